@@ -28,8 +28,8 @@ class NodeDefinition:
     """A cluster node.
 
     `weight` is NodeWeight; 0 removes its vote. `site`, `rack` and `chassis` are its fault domains, or "". `memory_mb`
-    is the memory available to VMs, and `processors` the logical processors used for balancing; 0 disables either. An
-    `outside` node runs but is not a member until it is added.
+    is the memory available to VMs, and `processors` is the processor count used for balancing; either is ignored if 0.
+    An `outside` node runs but is not a member until it is added.
     """
 
     id: NodeId
@@ -94,8 +94,8 @@ class GroupDefinition:
     - `extent`: the VM's blocks if `lun` is a Cluster Shared Volume; None if the group has the whole LUN.
     - `resiliency_period_ms`: ResiliencyPeriod; None uses the cluster default.
     - `active_mb`, `dirty_mb_per_s`: memory in use, and memory modified per second, for live migration.
-    - `processor_load`: percent of one logical processor.
-    - `network`: the VM network it is connected to, or "".
+    - `processor_load`: the load as a percentage of one logical processor.
+    - `network`: the network that the VM is connected to, or "".
     """
 
     name: str
@@ -178,7 +178,7 @@ class ClusterDefinition:
 def resource_group(
     name: str, lun: LunId, resources: tuple[ResourceDefinition, ...], owner: NodeId | None = None
 ) -> GroupDefinition:
-    """Return a role made of resources. It uses no memory, is never unmonitored, and only its resources restart."""
+    """Return a role made of resources. It uses no memory and is never unmonitored. Restarts apply per resource."""
     policy = Policy(restart_threshold=0)
     return GroupDefinition(
         name, lun, owner=owner, policy=policy, memory_mb=0, resiliency_period_ms=0, resources=resources

@@ -29,7 +29,7 @@ def first_term(epoch: int) -> int:
 
 
 def round_of(epoch: int) -> int:
-    """Return the number of forced starts up to this epoch, as known to the forced node."""
+    """Return how many forced starts the forced node knew of, up to and including this epoch."""
     return epoch >> NODE_BITS
 
 
@@ -39,7 +39,7 @@ def forced_node(epoch: int) -> NodeId:
 
 
 def next_epoch(epoch: int, node: NodeId) -> int:
-    """Return the epoch that `node` starts when it is forced and the highest epoch it knows is `epoch`."""
+    """Return the epoch that `node` starts when it is forced. `epoch` is the highest epoch that the node knows of."""
     return round_of(epoch) + 1 << NODE_BITS | node - 1
 
 

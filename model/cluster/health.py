@@ -1,18 +1,18 @@
-"""The one definition of a healthy lab.
+"""Defines what it means for a lab to be healthy.
 
 `problems` is used by scenarios (simulator, processes and containers), `hvc up`, `hvc status`, the API, the metrics and
 the console. Each back end only fills in a `LabState`. To add a condition, add a field here and a line to a check below.
 
 A lab is healthy when:
 
-- every process runs, and the array replies;
+- every process is running, and the array replies;
 - the cluster has quorum, and that quorum is not forced;
 - every node of the cluster is Up, in the database and by its own report, and has the vote it is entitled to;
 - the witness, if there is one, has its vote when the number of nodes is even;
 - every group that should be online is Online, runs on its owner and nowhere else, serves a client, and has
   room on its disk.
 
-Evicted nodes, and groups that an operator took offline, are not required. State names are those of `vocabulary`.
+Evicted nodes, and groups that an operator took offline, are ignored. State names are defined in `vocabulary`.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ from .definition import ClusterDefinition
 
 
 class Health(Enum):
-    """The verdict, best first. `hvc status --check` exits with its position in this order."""
+    """The health of a lab, from best to worst. The exit code of `hvc status --check` is the index in this order."""
 
     HEALTHY = "healthy"
     DEGRADED = "degraded"
@@ -35,14 +35,14 @@ class Health(Enum):
 
 @dataclass(frozen=True, slots=True)
 class HealthProblem:
-    """One reason why a lab is not healthy. `subject`: the process, node or group; empty for the whole cluster."""
+    """One reason why a lab is not healthy. `subject` names a process, node or group, or is empty for the cluster."""
 
     subject: str
     text: str
 
 
 NO_WITNESS_VOTE: Final = HealthProblem("", "the witness has no vote")
-"""After a file share or cloud witness has failed, this lasts for WitnessRestartInterval (15 minutes by default)."""
+"""After a file share or cloud witness fails, this problem lasts for WitnessRestartInterval (default 15 minutes)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +71,7 @@ class GroupRecord:
 class ClusterView:
     """The cluster as seen by the node with the highest `view_rank`.
 
-    `witness_votes`: WitnessDynamicWeight, None without a witness. `disk_only`: only the disk witness votes.
+    `witness_votes` is WitnessDynamicWeight, or None without a witness. If `disk_only`, only the disk witness votes.
     """
 
     quorum: bool
@@ -98,7 +98,7 @@ class NodeReport:
 class LabState:
     """Everything that health depends on, at one moment. All mappings are keyed by name.
 
-    `view`: None if no node replied. `reports`: only the nodes that replied. `stopped`: the processes that do not run,
+    `view`: None if no node replied. `reports`: only the nodes that replied. `stopped`: processes that are not running,
     each with its state ("dead", "frozen"). `client_errors`: the groups that failed a client's request, with the error.
     """
 
@@ -111,7 +111,7 @@ class LabState:
 
 
 def view_rank(*, quorum: bool, term: int, leads: bool, commit: int) -> tuple[bool, int, bool, int]:
-    """Return the sort key of a node's view: quorum first, then the newest term, the leader, the newest database."""
+    """Return a key that ranks views by quorum, then term, then leadership, then commit index."""
     return quorum, term, leads, commit
 
 
@@ -131,7 +131,7 @@ def problems(lab: LabState) -> list[HealthProblem]:
         return [*found, HealthProblem("", "no node answers")]
     if not view.quorum:
         found.append(HealthProblem("", "no quorum"))
-    # Votes are still being adjusted while a node is missing; that is no separate problem.
+    # Votes are still being adjusted while a node is missing, so they are not reported as a separate problem.
     found += list(_node_problems(lab, view, evicted)) or _vote_problems(view)
     found += _group_problems(lab, view)
     if not lab.array_replies:
@@ -156,7 +156,7 @@ def _node_problems(lab: LabState, view: ClusterView, evicted: set[str]) -> Itera
 
 
 def _vote_problems(view: ClusterView) -> Iterator[HealthProblem]:
-    """Votes return some time after their node or witness. Until then, the cluster may not survive the next failure."""
+    """Yield missing votes. A node or witness regains its vote only some time after it returns."""
     if view.forced:
         yield HealthProblem("", "quorum is still forced")
     if view.disk_only:

@@ -41,7 +41,7 @@ class FaultDomain(Enum):
     CHASSIS = "chassis"
 
     def of(self, place: tuple[str, ...]) -> tuple[str, ...]:
-        """Return the path to this level's domain within `place` (site, rack, chassis), or () if it has none."""
+        """Return the path to this level's domain in `place` (site, rack, chassis), or () if there is no such domain."""
         depth = _WIDEST_FIRST.index(self) + 1
         return place[:depth] if len(place) >= depth and place[depth - 1] else ()
 
@@ -73,7 +73,7 @@ class Policy:
     """The common properties of a group and its VM. `model.formats.toml_groups.POLICY_KEYS` describes each one.
 
     The first `restart_threshold` failures within `restart_period_ms` cause a restart on the same node; `restart_action`
-    decides what the next failure causes. The failback window is given in hours of the day, 0 to 23, or -1 for any time.
+    decides what happens on the next failure. The failback window is in hours of the day, 0 to 23, or -1 for any time.
     """
 
     priority: Priority = Priority.MEDIUM
@@ -95,7 +95,7 @@ class Policy:
 
 @dataclass(frozen=True, slots=True)
 class AffinityRule:
-    """Keeps groups on the same or on different nodes, or fault domains of `level`.
+    """Keeps groups together or apart, either by node or by fault domain at the given `level`.
 
     A `soft` rule is ignored if no node satisfies it.
     """
@@ -111,7 +111,7 @@ class AffinityRule:
 class GroupSet:
     """Groups that start only when the sets in `after` are online.
 
-    With `trigger_delay`, sets that depend on this one wait a further `startup_delay_ms`.
+    If `trigger_delay` is true, sets that depend on this one wait a further `startup_delay_ms`.
     """
 
     name: str

@@ -1,7 +1,8 @@
 """Cluster properties: their limits, the defaults of each profile, and consistency checks.
 
-Names are the Windows names in snake case, with a unit. `Properties` holds unscaled durations; `Timing` holds them
-scaled, in microseconds. Defaults are the documented Windows Server values, except as listed in the documentation.
+Each name is the Windows name in snake case, followed by its unit. `Properties` holds unscaled durations, and `Timing`
+holds scaled durations in microseconds. The defaults are those of Windows Server, unless our documentation says
+otherwise.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ PROFILES: Final = ("ws2008r2", "ws2012", "ws2012r2", "ws2016", "ws2019", "ws2022
 DEFAULT_PROFILE: Final = "ws2012r2"
 
 RELOGIN_US: Final = 1_200_000
-"""All nodes log in again within this time after the array restarts. Their retries are not scaled."""
+"""All nodes log in again within this time after the array restarts. `time_scale` does not affect their retries."""
 
 MAX_CLOCK_DRIFT: Final = 0.01
 """The maximum relative drift between two clocks. Leases are shortened to allow for it."""
@@ -33,13 +34,19 @@ class Properties:
 
     profile: str = DEFAULT_PROFILE
     # Below 0.01, heartbeats would be due every 10 ms, which is less than a scheduling delay.
-    time_scale: float = _property(1.0, "Multiplies every duration, including boot delays.", (0.01, 10.0))
+    time_scale: float = _property(
+        1.0, "The factor by which every duration is multiplied, including boot delays.", (0.01, 10.0)
+    )
     same_subnet_delay_ms: int = _property(1000, "The interval between heartbeats on each network.", (250, 2000))
     same_subnet_threshold: int = _property(
-        10, "Missed heartbeats before a route is down. At most 10 in ws2008r2.", (3, 120)
+        10,
+        "The number of missed heartbeats after which a route is considered down. The maximum in ws2008r2 is 10.",
+        (3, 120),
     )
     regroup_delay_ms: int = _property(
-        0, "Extra delay before an unreachable node is removed; about 4300 was observed on Windows Server.", (0, 60_000)
+        0,
+        "An extra delay before an unreachable node is removed. About 4300 ms has been observed on Windows Server.",
+        (0, 60_000),
     )
     connection_loss_detection: bool = _property(
         False, "Declare a node down as soon as its connection drops and a probe is refused."
@@ -47,20 +54,34 @@ class Properties:
     dynamic_quorum: bool = _property(True, "Remove the votes of nodes that leave. Not available in ws2008r2.")
     dynamic_witness: bool = _property(True, "Give the witness a vote only while the number of node votes is even.")
     lower_quorum_priority_node_id: int = _property(
-        0, "The node that loses its vote first in a tie; 0 for none.", (0, 64)
+        0, "The id of the node that loses its vote first in a tie; 0 means no preference.", (0, 64)
     )
     last_node_keeps_disk_witness: bool = _property(
-        True, "With any witness, the last two nodes keep their votes, so the last node needs the witness for quorum."
+        True,
+        (
+            "If true and the cluster has a witness of any kind, the last two nodes keep their votes. The last "
+            "surviving node then needs the witness for quorum."
+        ),
     )
     disk_arb_interval_ms: int = _property(
-        3000, "How often the disk witness is defended. A challenge takes twice this plus 1 s.", (1000, 60_000)
+        3000,
+        (
+            "How often the owner of the disk witness defends its reservation. A challenge takes twice this "
+            "interval, plus 1 s."
+        ),
+        (1000, 60_000),
     )
     # The owner polls the witness three times within this delay.
     arbitration_delay_ms: int = _property(
-        6000, "How long a challenger waits for the owner of a file share or cloud witness.", (2000, 60_000)
+        6000, "How long a challenger waits for the owner of a file share or cloud witness to defend it.", (2000, 60_000)
     )
     witness_restart_interval_ms: int = _property(
-        900_000, "The delay before a failed witness is retried, unless its vote is needed.", (300_000, 86_400_000)
+        900_000,
+        (
+            "How long the cluster waits before retrying a failed witness. It retries sooner if it needs the "
+            "witness's vote."
+        ),
+        (300_000, 86_400_000),
     )
     looks_alive_poll_interval_ms: int = _property(
         5000, "How often the reservation of each online disk is checked.", (1000, 600_000)
@@ -69,83 +90,120 @@ class Properties:
         120_000, "How long a VM waits for its previous owner after the cluster forms.", (0, 3_600_000)
     )
     failover_threshold: int = _property(
-        -1, "Failures allowed per `failover_period_ms` before a group stays Failed; -1 means nodes minus 1.", (-1, 1000)
+        -1,
+        (
+            "The number of failures allowed within `failover_period_ms` before a group stays Failed; -1 means "
+            "one less than the number of nodes."
+        ),
+        (-1, 1000),
     )
     failover_period_ms: int = _property(
         6 * 3_600_000, "The period over which group failures are counted.", (1, 1193 * 3_600_000)
     )
     retry_period_on_failure_ms: int = _property(
-        3_600_000, "The delay before a Failed group is retried.", (1_000, 86_400_000)
+        3_600_000, "How long the cluster waits before trying to bring a Failed group online again.", (1_000, 86_400_000)
     )
     pending_timeout_ms: int = _property(180_000, "The time limit for a disk or VM to come online.", (1_000, 3_600_000))
     path_loss_grace_ms: int = _property(
         5_000, "How long a node keeps its VMs after losing all paths to the array.", (500, 600_000)
     )
     scsi_timeout_ms: int = _property(
-        10_000, "How long to wait for a SCSI command before its outcome counts as unknown.", (500, 600_000)
+        10_000, "How long to wait for a SCSI command before its outcome is treated as unknown.", (500, 600_000)
     )
     guest_disk_timeout_ms: int = _property(
-        60_000, "How long a VM tolerates a failing disk before it is turned off or paused.", (1_000, 3_600_000)
+        60_000, "How long a VM tolerates disk errors before the VM is turned off or paused.", (1_000, 3_600_000)
     )
-    concurrent_starts: int = _property(32, "How many VMs a node starts at a time, in priority order.", (1, 1024))
+    concurrent_starts: int = _property(
+        32, "How many VMs a node starts at a time. VMs start in order of priority.", (1, 1024)
+    )
     cluster_enforced_anti_affinity: bool = _property(
-        False, "Keep a VM offline rather than share a node with a VM of the same anti-affinity class."
+        False,
+        (
+            "If true, a VM stays offline when it could only run on a node that hosts another VM of the same "
+            "anti-affinity class."
+        ),
     )
     group_dependency_timeout_ms: int = _property(
         600_000, "How long a group set waits for the sets it depends on before starting anyway.", (0, 86_400_000)
     )
     auto_balancer_mode: int = _property(
-        0, "Balance VMs never (0), when a node joins (1), or also periodically (2).", (0, 2)
+        0,
+        "When to balance VMs: never (0), when a node joins (1), or both when a node joins and periodically (2).",
+        (0, 2),
     )
     auto_balancer_level: int = _property(
-        1, "Move VMs off a node that is more than 80% (1), 70% (2) or 60% (3) loaded.", (1, 3)
+        1, "The load above which VMs are moved off a node: 80% (1), 70% (2) or 60% (3).", (1, 3)
     )
-    auto_balancer_interval_ms: int = _property(1_800_000, "The interval of periodic balancing.", (1_000, 86_400_000))
+    auto_balancer_interval_ms: int = _property(1_800_000, "How often periodic balancing runs.", (1_000, 86_400_000))
     snapshot_entries: int = _property(
         2_000, "The log length at which the cluster database is compacted into a snapshot.", (10, 1_000_000)
     )
     resiliency_level: int = _property(
-        0, "Wait for an isolated node never (0), only if another node can reach it (1), or always (2).", (0, 2)
+        0,
+        (
+            "When to wait for an isolated node instead of failing over its VMs: never (0), only if another "
+            "node can reach it (1), or always (2)."
+        ),
+        (0, 2),
     )
     resiliency_default_period_ms: int = _property(
         0, "How long VMs stay on an isolated node before they fail over.", (0, 86_400_000)
     )
     quarantine_threshold: int = _property(
         0,
-        "Unexpected departures within `quarantine_window_ms` that quarantine a node; 0 disables quarantine.",
+        (
+            "A node is quarantined if it leaves the cluster unexpectedly this many times within "
+            "`quarantine_window_ms`; 0 disables quarantine."
+        ),
         (0, 1000),
     )
     quarantine_duration_ms: int = _property(
         7_200_000, "How long a quarantined node is kept out of the cluster.", (1_000, 86_400_000)
     )
     quarantine_window_ms: int = _property(
-        3_600_000, "The period over which unexpected departures are counted.", (1_000, 86_400_000)
+        3_600_000,
+        "The period over which a node's unexpected departures from the cluster are counted.",
+        (1_000, 86_400_000),
     )
     storage_resiliency_period_ms: int = _property(
-        0, "How long a VM stays Paused-Critical waiting for its disk; 0 turns it off instead.", (0, 86_400_000)
+        0,
+        (
+            "How long a VM waits in the Paused-Critical state for its disk to return. If it is 0, the VM is "
+            "turned off instead."
+        ),
+        (0, 86_400_000),
     )
     maximum_virtual_machine_migrations: int = _property(
-        2, "Simultaneous live migrations per host; further ones are queued.", (1, 1024)
+        2, "The maximum number of simultaneous live migrations per host. Additional migrations are queued.", (1, 1024)
     )
     maximum_parallel_migrations: int = _property(
-        0, "Simultaneous live migrations in the whole cluster; 0 means no limit.", (0, 1024)
+        0, "The maximum number of simultaneous live migrations in the whole cluster; 0 means no limit.", (0, 1024)
     )
     virtual_machine_migration_performance_option: int = _property(
-        1, "Send memory uncompressed (0) or compressed to half its size (1) in a live migration.", (0, 1)
+        1, "How live migration sends memory: uncompressed (0), or compressed to half its size (1).", (0, 1)
     )
     drain_on_shutdown: bool = _property(
-        True, "Drain a node that shuts down or stops. Otherwise its VMs are saved and moved."
+        True, "If true, a node is drained before it shuts down or stops. If false, its VMs are saved and then moved."
     )
     workgroup: bool = _property(
-        False, "The nodes are not in a domain (ws2016 and later). Before ws2025, this rules out live migration."
+        False,
+        (
+            "If true, the nodes are not in a domain (ws2016 and later). Such clusters support live migration "
+            "only in ws2025."
+        ),
     )
     shutdown_timeout_ms: int = _property(
         1_200_000,
-        "How long a shutting-down host waits before it takes its remaining groups offline.",
+        "During shutdown, how long a host waits before it takes its remaining groups offline.",
         (1_000, 86_400_000),
     )
     move_type_threshold: int = _property(
-        1000, "A drain live-migrates VMs of at least this priority (1000, 2000, 3000) and saves the others.", (0, 3001)
+        1000,
+        (
+            "When a node is drained, VMs with at least this priority are live-migrated, and the others are "
+            "saved and then moved. The priorities are 1000 (low), 2000 (medium) and 3000 (high)."
+        ),
+        (0, 3001),
     )
 
     @property
@@ -177,7 +235,7 @@ CHANGEABLE: Final = (
     "quarantine_threshold",
     "virtual_machine_migration_performance_option",
 )
-"""The properties that can change at run time. No timer or safety argument depends on them."""
+"""The properties that can change at run time. Neither timers nor safety guarantees depend on them."""
 
 Changes: TypeAlias = tuple[tuple[str, int], ...]
 """Run-time changes as (name, value), sorted by name. Booleans are 0 and 1, as in Windows Server."""
@@ -281,7 +339,7 @@ class Timing:
     threshold: int
     detection: int  # time without heartbeats after which a route or peer is down
     sticky: int  # a voter rejects other candidates for this long after contact with the leader
-    lease: int  # how long a leader can rely on a voter, from sending a message that the voter acknowledged
+    lease: int  # how long a leader can rely on a voter, counted from when it sent the acknowledged message
     stagger: int  # delay between the campaigns of successive voters
     regroup: int
     arbitration: int  # DiskArbInterval
@@ -302,11 +360,11 @@ class Timing:
     scale: float
     quarantine: int
     quarantine_window: int
-    shutdown: int  # the deadline for a host that shuts down to stop its VMs
-    storage_resiliency: int  # 0: a VM that loses its disk is turned off
+    shutdown: int  # how long a host has to stop its VMs during shutdown
+    storage_resiliency: int  # if 0, a VM that loses its disk is turned off
 
     def of_ms(self, ms: int) -> int:
-        """Convert an unscaled duration in milliseconds, such as a policy's, to scaled microseconds."""
+        """Convert an unscaled duration in milliseconds, such as a policy setting, to scaled microseconds."""
         return int(ms * self.scale * US_PER_MS)
 
     @property

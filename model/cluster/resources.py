@@ -23,7 +23,7 @@ ON_DISK: Final = (*SERVICES, VIRTUAL_MACHINE)
 
 
 class EntryPoint(Enum):
-    """The entry points of a resource type. The value is its description."""
+    """The entry points of a resource type. Each value describes the call."""
 
     ONLINE = "bring it online"
     OFFLINE = "take it offline"
@@ -58,7 +58,7 @@ class ResourceDefinition:
     policy: ResourcePolicy = field(default_factory=ResourcePolicy)
 
     def needs(self) -> Expression:
-        """Return the parsed dependencies. An invalid expression counts as none, because cores never raise on input."""
+        """Return the parsed dependencies. An invalid expression is treated as empty, so that cores never raise."""
         try:
             return parse(self.depends)
         except ExpressionError:
@@ -66,7 +66,7 @@ class ResourceDefinition:
 
 
 HEALTH_PATH: Final = "/.well-known/hvcluster-health"
-"""A role's service replies 507 here while its disk is full, and 200 otherwise."""
+"""A role's service answers this path with status 507 while its disk is full, and with 200 otherwise."""
 
 
 def disk_name(lun: LunId) -> str:

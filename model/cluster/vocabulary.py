@@ -13,15 +13,15 @@ Instant = NewType("Instant", int)
 """Microseconds on a process's monotonic clock. Instants from different processes are never compared."""
 
 Generation = NewType("Generation", int)
-"""A group's fencing token. It increases with every assignment, and identifies one run of the group on one node."""
+"""A group's fencing token. It increases with every assignment, and identifies one instance of the group on one node."""
 
 Incarnation = NewType("Incarnation", int)
-"""Identifies one run of a node's cluster service and increases with every start. After a wipe it restarts from the
-Unix time.
+"""Identifies one run of a node's cluster service, and increases with every start. After the node's store is wiped,
+counting resumes from the current Unix time.
 """
 
 StoreId = NewType("StoreId", int)
-"""A 63-bit id for a node's store. A wiped node gets a new one, so it cannot repeat its old votes."""
+"""A 63-bit id for a node's store. A wiped node gets a new id, so that it cannot cast its old votes again."""
 
 LunId = NewType("LunId", int)
 """Logical unit number, 0..255."""
@@ -63,7 +63,7 @@ class ReservationKey:
 
 
 IMPORT_KEY: Final = ReservationKey(Generation(0), NodeId(0)).encode()
-"""The key under which a restore writes a VM's disk. It is older than any owner's, so starting the VM preempts it."""
+"""The key used to restore a VM's disk. Its fencing token is lower than any owner's, so starting the VM preempts it."""
 
 
 class NodeState(IntEnum):

@@ -1,11 +1,11 @@
-"""Quorum arithmetic: which nodes vote, how many votes are needed, and the next change of votes.
+"""Quorum arithmetic: which nodes vote, how many votes are needed, and how the votes should change next.
 
 `next_vote_change` adds or removes one voter at a time, so a majority before a change always overlaps a majority after
 it (Ongaro's dissertation, 4.1). `Voter` and `Configuration` are stored on disk.
 
-`Configuration.is_quorum` is the only quorum test, and `Configuration.quorum_value` its form for log indexes and times
-(like `VoteResult` and `CommittedIndex` in etcd's raft). Both take voters rather than node ids, because a node whose
-store was wiped cannot cast its old vote. Both make the caller state whether the witness's vote is available.
+`Configuration.is_quorum` is the only quorum test; `Configuration.quorum_value` is the equivalent for log indexes and
+times (compare `VoteResult` and `CommittedIndex` in etcd's raft). Both take voters rather than node ids, because a node
+whose store was wiped cannot cast its old vote. Both require the caller to say whether the witness's vote is available.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ VoterTest: TypeAlias = Callable[[Voter], bool]
 
 
 def majority(votes: int) -> int:
-    """Return the number of votes that quorum needs out of `votes`."""
+    """Return the number of votes required for quorum when the total is `votes`."""
     return votes // 2 + 1
 
 
@@ -50,15 +50,15 @@ class Configuration:
 
     @property
     def quorum(self) -> int:
-        """The number of votes needed. For messages; decisions use `is_quorum`."""
+        """The number of votes needed. Use this only in messages; use `is_quorum` for decisions."""
         return majority(self.votes)
 
     def count(self, counts: VoterTest, *, witness: bool) -> int:
-        """Return the votes of the selected voters, plus the witness's if it has one and `witness` is true."""
+        """Count the votes of the selected voters. Include the witness's vote if it has one and `witness` is true."""
         return sum(map(counts, self.voters)) + (self.witness and witness)
 
     def is_quorum(self, counts: VoterTest, *, witness: bool) -> bool:
-        """Return True if the selected voters are a majority. `witness`: the witness's vote is available to them."""
+        """Return True if the selected voters are a majority. `witness` says whether they have the witness's vote."""
         return self.count(counts, witness=witness) >= self.quorum
 
     def quorum_value(self, value_of: Callable[[Voter], int], *, witness: int, default: int = 0) -> int:
@@ -90,8 +90,9 @@ class Configuration:
 
 
 Quorums: TypeAlias = tuple[Configuration, ...]
-"""The configurations in force, newest first: a majority of any of them is a quorum. There are two while a change of
-votes is provisional. They differ by one voter, so any two of their majorities overlap."""
+"""The configurations in force, newest first. A majority of any of them is a quorum. While a vote change is
+provisional, there are two configurations. They differ by one voter, so their majorities always overlap.
+"""
 
 
 def has_quorum(quorums: Quorums, counts: VoterTest, *, witness: bool) -> bool:
@@ -139,7 +140,7 @@ class Electorate:
     - `configured`: all nodes with NodeWeight 1. With static quorum they vote even while they are down.
     - `weightless`, `outside`: nodes with NodeWeight 0, and nodes that are not members.
     - `unreachable`: voters that lose their votes first, because the others are needed to commit the change.
-    - `disk_only`: only the disk witness is to vote.
+    - `disk_only`: only the disk witness should have a vote.
     """
 
     leader: NodeId
@@ -189,8 +190,8 @@ class VoteChange:
 def is_tie(nodes: int, *, dynamic_witness: bool, witness: bool) -> bool:
     """Return True if one of `nodes` nodes must lose its vote when no witness is usable.
 
-    `witness` is True if one is configured. Windows Server 2012 has no dynamic witness, and breaks a tie only between
-    the last two nodes of a cluster without a witness.
+    `witness` is True if a witness is configured. Windows Server 2012 has no dynamic witness, and breaks a tie only
+    between the last two nodes of a cluster without a witness.
     """
     return nodes % 2 == 0 if dynamic_witness else nodes == 2 and not witness
 
@@ -198,7 +199,7 @@ def is_tie(nodes: int, *, dynamic_witness: bool, witness: bool) -> bool:
 def keeps_vote(configuration: Configuration, voter: Voter) -> bool:
     """Return True if `voter` is one of the last two voters. With a usable witness, such a node keeps its vote.
 
-    Windows Server never adjusts the votes below three while there is a witness, however the node left.
+    Windows Server never reduces the total below three votes while there is a witness, no matter how the node left.
     """
     return len(configuration.voters) == 2 and voter in configuration.voters
 

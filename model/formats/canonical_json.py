@@ -22,7 +22,7 @@ class Malformed(ValueError):
 
 
 _WRITER: Final = json.JSONEncoder(separators=(",", ":"), ensure_ascii=False)
-"""Does not sort keys, because `_plain` already has."""
+"""The encoder does not sort keys, because `_plain` has already sorted them."""
 
 
 def dump(value: object) -> bytes:
@@ -42,7 +42,7 @@ def dump_tagged(value: object) -> bytes:
 
 
 def load_tagged(kinds: Iterable[type[T]], data: bytes) -> T:
-    """Decode the output of `dump_tagged`. Raises Malformed, also if the class is not one of `kinds`."""
+    """Decode the output of `dump_tagged`. Raises Malformed if the data is invalid or its class is not in `kinds`."""
     try:
         tag, plain = _parsed(data)
     except (ValueError, TypeError) as error:

@@ -12,6 +12,6 @@ _UNSAFE: Final = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\x7f-\x9f\u202a-\u202e\
 def escape_controls(text: str) -> str:
     r"""Return `text` with each control character written as `\u001b`. Tabs and line ends (LF, CRLF) are kept.
 
-    This is JSON's notation, so escaping a JSON document does not change its value.
+    This is the notation that JSON uses, so escaping a JSON document does not change its value.
     """
     return _UNSAFE.sub(lambda found: f"\\u{ord(found[0]):04x}", text)

@@ -14,6 +14,6 @@ def suggest(name: str, known: Iterable[str]) -> str:
 
 
 def format_names(names: Collection[str]) -> str:
-    """Join up to six names with commas; abbreviate more as "FIRST to LAST"."""
+    """Join up to six names with commas. Abbreviate a longer list as "FIRST to LAST"."""
     ordered = tuple(names)
     return ", ".join(ordered) if len(ordered) <= 6 else f"{ordered[0]} to {ordered[-1]}"

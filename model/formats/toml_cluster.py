@@ -12,7 +12,7 @@ from model.cluster.vocabulary import LunId
 from .toml_groups import POLICY_KEYS
 from .toml_reader import Key, Schema, Table
 
-MAX_PATHS: Final = 4  # array ports; each one costs every node a stream
+MAX_PATHS: Final = 4  # array ports; every node needs one stream per port
 MAX_PROCESSORS: Final = 2048  # logical processors per host in Windows Server 2025
 MAX_MEMORY_MB: Final = 48 << 20  # 48 TB
 
@@ -30,25 +30,31 @@ VM_SETTING_KEYS: Final[Schema] = {
     "memory_mb": Key(
         int,
         _VM.memory_mb,
-        "Memory size; affects placement and the time to save and restore the VM.",
+        "The VM's memory size. It affects placement and how long the VM takes to save and restore.",
         (1, MAX_MEMORY_MB),
     ),
     "active_mb": Key(
-        int, _VM.active_mb, "Memory in use. Live migration does not copy empty pages.", (1, MAX_MEMORY_MB)
+        int,
+        _VM.active_mb,
+        "The amount of memory in use. Live migration does not copy unused pages.",
+        (1, MAX_MEMORY_MB),
     ),
     "dirty_mb_per_s": Key(
-        int, _VM.dirty_mb_per_s, "Memory modified per second, which live migration must copy again.", (0, MAX_MEMORY_MB)
+        int,
+        _VM.dirty_mb_per_s,
+        "The amount of memory that the guest modifies per second. Live migration must copy this memory again.",
+        (0, MAX_MEMORY_MB),
     ),
     "processor_load": Key(
         int,
         _VM.processor_load,
-        "Load in percent of one logical processor, used for balancing.",
+        "The VM's load as a percentage of one logical processor, used for balancing.",
         (0, 100 * MAX_PROCESSORS),
     ),
     "network": Key(
         str,
         _VM.network,
-        "The VM network it is connected to. Every node has a link to every VM network.",
+        "The network that the VM is connected to. Every node has a link to every VM network.",
         pattern=(NETWORK_NAME, "up to 32 letters, digits, spaces, '.', '_' or '-'"),
     ),
 }

@@ -22,19 +22,19 @@ from model.cluster.vocabulary import MoveKind, OfflineAction
 from .toml_reader import Key, Report, Schema, Table
 
 MAX_NAMES: Final = 16
-"""The limit on anti-affinity classes and on monitored services per group."""
+"""The maximum number of anti-affinity classes, and of monitored services, per group."""
 NOT_BLANK: Final = (re.compile(r"\s*\S.*", re.DOTALL), "a non-empty string")
 
 
 def to_toml(value: object) -> object:
-    """Return a value in its file form: an enum member as its name in kebab case, a tuple as a list."""
+    """Convert a value for TOML: an enum member becomes its name in kebab case, and a tuple becomes a list."""
     if isinstance(value, Enum):
         return value.name.lower().replace("_", "-")
     return list(value) if isinstance(value, tuple) else value
 
 
 def enum_choices(kind: type[Enum]) -> dict[str, Any]:
-    """Return the members of an enum by their file form."""
+    """Return the members of an enum, keyed by the names used in TOML files."""
     return {str(to_toml(member)): member for member in kind}
 
 
@@ -44,11 +44,18 @@ RESTART_KEYS: Final[Schema] = {
     "restart_action": Key(
         str,
         _DEFAULT.restart_action,
-        "After too many restarts, fail over (restart-notify) or stay Failed (restart-no-notify); or never restart.",
+        (
+            "What to do after a failure. `restart-notify` restarts the resource and fails over once "
+            "`restart_threshold` is exceeded. `restart-no-notify` leaves it Failed instead of failing over. "
+            "`dont-restart` never restarts it."
+        ),
         choices=enum_choices(RestartAction),
     ),
     "restart_threshold": Key(
-        int, _DEFAULT.restart_threshold, "Restarts allowed on the same node within `restart_period_ms`.", (0, 1000)
+        int,
+        _DEFAULT.restart_threshold,
+        "The number of restarts allowed on the same node within `restart_period_ms`.",
+        (0, 1000),
     ),
     "restart_period_ms": Key(
         int, _DEFAULT.restart_period_ms, "The period over which restarts are counted.", (1_000, 86_400_000)
@@ -59,15 +66,20 @@ POLICY_KEYS: Final[Schema] = {
     "priority": Key(
         str,
         _DEFAULT.priority,
-        "Start and placement priority. Only an operator starts a no-auto-start group.",
+        "The priority for starting and placing the group. A `no-auto-start` group must be started by an operator.",
         choices=enum_choices(Priority),
     ),
     **RESTART_KEYS,
-    "auto_failback": Key(bool, _DEFAULT.auto_failback, "Move back to a preferred owner when it becomes available."),
+    "auto_failback": Key(
+        bool, _DEFAULT.auto_failback, "Move the group back to a preferred owner when that node becomes available."
+    ),
     "failback_window": Key(
         int,
         None,
-        "The hours of the day between which failback is allowed, such as `[22, 4]`. Not scaled.",
+        (
+            "The start and end hours of the daily failback window, such as `[22, 4]`. They are not affected by "
+            "`time_scale`."
+        ),
         (0, 23),
         many=True,
         default_text="any time",
@@ -81,7 +93,7 @@ POLICY_KEYS: Final[Schema] = {
         unique=True,
     ),
     "locked_from_moving": Key(
-        bool, _DEFAULT.locked_from_moving, "Refuse manual moves. Drains and failovers still apply."
+        bool, _DEFAULT.locked_from_moving, "Refuse manual moves. Drains and failovers can still move the group."
     ),
     "check_heartbeat": Key(bool, _DEFAULT.check_heartbeat, "Treat a guest that stops sending heartbeats as failed."),
     "offline_action": Key(
@@ -93,14 +105,17 @@ POLICY_KEYS: Final[Schema] = {
     "default_move_type": Key(
         str,
         None,
-        "How the VM leaves a node that is drained or stopped.",
+        "How the VM is moved when its node is drained or stopped.",
         choices=MOVE_KINDS,
         default_text="set by `move_type_threshold`",
     ),
     "monitored_services": Key(
         str,
         _DEFAULT.monitored_services,
-        "Guest services whose failure fails the VM (event 1250; ws2012 and later).",
+        (
+            "The guest services to monitor. If one of them fails, the VM is treated as failed (event 1250; "
+            "ws2012 and later)."
+        ),
         pattern=NOT_BLANK,
         many=True,
         unique=True,
@@ -112,7 +127,13 @@ POLICY_KEYS: Final[Schema] = {
     ),
 }
 _RULE_KEYS: Final[Schema] = {
-    "name": Key(str, "", "Shown wherever the rule affects a placement.", pattern=NOT_BLANK, required=True),
+    "name": Key(
+        str,
+        "",
+        "The name of the rule, which is shown whenever the rule affects a placement.",
+        pattern=NOT_BLANK,
+        required=True,
+    ),
     "kind": Key(
         str,
         RuleKind.DIFFERENT_NODE,
@@ -120,22 +141,36 @@ _RULE_KEYS: Final[Schema] = {
         choices=enum_choices(RuleKind),
         required=True,
     ),
-    "groups": Key(str, (), "Two or more VMs or roles.", required=True, many=True, unique=True),
-    "soft": Key(bool, False, "Ignore the rule if no node satisfies it. Otherwise the group stays offline."),
+    "groups": Key(
+        str, (), "The VMs or roles that the rule applies to. List at least two.", required=True, many=True, unique=True
+    ),
+    "soft": Key(
+        bool,
+        False,
+        "If true, the rule is ignored when no node satisfies it. If false, the group stays offline in that case.",
+    ),
     "level": Key(
         str,
         FaultDomain.SITE,
-        "The fault domain level. A node outside any such domain counts as its own domain.",
+        (
+            "The fault domain level that the rule applies to. A node that has no domain at this level is "
+            "treated as a separate domain."
+        ),
         choices=enum_choices(FaultDomain),
     ),
 }
 _SET_KEYS: Final[Schema] = {
-    "name": Key(str, "", "The name that `after` refers to.", pattern=NOT_BLANK, required=True),
+    "name": Key(
+        str, "", "The name of the set, which other sets can list in `after`.", pattern=NOT_BLANK, required=True
+    ),
     "groups": Key(str, (), "The VMs or roles in the set.", required=True, many=True, unique=True),
-    "after": Key(str, (), "Sets that must be online before this set starts.", many=True, unique=True),
+    "after": Key(str, (), "The sets that must be online before this set starts.", many=True, unique=True),
     "startup_delay_ms": Key(int, 20_000, "How long dependent sets wait after this set is online.", (0, 3_600_000)),
     "trigger": Key(
-        str, True, "With online, dependent sets skip `startup_delay_ms`.", choices={"delay": True, "online": False}
+        str,
+        True,
+        "If set to `online`, dependent sets start without waiting for `startup_delay_ms`.",
+        choices={"delay": True, "online": False},
     ),
 }
 PLACEMENT_KEYS: Final[Schema] = {
@@ -145,13 +180,13 @@ PLACEMENT_KEYS: Final[Schema] = {
 
 
 def table_policy(table: Table) -> Policy:
-    """Read a policy from those of POLICY_KEYS that are in the table's schema."""
+    """Read a policy, using only the POLICY_KEYS that are in the table's schema."""
     values = {name: table.get(name) for name in POLICY_KEYS if name in table.keys}
     window = values.pop("failback_window")
     if window is not None:
         if len(window) == len(set(window)) == 2:
             values["failback_window_start"], values["failback_window_end"] = window
-        elif len(window) == len(table.values["failback_window"]):  # otherwise an hour was already reported
+        elif len(window) == len(table.values["failback_window"]):  # otherwise an invalid hour has already been reported
             table.invalid("failback_window", list(window), "use two different hours of the day, such as [22, 4]")
         if not values["auto_failback"]:
             table.error("failback_window", "failback_window has no effect on its own", "add auto_failback = true")
@@ -172,7 +207,7 @@ def read_policy(values: Mapping[str, Any]) -> tuple[Policy, list[tuple[str, str]
 def read_rules_and_sets(
     parent: Table, groups: Collection[str]
 ) -> tuple[tuple[AffinityRule, ...], tuple[GroupSet, ...]]:
-    """Read [[affinity]] and [[set]], and check them against each other. `groups` are the names they may use."""
+    """Read [[affinity]] and [[set]], and check that they are consistent. `groups` lists the valid group names."""
     rules = tuple(_read_rule(table, groups) for table in parent.tables("affinity"))
     sets = tuple(_read_set(table, groups) for table in parent.tables("set"))
     for key, message in placement_problems(rules, sets):
@@ -200,7 +235,7 @@ def _members(table: Table, groups: Collection[str], minimum: int) -> tuple[str, 
 
 
 def policy_values(policy: Policy) -> dict[str, Any]:
-    """Return the keys and values that describe a policy, without defaults."""
+    """Return the keys and values that describe a policy, omitting default values."""
     values: dict[str, Any] = {}
     for key in POLICY_KEYS:
         if key == "failback_window":

@@ -16,7 +16,7 @@ from typing import Any, Final, TypeAlias
 from .suggestions import format_names, suggest
 from .toml_lines import KeyPath, Lines
 
-MAX_PROBLEMS: Final = 200  # a file of garbage must not flood the terminal
+MAX_PROBLEMS: Final = 200  # keeps a file full of garbage from flooding the terminal
 _SYNTAX: Final = re.compile(r"^(.*?) \(at line (\d+), column (\d+)\)$")
 _LONG_NUMBER: Final = re.compile(r"[0-9_]{4000,}")
 _TYPE_NAMES: Final[dict[type, tuple[str, str]]] = {
@@ -56,7 +56,7 @@ class Key:
     """How the reference describes a default that is not a fixed value."""
 
     def describe(self, *, many: bool = False) -> str:
-        """Describe one valid value, such as "an integer from 1 to 64", or with `many` a list of them."""
+        """Describe a valid value, such as "an integer from 1 to 64". If `many` is true, describe a list of values."""
         if self.choices is not None:
             return f"{'a list of' if many else 'one of'} {', '.join(self.choices) or '(none defined)'}"
         if self.pattern is not None and not many:
@@ -127,14 +127,14 @@ def format_value(value: object) -> str:
 
 
 class Report:
-    """Collects the problems of one file. With `name_tables`, each starts with its table, such as "step 3, expect: "."""
+    """Collects the problems in one file. If `name_tables` is true, each has a prefix such as "step 3, expect: "."""
 
     def __init__(self, file: str = "", text: str = "", *, name_tables: bool = False) -> None:
         self.file = file
         self.name_tables = name_tables
         self.problems: list[FileProblem] = []
         self.aliases: dict[KeyPath, KeyPath] = {}
-        """The real paths of tables that are read as if they were elsewhere in the file."""
+        """Maps the paths under which some tables are read to their real paths in the file."""
         self._lines = Lines(text)
 
     def add(self, path: KeyPath, text: str, remedy: str) -> None:
@@ -179,9 +179,9 @@ class Table:
         return f"[[{'.'.join([*(part for part in self.path if isinstance(part, str)), name])}]]"
 
     def error(self, name: str | None, text: str, remedy: str = "", index: int | None = None) -> None:
-        """Report a problem with a key, with element `index` of its list, or (None) with the table itself.
+        """Report a problem with a key or with element `index` of its list. If `name` is None, report the table itself.
 
-        Without `remedy`, `text` has the form "problem; remedy".
+        If `remedy` is omitted, `text` must have the form "problem; remedy".
         """
         if not remedy:
             text, _, remedy = text.partition("; ")

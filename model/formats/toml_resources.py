@@ -18,7 +18,7 @@ from model.cluster.vocabulary import LunId
 from .toml_groups import RESTART_KEYS, to_toml
 from .toml_reader import Key, Schema, Table
 
-MAX_RESOURCES: Final = 100  # per group; every report and database entry carries the state of each
+MAX_RESOURCES: Final = 100  # per group; every report and database entry includes the state of each resource
 MAX_VALUE: Final = 4096
 SCRIPT: Final = "Generic Script"
 """The only resource type that accepts arbitrary properties; they are passed to its script."""
@@ -41,32 +41,39 @@ _POLICY_KEYS: Final[Schema] = {
     "retry_period_on_failure_ms": Key(
         int,
         _DEFAULT.retry_period_on_failure_ms,
-        "The delay before a Failed resource is retried; 0 means never.",
+        "How long to wait before trying to bring a Failed resource online again; 0 disables retries.",
         (0, _DAY_MS),
     ),
     "pending_timeout_ms": Key(
-        int, _DEFAULT.pending_timeout_ms, "The time limit for coming online or going offline.", (1_000, _DAY_MS)
+        int,
+        _DEFAULT.pending_timeout_ms,
+        "The time limit for the resource to come online or go offline.",
+        (1_000, _DAY_MS),
     ),
     "deadlock_timeout_ms": Key(
         int,
         _DEFAULT.deadlock_timeout_ms,
-        "The time limit for any other call; exceeding it restarts the resource monitor.",
+        "The time limit for any other call to the resource. If it is exceeded, the resource monitor is restarted.",
         (1_000, _DAY_MS),
     ),
     "looks_alive_poll_interval_ms": Key(
         int,
         _DEFAULT.looks_alive_poll_interval_ms,
-        "The interval of the quick check, LooksAlive. If it fails, IsAlive runs immediately.",
+        "How often the quick health check (LooksAlive) runs. If the check fails, IsAlive runs immediately.",
         (100, _DAY_MS),
     ),
     "is_alive_poll_interval_ms": Key(
-        int, _DEFAULT.is_alive_poll_interval_ms, "The interval of the thorough check, IsAlive.", (100, _DAY_MS)
+        int, _DEFAULT.is_alive_poll_interval_ms, "How often the thorough health check (IsAlive) runs.", (100, _DAY_MS)
     ),
 }
 RESOURCE_KEYS: Final[Schema] = {
-    "name": Key(str, "", "Must be unique in the lab.", pattern=_NAME, required=True),
+    "name": Key(str, "", "The resource name, which must be unique in the lab.", pattern=_NAME, required=True),
     "type": Key(str, "", "The resource type.", choices=tuple(RESOURCE_TYPES), required=True),
-    "depends": Key(str, "", "A dependency expression over the group's resources, such as `[A] AND ([B] OR [C])`."),
+    "depends": Key(
+        str,
+        "",
+        "The resources in the same group that this one depends on, as an expression such as `[A] AND ([B] OR [C])`.",
+    ),
     "properties": Key(dict, {}, "The private properties of the resource type, as strings or integers."),
     **_POLICY_KEYS,
 }
@@ -117,7 +124,7 @@ def _read_properties(table: Table, kind: str) -> tuple[tuple[str, str], ...]:
 
 
 def resource_values(resource: ResourceDefinition) -> dict[str, Any]:
-    """Return the keys and values of a resource's table, without defaults and private properties."""
+    """Return the keys and values of a resource's table, omitting default values and private properties."""
     values: dict[str, Any] = {"name": resource.name, "type": resource.type}
     if resource.depends:
         values["depends"] = resource.depends

@@ -1,4 +1,4 @@
-"""The Windows event ids and log levels that facts are shown with.
+"""The Windows event ids and log levels used to display facts.
 
 The ids come from Microsoft's documentation and published event texts; the summaries are our own. `FactKind.event_id`
 maps facts to events.

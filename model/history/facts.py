@@ -16,7 +16,7 @@ Value: TypeAlias = "int | str"
 
 
 class FactKind(Enum):
-    """The value is (component in the cluster log, Windows event id or 0, summary)."""
+    """The kinds of fact. Each value is (component in the cluster log, Windows event id or 0, summary)."""
 
     SERVICE_STARTED = ("CS", 0, "the cluster service started")
     SERVICE_STOPPED = ("CS", 0, "the cluster service left the cluster and stopped")

@@ -40,7 +40,7 @@ class RecordedFact:
 
 
 def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -> list[str]:
-    """Check that every write is from a registered key, and never from an older fencing token than the LUN's latest.
+    """Check that every write uses a registered key whose fencing token is at least the latest one seen on the LUN.
 
     `luns` maps each group's LUN to its name. Only the array's execution order is used, not timestamps.
     """
@@ -69,9 +69,9 @@ def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -
 def one_writer_per_extent(
     executed: Iterable[ExecutedCommand], extents: Mapping[str, tuple[LunId, Extent]], volumes: Mapping[LunId, str]
 ) -> list[str]:
-    """Check that an extent is written only after it is claimed, and only by the claimant once that node has written.
+    """Check that no extent is written before it is claimed, or by another node once the claimant has written to it.
 
-    A claim is a write to the extent's first block. `extents` maps groups to their blocks, and `volumes` LUNs to names.
+    A claim is a write to the extent's first block. `extents` maps groups to blocks, and `volumes` maps LUNs to names.
     """
     found: list[str] = []
     claimed: dict[str, NodeId] = {}
@@ -101,7 +101,7 @@ def one_writer_per_extent(
 
 
 def one_leader_per_term(facts: Iterable[RecordedFact]) -> list[str]:
-    """Election safety (Raft 5.2): at most one leader is elected in a term."""
+    """Check election safety (Raft 5.2): at most one leader is elected in a term."""
     leaders: dict[str, NodeId] = {}
     found: list[str] = []
     for fact in facts:

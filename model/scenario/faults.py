@@ -20,11 +20,11 @@ class FaultKind(Enum):
     START_FORCED = "start a node's process with forced quorum"
     START_PREVENTED = "start a node's process with prevented quorum: it can join a cluster but not form one"
     START_IGNORING = "start a node's process; if it helps to form the cluster, all groups stay offline"
-    FREEZE = "suspend a node's process (SIGSTOP), now or just before its `amount`-th next effect"
+    FREEZE = "suspend a node's process (SIGSTOP), now or just before effect number `amount`, counted from now"
     THAW = "resume a frozen node's process (SIGCONT)"
     STOP = "stop a node's cluster service gracefully"
     SHUTDOWN = "shut a host down gracefully, moving or saving its VMs first"
-    CRASH = "kill a node's process just before its `amount`-th next effect"
+    CRASH = "kill a node's process just before effect number `amount`, counted from now"
     WIPE = "erase the store of a node that is down"
     PAUSE = "pause a node: it keeps its groups but accepts no new ones"
     DRAIN = "pause a node and move its groups away"
@@ -34,11 +34,11 @@ class FaultKind(Enum):
     ONLINE = "bring a VM online, or retry a failed one"
     HANG_VM = "hang a VM's guest: it stops serving requests and sending heartbeats"
     CRASH_APP = "crash the application in a VM"
-    CORRUPT_OS = "corrupt the operating system of a VM on its disk: it crashes and cannot boot on any node"
-    CORRUPT_APP = "corrupt the application of a VM on its disk: it fails again after every start"
-    INFECT = "infect a VM: it returns wrong replies and infects other VMs on its network"
+    CORRUPT_OS = "corrupt the operating system on a VM's disk: the VM crashes and cannot boot on any node"
+    CORRUPT_APP = "corrupt the application on a VM's disk: the application fails after every start"
+    INFECT = "infect a VM, so that it returns wrong replies and infects other VMs on its network"
     FILL_DISK = "fill the disk of a VM: it rejects further writes"
-    CHECKPOINT_VM = "write a VM to a file, taking it offline meanwhile"
+    CHECKPOINT_VM = "write a VM to a file; the VM is offline during the copy"
     RESTORE_VM = "restore a VM from its latest checkpoint"
     CRASH_VM = "stop a VM as if its worker process had died"
     FAIL_RESOURCE = "simulate the failure of a resource"
@@ -60,14 +60,14 @@ class FaultKind(Enum):
     SLOW_OFF = "make a node take `amount` seconds to turn off a VM"
     PARTITION = "cut the nodes of `side` from all others, but not from the array"
     HEAL = "restore all cut links, or those of one node"
-    LOSS = "drop the fraction `amount` of messages between nodes"
-    DUPLICATION = "deliver the fraction `amount` of calls between nodes a second time, after a delay"
+    LOSS = "drop a fraction (`amount`) of the messages between nodes"
+    DUPLICATION = "deliver a fraction (`amount`) of the calls between nodes a second time, after a delay"
     SLOWDOWN = "multiply the latency between nodes by `amount`"
-    DRIFT = "change the rate of a node's clock by the fraction `amount`"
+    DRIFT = "change the rate of a node's clock by a fraction (`amount`)"
     BUS_KILL = "kill a bus"
     BUS_START = "start a bus"
     SAN_KILL = "kill the array"
-    SAN_CRASH = "kill the array just before its `amount`-th next effect, possibly in the middle of a write"
+    SAN_CRASH = "kill the array just before effect number `amount`, counted from now, possibly during a write"
     SAN_POWER_LOSS = "cut the array's power: unflushed writes may be lost"
     SAN_SLOW = "delay every command to the array by `amount` ms"
     SAN_START = "start the array"
@@ -200,7 +200,7 @@ RESOURCE_FAULTS: Final = (
     FaultKind.FAIL_RESOURCE, FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE, FaultKind.CRASH_RESOURCE,
 )  # fmt: skip
 CHECKPOINT_FAULTS: Final = (FaultKind.CHECKPOINT_VM, FaultKind.RESTORE_VM)
-"""Not allowed for guest nodes: a node restored to an older disk would forget its votes."""
+"""These faults are not allowed for guest nodes, because a node restored from an older disk would forget its votes."""
 GUEST_FAULTS: Final = frozenset(
     {
         FaultKind.KILL, FaultKind.FREEZE, FaultKind.THAW, FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME,
@@ -212,7 +212,7 @@ GUEST_FAULTS: Final = frozenset(
 LAB_WIDE_FAULTS: Final = frozenset(
     {FaultKind.HEAL, FaultKind.REPAIR, FaultKind.LOSS, FaultKind.DUPLICATION, FaultKind.SLOWDOWN, FaultKind.SAN_SLOW}
 )
-"""Without a target, these also affect the links of guest nodes."""
+"""If they have no target, these faults also affect the links of guest nodes."""
 VM_FAULTS: Final = {
     FaultKind.CRASH_VM: "crash",
     FaultKind.HANG_VM: "hang",
@@ -237,10 +237,10 @@ LEADER: Final = "leader"
 A_FOLLOWER: Final = "a follower"
 HOLDER: Final = "holder of the witness"
 OWNER_OF: Final = "owner of "
-"""Followed by the name of a VM."""
+"""This prefix is followed by the name of a VM."""
 ROLE_TARGETS: Final = (LEADER, A_FOLLOWER, HOLDER)
 OTHER_SIDE: Final = "the other side"
-"""In an expectation: the nodes that were not in the `side` of the latest partition."""
+"""In an expectation, this refers to the nodes that were not in the `side` of the latest partition."""
 
 
 class Direction(Enum):

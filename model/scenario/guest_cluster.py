@@ -25,7 +25,7 @@ def guest_names(count: int) -> tuple[str, ...]:
 
 
 def as_guest(group: GroupDefinition) -> GroupDefinition:
-    """Return the VM with the anti-affinity class of guest nodes."""
+    """Return a copy of the VM that has the anti-affinity class used for guest nodes."""
     classes = tuple(dict.fromkeys((*group.policy.anti_affinity_class_names, GUEST_CLUSTER)))
     return replace(group, policy=replace(group.policy, anti_affinity_class_names=classes))
 
@@ -78,7 +78,7 @@ def targets_guests(fault: Fault, guests: ClusterDefinition) -> bool:
 
 
 def merge_observations(hosts: Observation, guests: Observation) -> Observation:
-    """Combine observations of both clusters. Their names overlap only in that guest nodes are VMs of the hosts."""
+    """Combine the observations of both clusters. The only shared names are those of guest nodes, which are also VMs."""
     return Observation(
         {**hosts.groups, **guests.groups},
         {**hosts.nodes, **guests.nodes},

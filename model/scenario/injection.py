@@ -1,4 +1,4 @@
-"""Rules shared by the two fault injectors, so that a scenario means the same in the simulator and on real processes."""
+"""Rules shared by both fault injectors, so that scenarios behave alike in the simulator and on real processes."""
 
 from __future__ import annotations
 
@@ -15,7 +15,7 @@ NODE_FAULTS: Final = frozenset(kind for kind, target in TARGETS.items() if targe
 
 @dataclass(frozen=True, slots=True)
 class NodeRoles:
-    """The nodes that currently have each role, by name. A role that no node has is "".
+    """The name of the node that currently has each role, or "" if no node has it.
 
     Attributes:
         nodes: All nodes of the lab, in id order.
@@ -99,7 +99,7 @@ def action_of(fault: Fault, node: int = 0) -> OperatorAction | None:
 
 
 def readmissions(*, paused: Iterable[int], evicted: Iterable[int], quarantined: Iterable[int]) -> list[OperatorAction]:
-    """Return the requests with which a full repair returns these node ids to service."""
+    """Return the requests that a full repair sends to put these nodes back into service."""
     return [
         *(OperatorAction("set_node_paused", {"node": node, "paused": False}) for node in paused),
         *(OperatorAction("add_node", {"node": node}) for node in evicted),

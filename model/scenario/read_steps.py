@@ -108,7 +108,7 @@ def read_steps(top: Table, hosts: LabNames, guests: LabNames | None) -> tuple[Sc
 
 
 def _check_times(tables: Sequence[Table], steps: Sequence[ScenarioStep]) -> None:
-    """Either every fault has an absolute time or no step has, and times never decrease."""
+    """Check that times never decrease, and that either every fault has an absolute time or no step has one."""
     timed = bool(steps) and steps[0].at_us is not None
     latest = 0
     for table, step in zip(tables, steps, strict=True):
@@ -206,7 +206,8 @@ def _read_expectation(table: Table, hosts: LabNames, guests: LabNames | None) ->
         values[key] = listed = table.get(key, choices=(*known, "all"))
         if "all" in listed and len(listed) > 1:
             table.error(key, f"{key} combines 'all' with names", "use one or the other")
-        if "all" in listed and guests is not None:  # a cluster without a leader reports no groups to expand "all" to
+        # a cluster without a leader reports no groups, so "all" must be expanded here
+        if "all" in listed and guests is not None:
             values[key] = known
     for key in _NODE_LISTS:
         values[key] = table.get(key, choices=(*nodes, OTHER_SIDE) if key == "off" else nodes)
@@ -214,7 +215,9 @@ def _read_expectation(table: Table, hosts: LabNames, guests: LabNames | None) ->
         table.error(None, "node and state must be used together", "set both or neither")
     if "healthy" in table and not values["healthy"]:
         table.error(
-            "healthy", "healthy = false checks nothing", "state what is wrong, with `down` or `node` and `state`"
+            "healthy",
+            "healthy = false checks nothing",
+            "describe the failure with either `down`, or both `node` and `state`",
         )
     elif not any(key in table for key in (*_VM_LISTS, *_NODE_LISTS, "node", "state", "healthy")):
         table.error(None, "there is nothing to check", "add a condition, such as healthy = true")

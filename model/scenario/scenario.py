@@ -28,12 +28,12 @@ class ScenarioError(ValueError):
 class Expectation:
     """Conditions that must become true within `within_s` or, with `hold`, stay true for that long.
 
-    Lists of VMs may be ("all",). `stayed`, `moved` and `restarted` compare with the latest `remember`.
+    Lists of VMs may be ("all",). `stayed`, `moved` and `restarted` are relative to the last `remember` step.
 
     - `online`: VMs that are online and run on exactly one node.
     - `stayed`: VMs with the same owner and fencing token.
-    - `moved`, `restarted`: VMs online with a newer token, on another node or on the same node.
-    - `down`: VMs that run nowhere.
+    - `moved`, `restarted`: VMs that are online with a newer token, on another node or the same node respectively.
+    - `down`: VMs that are not running on any node.
     - `served`, `unserved`: running VMs that do, or do not, serve their clients.
     - `not_on`: nodes that own no online VM. `off`: nodes that run no VM.
     - `node`, `state`: a node's state in the cluster database.

@@ -17,7 +17,7 @@ from .scenario import Expectation, Scenario, ScenarioStep
 
 
 def format_scenario(scenario: Scenario) -> str:
-    """Return the file's text. Parsing it under the same name gives an equal scenario, if the format can express it."""
+    """Return the text of a scenario file. If the format can express the scenario, parsing the text restores it."""
     return "\n".join(_lines(scenario)) + "\n"
 
 

@@ -5,9 +5,9 @@ so a delayed duplicate write is harmless. If a multi-block write is torn, the bl
 never acknowledged; later records overwrite these leftovers. Each record carries the VM's damage flags, and only a
 DAMAGE record can add to them.
 
-`TailSearch` finds the end in a logarithmic number of reads. "Block n holds record n" is true up to the end, and false
-from MAX_GROUP blocks after it. An exponential search followed by bisection finds a boundary, and the chunk before that
-boundary contains the end.
+`TailSearch` finds the end of the journal in a logarithmic number of reads. Block n holds record n up to the end, but
+never from MAX_GROUP blocks after the end. An exponential search followed by bisection finds a point where this stops
+being true, and the chunk before that point contains the end.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ MAX_PAYLOAD_BYTES: Final = 400
 """A record, including its header and checksum, must fit in one block."""
 
 MAX_GROUP: Final = 64
-"""The maximum records per WRITE (32 KiB). Booting relies on this to bound the leftovers of a torn write."""
+"""The maximum number of records per WRITE (32 KiB). This limits the leftovers of a torn write, which boot relies on."""
 
 FIRST_SEQUENCE: Final = 1
 
 BOOT_RESERVE: Final = 1024
-"""Records kept free for boots when a journal is full (at most an eighth of it), so that failover still works."""
+"""Records reserved for boots, so that a VM with a full journal can still fail over. At most an eighth is reserved."""
 
 MAGIC: Final = b"HVCJRNL1"
 
@@ -64,7 +64,7 @@ class RecordKind(IntEnum):
     BOOT = 1  # the VM booted; the first record of its fencing token
     DATA = 2  # a client's payload
     RESUME = 3  # the VM resumed after live migration; the first record of its fencing token
-    SAVED = 4  # the VM's memory was saved to this disk; the last record of its run
+    SAVED = 4  # the VM's memory was saved to this disk; the last record of its fencing token
     RESTORED = 5  # the VM resumed from, and consumed, its saved state; the first record of its fencing token
     DAMAGE = 6  # the VM suffered persistent damage
 
@@ -311,7 +311,7 @@ class TailSearch:
     """Finds the end of a journal. Pass the data for each `next_read` to `feed` until it returns a result."""
 
     def __init__(self, empty: Tail, blocks: int) -> None:
-        """`empty` is the VM's `genesis`, and `blocks` the journal's capacity in records (at least 1)."""
+        """`empty` is the VM's `genesis`, and `blocks` is the journal's capacity in records (at least 1)."""
         self._empty = empty
         self._blocks = blocks
         self._low = 0  # the highest record known to exist
@@ -356,7 +356,7 @@ class TailSearch:
         else:
             self._high = self._from
         if self._low == self._blocks or self._high == self._low + 1:
-            # The chunk's first record is certainly in the chain, and anchors the check of the others.
+            # The first record in the chunk is known to be in the chain, so the others are checked against it.
             last = min(self._blocks, self._low + 1)
             self._from = max(FIRST_SEQUENCE, last - CHUNK_BLOCKS + 1)
             self._count = last - self._from + 1

@@ -28,7 +28,7 @@ class Status(Enum):
 
 
 class SenseKey(IntEnum):
-    """SPC-4 table 48."""
+    """The sense keys of SPC-4 table 48."""
 
     NO_SENSE = 0x0
     NOT_READY = 0x2
@@ -120,7 +120,7 @@ class Read:
 
 @value
 class Write:
-    """WRITE: `data` is a whole number of blocks; with `fua` it is on the medium before GOOD."""
+    """WRITE: `data` is a whole number of blocks. If `fua` is set, the data reaches the medium before GOOD is sent."""
 
     lba: int
     data: bytes
@@ -187,7 +187,7 @@ class Verify:
 
 @value
 class WriteSame:
-    """WRITE SAME: write `block` repeatedly or, with `unmap`, unmap the range.
+    """WRITE SAME: write `block` repeatedly, or unmap the range if `unmap` is set.
 
     If `blocks` is 0, the range extends to the end of the unit.
     """
@@ -222,7 +222,7 @@ class GetLbaStatus:
 
 @value
 class StartStop:
-    """START STOP UNIT: make ready, or stop; with `load` the medium is loaded or ejected."""
+    """START STOP UNIT: start or stop the unit. If `load` is set, also load or eject the medium."""
 
     start: bool
     load: bool = False

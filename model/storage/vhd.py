@@ -26,7 +26,7 @@ DIFFERENCING: Final = 4
 SIZED: Final = frozenset({b"win ", b"qem2", b"d2v ", b"tap\0", b"CTXS"})
 """Creators for which QEMU uses the size field. For others it computes the size from the geometry."""
 
-MAX_VHD_BYTES: Final = 2040 << 30  # a VHD ends at 2040 GiB; larger disks need VHDX
+MAX_VHD_BYTES: Final = 2040 << 30  # the VHD size limit; larger disks need VHDX
 MAX_CHS_SECTORS: Final = 65535 * 16 * 255
 
 _FOOTER: Final = struct.Struct(">8sIIQI4sI4sQQHBBII16sB427x")
@@ -135,7 +135,7 @@ def footer_problem(footer: bytes, lun_blocks: int) -> str | None:
 
 
 def mark_restored(footer: bytes) -> bytes:
-    """Return the footer marked as restored from a file. A VM may start from it whatever fencing token last wrote it."""
+    """Return the footer marked as restored, which lets a VM start no matter which fencing token last wrote the disk."""
     return _marked(footer, RESTORED)
 
 

@@ -44,7 +44,7 @@ class ShareOutcome(Enum):
 
 @value
 class ShareReply:
-    """A reply with the file's current version and, except after a successful write, its contents."""
+    """A reply with the file's current version. It includes the contents, except after a successful write."""
 
     outcome: ShareOutcome
     data: bytes = b""

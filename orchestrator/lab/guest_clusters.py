@@ -22,7 +22,7 @@ from .schema import CLUSTER_KEYS, GUEST_MEMBER_KEYS, LAB_KEYS, NODE_KEYS
 from .storage import vm_noun
 
 MIN_DISK_BYTES: Final = 16 << 20
-"""The minimum disk of a guest node. Its stored state is appended to the VM's journal, which never shrinks."""
+"""The minimum disk size of a guest node. The node's state is appended to the VM's journal, which never shrinks."""
 _ISCSI_ONLY: Final = "ws2008r2"
 
 
@@ -117,7 +117,7 @@ def _with_class(vm: LabVm, name: str) -> LabVm:
 
 
 def _check_ports(top: Table, lab: Lab, users: dict[int, str]) -> None:
-    """Report the lab's ports that are already in `users`, and add the others to it."""
+    """Report the lab's ports that are already in `users`, and add its other ports to `users`."""
     ports: list[tuple[KeyPath, int, str]] = [
         *((("buses", "ports", at), port, f"bus {BUS_NAMES[at]}") for at, port in enumerate(lab.bus_ports)),
         *((("san", "ports", at), port, "the array") for at, port in enumerate(lab.san_ports)),
@@ -134,7 +134,7 @@ def _check_ports(top: Table, lab: Lab, users: dict[int, str]) -> None:
 
 
 def _check_names(tables: Sequence[GuestTable], hosts: Lab, guests: Sequence[Lab]) -> None:
-    """Names must be unique across levels: `hvc` finds clusters by name, and the array identifies nodes by name."""
+    """Check that names are unique across all clusters, because clusters and initiators are looked up by name."""
     clusters = {hosts.name.lower(): "the host cluster"}
     host_names = {node.name.lower() for node in hosts.nodes if node.name}
     for table, guest in zip(tables, guests, strict=True):
@@ -153,7 +153,7 @@ def _check_names(tables: Sequence[GuestTable], hosts: Lab, guests: Sequence[Lab]
 
 
 def _check_disks(tables: Sequence[GuestTable], hosts: Lab, guests: Sequence[Lab]) -> None:
-    """A LUN belongs to one cluster; two clusters that shared it would fence each other."""
+    """Check that each LUN belongs to only one cluster. Two clusters that shared a LUN would fence each other."""
     owners = {lun.id: "the hosts" for lun in hosts.luns}
     sizes = {lun.id: lun.size_bytes for lun in hosts.luns}
     vms = {vm.name: vm for vm in hosts.vms if vm.name}
@@ -172,7 +172,7 @@ def _check_disks(tables: Sequence[GuestTable], hosts: Lab, guests: Sequence[Lab]
 
 
 def _check_paths(table: GuestTable, hosts: Lab, guest: Lab) -> None:
-    """Check that the guest cluster uses only the storage that VMs of its version can reach."""
+    """Check that the guest cluster uses only storage that VMs can reach in its version of Windows Server."""
     for node in table.source.tables("node"):
         name, value = node.values.get("name"), node.values.get("transport")
         transports = value if isinstance(value, list) else [value]

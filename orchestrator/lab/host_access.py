@@ -1,6 +1,6 @@
-"""Lists what a lab does on this machine beyond running hvcluster: commands, outside paths and outside addresses.
+"""Lists the external commands, paths and addresses that a lab uses on this machine.
 
-A lab or scenario file may come from anyone, so commands that start one require `--trust` if this list is not empty.
+A lab or scenario file may come from anyone, so starting such a file requires `--trust` unless this list is empty.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from runtime.witness import blob_account
 from .lab import Lab
 
 _HARMLESS_PROPERTIES: Final = frozenset({"memory_mb", "name", "port"})
-"""Every other resource property is listed, so a new one needs `--trust` until it is added here."""
+"""All other resource properties are reported, so a new property requires `--trust` until it is added here."""
 _ACTIONS: Final = {
     "command_line": "runs the command",
     "script_file": "runs the script",
@@ -43,7 +43,7 @@ class HostAccess:
 
 
 def host_access(lab: Lab) -> list[HostAccess]:
-    """Return the commands, the paths outside the lab's state and the non-loopback addresses of a lab and its guests."""
+    """Return the commands, external paths and non-loopback addresses that a lab and its guest clusters use."""
     found = [] if _is_loopback(lab.bind) else [HostAccess("[network]", "listens at the address", lab.bind)]
     for cluster in (lab, *lab.guests):
         found += _of_storage(cluster)

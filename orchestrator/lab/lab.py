@@ -32,14 +32,14 @@ TIMINGS: Final = ("windows", "lab")
 LAB_TIME_SCALE: Final = 0.1
 
 MIN_LUN_BYTES: Final = 1 << 20
-"""The minimum for a witness's log and snapshot, or for a VHD's footer and journal."""
+"""The smallest LUN that can hold a witness's log and snapshot, or a VHD's footer and journal."""
 MAX_LUN_BYTES: Final = 2040 << 30
 """The largest fixed VHD."""
 
 NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,14}")
 """Cluster and node names are NetBIOS names."""
 RESERVED_NODE_NAMES: Final = ("array", "san", "witness", "switch", "console", "bus-a", "bus-b")
-"""Other processes of a lab use these names for their record, their log or their data directory."""
+"""The lab's other processes use these names for their process records, logs and data directories."""
 VM_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 """VM names exclude characters that are special in MQTT topics or on command lines."""
 
@@ -116,7 +116,7 @@ class LabVm:
 
 @dataclass(frozen=True, slots=True)
 class Lab:
-    """Everything needed to start a lab. Ports that are 0 are chosen at start."""
+    """Everything needed to start a lab. A port of 0 is replaced by a free port when the lab starts."""
 
     name: str
     nodes: tuple[LabNode, ...]
@@ -226,7 +226,7 @@ def parse_size(text: str) -> int | None:
 
 
 def format_size(size: int) -> str:
-    """Format a size in bytes with the largest unit that is exact."""
+    """Format a size in bytes, using the largest unit that divides it exactly."""
     for unit, shift in (("TiB", 40), ("GiB", 30), ("MiB", 20), ("KiB", 10)):
         if size >= 1 << shift and size % (1 << shift) == 0:
             return f"{size >> shift} {unit}"
@@ -241,7 +241,7 @@ def count(number: int, what: str, many: str = "") -> str:
 def votes_at_start(lab: Lab) -> tuple[int, int]:
     """Return the total votes and the witness's votes once every node is up.
 
-    With a dynamic witness the total is odd: for an even number of nodes, either the witness votes or one node does not.
+    A dynamic witness keeps the total odd: with an even number of nodes, either the witness votes or one node does not.
     """
     nodes = sum(node.weight for node in lab.nodes if not node.outside)
     odd = lab.properties.dynamic_quorum and lab.properties.dynamic_witness

@@ -26,7 +26,7 @@ _NETBIOS: Final = (NAME, "a letter followed by up to 14 letters, digits or hyphe
 _GROUP_NAME: Final = Key(
     str,
     "",
-    "Must be unique among VMs and roles.",
+    "The name of the VM or role. It must be unique among all VMs and roles.",
     pattern=(VM_NAME, "up to 64 letters, digits, '.', '_' or '-'"),
     required=True,
 )
@@ -43,7 +43,7 @@ CLUSTER_KEYS: Final[Schema] = {
     "timing": Key(
         str,
         "windows",
-        f"With lab, `time_scale` defaults to {LAB_TIME_SCALE} and `connection_loss_detection` to true.",
+        f"If set to `lab`, `time_scale` defaults to {LAB_TIME_SCALE} and `connection_loss_detection` defaults to true.",
         choices=TIMINGS,
     ),
     "time_scale": PROPERTY_KEYS["time_scale"],
@@ -52,36 +52,44 @@ CLUSTER_KEYS: Final[Schema] = {
     ),
 }
 NODE_KEYS: Final[Schema] = {
-    "name": Key(str, "", "The host name; must be unique.", pattern=_NETBIOS, required=True),
-    "id": Key(int, None, "The node id; must be unique.", (1, MAX_NODES), default_text="lowest free id"),
-    "weight": Key(int, 1, "NodeWeight: 0 removes the node's vote. At least one node must vote.", (0, 1)),
-    "outside": Key(bool, False, "The host runs but is not a cluster member until it is added."),
-    "memory_mb": Key(int, 0, "Memory available to VMs; 0 means unlimited.", (0, MAX_MEMORY_MB)),
-    "processors": Key(int, 0, "Logical processors, used for balancing; 0 ignores processor load.", (0, MAX_PROCESSORS)),
+    "name": Key(str, "", "The host name, which must be unique.", pattern=_NETBIOS, required=True),
+    "id": Key(int, None, "The node id, which must be unique.", (1, MAX_NODES), default_text="lowest free id"),
+    "weight": Key(int, 1, "The node's NodeWeight; 0 removes its vote. At least one node must have a vote.", (0, 1)),
+    "outside": Key(bool, False, "If true, the host runs but is not a cluster member until it is added."),
+    "memory_mb": Key(int, 0, "The memory available to VMs; 0 means unlimited.", (0, MAX_MEMORY_MB)),
+    "processors": Key(
+        int,
+        0,
+        "The number of logical processors, used for balancing. If it is 0, processor load is ignored.",
+        (0, MAX_PROCESSORS),
+    ),
     "site": Key(str, "", "The node's site (ws2016 and later). VMs fail over within their site if possible."),
     "rack": Key(str, "", "The node's rack within its site (ws2016 and later)."),
     "chassis": Key(str, "", "The node's chassis within its rack (ws2016 and later)."),
     "transport": Key(
         str,
         (Transport.FC,),
-        "The transport to the array: one value for all paths, or one per path.",
+        "The transport used to reach the array. Give one value for all paths, or one value per path.",
         choices=enum_choices(Transport),
         many=True,
         or_one=True,
     ),
 }
 _LUN_KEYS: Final[Schema] = {
-    "id": Key(int, None, "The LUN number; must be unique in the file.", _LUNS, required=True),
+    "id": Key(int, None, "The LUN number, which must be unique in the file.", _LUNS, required=True),
     "size": Key(
         str,
         None,
-        "An integer with B, KiB, MiB, GiB or TiB: 1 MiB to 2040 GiB, in multiples of 512 bytes.",
+        (
+            "The size as an integer and a unit (B, KiB, MiB, GiB or TiB). It must be a multiple of 512 bytes "
+            "between 1 MiB and 2040 GiB."
+        ),
         required=True,
     ),
 }
 _VOLUME_KEYS: Final[Schema] = {
-    "name": Key(str, "", "Must be unique among volumes.", pattern=_VOLUME_NAME, required=True),
-    "lun": Key(int, None, "The volume's LUN; nothing else may use it.", _LUNS, required=True),
+    "name": Key(str, "", "The volume name, which must be unique.", pattern=_VOLUME_NAME, required=True),
+    "lun": Key(int, None, "The LUN that holds the volume. It cannot be used for anything else.", _LUNS, required=True),
 }
 _WITNESS_KEYS: Final[Schema] = {
     "kind": Key(
@@ -90,29 +98,38 @@ _WITNESS_KEYS: Final[Schema] = {
         "The witness type. A cloud witness requires ws2016 or later.",
         choices=("disk", *enum_choices(FileWitnessKind)),
     ),
-    "lun": Key(int, None, "The LUN of a disk witness; nothing else may use it.", _LUNS),
+    "lun": Key(int, None, "The LUN of a disk witness. It cannot be used for anything else.", _LUNS),
     "port": Key(int, 0, "The port of the lab's own file share or cloud witness; 0 picks a free port.", _PORTS),
     "account": Key(
-        str, "", "Cloud witness only: a file with an Azure Blob connection string, relative to the lab file."
+        str,
+        "",
+        (
+            "For a cloud witness, a file that contains an Azure Blob connection string. The path is relative "
+            "to the lab file."
+        ),
     ),
-    "directory": Key(str, "", "File share witness only: a directory on a mounted share, relative to the lab file."),
+    "directory": Key(
+        str, "", "For a file share witness, a directory on a mounted share. The path is relative to the lab file."
+    ),
 }
 _OWNER_KEYS: Final[Schema] = {
-    "owner": Key(str, None, "The node that runs it first.", default_text="first preferred owner, or round robin"),
-    "preferred": Key(str, (), "Preferred owners, in order.", many=True),
-    "possible": Key(str, (), "The only nodes that may run it.", many=True, default_text="all nodes"),
+    "owner": Key(str, None, "The initial owner node.", default_text="first preferred owner, or round robin"),
+    "preferred": Key(str, (), "The preferred owners, in order of preference.", many=True),
+    "possible": Key(
+        str, (), "The possible owners. No other node may run the VM or role.", many=True, default_text="all nodes"
+    ),
 }
 _VM_KEYS: Final[Schema] = {
     "name": _GROUP_NAME,
     "lun": Key(int, None, "The VM's own LUN. Required unless `volume` is set.", _LUNS),
     "volume": Key(str, None, "The Cluster Shared Volume that stores the VM's VHD."),
-    "size": Key(str, "1 MiB", "The size of the VHD on a volume: 128 KiB to 1 TiB."),
+    "size": Key(str, "1 MiB", "The size of the VHD if it is on a volume, from 128 KiB to 1 TiB."),
     **_OWNER_KEYS,
     "port": Key(int, 0, "The port on the virtual switch that clients connect to; 0 picks a free port.", _PORTS),
     "resiliency_period_ms": Key(
         int,
         None,
-        "How long the VM stays on an isolated node; 0 fails over immediately.",
+        "How long the VM stays on an isolated node. If it is 0, the VM fails over immediately.",
         (0, 86_400_000),
         default_text="`resiliency_default_period_ms`",
     ),
@@ -126,33 +143,61 @@ _GROUP_KEYS: Final[Schema] = {
     ),
     **_OWNER_KEYS,
     **{name: key for name, key in POLICY_KEYS.items() if name not in _VM_ONLY},
-    "resource": Key(dict, (), "A resource of the role. A role needs at least one.", many=True, keys=RESOURCE_KEYS),
+    "resource": Key(
+        dict, (), "A resource of the role. Every role needs at least one resource.", many=True, keys=RESOURCE_KEYS
+    ),
 }
 _BUS_KEYS: Final[Schema] = {
-    "kind": Key(str, "auto", "The MQTT broker. With auto, Mosquitto is used if it is installed.", choices=BUS_KINDS),
+    "kind": Key(
+        str,
+        "auto",
+        "The MQTT broker to use. If set to `auto`, Mosquitto is used when it is installed.",
+        choices=BUS_KINDS,
+    ),
     "ports": Key(
-        int, None, "Two ports, one per network; 0 picks a free port.", _PORTS, many=True, default_text="free ports"
+        int,
+        None,
+        "The two TCP ports, one for each network; 0 picks a free port.",
+        _PORTS,
+        many=True,
+        default_text="free ports",
     ),
 }
 _SAN_KEYS: Final[Schema] = {
     "paths": Key(
         int,
         None,
-        "The number of array ports. Every node has one path to each.",
+        "The number of array ports. Every node has one path to each port.",
         (1, MAX_PATHS),
         default_text="1, or the length of `ports`",
     ),
-    "ports": Key(int, None, "One port per path; 0 picks a free port.", _PORTS, many=True, default_text="free ports"),
-    "metrics_port": Key(int, None, "The port of the array's Prometheus metrics.", (1, 65535)),
-    "aptpl": Key(bool, True, "Whether reservations can persist through power loss. If false, the array rejects APTPL."),
+    "ports": Key(
+        int, None, "The TCP port of each path; 0 picks a free port.", _PORTS, many=True, default_text="free ports"
+    ),
+    "metrics_port": Key(int, None, "The port on which the array serves Prometheus metrics.", (1, 65535)),
+    "aptpl": Key(
+        bool,
+        True,
+        "Whether reservations can persist through a power loss. If false, the array rejects commands that set APTPL.",
+    ),
 }
 _ISCSI_KEYS: Final[Schema] = {
     "port": Key(int, 0, "The portal's port; 0 picks a free port.", _PORTS),
     "luns": Key(int, None, "The LUNs to expose.", _LUNS, many=True, default_text="all LUNs"),
     "initiators": Key(
-        str, (ANY_INITIATOR,), "The names of the initiators that may see them; `*` matches any.", many=True
+        str,
+        (ANY_INITIATOR,),
+        "The names of the initiators that may access the exposed LUNs; `*` matches any name.",
+        many=True,
     ),
-    "chap": Key(str, "", "A file with one `NAME SECRET` line per initiator, relative to the lab file. Enables CHAP."),
+    "chap": Key(
+        str,
+        "",
+        (
+            "Enables CHAP, using a file that has one `NAME SECRET` line per initiator. The path is relative to the "
+            "lab file."
+        ),
+    ),
 }
 _NETWORK_KEYS: Final[Schema] = {"bind": Key(str, "127.0.0.1", "The local address that all processes listen on.")}
 
@@ -160,12 +205,15 @@ _COMMON: Final[Schema] = {
     "properties": Key(
         dict,
         None,
-        "Windows cluster properties, in snake case and with a unit. `time_scale` multiplies all durations.",
+        (
+            "Windows cluster properties. Their names are in snake case, and durations end in a unit. All "
+            "durations are multiplied by `time_scale`."
+        ),
         keys={name: key for name, key in PROPERTY_KEYS.items() if name not in CLUSTER_KEYS},
     ),
     "lun": Key(dict, (), "A logical unit on the array, stored as a sparse file.", many=True, keys=_LUN_KEYS),
     "witness": Key(dict, None, "The quorum witness. Without one, the cluster uses Node Majority.", keys=_WITNESS_KEYS),
-    "group": Key(dict, (), "A role made of resources, with a LUN of its own.", many=True, keys=_GROUP_KEYS),
+    "group": Key(dict, (), "A role that consists of resources and has its own LUN.", many=True, keys=_GROUP_KEYS),
     **PLACEMENT_KEYS,
 }
 GUEST_MEMBER_KEYS: Final[Schema] = {
@@ -174,7 +222,7 @@ GUEST_MEMBER_KEYS: Final[Schema] = {
     "transport": replace(
         NODE_KEYS["transport"],
         default=(Transport.ISCSI,),
-        description="The transport to the shared disks. VMs cannot use SAS; fc needs ws2012 or later.",
+        description="The transport to the shared disks. VMs cannot use `sas`, and `fc` requires ws2012 or later.",
     ),
 }
 """The keys that configure a guest node as a cluster member; its other keys configure its VM."""
@@ -197,21 +245,33 @@ GUEST_CLUSTER_KEYS: Final[Schema] = {
     **_COMMON,
 }
 LAB_KEYS: Final[Schema] = {
-    "cluster": Key(dict, None, "The cluster's name, version and speed.", keys=CLUSTER_KEYS),
-    "node": Key(dict, (), f"A Hyper-V host. A lab has 1 to {MAX_NODES}.", many=True, keys=NODE_KEYS),
+    "cluster": Key(dict, None, "The cluster's name, Windows Server version and timing.", keys=CLUSTER_KEYS),
+    "node": Key(dict, (), f"A Hyper-V host. A lab has 1 to {MAX_NODES} hosts.", many=True, keys=NODE_KEYS),
     "vm": Key(dict, (), "A highly available virtual machine.", many=True, keys=_VM_KEYS),
     **_COMMON,
     "volume": Key(
-        dict, (), "A Cluster Shared Volume. VMs are allocated on it in file order.", many=True, keys=_VOLUME_KEYS
+        dict,
+        (),
+        "A Cluster Shared Volume. Its space is allocated to VMs in the order in which they appear in the file.",
+        many=True,
+        keys=_VOLUME_KEYS,
     ),
     "buses": Key(dict, None, "The two heartbeat networks, A and B.", keys=_BUS_KEYS),
     "san": Key(dict, None, "The SAN array.", keys=_SAN_KEYS),
-    "iscsi": Key(dict, None, "If present, opens an iSCSI portal for initiators outside the lab.", keys=_ISCSI_KEYS),
+    "iscsi": Key(
+        dict,
+        None,
+        "If this table is present, the array opens an iSCSI portal for initiators outside the lab.",
+        keys=_ISCSI_KEYS,
+    ),
     "network": Key(dict, None, "Network settings of the lab's processes.", keys=_NETWORK_KEYS),
     "guest_cluster": Key(
         dict,
         (),
-        "A cluster whose nodes are VMs of this lab. It uses the hosts' array, and supports only a disk witness.",
+        (
+            "A cluster whose nodes are VMs in this lab. It uses the same array as the hosts, and its witness "
+            "can only be a disk."
+        ),
         many=True,
         keys=GUEST_CLUSTER_KEYS,
     ),

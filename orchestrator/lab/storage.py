@@ -24,7 +24,7 @@ FIRST_BLOCK: Final = 1  # block 0 stays unused, so that it is never mistaken for
 
 
 def vm_noun(top: Table) -> str:
-    """Return what messages call a VM of this cluster: in a guest cluster it is a role."""
+    """Return the word that messages use for a VM of this cluster. In a guest cluster, the word is "role"."""
     return "role" if top.path else "VM"
 
 
@@ -101,7 +101,7 @@ def read_volumes(top: Table, luns: Collection[LunId], witness: LunId | None) -> 
 def allocate_extents(
     top: Table, vms: list[LabVm], volumes: Mapping[str, VolumeDefinition], luns: list[LabLun]
 ) -> list[LabVm]:
-    """Return the VMs, with those on a volume allocated consecutively in file order."""
+    """Return the VMs after allocating consecutive extents, in file order, to those that are on a volume."""
     capacity = {lun.id: lun.blocks for lun in luns}
     next_block: dict[LunId, int] = {}
     allocated = list(vms)
@@ -144,7 +144,7 @@ def check_vm_disks(top: Table, luns: Collection[LunId], vms: list[LabVm], volume
 
 
 def check_transports(top: Table, nodes: list[LabNode], paths: int, roles: Sequence[GroupDefinition]) -> None:
-    """Check the number of transports, and that possible owners of a resource that uses a disk have an iSCSI path."""
+    """Check the number of transports, and that every possible owner of a disk-backed resource has an iSCSI path."""
     for table in top.tables("node"):
         listed = table.values.get("transport")
         if isinstance(listed, list) and len(listed) not in (1, paths):

@@ -40,7 +40,7 @@ size = "64 MiB"
 
 [[lun]]
 id = 2                     # holds D1.vhd
-size = "16 GiB"            # sparse: only written blocks use space; `hvc probe` fills it in 7.7 days
+size = "16 GiB"            # sparse: only written blocks use space; `hvc probe` takes 7.7 days to fill it
 
 [witness]
 lun = 1                    # remove [witness] for Node Majority

@@ -72,7 +72,7 @@ def _read_account(table: Table, kind: FileWitnessKind | None) -> Path | None:
 
 
 def _read_directory(table: Table, kind: FileWitnessKind | None) -> Path | None:
-    """The directory must exist: creating it would hide a share that is not mounted."""
+    """Read the witness directory. It must already exist, because creating it would hide an unmounted share."""
     directory = read_path(table, "directory")
     if directory is None:
         return None

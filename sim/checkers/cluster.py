@@ -141,10 +141,10 @@ class ClusterChecker(Watcher):
     # No VMs without quorum
 
     def cut_off(self, side: tuple[NodeId, ...], since: int, bound: int) -> None:
-        """Check that a partition that has outlasted every lease and arbitration runs no VMs without quorum.
+        """Check that a partition without quorum runs no VMs once all leases and arbitrations have ended.
 
         A VM may run until its resiliency period ends, counted from `since + bound` (microseconds). The partition has
-        quorum if any configuration known to one of its nodes says so.
+        quorum if it is a majority of any configuration that one of its nodes knows.
         """
         machines = [self._world.machines[node] for node in side]
         running = [(machine, names) for machine in machines if (names := self._outlived(machine, since + bound))]
@@ -235,9 +235,9 @@ class ClusterChecker(Watcher):
         return not memory or memory - used >= group.definition.memory_mb
 
     def problems(self) -> list[str]:
-        """Check liveness: return what the cluster could have recovered by itself and has not.
+        """Check liveness: return the problems that the cluster could have recovered from by itself, but has not.
 
-        This excuses dead nodes, failed groups and a quorum that is lost for good. Health is `model.cluster.health`.
+        Dead nodes, failed groups and a permanently lost quorum are ignored. For health, see `model.cluster.health`.
         """
         found: list[str] = []
         running: dict[str, list[NodeId]] = {}

@@ -1,6 +1,6 @@
 """Records the committed log of each force epoch, for use by the Raft and vote checkers.
 
-Raft's invariants hold only within a force epoch. Forcing quorum starts a new log based on the forced node's own;
+Raft's invariants hold only within a force epoch. Forcing quorum starts a new log based on the forced node's log;
 entries committed by another partition are not part of it.
 """
 
@@ -44,7 +44,7 @@ class CommittedLog:
         return self.committed[-1] if self.committed else None
 
     def quorums_at(self, index: int) -> tuple[int, Quorums]:
-        """Return the configurations in effect at `index`, preceded by the index at which they took effect."""
+        """Return the index at which the configurations at `index` took effect, and those configurations."""
         return next(row for row in reversed(self.configurations) if row[0] <= index)
 
     def until(self, index: int) -> CommittedLog:
@@ -82,7 +82,7 @@ class CommittedLogs:
         return epoch_of(term) in self._of
 
     def with_entry(self, index: int, term: int) -> CommittedLog | None:
-        """Return any log that contains the entry. All such logs are identical up to it."""
+        """Return any log that contains the entry. All such logs are identical up to that entry."""
         if index < FIRST:
             return self._of[0]
         for history in self._of.values():

@@ -18,7 +18,7 @@ class DiskState:
         self.claimed = 0  # newest fencing token that claimed the extent
         self.claims: set[int] = set()  # all fencing tokens that claimed it
         self.claimed_at = 0  # the volume's command count at the last claim
-        self.keys: dict[int, int] = {}  # reservation key -> newest fencing token that wrote under it
+        self.keys: dict[int, int] = {}  # reservation key -> newest fencing token that wrote with that key
         self.holders: set[int] = set()  # keys that have ever held the reservation
         self.fence = 0
         self.forgot = 0
@@ -36,10 +36,10 @@ class DiskState:
         self.taken: dict[str, int] = {}  # command count at each initiator's last reserve or preempt
 
     def is_open_to(self, generation: Generation) -> bool:
-        """Return True if an older generation may take the disk: the one exception to a single writer.
+        """Return True if an older fencing token may take the disk. This is the only exception to the one-writer rule.
 
-        It needs both forced quorum and an array without APTPL that has forgotten the forced side's reservation. The
-        other side still has quorum and cannot know of the newer owner. Its VM reads the journal and writes nothing; a
-        role has no journal and is not protected.
+        It requires forced quorum, and an array without APTPL that has lost the forced partition's reservation. The
+        other partition still has quorum and cannot know about the newer owner. A VM there reads the journal and then
+        writes nothing, but a role has no journal and is not protected.
         """
         return self.forgot == self.fence and epoch_of_generation(generation) < epoch_of_generation(self.fence)

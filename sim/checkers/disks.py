@@ -133,7 +133,7 @@ class DiskChecker:
         disk.holders.update(key for nexus, key in image.registrations if nexus == image.holder)
 
     def _registers(self, disk: DiskState, key: ReservationKey | None) -> None:
-        """Check that step 1 precedes step 2: a node stops its older VM of the group before it registers."""
+        """Check that step 1 precedes step 2: a node stops any earlier instance of the VM before it registers."""
         machine = self._world.machines.get(key.node) if key is not None else None
         sim = machine.guests.get(disk.group) if machine is not None else None
         if key is not None and sim is not None and sim.generation < key.generation:
@@ -239,7 +239,7 @@ class DiskChecker:
                 f"after it was handed over to generation {disk.handed + 1}"
             )
         if sequence > len(disk.tails):
-            raise self._violation(f"record {sequence} of {disk.group} follows a gap after {len(disk.tails) - 1}")
+            raise self._violation(f"{disk.group} is missing records between {len(disk.tails) - 1} and {sequence}")
         problem = follow_problem(disk.tails[-1], record)
         if problem is not None:
             raise self._violation(f"record {sequence} of {disk.group} breaks the chain: {problem}")
@@ -267,10 +267,10 @@ class DiskChecker:
     # VM lifecycle
 
     def vm_started(self, machine: NodeProcess, start: StartVm) -> None:
-        """Check that a fencing token boots only once, and only after the disk was reserved for it.
+        """Check that a VM boots only once per fencing token, and only after the disk was reserved for that token.
 
-        A newer owner may already hold the disk: a node that froze between reserving and booting continues when it
-        thaws, and the array then rejects its VM's writes.
+        A newer owner may already hold the disk. A node that froze between reserving and booting continues when it
+        resumes, and the array then rejects its VM's writes.
         """
         boot = (start.group, start.generation)
         if boot in self._boots:
@@ -304,7 +304,7 @@ class DiskChecker:
             raise self._violation(f"generation {generation} of {group} resumed after it was handed over")
 
     def ended(self, group: str, generation: Generation) -> None:
-        """Record that the owner reported this fencing token as offline or failed."""
+        """Record that the owner reported the group as offline or failed under this fencing token."""
         self._ended.add((group, generation))
 
     def begun(self, fact: Fact) -> None:
@@ -314,7 +314,7 @@ class DiskChecker:
             raise self._violation(f"node {fact.node} restarts generation {boot[1]} of {boot[0]}, which has ended")
 
     def has_booted(self, group: str, generation: Generation) -> bool:
-        """Return True if the fencing token wrote its boot record or, for a role, reserved the disk."""
+        """Return True if a boot record was written with this fencing token or, for a role, if the disk was reserved."""
         if self._roles.has_disk(group, generation):
             return True
         return generation in self._by_group[group].generations

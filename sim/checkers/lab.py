@@ -19,7 +19,7 @@ from sim.world.world import World
 from .cluster import ClusterChecker
 
 MARGIN_US = 12 * US_PER_S
-"""Allowance for what follows failure detection and arbitration: elections, restarts and successive vote changes."""
+"""Extra time for the steps after failure detection and arbitration: elections, restarts and vote changes."""
 
 
 class Disturbances:
@@ -41,7 +41,7 @@ class Disturbances:
         self._disturbed_at = self._world.now
 
     def _since(self) -> int:
-        """Return the time since which nothing has been wrong, or the current time if something is."""
+        """Return the time at which the lab last became fault-free, or the current time if a fault is still active."""
         world, network = self._world, self._world.network
         wrong = (
             network.bus_cut
@@ -66,7 +66,7 @@ class Disturbances:
         return max(self._disturbed_at, *(machine.died_at for machine in machines))
 
     def quorum_lost(self, fact: Fact) -> str:
-        """Return a violation message if this loss of quorum was unnecessary, else ""."""
+        """Return a violation message if this loss of quorum was unnecessary, or "" otherwise."""
         world = self._world
         timing = world.machines[fact.node].timing
         bound = timing.detection + timing.regroup + timing.longest_arbitration + MARGIN_US

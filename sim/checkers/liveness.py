@@ -136,10 +136,10 @@ LED_EVERY_US: Final = US_PER_S
 SIMULTANEOUS_US: Final = US_PER_S // 10
 """Faults this close together, such as a rack losing power, count as one disturbance."""
 MARGIN_US: Final = 12 * US_PER_S
-"""Allowance for what follows failure detection and arbitration: elections, restarts and admissions."""
+"""Extra time for the steps after failure detection and arbitration: elections, restarts and admissions."""
 
 _Conditions: TypeAlias = tuple[frozenset[NodeId], frozenset[NodeId], tuple[object, ...]]
-"""The healthy nodes, those of them that can use the witness, and any other state that could unseat a leader."""
+"""The healthy nodes, the subset that can use the witness, and any other state that could unseat a leader."""
 
 
 class MajorityChecker:
@@ -167,7 +167,7 @@ class MajorityChecker:
             self._poll()
 
     def _poll(self) -> None:
-        """Run the check. Also called before every fault, so that no state between two faults is missed."""
+        """Run the check. This is also called before every fault, so that no state between two faults is missed."""
         world = self._world
         conditions = self._observe()
         timing = next(iter(world.machines.values())).timing
@@ -196,11 +196,10 @@ class MajorityChecker:
             )
 
     def _needs_evicted(self, conditions: _Conditions, votes: Configuration) -> bool:
-        """Return True if only an evicted node could lead, because no other reaches the witness or has the newest
-        entry.
+        """Return True if only an evicted node could lead.
 
-        Eviction is read from the newest log, because restarted nodes without a leader have applied only their
-        snapshots.
+        This is the case if no other node can reach the witness or has the newest entry. Evictions are read from the
+        newest log, because restarted nodes without a leader have applied only their snapshots.
         """
         nodes, users, _ = conditions
         logs = (self._world.machines[node].core.state.log for node in sorted(nodes))
@@ -216,8 +215,8 @@ class MajorityChecker:
         """Check that a node does not lose quorum when others fail, if the survivors are a majority.
 
         Only the first disturbance after a long quiet period is checked, because a node that was cut off earlier may be
-        out of date. A witness that only some nodes can use helps elect a new leader but cannot save the old leader's
-        lease.
+        out of date. A witness that only some nodes can use helps elect a new leader but cannot preserve the old
+        leader's lease.
         """
         world, machine = self._world, self._world.machines[fact.node]
         nodes, users, _ = conditions = self._observe()

@@ -18,8 +18,8 @@ class PreVoteChecker:
     def __init__(self, world: World) -> None:
         self._world = world
         self._violation = world.violation
-        self._began: dict[tuple[NodeId, int], Instant] = {}  # start of each run, on the node's own clock
-        self._requested: dict[tuple[NodeId, int], tuple[int, int]] = {}  # run -> (term, time) of its last pre-vote
+        self._began: dict[tuple[NodeId, int], Instant] = {}  # when each incarnation started, on the node's own clock
+        self._requested: dict[tuple[NodeId, int], tuple[int, int]] = {}  # incarnation -> (term, time) of last pre-vote
         self._takes_over: dict[NodeId, int] = {}  # target of a leadership transfer -> term
         self._granted: dict[tuple[NodeId, NodeId], int] = {}  # (candidate, voter) -> term
         self._route_up_at: dict[tuple[NodeId, object], int] = {}  # (node, peer) -> time the route came up
@@ -43,7 +43,7 @@ class PreVoteChecker:
         self._promised(machine, candidate, transfer=self._takes_over.get(candidate) == term)
 
     def abstained(self, machine: NodeProcess, candidate: NodeId, term: int) -> None:
-        """Record an abstention: the candidate need not wait for this node's pre-vote."""
+        """Record an abstention, which means that the candidate need not wait for this node's pre-vote."""
         self._granted[candidate, machine.node] = term
 
     def _promised(self, machine: NodeProcess, candidate: NodeId, *, transfer: bool) -> None:
@@ -69,7 +69,7 @@ class PreVoteChecker:
         self._route_up_at[fact.node, fact.get("peer")] = self._world.now
 
     def challenged(self, fact: Fact) -> None:
-        """Check that a candidate challenges for the witness only with the pre-vote of every voter it can reach."""
+        """Check that a candidate challenges for the witness only after every reachable voter granted its pre-vote."""
         machine = self._world.machines[fact.node]
         core, request = machine.core, self._requested.get((machine.node, machine.run_id))
         if request is None or core.witness is None or not core.witness.arbitrating:

@@ -241,7 +241,7 @@ class RaftChecker:
     def _committed_by(self, core: NodeCore, before: Quorums, done: int) -> None:
         """Check that a leader commits only entries of its own term that a quorum has saved (Raft 5.4.2).
 
-        The quorum may be of a configuration in effect before the event, or of one that the event introduced.
+        The quorum may come from a configuration that was in effect before the event, or from one introduced by it.
         """
         log = core.state.log
         index = core.state.commit

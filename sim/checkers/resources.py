@@ -1,7 +1,7 @@
-"""Checks roles with resources: the disk comes online first, dependencies are respected, and one fencing token runs at
-a time.
+"""Checks roles that consist of resources.
 
-The checks use resource calls, the resource monitors and the cluster database, never a node's own view.
+The disk must come online first, dependencies must be respected, and only one fencing token may be active at a time. The
+checks use resource calls, the resource monitors and the cluster database, never a node's own view.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ class ResourceChecker:
             self._reserved.add((group, Generation(int(fact.get("generation") or 0)), fact.node))
 
     def has_disk(self, group: str, generation: Generation) -> bool:
-        """Return True if the role's disk was reserved with this fencing token, which it needs to be Online."""
+        """Return True if the role's disk was reserved with this fencing token. A role cannot be Online otherwise."""
         return any((group, generation) == each[:2] for each in self._reserved)
 
     def called(self, machine: NodeProcess, call: CallResource, others: dict[str, Generation]) -> None:

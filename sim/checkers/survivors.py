@@ -113,7 +113,7 @@ class SurvivorChecker:
         return log
 
     def _logs(self) -> dict[NodeId, _Log]:
-        """Return the saved logs, or none at all while the nodes are in different force epochs."""
+        """Return the saved logs. The result is empty while the nodes are in different force epochs."""
         machines = self._world.machines.values()
         logs = {machine.node: self._log(machine) for machine in machines if machine.saved.snapshot is not None}
         epochs = {epoch_of(log.last[0]) for log in logs.values()} | {
@@ -190,7 +190,7 @@ class SurvivorChecker:
     def _ways(
         self, logs: dict[NodeId, _Log], candidates: list[tuple[tuple[int, int], Quorums, NodeId]]
     ) -> list[tuple[int, int, int]]:
-        """Return the possible election wins as (candidate bit, bits of the voters it would get, votes needed)."""
+        """Return each way to win an election as (candidate's bit, bitmask of its voters, votes needed)."""
         ways: list[tuple[int, int, int]] = []
         for last, quorums, node in candidates:
             willing = _bits([other for other, log in logs.items() if log.last <= last])

@@ -109,7 +109,7 @@ class VolumeChecker:
                 )
 
     def online(self, disk: DiskState, generation: int) -> None:
-        """Check that the fencing token claimed its extent, and that the keys of older writers are gone."""
+        """Check that the extent was claimed with this fencing token, and that the keys of older writers are gone."""
         if generation not in disk.claims:
             raise self._violation(f"generation {generation} of {disk.group} is online but has not claimed its extent")
         for nexus, key in self._world.array.core.image_of(self._lun).registrations:
@@ -117,11 +117,11 @@ class VolumeChecker:
             if wrote is not None and wrote < disk.fence and self._registered.get(nexus, 0) < disk.claimed_at:
                 raise self._violation(
                     f"{disk.group} is online under generation {disk.fence}, but {nexus} is still registered with "
-                    f"key {key:016x}, under which generation {wrote} wrote"
+                    f"key {key:016x}, which fencing token {wrote} used for writes"
                 )
 
     def written(self, lba: int, data: bytes) -> DiskState:
-        """Check that a write stays within one VM's extent and that claims only increase. Return that VM's disk."""
+        """Check that a write stays within one extent and that claims never use an older token. Return the VM's disk."""
         disk = self._at(lba)
         assert disk.extent is not None, "a disk on a volume has an extent"
         if lba + len(data) // BLOCK_BYTES > disk.extent.end:

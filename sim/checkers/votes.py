@@ -1,4 +1,4 @@
-"""Checks voter configuration changes: one voter at a time, one change at a time, and no vote removed for being slow."""
+"""Checks vote changes: each affects one voter, only one is pending, and no voter loses its vote just for being slow."""
 
 from __future__ import annotations
 
@@ -72,7 +72,7 @@ class VoteChecker:
                 )
 
     def _keeps_third_vote(self, machine: NodeProcess, entry: Entry, command: Configure) -> None:
-        """Check that, of two nodes and a witness, a node loses its vote only to an operator or with its store."""
+        """Check that with two nodes and a witness, a node loses its vote only by operator action or after a wipe."""
         state, database, new = machine.core.state, machine.core.replica.database, command.configuration
         if not command.provisional or entry.term != state.term or entry.index <= state.commit:
             return
@@ -99,8 +99,9 @@ class VoteChecker:
         return known
 
     def committed(self, entry: Entry, command: Configure, history: CommittedLog, begins: bool) -> None:
-        """Check that a committed change affects one voter. The first change of a force epoch leaves only the forced
-        node.
+        """Check that a committed change affects only one voter.
+
+        The exception is the first change of a force epoch, which leaves the forced node as the only voter.
         """
         configuration = command.configuration
         quorums = history.configurations[-1][1]

@@ -1,7 +1,7 @@
 """Checks writes to the witness: one vote per term, terms that never decrease, and no rollback to older entries.
 
-The checkers read the LUN of a disk witness, or the file of a file share or cloud witness, as a node that wins
-arbitration would. The database image on a disk witness must also be complete.
+The checkers read the LUN of a disk witness, or the file of a file share or cloud witness, just as a node would after
+winning arbitration. The database image on a disk witness must also be complete.
 """
 
 from __future__ import annotations
@@ -175,7 +175,7 @@ class DiskWitnessChecker:
             if epoch != header.epoch:
                 raise self._violation(f"a record of image {epoch} was written into image {header.epoch} of the witness")
             if index > self._last[1] + 1:
-                raise self._violation(f"entry {index} on the witness follows a gap after {self._last[1]}")
+                raise self._violation(f"the witness is missing entries between {self._last[1]} and {index}")
             if index == self._last[1] + 1:
                 self._last = (term, index)
             elif entries.get(index, term) != term:

@@ -27,10 +27,10 @@ WITNESS_BLOCKS = 96
 
 @dataclass(frozen=True, slots=True)
 class Bound:
-    """The setup of one search: the lab, the fault budget and the virtual seconds to explore.
+    """A search configuration: the lab, the fault budget and the number of virtual seconds to explore.
 
-    By default the VM's owner is killed. With `frozen`, it is frozen with a write in flight, and with `cut` it is also
-    partitioned. With `votes`, the search starts when the owner's vote is about to be removed.
+    By default, the VM's owner is killed. If `frozen` is set, the owner is frozen with a write in flight instead, and
+    `cut` also partitions it. If `votes` is set, the search starts just before the owner's vote is removed.
     """
 
     name: str
@@ -45,19 +45,19 @@ class Bound:
 
 
 BOUNDS = (
-    Bound("witness-restart", "2 nodes, disk witness, 1 VM; the owner and leader is dead and may restart",
+    Bound("witness-restart", "2 nodes, disk witness, 1 VM; the owner (also leader) is dead and may restart",
           2, True, 3.2, FaultBudget(starts=1)),
     Bound("witness-crash", "2 nodes, disk witness, 1 VM; the owner is dead, the other node may crash mid-event",
           2, True, 3.2, FaultBudget(crashes=1)),
-    Bound("witness-frozen", "2 nodes, disk witness, 1 VM; the owner freezes during a write and thaws isolated",
+    Bound("witness-frozen", "2 nodes, disk witness, 1 VM; the owner freezes mid-write and is isolated on resuming",
           2, True, 3.2, FaultBudget(thaws=1), True, True),
-    Bound("nodes-loss", "3 nodes, 1 VM; the owner and leader is dead; one message may be lost",
+    Bound("nodes-loss", "3 nodes, 1 VM; the owner (also leader) is dead; one message may be lost",
           3, False, 0.3, FaultBudget(losses=1)),
     Bound("nodes-crash", "3 nodes, 1 VM; the owner is dead, another node may crash mid-event",
           3, False, 0.3, FaultBudget(crashes=1)),
-    Bound("nodes-frozen", "3 nodes, 1 VM; the owner freezes during a write and thaws isolated",
+    Bound("nodes-frozen", "3 nodes, 1 VM; the owner freezes mid-write and is isolated on resuming",
           3, False, 0.3, FaultBudget(thaws=1), True, True),
-    Bound("nodes-woken", "3 nodes, 1 VM; the owner freezes during a write and thaws connected",
+    Bound("nodes-woken", "3 nodes, 1 VM; the owner freezes mid-write and is reachable on resuming",
           3, False, 0.3, FaultBudget(thaws=1), True),
     Bound("votes-nodes", "3 nodes, 1 VM; a dead node loses its vote, another node may crash mid-event",
           3, False, 0.3, FaultBudget(crashes=1), votes=True),

@@ -171,7 +171,7 @@ def _unchanging(value: Any) -> Plain:
 
 
 def _all(items: Iterable[Any], memo: dict[int, int]) -> list[Plain]:
-    """Encode each item, skipping the call for atoms."""
+    """Encode each item. Atoms are copied directly, to save a function call."""
     return [item if type(item) in _ATOMS else plain(item, memo) for item in items]
 
 

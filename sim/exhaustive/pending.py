@@ -76,7 +76,7 @@ def idle(world: Lab, entry: Due) -> bool:
 
 
 def touched(world: Lab, entry: Due) -> frozenset[object]:
-    """Return the node ids, and "array", whose state the call may change. All other state is rehashed at every step."""
+    """Return the parts that the call may change: node ids and "array". All other state is rehashed at every step."""
     run, arguments = entry.run, entry.arguments
     name, owner = run.__name__, _owner(run)
     if isinstance(owner, Machine):

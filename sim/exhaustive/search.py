@@ -67,12 +67,12 @@ class _Reader(pickle.Unpickler):
 
 
 COPY_EVERY = 8
-"""Number of choices after which a state gets its own copy. A copy costs about as much as 40 events."""
+"""The number of choices after which a state gets its own copy. Making a copy costs about as much as 40 events."""
 LIVE = 600
 """Number of queued states that keep their world in memory. The others are rebuilt from a copy."""
 
 GC_THRESHOLD = 50_000
-"""Garbage collector threshold. Each collection scans all retained worlds and frees little."""
+"""The garbage collector threshold. It is high because each collection scans all retained worlds and frees little."""
 
 Path: TypeAlias = tuple[Transition, ...]
 
@@ -112,7 +112,7 @@ class SearchReport:
 
 @dataclass(slots=True)
 class _State:
-    """A state waiting to be expanded: an earlier world, the choices since, and the remaining fault budget."""
+    """A state waiting to be expanded: an earlier world, the choices made since, and the remaining fault budget."""
 
     copy: bytes
     path: Path

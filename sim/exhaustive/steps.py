@@ -19,7 +19,7 @@ from sim.world.simulation import Due
 from .pending import describe, idle, is_timer, link_of, touched
 
 INVISIBLE = (ef.SetTimer, ef.CancelTimer, ef.Record)
-"""Effects that other processes cannot observe. Crashing after one is the same as crashing before it."""
+"""Effects that other processes cannot observe. A crash after such an effect is equivalent to a crash before it."""
 
 
 class Fixed(random.Random):
@@ -53,7 +53,7 @@ class FaultBudget:
 class Transition:
     """One transition: `run` or `lose` the pending call `entry`, or `crash`, `start` or `thaw` a node.
 
-    A `run` with a `node` crashes that node after `effects` effects.
+    If a `run` names a `node`, that node crashes after executing the number of effects given by `effects`.
     """
 
     what: str
@@ -63,7 +63,7 @@ class Transition:
 
 
 def options(world: Lab, faults: FaultBudget, until: int) -> Iterator[Transition]:
-    """Yield the possible transitions; none once the time limit is reached."""
+    """Yield the possible transitions. There are none once the time limit is reached."""
     for node, machine in world.machines.items():
         if faults.thaws and machine.frozen:
             yield Transition("thaw", node=node)

@@ -36,14 +36,14 @@ from .source_hash import source_hash
 AHEAD: Final = 3
 """Batches queued per worker, so that no worker is idle."""
 MAX_BATCH_SIZE: Final = 10
-"""Dispatching a batch costs about 1 ms of CPU time; a short history takes about 40 ms."""
+"""The maximum seeds per batch. Dispatching a batch costs about 1 ms of CPU time; a short history takes about 40 ms."""
 MIN_BATCHES: Final = 100
 """Minimum batches per worker, so that workers finish together and progress is visible."""
 
 
 @dataclass(frozen=True, slots=True)
 class Campaign:
-    """The seeds and lab to explore. With `random_lab`, each seed gets a random lab and `plan` sets the duration."""
+    """The seeds and lab to explore. If `random_lab` is set, each seed gets a random lab; `plan` sets the duration."""
 
     plan: Plan
     random_lab: bool
@@ -88,7 +88,7 @@ class CampaignReport:
     virtual_s: float = 0.0
     cpu_s: float = 0.0
     deaths: list[str] = field(default_factory=list)
-    """Messages about workers, usually that one died and which seeds it had."""
+    """Messages about workers. Most report that a worker died and list the seeds it was running."""
     _broken: list[SeedResult] = field(default_factory=list)
 
     def add(self, done: SeedResult) -> None:
@@ -205,7 +205,7 @@ class Journal:
         self._file: IO[str] | None = None
 
     def resume(self, campaign: Campaign) -> Iterator[SeedResult]:
-        """Yield earlier results; the caller must consume them all. Raises ValueError for another campaign's file."""
+        """Yield earlier results, which the caller must consume fully. Raises ValueError for another campaign's file."""
         header = json.loads(json.dumps(_described(campaign)))
         known = self._known(header)
         first = next(known, None)

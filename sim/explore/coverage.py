@@ -17,7 +17,7 @@ from model.scenario.faults import FaultKind
 from sim.faults.schedule import ScheduledFault
 
 PAIR_US: Final = 10 * US_PER_S
-"""Two faults this close form a pair: the second arrives before the cluster can have recovered from the first."""
+"""Two faults within this time form a pair, because the cluster cannot yet have recovered from the first."""
 REPAIRS: Final = frozenset(
     {
         FaultKind.START, FaultKind.START_PREVENTED, FaultKind.START_IGNORING,

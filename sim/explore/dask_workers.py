@@ -22,11 +22,11 @@ from .campaign import Campaign, SeedResult, run_one
 from .source_hash import source_hash
 
 AHEAD: Final = 5_000
-"""Seeds queued at the scheduler: several seconds of work for a hundred cores."""
+"""The number of seeds queued at the scheduler. This is several seconds of work for a hundred CPU cores."""
 
 
 class VersionMismatch(Exception):
-    """A worker has different sources than the process that started the campaign."""
+    """A worker's source code differs from that of the process that started the campaign."""
 
 
 def _run_on_worker(task: bytes, sources: str, seed: int) -> SeedResult:

@@ -24,7 +24,7 @@ from sim.nested.labs import NestedPlan
 from sim.nested.run_seed import NestedVerdict, run_nested_history
 
 SEEDS_TRIED = 3
-"""Seeds to try for a smaller lab, whose random delays differ from the original's."""
+"""The number of seeds to try for a smaller lab, because its random delays differ from those of the original."""
 SETTLE_US = 2 * US_PER_S
 
 T = TypeVar("T")
@@ -99,7 +99,7 @@ class Shrinker:
         return self.best
 
     def _try(self, candidate: History) -> bool:
-        """Adopt the candidate and return True if it fails in the same way."""
+        """If the candidate fails in the same way, adopt it and return True."""
         if candidate == self.best or self.runs >= self._limit:
             return False
         same_lab = replace(candidate.plan, minutes=0) == replace(self.best.plan, minutes=0)
@@ -151,7 +151,7 @@ class Shrinker:
             yield self._within(replace(self.best.plan, properties=rest))
 
     def _within(self, plan: Plan) -> History:
-        """Return the best history adapted to a smaller lab, without faults on parts that it lacks."""
+        """Return the best history adapted to a smaller lab, dropping faults whose targets no longer exist."""
         nodes = {f"HyperV-{n}" for n in range(1, plan.nodes + 1)}
         vms = {f"D{n}" for n in range(1, plan.vms + 1)} | {f"R{n}" for n in range(1, plan.roles + 1)}
         paths = {chr(ord("A") + n) for n in range(plan.paths)}
@@ -212,11 +212,11 @@ def as_scenario(history: History, name: str, why: str) -> Scenario:
 
 
 LayeredFault = tuple[bool, ScheduledFault]
-"""A fault, preceded by True if it targets the guest cluster."""
+"""A pair (targets the guest cluster, fault)."""
 
 
 class NestedShrinker:
-    """Shrinks a failing nested history. Raises DoesNotFail if replaying its faults passes."""
+    """Shrinks a failing nested history. Raises DoesNotFail if the history passes when it is replayed."""
 
     def __init__(self, plan: NestedPlan, found: NestedVerdict, limit: int = 300) -> None:
         self.plan = plan
@@ -236,7 +236,7 @@ class NestedShrinker:
             raise DoesNotFail(f"seed {self.seed} does not fail when its recorded faults are replayed")
 
     def _try(self, schedule: tuple[LayeredFault, ...]) -> bool:
-        """Adopt the schedule and return True if it fails in the same way."""
+        """If the schedule fails in the same way, adopt it and return True."""
         self.runs += 1
         last = max((scheduled.at_us for _, scheduled in schedule), default=0)
         minutes = min(self.plan.hosts.minutes, (last + SETTLE_US + 30 * US_PER_S) / US_PER_S / 60)

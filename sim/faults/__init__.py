@@ -1,1 +1,1 @@
-"""Random labs and fault schedules, fault injection, and running one seed to a verdict."""
+"""Generates random labs and fault schedules, injects the faults, and runs individual seeds."""

@@ -1,6 +1,6 @@
 """Takes and restores VM checkpoints in the simulator, as `hvc checkpoint vm` and `hvc restore vm` do.
 
-The cluster first takes the VM offline; its disk is touched only once no host runs it.
+The cluster first takes the VM offline; its disk is not accessed until the VM has stopped on every host.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 RETRY_US: Final = US_PER_S // 2
 MAX_RETRIES: Final = 1200
-"""Retry limit for an operator's request: ten minutes."""
+"""The retry limit for an operator's request, equivalent to ten minutes."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -66,7 +66,7 @@ class Checkpoints:
         self._set_online(vm, False, self._put_back, MAX_RETRIES)
 
     def _set_online(self, vm: str, online: bool, then: Callable[[str], None], left: int) -> None:
-        """Request the state until the VM reaches it, then call `then`. A leader change can lose a request."""
+        """Repeat the request until it takes effect, then call `then`. Requests can be lost when the leader changes."""
         leader = self._leader()
         group = leader.core.replica.database.groups[vm] if leader is not None else None
         off = group is not None and not group.desired and group.state in (GroupState.OFFLINE, GroupState.FAILED)
@@ -94,7 +94,7 @@ class Checkpoints:
         self._set_online(vm, True, self.unfinished.discard, MAX_RETRIES)
 
     def _fenced(self, lun: LunId) -> bool:
-        """Preempt the key of one host that is down, as an import does. Return True once none is left."""
+        """Preempt the key of one host that is down, as an import does. Return True once no such keys remain."""
         leader, array = self._leader(), self._world.array
         if leader is None or not array.alive:
             return False

@@ -95,9 +95,9 @@ class FaultInjector:
         )
 
     def waits_for(self, fault: Fault | None) -> str:
-        """Return what the injector for real processes would wait for before it makes `fault`; "" for nothing.
+        """Return what the real-process injector would wait for before injecting `fault`, or "" if it would not wait.
 
-        With None, return what it would wait for before the last fault counts as finished.
+        If `fault` is None, return what it would wait for before considering the previous fault finished.
         """
         if self._checkpoints.unfinished:
             return f"the checkpoint or restore of {', '.join(sorted(self._checkpoints.unfinished))}"
@@ -298,7 +298,7 @@ class FaultInjector:
             machine.start(how)
 
     def is_stopping(self, machine: Machine) -> bool:
-        """Return True if a node runs, and a request to stop it or to shut it down has not finished."""
+        """Return True if the node is running and a request to stop it or shut it down is still in progress."""
         if not machine.alive:
             return False
         if machine.core.leaving.requested:
@@ -309,7 +309,7 @@ class FaultInjector:
         return via.run_id == run_id and ticket not in via.replies
 
     def _stop(self, machine: Machine, via: Machine, *, shutdown: bool) -> None:
-        """Stop a node as `hvc stop` does: without quorum there is nothing to move, and its process simply ends."""
+        """Stop a node as `hvc stop` does. Without quorum there is nothing to move, so the process simply exits."""
         if not shutdown and machine.alive and not machine.frozen and not machine.core.groups.runs and not self.quorum():
             machine.exited = True
             machine.kill()
@@ -387,7 +387,7 @@ class FaultInjector:
             world.after(60 * US_PER_S, self._join_all)
 
     def _readmit_all(self, until: int) -> None:
-        """Resume, re-add and release nodes from quarantine, retrying until all of them are up.
+        """Resume paused nodes, re-add evicted ones and clear quarantines, retrying until all nodes are up.
 
         Retries continue at least until time `until`, because the latest failures may not have been detected yet.
         """

@@ -31,7 +31,7 @@ _ACTIONS: Final = (*(RestartAction.RESTART_NOTIFY,) * 4, RestartAction.RESTART_N
 
 
 def resource_names(role: int, number: int) -> tuple[str, ...]:
-    """Return the resource names of a role. `number` seeds the lab's roles."""
+    """Return the resource names of a role. `number` is the random seed for the lab's roles."""
     draw = random.Random(f"{number}/role {role}")
     return tuple(f"R{role} {'abcde'[at]}" for at in range(1 + draw.randrange(MAX_RESOURCES)))
 
@@ -157,7 +157,7 @@ class Plan:
             "connection_loss_detection": self.connection_loss_detection,
             "retry_period_on_failure_ms": 120_000,  # the default of one hour would outlast the run
             "snapshot_entries": 200,
-            "shutdown_timeout_ms": 60_000,  # so would the default of 20 minutes
+            "shutdown_timeout_ms": 60_000,  # the default of 20 minutes would also outlast the run
             **dict(self.properties),
         }
         paths = tuple(PathName(chr(ord("A") + n)) for n in range(self.paths))

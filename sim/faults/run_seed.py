@@ -48,7 +48,7 @@ class Verdict:
 
 
 class FaultPlayer:
-    """Injects a schedule's faults into a world, and their repairs when due."""
+    """Injects a schedule's faults into a world, and repairs each one when its repair is due."""
 
     def __init__(self, world: Lab, schedule: Iterable[ScheduledFault]) -> None:
         self.world = world

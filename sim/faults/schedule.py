@@ -107,7 +107,7 @@ def path_faults(
 
 
 def _trouble(chance: random.Random, victim: str, nodes: Sequence[str], vms: Sequence[str]) -> Fault:
-    """Choose a fault for the disconnected node, a VM, or a node that may be redirecting its I/O."""
+    """Choose a fault that affects the disconnected node, a VM, or a node that may carry its redirected I/O."""
     other = chance.choice(nodes)
     match chance.randrange(7):
         case 0:
@@ -346,7 +346,7 @@ class _Draw:
     def _adapters(self, end: int) -> None:
         """Occasionally stall the leader's single adapter, which carries both storage and cluster traffic.
 
-        Its commands reach the array late, and the other nodes receive nothing from it.
+        The leader's commands reach the array late, and the other nodes receive nothing from the leader.
         """
         chance = random.Random(f"{self._seed}/adapters")
         if chance.random() >= ADAPTERS or len(self._nodes) < 2 or not self._paths:

@@ -1,7 +1,7 @@
 """The guest cluster of a nested lab, whose nodes run in VMs.
 
-A guest node runs the same core as a host. It stalls while its VM is paused and dies with it. Its store is on the VM's
-disk, so the effects after a `Save` wait until that write completes.
+A guest node runs the same core as a host. It stalls while its VM is paused and dies when the VM does. Its store is on
+the VM's disk, so the effects after a `Save` wait until that write completes.
 
 A stale node is the old copy of a guest node: it still exists on a frozen or isolated host after its VM has failed over.
 """
@@ -42,7 +42,7 @@ Write = Callable[["GuestNode", SavedState, ef.Save], None]
 
 
 class GuestCables(Cables):
-    """Routes client requests to a guest node, or to its stale copy if only that runs the requested fencing token."""
+    """Routes client requests to a guest node, or to its stale copy if only the copy has the requested fencing token."""
 
     def __init__(self, world: GuestWorld, node: GuestNode) -> None:
         super().__init__(world, node)
@@ -105,7 +105,7 @@ class GuestNode(Machine):
         self.frozen = self.alive
 
     def release(self, why: str) -> None:
-        """Remove one reason for stalling, and continue if it was the last."""
+        """Remove one reason for stalling, and continue if no other reason remains."""
         since = self._holds.pop(why, None)
         if since is not None:
             self._continue_after(since)
@@ -132,7 +132,7 @@ class GuestNode(Machine):
             super().start(how)
 
     def _new_link(self, path: PathName) -> Link:
-        """Give each VM run its own initiator port, so that a stale node never shares a nexus with its successor."""
+        """Give each VM instance its own initiator port, so that a stale node never shares its successor's nexus."""
         link = super()._new_link(path)
         assert self.vm is not None, "a guest node starts only inside a VM"
         link.nexus = Nexus(link.nexus.initiator, PathName(f"{path}@{self.vm.generation}"))
@@ -264,7 +264,7 @@ class GuestNode(Machine):
         return self._guests.machines[self.node] is not self
 
     def _as_this_copy(self, act: Callable[..., None], *arguments: Any) -> None:
-        """Call `act` with this copy registered as the node, so that a stale node is checked on its own state."""
+        """Call `act` with this copy registered as the node, so that checkers see a stale node's own state."""
         machines = self._guests.machines
         successor = machines[self.node]
         machines[self.node] = self

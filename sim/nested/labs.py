@@ -87,7 +87,7 @@ class NestedPlan:
         return hosts, tuple(guests)
 
     def _on_guest_nodes(self, seed: int) -> Iterator[ScheduledFault]:
-        """Yield moves of guest nodes, and host freezes and partitions long enough to fail them over."""
+        """Yield guest node moves, and host freezes and partitions that last long enough to cause a failover."""
         chance = random.Random(f"{seed}/old lives")
         end = int(self.hosts.minutes * 60 * US_PER_S)
         for _ in range(chance.randrange(5) if self.hosts.nodes > 1 and not self.pinned else 0):
@@ -163,7 +163,7 @@ def random_nested(seed: int, minutes: float) -> NestedPlan:
 
 
 def _fitting(plan: Plan, has_host_per_guest: bool) -> Plan:
-    """Remove properties that cannot be met: a missing node, or enforced anti-affinity with too few hosts."""
+    """Remove properties that refer to a missing node, or that enforce anti-affinity with too few hosts."""
     kept = (
         (name, value)
         for name, value in plan.properties

@@ -66,7 +66,7 @@ class _Both:
         self.nested.run_until(end_us)
 
     def _same_array(self) -> None:
-        """Count new host faults as guest disturbances, and repeat array faults if the array is shared."""
+        """Count new host faults as disturbances of the guest cluster, and apply faults of a shared array to it too."""
         new = self.hosts.performed[self._forwarded :]
         self._forwarded += len(new)
         if new:

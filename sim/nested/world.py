@@ -3,8 +3,8 @@
 A guest node shares the fate of its VM. Its saves are records on the VM's disk, so fencing the VM also fences the node.
 Neither cluster's cores know about the other cluster.
 
-Each cluster has its own checker. This module checks the one invariant between them: a stale node saves nothing after
-its VM has booted elsewhere.
+Each cluster has its own checker. This module checks the only invariant that spans both: a stale node saves nothing
+after its VM has booted elsewhere.
 """
 
 from __future__ import annotations
@@ -39,9 +39,9 @@ class NestedLab(VmListener):
         self._tickets = 0
         self._writing: dict[int, GuestNode] = {}
         self._kept: dict[bytes, tuple[SavedState, ef.Save]] = {}
-        """The saved state that each record represents. It is too large to fit in the record."""
+        """The saved state that each record represents. The state itself is too large to fit in a record."""
         self._unacknowledged: set[bytes] = set()
-        """Records whose completion no node has seen."""
+        """Records that have been written, but whose completion no node has seen."""
         self._booted_at: dict[str, int] = {}
         """The journal sequence number at which each VM last booted or resumed."""
 

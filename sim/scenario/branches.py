@@ -22,7 +22,7 @@ from sim.world.interface import InvariantViolation
 from .cluster import OneCluster, TwoClusters
 
 APART_S: Final = 20
-"""Gap between setup faults, scaled by `time_scale`: long enough for detection and vote changes."""
+"""The gap between setup faults, multiplied by `time_scale`. It allows for failure detection and vote changes."""
 POLL_US: Final = US_PER_S // 4
 
 
@@ -58,7 +58,7 @@ class Change:
 
 @dataclass(frozen=True, slots=True)
 class Branch:
-    """The result of a branch. `problem` describes the violated invariant, or is ""."""
+    """The result of a branch. `problem` describes the violated invariant, or is "" if there is none."""
 
     definition: ClusterDefinition
     facts: tuple[Fact, ...]

@@ -87,11 +87,11 @@ class OneCluster:
         self._level.world.run_until(when)
 
     def problems(self) -> list[str]:
-        """Return why the lab is not healthy or, if it is, what the liveness checker still finds."""
+        """Return the lab's health problems. If there are none, return any problems found by the liveness checker."""
         return self._level.problems() or self._level.world.checker.problems()
 
     def waits_for(self, fault: Fault | None) -> str:
-        """Return what must finish before `fault` is made; see `FaultInjector.waits_for`."""
+        """Return what must finish before `fault` is injected; see `FaultInjector.waits_for`."""
         return self._level.injector.waits_for(fault)
 
     def inject(self, fault: Fault) -> Fault:
@@ -143,11 +143,11 @@ class TwoClusters:
         self._nested.run_until(when)
 
     def problems(self) -> list[str]:
-        """Return why either cluster is not healthy or, if both are, what the liveness checker still finds."""
+        """Return both clusters' health problems. If there are none, return any found by the liveness checker."""
         return self._hosts.problems() + self._guests.problems() or self._nested.problems()
 
     def waits_for(self, fault: Fault | None) -> str:
-        """Return what must finish before `fault` is made; see `FaultInjector.waits_for`."""
+        """Return what must finish before `fault` is injected; see `FaultInjector.waits_for`."""
         level = self._guests if fault is not None and targets_guests(fault, self._definition) else self._hosts
         return level.injector.waits_for(fault) or self._guests.injector.waits_for(None)
 

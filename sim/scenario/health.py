@@ -1,4 +1,4 @@
-"""Describes a simulated lab to `model.cluster.health`, from the same views that real nodes report."""
+"""Collects the state of a simulated lab for `model.cluster.health`, using the same views that real nodes report."""
 
 from __future__ import annotations
 
@@ -56,7 +56,7 @@ def _cluster_view(world: Lab, view: View) -> health.ClusterView:
 
 
 def client_error(world: Lab, host: Machine, name: str) -> str:
-    """Return why a client cannot use the VM `name` on `host`; "" if it can."""
+    """Return why a client cannot use the VM `name` on `host`, or "" if it can."""
     vm = host.guests[name]
     if world.clients.serving.get(name) != (vm.generation, host.node):
         return "its address is not announced"

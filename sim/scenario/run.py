@@ -21,7 +21,7 @@ from .cluster import OneCluster, TwoClusters
 
 POLL_US = US_PER_S // 4
 TARGET_TIMEOUT_S = 50
-"""How long a step waits for a leader or owner that it names; real labs wait 5 s, at ten times the speed."""
+"""How long a step waits for the leader or owner that it names. Real labs run ten times faster and wait 5 s."""
 OPERATION_TIMEOUT_S = 600
 """How long a step waits for a stop, a checkpoint or a restore to finish."""
 
@@ -76,7 +76,7 @@ class _Runner:
                 self._await(number, step.expect)
 
     def _settle(self) -> None:
-        """Wait until the lab is healthy, which is where an untimed scenario starts."""
+        """Wait until the lab is healthy. An untimed scenario starts at that point."""
         lab = self._lab
         limit = lab.now + self._us(lab.healthy_within_s)
         while (found := lab.problems()) and lab.now < limit:

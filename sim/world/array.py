@@ -42,7 +42,7 @@ class SimArray:
         self.crash_in: int | None = None
         self._sessions = 0
         self._blank: set[LunId] = set()
-        """LUNs that were never written. Reading their media would make the kernel map every page."""
+        """LUNs that were never written. Their media are not read, because that would make the kernel map every page."""
         self._cache: dict[tuple[LunId, int], bytes] = {}
         """Previous contents of blocks with unflushed writes. A power loss may restore them."""
         self._performs: dict[type, Callable[[Any], None]] = {
@@ -283,7 +283,7 @@ class Link:
         self._batch = None
 
     def hold(self, us: int, *, logins: bool) -> None:
-        """Stall the current session for `us` microseconds. With `logins`, also block new sessions."""
+        """Stall the current session for `us` microseconds. If `logins` is true, also block new sessions."""
         until = self._world.now + us
         if self.session is not None:
             self._held[self.session] = max(until, self._held.get(self.session, 0))
@@ -369,7 +369,7 @@ class Link:
         """Handle the death of another node. A direct path is not affected."""
 
     def give_up(self) -> None:
-        """Abandon this path for good. Outstanding commands complete as UNKNOWN."""
+        """Abandon this path permanently. Outstanding commands complete as UNKNOWN."""
         outstanding, self._outstanding = self._outstanding, {}
         run_id = self._run_id
         self.close()

@@ -27,7 +27,7 @@ class InvariantViolation(AssertionError):
 
 
 class Vm:
-    """One run of a VM, as seen by paths and watchers. Implemented by `vm.SimGuest`."""
+    """One instance of a VM, as seen by paths and watchers. Implemented by `vm.SimGuest`."""
 
     group: str
     generation: Generation
@@ -69,7 +69,7 @@ class NodeProcess:
 
     @abstractmethod
     def scsi_completed(self, run_id: int, owner: Vm | None, token: int, result: Result) -> None:
-        """Deliver a command's result to a VM, or to the node if `owner` is None. Ignored after that run has ended."""
+        """Deliver a command's result to a VM, or to the node if `owner` is None. Do nothing if `run_id` is outdated."""
 
 
 class Watcher:
@@ -100,7 +100,7 @@ class Watcher:
         """Called when a paused VM resumes on the same host."""
 
     def resource_called(self, machine: NodeProcess, call: CallResource, online: dict[str, Generation]) -> None:
-        """Called when a node calls a resource entry point. `online` lists the group's online resources there."""
+        """Called when a node calls a resource entry point. `online` lists the group's online resources on that node."""
 
     def saved(self, machine: NodeProcess, save: Save) -> None:
         """Called when a node saves state to its store."""

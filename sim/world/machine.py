@@ -36,7 +36,7 @@ CLOCK_OFFSET_US = (
 
 
 class Machine(Host):
-    """One node's machine. `run_id` increases with every start and death, so events of earlier runs can be ignored."""
+    """One node's machine. `run_id` increases whenever the process starts or dies, so that stale events are ignored."""
 
     def __init__(self, world: Datacenter, node: NodeId, saved: SavedState) -> None:
         self._world = world
@@ -58,7 +58,7 @@ class Machine(Host):
         self._pending: dict[str, int] = {}
         self._waiting: list[tuple[str, Any]] = []
         self._within = 0
-        """Number of nested events interrupted by a freeze. They are finished before the enclosing event."""
+        """The number of nested events interrupted by a freeze. They finish before the enclosing event does."""
         self.guests = {}
         self.links = {}
         self.redirection = Redirection(world, self)
@@ -181,7 +181,7 @@ class Machine(Host):
         self.saved = wiped(store, Incarnation(self._wipes * 1_000_000))
 
     def freeze(self, effects: int = 0) -> None:
-        """Simulate SIGSTOP, either now or just before the `effects`-th effect from now."""
+        """Simulate SIGSTOP, either now or just before effect number `effects`, counted from now."""
         if self.alive and effects:
             self._freeze_in = effects
         elif self.alive:

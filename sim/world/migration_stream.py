@@ -1,7 +1,7 @@
 """The simulated live migration network. It models transfer time only; no bytes are copied.
 
-Each chunk needs both machines and the links between them. A stream that stalls for one second fails, like a real call
-at its deadline.
+A chunk is transferred only while both machines and the links between them are up. A stream fails if it stalls for one
+second, just as a real call fails at its deadline.
 """
 
 from __future__ import annotations

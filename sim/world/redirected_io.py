@@ -1,7 +1,7 @@
 """Simulated redirected I/O: paths to the array that go through another node, the carrier.
 
 A redirected path adds a peer link and the carrier's process to a normal path. A frozen carrier queues commands and
-forwards them in order when it thaws, however late. If the carrier dies, both ends lose the session.
+forwards them in order whenever it resumes. If the carrier dies, both ends lose the session.
 """
 
 from __future__ import annotations
@@ -125,7 +125,7 @@ class Redirection:
             self._world.after(1, self._notify_vms, self._machine.run_id, effect.path)
 
     def end(self) -> None:
-        """Abandon all redirected paths, because a restarted cluster service does not know them."""
+        """Abandon all redirected paths, because a restarted cluster service does not know about them."""
         for path in [path for path, link in self._machine.links.items() if link.redirected]:
             self._give_up(path)
 

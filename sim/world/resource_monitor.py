@@ -40,7 +40,7 @@ class SimMonitor:
         self._machine = machine
         self.run_id = 0
         self._dead = False
-        """True between a crash and its detection. Calls are dropped."""
+        """True from the time the monitor crashes until the crash is detected. Calls are dropped during that time."""
         self.stuck = False
         """While True, no call returns."""
         self.hosted: dict[tuple[str, str], Hosted] = {}

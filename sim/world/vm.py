@@ -1,6 +1,6 @@
 """Simulated VMs, their network cables and the clients that write to them.
 
-A VM executes its guest's effects in order. It receives no events once its machine has removed it.
+A VM executes its guest's effects in order. A VM that has been removed from its machine receives no more events.
 """
 
 from __future__ import annotations
@@ -232,7 +232,8 @@ class Cables:
 class Clients:
     """One client per VM, which appends records and reports acknowledgements to the watcher.
 
-    Clients locate a VM only through its announcements. They use the newest one, and occasionally the previous one.
+    Clients locate a VM only through its announcements. They usually follow the newest announcement, but occasionally
+    the previous one.
     """
 
     def __init__(self, world: Datacenter, every_us: int) -> None:
@@ -280,7 +281,7 @@ class Clients:
             self._world.watcher.acknowledged(group, sequence, request[1])
 
     def refused(self, group: str, ticket: int, code: str) -> None:
-        """Drop a refused write. If the VM is migrating, its old host keeps the write for the new one."""
+        """Drop a refused write. If the VM is migrating, the old host keeps the write to forward it later."""
         if code == "moved" and ticket in self._open:
             self._held.setdefault(group, []).append(ticket)
         else:

@@ -2,7 +2,7 @@
 
 The server can be dead, slow or unreachable. The file follows the rules in `model.storage.witness_file` and survives a
 crash. Each request gets exactly one reply. After a timeout the reply is UNKNOWN: the request may have been executed, or
-may still be.
+may be executed later.
 """
 
 from __future__ import annotations
