@@ -37,7 +37,7 @@ EXIT_CORRUPT: Final = 65  # EX_DATAERR
 EXIT_BUG: Final = 70  # EX_SOFTWARE
 EXIT_DISK: Final = 74  # EX_IOERR
 SERVER_GRACE_S: Final = 0.1
-"""Shutdown grace period: long enough to finish a reply, too short to delay the exit noticeably."""
+"""The grace period at shutdown: long enough to finish a reply, but short enough not to delay the exit noticeably."""
 
 
 def main(arguments: Sequence[str] | None = None) -> int:

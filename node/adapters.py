@@ -53,7 +53,7 @@ ANNOUNCED_BY: Final = frozenset({
 })  # fmt: skip
 """Facts that may change the node's announcement."""
 MIN_KEEPALIVE_S: Final = 1
-"""MQTT keep-alive is in whole seconds. It detects a silent broker; a dead one closes the connection."""
+"""The MQTT keep-alive is in whole seconds. It detects an unresponsive broker; a dead broker closes the connection."""
 
 _ARRAY_CUTS: Final = {
     Direction.OUT: PathDirection.OUT,

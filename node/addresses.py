@@ -33,5 +33,4 @@ class Addresses:
     credentials: Credentials | None = None
     """This node's iSCSI CHAP credentials."""
     vm_run: int = 0
-    """For a guest node, the fencing token of its VM's current run; 0 for a host. Each run has its own initiator ports.
-    """
+    """The fencing token of a guest node's VM, or 0 for a host. Each VM instance has its own initiator ports."""

@@ -1,7 +1,7 @@
 """The NodeAdmin gRPC service, used by operators, the virtual switch and observers.
 
-Translates between protobuf and the driver. An invalid request is refused with a reason. A valid one is awaited until
-the caller's deadline, or for `DEFAULT_DEADLINE_S` if the call has none.
+Translates between protobuf and the driver. An invalid request is refused with a reason. For a valid one, the service
+waits for the reply until the caller's deadline, or for `DEFAULT_DEADLINE_S` if the call has none.
 """
 
 from __future__ import annotations
@@ -35,7 +35,7 @@ from .state.fact_log import FactLog, NumberedFact
 
 SERVICE: Final = node_pb2.DESCRIPTOR.services_by_name["NodeAdmin"].full_name
 DEFAULT_DEADLINE_S: Final = 30.0
-"""Applies to calls without a deadline. A planned move takes only seconds."""
+"""The timeout for calls that have no deadline. A planned move takes only seconds."""
 MAX_DEADLINE_S: Final = 600.0
 DISK_MODE: Final = "NodeAndDiskMajority"
 DISK_ONLY_MODE: Final = "DiskOnly"
@@ -163,7 +163,7 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         request: node_pb2.FactsRequest,
         context: grpc.aio.ServicerContext[node_pb2.FactsRequest, node_pb2.FactLine],
     ) -> AsyncIterator[node_pb2.FactLine]:
-        """Stream facts from a sequence number on. With `follow`, continue until the caller disconnects."""
+        """Stream facts, starting at a sequence number. If `follow` is set, continue until the caller disconnects."""
         if request.follow:
             async for item in self._facts.follow(request.from_sequence):
                 yield _fact(item)

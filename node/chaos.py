@@ -40,7 +40,7 @@ _DIRECTION_NUMBERS: Final = {direction: number for number, direction in _DIRECTI
 
 
 class ChaosService(chaos_pb2_grpc.ChaosServicer):
-    """Every call returns the resulting link faults. An unknown link gives INVALID_ARGUMENT."""
+    """The Chaos service. Calls return the resulting link faults, or INVALID_ARGUMENT for an unknown link."""
 
     def __init__(self, cuts: Cuts, break_vm: Callable[[str, str], bool]) -> None:
         """Create the service. `break_vm(group, fault)` injects a fault and returns False if the VM is not running."""
@@ -82,7 +82,7 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         request: chaos_pb2.DegradeRequest,
         context: grpc.aio.ServicerContext[chaos_pb2.DegradeRequest, chaos_pb2.ChaosReply],
     ) -> chaos_pb2.ChaosReply:
-        """Set loss, duplication and delay for all links. An empty quality restores them."""
+        """Set the loss, duplication and delay of all links. An empty request restores normal quality."""
         wanted = request.quality
         quality = Quality(
             wanted.loss, wanted.doubling, wanted.message_delay_us, wanted.array_delay_us, wanted.witness_delay_us

@@ -1,8 +1,8 @@
 """Drives a node's core: feeds it events one at a time and executes its effects in order.
 
 - A Save is durable before any later effect is executed.
-- Each turn handles a bounded number of queued events and commits all their saves together, at the position of the
-  first. Saving early is harmless: a crash right after it looks like one that lost the effects in between.
+- Each turn handles a bounded number of queued events and commits all their saves together, at the position of the first
+  save. Saving early is harmless: a crash right afterwards looks like a later crash that lost the effects in between.
 - A timer fires once and never early. A rescheduled or cancelled timer is not delivered, even if it is already queued.
 - After a service restart, replies to the previous core's requests are dropped.
 
@@ -35,7 +35,7 @@ from .core.interface.view import View
 from .timers import Timer, Timers
 
 MAX_INBOX: Final = 20_000
-"""Above this, heartbeats and peer messages are dropped. It is about a minute of traffic in a 16-node cluster."""
+"""The inbox size above which heartbeats and peer messages are dropped: about a minute of traffic from 16 nodes."""
 EVENTS_PER_TURN: Final = 64
 """Limits a turn so that sockets are served and saves are committed regularly."""
 STALL_US: Final = 200_000
@@ -45,7 +45,7 @@ WAKE_S: Final = 0.001
 """After a stall, the driver yields this many times, for this long, so that other tasks run first.
 
 A real VM is a separate process and does not wait for the cluster service to check its lease. Only the array's
-reservation keeps its late writes off the disk.
+reservation keeps the VM's late writes off the disk.
 """
 MAX_TICKETS: Final = 1_024
 """Limit on concurrent operator requests."""
@@ -166,7 +166,7 @@ class ClusterService:
             self._put(event)
 
     def view(self, *, brief: bool = False) -> View:
-        """Return the core's current view. With `brief`, include only the groups that this node owns."""
+        """Return the core's current view. If `brief` is set, include only the groups that this node owns."""
         return self._core.view(monotonic_us(), brief=brief)
 
     async def request(self, request: ev.Request, deadline_s: float) -> Reply:
@@ -193,7 +193,8 @@ class ClusterService:
                 await self._wake.wait()
                 if self._stalled:
                     self._stalled = False
-                    for _ in range(WAKE_TURNS):  # on a busy machine, one long sleep might let nothing run
+                    # on a busy machine, other tasks might not get to run during a single long sleep
+                    for _ in range(WAKE_TURNS):
                         await asyncio.sleep(WAKE_S)
                 if self._turn():
                     return

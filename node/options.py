@@ -95,7 +95,7 @@ def build_parser() -> argparse.ArgumentParser:
         type=Path,
         required=True,
         metavar="FILE",
-        help="file outside DIR that distinguishes a wiped disk (the node joins empty) from a new one",
+        help="marker file outside DIR; if it exists, an empty DIR is treated as a wiped disk, not a new one",
     )
     add(
         "--power-loss-safe",
@@ -108,7 +108,11 @@ def build_parser() -> argparse.ArgumentParser:
     )
     _add_start_modes(parser)
     add(
-        "--bind", type=parse_address, default=(ports.LOOPBACK, 0), metavar="HOST:PORT", help="gRPC address; port 0: any"
+        "--bind",
+        type=parse_address,
+        default=(ports.LOOPBACK, 0),
+        metavar="HOST:PORT",
+        help="gRPC address (port 0: any free port)",
     )
     add(
         "--peer",
@@ -134,7 +138,13 @@ def build_parser() -> argparse.ArgumentParser:
     text = "run as a guest node and save state to the VM's journal service at URL (default: $HVC_DISK)"
     add("--system-disk", nargs="?", const="", metavar="URL", help=text)
     add("--allow-chaos", action="store_true", help="enable the fault injection service")
-    add("--stop-timeout", type=float, default=STOP_TIMEOUT_S, metavar="S", help="graceful stop limit (%(default)g)")
+    add(
+        "--stop-timeout",
+        type=float,
+        default=STOP_TIMEOUT_S,
+        metavar="S",
+        help="time limit for a graceful stop, in seconds (%(default)g)",
+    )
     add("--log", type=Path, metavar="FILE", help="log file (default: standard error)")
     add("--log-level", choices=logs.LEVELS, default="info")
     ready.add_arguments(parser)
@@ -240,7 +250,7 @@ def validate(arguments: argparse.Namespace) -> Options:
     buses = _unique("--bus", arguments.bus, problems)
     paths = _unique("--path", arguments.path, problems)
     peers = _peers(_unique("--peer", arguments.peer, problems), node, definition, problems)
-    longest = MAX_PATH_NAME if arguments.system_disk is None else 1  # a guest node's ISID also encodes its VM run
+    longest = MAX_PATH_NAME if arguments.system_disk is None else 1  # a guest node's ISID also encodes its VM instance
     problems.extend(
         f"--path: invalid iSCSI path name {name!r}; use at most {longest} letters, digits or hyphens"
         for name, (transport, _) in paths.items()

@@ -4,7 +4,8 @@ Only nodes of this cluster are accepted, under their own initiator name, and onl
 enforces reservations. When either side of a stream ends, the other is closed.
 
 Over gRPC, messages are forwarded unparsed. If the local path is iSCSI, each peer stream becomes an iSCSI session with
-the peer's name and this node's relay port (`relay_over_iscsi`). Commands outstanding when it ends get no response.
+the peer's name and this node's relay port (`relay_over_iscsi`). Commands that are outstanding when the session ends get
+no response.
 """
 
 from __future__ import annotations
@@ -178,7 +179,7 @@ class Relay(san_pb2_grpc.SanServicer):
             await channel.close()
 
     def _losses(self, sender: str, uplink: Uplink) -> Callable[[PathDirection], bool]:
-        """Return a check for cuts between the peer and the array, with directions as the peer sees them."""
+        """Return a function that checks for cuts between the peer and the array, from the peer's point of view."""
         ours = {PathDirection.OUT: Direction.IN, PathDirection.IN: Direction.OUT}
         return lambda lost: uplink.loses(lost) or self._cuts.loses(Link.PEER, sender, ours[lost])
 

@@ -32,7 +32,7 @@ class Isolation:
         """When quorum was lost, or None if the node is not isolated."""
 
     def update(self) -> None:
-        """End the isolation if there is evidence of quorum from after it began."""
+        """End the isolation if there is evidence that the node has had quorum since the isolation began."""
         if self.since is not None and self._quorum.evidence > self.since:
             self.since = None
             self._groups.isolated = False

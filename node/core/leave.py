@@ -144,7 +144,7 @@ class Leaving:
         return True
 
     def _is_stuck(self, now: Instant) -> bool:
-        """Return True if no other node has been able to take the remaining groups for a whole detection time."""
+        """Return True if no other node has been able to take the remaining groups for a full detection period."""
         if not self._groups.runs or self.can_leave():
             self._stuck_since = None
         elif self._stuck_since is None:
@@ -159,9 +159,9 @@ class Leaving:
 
     @property
     def leads_without_vote(self) -> bool:
-        """Whether this leader must hand over because its vote is to be removed.
+        """Whether this leader must transfer leadership because its vote is to be removed.
 
-        If no node has a vote (Disk Only), only an evicted leader must hand over.
+        If no node has a vote (Disk Only), only an evicted leader must do so.
         """
         me = self._replica.database.members.get(self._me)
         if me is None:
@@ -169,11 +169,11 @@ class Leaving:
         return not me.has_vote if self._state.log.configuration.voters else me.outside
 
     def successor_needs_witness(self) -> bool:
-        """Return True if a successor would need the witness, which this leader holds, for quorum."""
+        """Return True if a successor would need the witness for quorum. This leader currently holds the witness."""
         return needs_witness(self._state.log.quorums, self._nodes.is_present)
 
     def successors(self) -> list[Voter]:
-        """Return the nodes that could take over as leader: reachable voters or, with Disk Only, members that are up.
+        """Return the nodes that could take over as leader: reachable voters, or all live members in Disk Only mode.
 
         This excludes nodes that are leaving or about to lose their vote, and nodes that would need the disk witness but
         cannot reach the array.
@@ -237,7 +237,7 @@ class Leaving:
     def _vote_removal_pending(self) -> bool:
         """Whether this node still has a vote that is about to be removed.
 
-        The others may need the vote until then, for example when there are only two.
+        The other nodes may need the vote until then, for example in a two-node cluster.
         """
         state = self._state
         kept = self._planner.keeps_vote(Voter(self._me, state.store)) and state.log.configuration.witness

@@ -107,7 +107,7 @@ class NodeCore(Parts):
         was_frozen = now - self.out.now > STALL_DELAYS * self.timing.delay
         self.out.now = now
         if was_frozen and self.quorum.held:
-            self._check_quorum(now)  # before acting on stale quorum, for example by resuming a paused VM
+            self._check_quorum(now)  # check first, so that we do not act on stale quorum, such as by resuming a VM
             self._settle(now)
             if self.leaving.ended:
                 return self.out.take()
@@ -125,7 +125,7 @@ class NodeCore(Parts):
         return self.start.after(self.joined)
 
     def view(self, now: Instant, *, brief: bool = False) -> View:
-        """Return a snapshot of this node's state. With `brief`, include only the groups that it owns."""
+        """Return a snapshot of this node's state. If `brief` is set, include only the groups that it owns."""
         return view_of(self, now, brief=brief)
 
     # Events
@@ -159,7 +159,7 @@ class NodeCore(Parts):
             self.beats.timer(now, name)
 
     def _beat(self, now: Instant, route: str, beat: msg.Heartbeat) -> bool:
-        """Process a heartbeat. Return True if it may have consequences."""
+        """Process a heartbeat. Return True if it may require further action."""
         known = self.beats.peers.get(beat.node)
         old = known.beat if known is not None else None
         peer = self.beats.receive(now, route, beat)
@@ -487,7 +487,7 @@ class NodeCore(Parts):
             self._give_back_witness(now)
 
     def _give_back_witness(self, now: Instant) -> None:
-        """Release the witness. The leader needs it and cannot win it while we defend it."""
+        """Release the witness, because the leader needs it and cannot acquire it while we defend it."""
         if self.witness is not None and self.witness.hold is HoldState.HELD:
             self.witness.release(now)
 
@@ -521,7 +521,7 @@ class NodeCore(Parts):
         if self.requests.awaiting_leader:
             self.requests.leader_changed()
         if state.role is Role.FOLLOWER and state.leader != NO_NODE:
-            self._give_back_witness(now)  # we won it for a campaign, but another node was elected
+            self._give_back_witness(now)  # we acquired the witness for a campaign, but another node was elected
         if leads:
             self._lead(now)
         else:
@@ -604,8 +604,8 @@ class NodeCore(Parts):
 def _gave_up(old: msg.Heartbeat | None, beat: msg.Heartbeat, term: int) -> bool:
     """Return True if `beat` shows that its sender is no longer the leader of `term`.
 
-    Its heartbeats as a candidate look the same and may arrive late, so within the term this requires that its previous
-    heartbeat claimed leadership.
+    The heartbeats that it sent as a candidate look the same and may arrive late. Within the same term, the result is
+    therefore True only if its previous heartbeat claimed leadership.
     """
     led = old is not None and old.leader == old.node and old.term == term
     return beat.term > term or (beat.term == term and led)

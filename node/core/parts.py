@@ -62,7 +62,7 @@ class Parts:
         self.definition = definition
         self.start = start
         self.joined = False
-        """This incarnation is or has been a member."""
+        """Whether this incarnation is or has been a member."""
         self.me = node
         properties = definition.properties
         self.timing = timing = Timing.of(properties)
@@ -179,11 +179,10 @@ class Parts:
         return self.quorum.has_lease(now)
 
     def may_campaign(self) -> bool:
-        """Return True if this node's circumstances allow it to campaign.
-
-        A stopping node defers to any successor that can win. A node with prevented quorum must join first. An evicted
-        node campaigns only while it may still have a vote, because the others may need its log; with Disk Only they do
-        not.
+        """Return True if this node is currently allowed to campaign.
+        A stopping node defers to any successor that can win. A node started with prevented quorum must join the cluster
+        first. An evicted node campaigns only while it may still have a vote, because the other nodes may need its log.
+        In Disk Only mode they never need it.
         """
         state, log = self.state, self.state.log
         may_vote = bool(log.configuration.voters) and log.configuration_at(state.commit).has(self.me, state.store)

@@ -76,7 +76,7 @@ def service_of(core: Parts, now: Instant) -> ServiceState:
 
 
 def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
-    """Return a snapshot of the node's state. With `brief`, include only the groups that it owns."""
+    """Return a snapshot of the node's state. If `brief` is set, include only the groups that it owns."""
     state = core.state
     configuration = state.log.configuration
     voting = {voter.node for voter in configuration.voters}
@@ -221,7 +221,7 @@ def _resources(
 ) -> tuple[ResourceView, ...]:
     """Return the group's resources, disk first. `problems` describes those that failed on this node."""
     name, disk = group.name, disk_name(group.definition.lun)
-    # A Cluster Shared Volume is not part of a VM's group; its coordinator owns it.
+    # A Cluster Shared Volume is not part of a VM's group; it is owned by its coordinator node.
     disks = (ResourceView(disk, PHYSICAL_DISK, state),) if group.definition.extent is None else ()
     if not group.definition.resources:
         configuration, machine = "Virtual Machine Configuration", "Virtual Machine"

@@ -11,7 +11,7 @@ from aiohttp import web
 REDIRECT_TIMEOUT_S: Final = 10.0
 """How long a request waits for the new address; longer than any successful handover."""
 LINGER_S: Final = 5.0
-"""How long the old host keeps forwarding after that, for clients with mostly idle connections."""
+"""How long the old host keeps forwarding once it has the new address, for clients whose connections are idle."""
 FORWARD_TIMEOUT_S: Final = 60.0  # the new owner may stall for as long as the guest's disk timeout
 
 

@@ -32,7 +32,7 @@ ExportDisk: TypeAlias = Callable[[str, Generation, LunId], str]
 
 
 class VmHost:
-    """The VMs of one node. Each run of a VM is identified by its group and fencing token (`generation`)."""
+    """The VMs of one node. Each VM instance is identified by its group and fencing token (`generation`)."""
 
     def __init__(
         self,
@@ -120,8 +120,8 @@ class VmHost:
     ) -> None:
         """Stop a VM, if it is running.
 
-        With `graceful`, the VM finishes its writes first, and `forced` then refuses its queued requests. With `moved`,
-        its pending requests are held until `redirect`.
+        If `graceful` is set, the VM finishes its writes first; if `forced` is also set, it refuses its queued requests.
+        If `moved` is set, its pending requests are held until `redirect` is called.
         """
         machine = self._machines.get((group, generation))
         if machine is not None and graceful:

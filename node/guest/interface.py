@@ -87,7 +87,7 @@ class MachineHost(Protocol):
         """Keep a migrated VM's service running, to forward late requests."""
 
     def report_stopped(self, group: str, generation: Generation, cause: str, reason: str) -> None:
-        """Report that this run of the VM has ended."""
+        """Report that this instance of the VM has stopped."""
 
     def spawn(self, work: Coroutine[None, None, None], name: str) -> None:
         """Run a background task for the VM. The host waits for it when closing."""

@@ -1,7 +1,7 @@
 """Runs a VM's program: one process, with its descendants, that runs alongside the VM's journal.
 
 The program starts once the VM's boot record is on disk, and is killed when the VM stops. If it exits by itself, the VM
-has crashed. It stays in the node's session, so faults that hit the host also hit the program. A marker in the
+has crashed. The program stays in the node's session, so faults that hit the host also hit the program. A marker in the
 environment identifies all its descendants.
 
 The program's environment contains:
@@ -43,7 +43,7 @@ SHUTDOWN_TIMEOUT_S: Final = 30.0
 """Time to wait after SIGTERM, long enough for a guest node to leave its cluster."""
 MARKER_VARIABLE: Final = "HVC_LIFE"
 OFFER: Final = b"\n"
-"""Sent by a worker to the next host once the previous host has released it. Only then does the host identify itself."""
+"""A worker sends this to the next host once the previous host has released it. The next host then identifies itself."""
 DRIVERS: Final = ("node", "process", "qemu")
 
 
@@ -67,7 +67,7 @@ class ProgramFile:
     log: str
 
     def command(self, ready_fd: int) -> list[str]:
-        """Return a command line whose process exits when this one does."""
+        """Return the command line. The process that it starts exits when the current process does."""
         own = [*parent.arguments(), "--ready-fd", str(ready_fd)]
         if self.driver == "node":
             return list(python_child.command("node", *self.arguments, *own))
@@ -92,7 +92,7 @@ def load(path: Path) -> ProgramFile:
 
 
 class Program:
-    """The program of one VM run. `started` receives its port, `ended` its exit reason. `end` suppresses both."""
+    """The program of one VM instance. `started` gets its port and `ended` its exit reason; `end` disables both."""
 
     def __init__(
         self,
@@ -119,8 +119,8 @@ class Program:
     async def run(self, disk: str, lun: str, previous: int = 0) -> None:
         """Start the program, and report when it is ready and when it exits.
 
-        `disk` and `lun` become HVC_DISK and HVC_LUN. `previous` is the fencing token of the run that the VM resumes
-        from; this class ignores it and always starts a new process.
+        `disk` and `lun` become HVC_DISK and HVC_LUN. `previous` is the fencing token of the instance that the VM
+        resumes from; this class ignores it and always starts a new process.
         """
         if self._stopped:
             return
@@ -207,7 +207,7 @@ class Program:
 
 
 def signal_all(mark: str, number: signal.Signals) -> int:
-    """Signal all processes that have the marker, and return their number."""
+    """Signal all processes that have the marker, and return how many there were."""
     found = find_marked(mark)
     for pid in found:
         with contextlib.suppress(ProcessLookupError, PermissionError):
@@ -257,7 +257,7 @@ RELEASE_TIMEOUT_S: Final = 5.0
 
 
 class MigratableProgram(Program):
-    """A program that runs under a worker process, and so can be adopted from an earlier run on another host."""
+    """A program that runs under a worker process, so that it can be adopted from a VM instance on another host."""
 
     _writer: asyncio.StreamWriter | None = None
     _exited: asyncio.Event | None = None
@@ -267,7 +267,7 @@ class MigratableProgram(Program):
         return self._writer is not None and not self._stopped
 
     async def run(self, disk: str, lun: str, previous: int = 0) -> None:
-        """Adopt the program of the run with fencing token `previous`, or start a new one. See `Program.run`."""
+        """Adopt the program of the instance with fencing token `previous`, or start a new one. See `Program.run`."""
         self._exited = asyncio.Event()
         reason = ""
         if previous:
@@ -300,7 +300,7 @@ class MigratableProgram(Program):
         self._kill_all()
 
     async def _own(self, sock: socket.socket | None, disk: str) -> str:
-        """Own the worker on this socket until its program exits. Return the exit reason, or "" if there is none."""
+        """Control the worker on this socket until its program exits. Return the exit reason, or "" if there is none."""
         if sock is None:
             return ""
         reader, self._writer = await asyncio.open_unix_connection(sock=sock)
@@ -316,7 +316,7 @@ class MigratableProgram(Program):
         return ""
 
     async def _connect_previous(self, previous: int) -> socket.socket | None:
-        """Connect to an earlier run's worker. Return None if it is gone, or its host does not release it in time."""
+        """Connect to an earlier instance's worker. Return None if it is gone or is not released in time."""
         sock = socket.socket(socket.AF_UNIX)
         sock.setblocking(False)
         offered = b""

@@ -1,7 +1,7 @@
 """One running VM: its guest core, timers, HTTP service and optional program.
 
 Executes the guest core's effects in order. The program freezes and stops with the guest. A VM with a program is online
-once both are ready, and clients are sent to the program's port if it has one.
+once both the guest and the program are ready, and clients are sent to the program's port if it has one.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ class VirtualMachine:
     ) -> None:
         """Create the VM, powered off.
 
-        `export` returns the URL of the VM's LUN for its program, or "". `previous` is the fencing token of the run
+        `export` returns the URL of the VM's LUN for its program, or "". `previous` is the fencing token of the instance
         whose memory the VM resumes from, or 0.
         """
         self._previous = previous

@@ -32,7 +32,7 @@ from runtime.process import ready
 from .program import MARKER_VARIABLE, OFFER, READY_TIMEOUT_S, ProgramFile, WatchedProcess, signal_all
 
 ADOPTION_TIMEOUT_S: Final = 30.0
-"""A destination host adopts the program within milliseconds, or never."""
+"""How long to wait for adoption. A destination host either adopts the program within milliseconds or never does."""
 POLL_INTERVAL_S: Final = 0.02
 """Interval for polling the host, because a process is not notified when another is stopped.
 

@@ -100,7 +100,7 @@ class Connection:
         self._send(self._short(Opcode.LOGOUT, _IMMEDIATE, _NO_LUN, 0, 0), b"")
 
     def receive(self, chunk: bytes, *, lost: bool = False) -> None:
-        """Process incoming bytes. `lost` injects a fault: after login, responses are sequenced but discarded."""
+        """Process incoming bytes. If `lost` is set, responses after login update sequence numbers but are discarded."""
         if self.closing:
             return
         try:

@@ -21,7 +21,7 @@ _TRANSIT, _CONTINUE = 0x80, 0x40
 _IMMEDIATE: Final = 0x40
 _REQUEST: Final = struct.Struct(">BBxxI6sHI4xII16x")
 MAX_ROUNDS: Final = 16
-"""The most responses to accept in one login, so that negotiation cannot continue indefinitely."""
+"""The maximum number of responses in one login, so that negotiation cannot continue indefinitely."""
 MAX_TEXT: Final = 65_536
 FIRST_BURST: Final = 262_144
 MAX_BURST: Final = 1_048_576

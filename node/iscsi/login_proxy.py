@@ -10,7 +10,7 @@ from runtime.iscsi import keys
 from runtime.iscsi.pdu import BHS, Opcode
 
 MAX_LOGIN: Final = 8_192
-"""The most bytes of text in a login request: the default MaxRecvDataSegmentLength (RFC 7143 13.12)."""
+"""The maximum text size of a login request in bytes: the default MaxRecvDataSegmentLength (RFC 7143 13.12)."""
 FORBIDDEN: Final = 0x0202
 """Login status "authorization failure": the initiator may not use the target (RFC 7143 11.13.5)."""
 UNAVAILABLE: Final = 0x0301

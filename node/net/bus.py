@@ -31,14 +31,14 @@ from .link_faults import PERFECT, Cuts, Direction, Link
 
 FIRST_BACKOFF_S: Final = 0.05
 MAX_BACKOFF_S: Final = 1.0
-"""A restarted broker is found within a second (times time_scale); a dead one costs one attempt per second."""
+"""The longest retry delay, before `time_scale`. A restarted broker is found within a second."""
 MIN_BACKOFF_S: Final = 0.02
 CONNECT_S: Final = 1.0
 """TCP connect timeout. It is short so that a broker that drops packets does not delay the next attempt."""
 RESPONSE_TIMEOUT_S: Final = 2.0
 """Timeout for CONNACK, SUBACK and the final write. A local broker needs 1 ms, or a few hundred on a busy machine."""
 MAX_UNWRITTEN: Final = 128
-"""Limit on messages not yet written to the socket: more than one turn produces, but no backlog of stale ones."""
+"""Limit on messages not yet written to the socket. It exceeds one turn's output but prevents a stale backlog."""
 RECEIVE_BYTES: Final = 64 * 1024
 MAX_READ: Final = 64
 """Limit on additional messages read in one loop iteration."""
@@ -71,7 +71,7 @@ class HeartbeatBus(Protocol):
     def name(self) -> str: ...
 
     def identify(self, incarnation: Incarnation) -> None:
-        """Set the incarnation that the MQTT will names. The bus does not connect before the first call."""
+        """Set the incarnation to include in the MQTT will. The bus does not connect until this has been called."""
 
     def publish(self, heartbeat: bytes, to: NodeId) -> None:
         """Publish a heartbeat to one node or to all (NO_NODE). It may be lost."""
@@ -250,7 +250,7 @@ class MqttBus:
             await asyncio.gather(*tasks, return_exceptions=True)
 
     def _flush(self) -> None:
-        """Send pending announcements while the socket accepts them. Each heartbeat retries the rest."""
+        """Send pending announcements while the socket accepts them. The rest are retried with each heartbeat."""
         client = self._client
         if client is None or self._cuts.loses(Link.BUS, self._name, Direction.OUT):
             return

@@ -138,8 +138,8 @@ def heartbeat_to_proto(cluster_id: str, beat: m.Heartbeat) -> heartbeat_pb2.Hear
 class _LazyHeardList(Sequence[m.Heard]):
     """A heartbeat's list of heard peers, decoded lazily. Invalid entries are skipped.
 
-    A node mostly needs only its own entry, so that one comes first. With 64 nodes, decoding all entries would take 80%
-    of the time spent on a heartbeat.
+    A node mostly needs only its own entry, so that entry comes first. With 64 nodes, decoding all entries would take
+    80% of the time spent on a heartbeat.
     """
 
     def __init__(self, entries: Sequence[heartbeat_pb2.Heard], node: NodeId) -> None:
@@ -250,8 +250,7 @@ class Delivery:
 def envelope_bytes(
     membership: Membership, store: StoreId, incarnation: Incarnation, to: NodeId, message: m.Message
 ) -> bytes:
-    """Encode a message for one peer. Raises Rejected(OVERSIZED) if the peer would reject its size.
-
+    """Encode a message for one peer. Raises Rejected(OVERSIZED) if it is too large for the peer to accept.
     Use `join` to send several envelopes together.
     """
     envelope = consensus_pb2.Envelope(

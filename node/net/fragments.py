@@ -20,13 +20,13 @@ MAX_FRAGMENT_BYTES: Final = 60 * 1024
 """Brokers accept packets of 64 KiB, including the header and topic."""
 MAX_FRAGMENTS: Final = MAX_ENVELOPE_BYTES // MAX_FRAGMENT_BYTES + 1
 DEDUPLICATION_WINDOW: Final = 256
-"""Completed payloads remembered per peer, to drop the copy that soon follows on the other bus."""
+"""How many completed payloads to remember per peer, so that duplicates from the other bus are dropped."""
 _HEADER: Final = struct.Struct(">HQHH")
 """Sender, payload number, fragment index and fragment count."""
 
 
 class Fragmenter:
-    """Splits payloads. Numbering starts at random, so that payloads after a restart are not taken for duplicates."""
+    """Splits payloads. Numbering starts at a random value, so that numbers are not reused after a restart."""
 
     def __init__(self, node: NodeId) -> None:
         self._node = node

@@ -40,9 +40,9 @@ Observer: TypeAlias = Callable[[Link, str, Direction], None]
 NOT_CUT = Direction(0)
 
 MAX_RATE: Final = 0.9
-"""Limit on the loss and duplication rates. Use a cut for anything higher."""
+"""The maximum loss or duplication rate. To lose more messages, cut the link."""
 MAX_DELAY_US: Final = 60_000_000
-"""Limit on delays. Use a cut for anything slower."""
+"""The maximum delay. For a longer interruption, cut the link."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -22,11 +22,11 @@ from .codec import Membership, Rejected, check_origin
 from .link_faults import Cuts, Direction, Link
 
 CHUNK_BYTES: Final = 512 * 1024
-"""Small enough not to delay heartbeats, large enough to make the per-message overhead negligible."""
+"""The chunk size: small enough not to delay heartbeats, but large enough that per-message overhead is negligible."""
 STALL_S: Final = 2.0
 """A peer that accepts no chunk for this long is considered unreachable."""
 MIN_BYTES_PER_S: Final = 4 << 20
-"""On a slower network, the VM would dirty its memory again before a copy round finished."""
+"""The minimum transfer rate. On a slower network, a VM would dirty its memory again before a copy round finished."""
 SERVICE: Final = consensus_pb2.DESCRIPTOR.services_by_name["Memory"].full_name
 
 _PAGES: Final = bytes(CHUNK_BYTES)

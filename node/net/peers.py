@@ -2,10 +2,10 @@
 
 Messages to a peer are sent in order, with one call in flight. Delivery is best effort: a message is dropped if its call
 fails or it waits longer than the call timeout. Replies are separate messages. Messages queued during a call are batched
-into the next one, because a call costs about 0.35 ms of CPU and concurrent calls gave no gain.
+into the next one, because a call costs about 0.35 ms of CPU and concurrent calls were no faster.
 
-From the first failed call until one succeeds, messages are also sent over the buses. A node that is reachable only
-there can therefore still lead, follow and own VMs. Heartbeats are not resent, as they already use the buses.
+From the first failed call until one succeeds, messages are also sent over the buses. A node that is reachable only over
+the buses can therefore still lead, follow and own VMs. Heartbeats are not resent, as they already use the buses.
 """
 
 from __future__ import annotations
@@ -61,7 +61,7 @@ class Receiver(Protocol):
 
 
 class Peers:
-    """Sends messages to a node's peers while `run` is running. Nothing is sent before `identify`."""
+    """Sends messages to a node's peers while `run` is active. Nothing is sent until `identify` has been called."""
 
     def __init__(
         self,
@@ -267,8 +267,8 @@ def add_to_server(
 ) -> None:
     """Register the Consensus service. Payloads are received as bytes, so that malformed ones can be counted.
 
-    A payload for another node fails the call. This machine may have taken over the address of an absent node, and would
-    otherwise swallow that node's messages for as long as the connection lasts.
+    The call fails if its payload is addressed to another node. This machine may have taken over the address of an
+    absent node, and would otherwise swallow that node's messages for as long as the connection lasts.
     """
 
     async def deliver(payload: bytes, context: grpc.aio.ServicerContext[bytes, bytes]) -> bytes:

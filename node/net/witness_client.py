@@ -156,7 +156,7 @@ class DirectoryBackend:
         self._pending: asyncio.Future[ShareReply] | None = None
 
     async def call(self, request: ShareRequest, deadline_s: float) -> ShareReply:
-        """Execute a request. A missing or hung share gives UNKNOWN; a foreign file is returned as unreadable data."""
+        """Execute a request. Return UNKNOWN if the share is missing or hung, and unreadable data for a foreign file."""
         loop = asyncio.get_running_loop()
         end = loop.time() + deadline_s
         while self._pending is not None and not self._pending.done():

@@ -20,7 +20,7 @@ from node.iscsi.login import LoginOptions
 from node.iscsi.login_proxy import FORBIDDEN
 
 DISK_TIMEOUT_S: Final = 30.0
-"""The same as a VM's disk timeout. A killed array restarts within seconds."""
+"""How long to retry a command; the same as a VM's disk timeout. A killed array restarts within seconds."""
 RETRY_DELAY_S: Final = 0.05
 
 
@@ -37,7 +37,7 @@ class Lun:
         target, _, lun = where.path.strip("/").rpartition("/")
         self._address = (where.hostname or "", where.port or 3260)
         self._lun = LunId(int(lun))
-        # Use a distinct initiator port: the ISID of a node's path that starts with 0x80 never ends in zeros.
+        # Use a distinct initiator port. The ISIDs of a node's own paths never both start with 0x80 and end in zeros.
         self._login = LoginOptions("iqn.2026-01.lab.hvcluster:role", target, b"\x80" + os.urandom(3) + b"\0\0")
         self._session: DiskSession | None = None
         self._lock = threading.Lock()

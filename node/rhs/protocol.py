@@ -12,9 +12,9 @@ from model.cluster.resources import EntryPoint
 from model.formats import canonical_json
 
 MAX_LINE: Final = 256 * 1024
-"""Limit on a call in bytes. Each property may be a few thousand characters long."""
+"""The maximum size of a call in bytes. Each property may be a few thousand characters long."""
 MAX_REASON: Final = 500
-"""Limit on a reply's reason in characters."""
+"""The maximum length of a reply's reason, in characters."""
 ADDRESS_PREFIX: Final = "it serves at "
 """Prefix of a reply's reason that gives the resource's client address (HOST:PORT)."""
 

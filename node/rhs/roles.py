@@ -37,7 +37,7 @@ class Roles:
         self._pending: dict[int, tuple[str, Generation]] = {}
         self.monitor = Monitor(self._on_reply, died, log)
         self.serving: dict[str, tuple[Generation, str]] = {}
-        """By group: the fencing token and address with which its service last came online."""
+        """Maps each group to the fencing token and address with which its service last came online."""
 
     def call(self, effect: CallResource, lun_of: Callable[[str], LunId]) -> None:
         """Send a call to the monitor, adding the disk's URL for a resource that stores data."""

@@ -24,10 +24,10 @@ from runtime.process.logs import Logger
 FILE_NAME: Final = "facts.jsonl"
 """When the file reaches the log size limit, it is renamed to `facts.jsonl.1` and a new one is started."""
 MAX_RETAINED: Final = 100_000
-"""Facts kept in memory: a day of a busy lab, at most about 50 MB."""
+"""The number of facts kept in memory: one day's worth in a busy lab, or about 50 MB at most."""
 DEBOUNCE_S: Final = 0.02
 MAX_DEBOUNCES: Final = 6
-"""Followers are notified after DEBOUNCE_S without a new fact, or after this many intervals at most."""
+"""Readers are notified once no fact has arrived for DEBOUNCE_S, or after this many intervals at the latest."""
 _TAIL_BYTES: Final = 64 * 1024
 """Enough to contain the last line, since a fact is under 4 KiB."""
 
@@ -89,7 +89,7 @@ class FactLog:
                 await self._debounce()
 
     async def _debounce(self) -> None:
-        """Wait for a burst of facts to end, so that the node acts on its decisions before it serves followers."""
+        """Wait for a burst of facts to end, so that the node acts on its decisions before it serves readers."""
         for _ in range(MAX_DEBOUNCES):
             before = self._next
             await asyncio.sleep(DEBOUNCE_S)

@@ -146,7 +146,7 @@ class Store:
             raise CorruptState(self._path, f"a value cannot be read ({error})") from None
 
     def save(self, saves: Sequence[Save]) -> None:
-        """Apply `saves` in order, in one durable transaction. Raises CannotSave, in which case none is applied."""
+        """Apply `saves` in order, in one durable transaction. If CannotSave is raised, none has been applied."""
         first, last = self._first, self._last
         try:
             with _transaction(self._db):

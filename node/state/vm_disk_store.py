@@ -36,7 +36,7 @@ from .store import CannotSave, CorruptState
 REQUEST_TIMEOUT_S: Final = 3_600.0
 """Effectively unlimited: an unresponsive disk stops the VM, and this process with it."""
 CONCURRENCY: Final = 8
-"""Concurrent appends. The guest batches queued records into one write."""
+"""The number of concurrent appends. The guest batches queued records into one write."""
 PAGE: Final = 128  # records per read; the journal service's limit
 FULL_STATE_INTERVAL: Final = 1_000
 """The full state is rewritten after this many records, so that startup needs about eight reads."""
@@ -115,7 +115,7 @@ class SystemDisk:
         return state
 
     def save(self, saves: Sequence[Save]) -> None:
-        """Apply `saves` in order, atomically and durably. Raises CannotSave, in which case none is applied."""
+        """Apply `saves` in order, atomically and durably. If CannotSave is raised, none has been applied."""
         assert self._state is not None, "call load() or create() first"
         state = self._state
         for save in saves:

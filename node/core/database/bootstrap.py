@@ -34,7 +34,7 @@ def founded(definition: ClusterDefinition, node: NodeId) -> SavedState:
 def wiped(store: StoreId, incarnation: Incarnation) -> SavedState:
     """Return an empty store with a new identity. Its node has no vote until the cluster admits it.
 
-    `incarnation` must exceed any that the old store reached, so that peers treat this one as newer. The shell uses the
-    Unix time in seconds.
+    `incarnation` must exceed any that the old store reached, so that peers treat the new store as more recent. The
+    shell uses the Unix time in seconds.
     """
     return SavedState(store, incarnation, 0, NO_NODE, None, ())

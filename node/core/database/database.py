@@ -114,7 +114,7 @@ class Database:
         self.members: dict[NodeId, Member] = {m.id: m for m in sorted(image.members, key=lambda m: m.id)}
         self.groups: dict[str, Group] = {g.name: g for g in sorted(image.groups, key=lambda g: g.name)}
         self.definitions = tuple(group.definition for group in self.groups.values())
-        """All group definitions. The tuple keeps its identity until an operator changes a group."""
+        """All group definitions. The same tuple object is reused until an operator changes a group."""
         self.group_index = GroupIndex()
         for group in self.groups.values():
             self.group_index.add(group)
@@ -157,7 +157,7 @@ class Database:
         return Database(image)
 
     def first_configuration(self) -> Configuration:
-        """Return the initial voters: all nodes with weight, plus the witness if it is static or makes the total odd."""
+        """Return the initial voters: nodes with NodeWeight 1, and the witness if it is static or breaks a tie."""
         voters = tuple(Voter(m.id, m.store) for m in self.members.values() if m.has_vote)
         return Configuration(voters, self._witness and (len(voters) % 2 == 0 or not self._dynamic_witness))
 
@@ -198,7 +198,7 @@ class Database:
         return self._named(self.group_index.pending.get(node))
 
     def needing_attention(self, able: Container[NodeId]) -> list[Group]:
-        """Return the groups that may need a decision, sorted by name: all except those at rest on `able` nodes."""
+        """Return the groups that may need a decision, sorted by name. Stable groups on `able` nodes are omitted."""
         names = self.group_index.watched
         for node, owned in self.group_index.owned.items():
             if owned and node not in able:
@@ -407,7 +407,7 @@ class Database:
         return under_way and self.is_member(command.owner, command.holder)
 
     def _retire_volume_key(self, group: Group) -> None:
-        """Give the owner of a VM on a shared volume a new key, so that the VM's last run can no longer write."""
+        """Give the owner of a VM on a shared volume a new key, so that the VM's previous instance cannot write."""
         before = self.members.get(group.owner)
         if group.definition.extent is not None and before is not None and group.generation:
             self.members[before.id] = before.admitted()
@@ -459,7 +459,7 @@ class Database:
                     return False
                 changed = group.cancelled(command)
             case ReportGroup():
-                # Ignore late reports for a run that has already ended.
+                # Ignore late reports about an instance of the group that has already ended.
                 if group.generation != command.seen or not group.runs or not group.is_new_report(command):
                     return False
                 changed = group.reported(command)

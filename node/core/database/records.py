@@ -58,7 +58,7 @@ class Member:
         quarantined: The node is not allowed to join.
         losses: The number of recent ungraceful exits.
         admission: The number in the node's key on Cluster Shared Volumes. It increases when the node joins and whenever
-            one of its VMs on a volume is reassigned, so a key never outlives a VM run that used it.
+            one of its VMs on a volume is reassigned, so a key never outlives a VM instance that used it.
         outside: The node was evicted or has not been added yet.
         recalls: The node was resumed with immediate failback, so drained groups return as soon as they can.
     """
@@ -126,7 +126,8 @@ class Member:
 class ResourceStatus:
     """The state of one of a role's resources, other than its disk.
 
-    `wanted` is its PersistentState. `tries` and `tests` count an operator's requests to retry it and to fail it.
+    `wanted` is its PersistentState. `tries` and `tests` count operators' requests to retry the resource and to simulate
+    its failure, respectively.
     """
 
     name: str
@@ -150,12 +151,12 @@ class Group:
         waiting: The cluster has just formed, and the group is waiting for its last owner.
         served: The group has been online at least once.
         home: The node from which the group was drained.
-        restarts, failovers: The counts within the current policy periods.
+        restarts, failovers: The numbers of restarts and failovers within the current policy periods.
         preempted: The group is making room for one with a higher priority.
         moves: The number of its latest move.
-        resumes: The move whose migrated memory this run resumes from; 0 to boot.
-        holder: The owner's incarnation that received that memory.
-        revision: The revision of this run's latest resource report.
+        resumes: The number of the move from whose memory image the VM resumes, or 0 if it boots.
+        holder: The incarnation of the owner that received the memory image.
+        revision: The revision of the latest resource report for the current assignment.
     """
 
     definition: GroupDefinition
@@ -196,7 +197,7 @@ class Group:
 
     @property
     def lacks_memory(self) -> bool:
-        """Whether it is shown as Failed (Insufficient Resources). It is placed like any offline group."""
+        """Whether the group is shown as Failed (Insufficient Resources). It is placed like any offline group."""
         return self.state is GroupState.OFFLINE and self.desired and self.cause == NO_MEMORY
 
     @property
@@ -220,11 +221,11 @@ class Group:
         return self.desired and not self.preempted
 
     def _ended(self, outcome: MigrationState) -> MigrationState:
-        """Return `outcome` if a migration is in progress, otherwise the result of the last one."""
+        """Return `outcome` if a migration is in progress, otherwise the result of the last migration."""
         return outcome if self.migrates else self.migration
 
     def assigned(self, by: AssignGroup) -> Group:
-        """Return a copy that is pending on the new, or same, owner with the next fencing token."""
+        """Return a copy that has the next fencing token and is pending on the assigned owner (possibly the same)."""
         generation = Generation(self.generation + 1)
         home = self.home if by.owner in (self.moving_to, self.owner) else NO_NODE
         ended = self._ended(MigrationState.NO_MIGRATION if by.resumes else MigrationState.FAILURE)
@@ -265,7 +266,7 @@ class Group:
         )  # fmt: skip
 
     def is_new_report(self, by: ReportGroup) -> bool:
-        """Return True if a report for the current run is neither a duplicate nor stale."""
+        """Return True if a report for the current assignment is neither a duplicate nor stale."""
         if by.state is GroupState.PENDING and self.state is not GroupState.PENDING:
             return False
         return by.state is not self.state or by.revision > self.revision

@@ -129,7 +129,7 @@ EVICTED = "it was evicted"
 
 
 class Replica:
-    """The database and the index of the last applied entry. The reader of `changed` resets it."""
+    """The database and the index of the last applied entry. Callers reset `changed` after reading it."""
 
     def __init__(
         self, me: NodeId, incarnation: Incarnation, saved: SavedState, settings: Settings, out: Outbox
@@ -146,9 +146,9 @@ class Replica:
         settings.follow(self.database.changes)
         self.changed = False
         self.member = False
-        """The database lists this incarnation as up."""
+        """Whether the database lists this incarnation as up."""
         self.left: list[NodeId] = []
-        """Nodes that have left gracefully. The reader clears the list."""
+        """The nodes that have left gracefully. Callers clear the list after reading it."""
 
     def get(self) -> Database:
         """Return the current database. Installing a snapshot replaces the object."""

@@ -3,7 +3,7 @@
 Theory of operation. Each assignment of a group has a fencing token (`generation`) that only increases. A reservation
 key encodes the token and the node, so the keys on a LUN show which owner is the newest. The steps are:
 
-1. The caller powers off this node's older runs of the VM.
+1. The caller powers off any earlier instances of the VM on this node.
 2. Register our key on every path.
 3. Read the keys. Withdraw if there is a newer token or a key from outside the cluster.
 4. Take the reservation: RESERVE if there is no holder, otherwise PREEMPT the holder's key.
@@ -53,7 +53,7 @@ def describe_outcome(outcome: DiskOutcome, group: str, lun: LunId) -> str:
 
 
 def describe_holder(holder: int | None, lun: LunId) -> str:
-    """Return who holds a disk that this node has lost. `holder` is the reservation's key, or None if there is none."""
+    """Describe who holds a disk that this node has lost. `holder` is the reservation's key, or None if unreserved."""
     if holder is None:
         return "the disk has no reservation: the array lost it in a power failure, or it was cleared"
     if ReservationKey.decode(holder) is None:
@@ -78,7 +78,8 @@ def bring_online(
 
     An array without APTPL may have lost a newer owner's key. On such an array we wait, after registering, until
     `is_current(then)` confirms that our database is up to date; the caller cancels this procedure if the group was
-    reassigned. Any newer owner then registers after us, and preempts our key unless a power loss has erased it.
+    reassigned. Any newer owner must then register after us, so it preempts our key unless a power loss has erased that
+    key.
     """
     mine = key.encode()
     registered: tuple[PathName, ...] = ()
@@ -143,11 +144,11 @@ def join_path(path: PathName, lun: LunId, key: ReservationKey) -> Steps[bool]:
 def check_reservation(
     out: Outbox, paths: Paths, usable: Paths, group: str, lun: LunId, key: ReservationKey
 ) -> Steps[KeyState | None]:
-    """Check that we still hold an online disk and remove stale keys. Return the keys, or None without a response.
+    """Check that we still hold an online disk and remove stale keys. Return the keys, or None if unanswered.
 
     A node that stalled just before registering may register after a newer owner has read the keys, and may never
     withdraw that key. The holder therefore removes keys with older fencing tokens, which are always obsolete. PREEMPT
-    names the key, so it cannot remove any other. `usable` returns the paths on which we are registered.
+    names the key, so it cannot remove any other key. `usable` returns the paths on which we are registered.
     """
     mine = key.encode()
     state = yield from read_keys(paths, lun)

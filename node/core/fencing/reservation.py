@@ -60,8 +60,8 @@ def register_on_path(
 ) -> Steps[ScsiResults]:
     """Register `key` on one path (0 unregisters), then send the commands in `more`. Return all results.
 
-    Uses REGISTER AND IGNORE EXISTING KEY or, if `old` is given, REGISTER, which fails unless `old` is our current key.
-    If the array rejects APTPL, the command is repeated without it.
+    The default command is REGISTER AND IGNORE EXISTING KEY. If `old` is given, it is REGISTER, which fails unless `old`
+    is our current key. If the array rejects APTPL, the command is repeated without it.
     """
     answers, _ = yield from _register_on_path(path, lun, key, more, old)
     return answers
@@ -70,7 +70,7 @@ def register_on_path(
 def _register_on_path(
     path: PathName, lun: LunId, key: int, more: tuple[Command, ...], old: int | None
 ) -> Steps[tuple[ScsiResults, bool]]:
-    """Return the results, and whether the array rejected APTPL."""
+    """Register on one path. Return the results, and whether the array rejected APTPL."""
     action = ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY if old is None else ReserveOut.REGISTER
     answers = yield from send_scsi(path, lun, PersistentReserveOut(action, old or 0, key, aptpl=True), *more)
     if answers[0].sense not in APTPL_REFUSED:
@@ -122,7 +122,7 @@ def full_status(path: PathName, lun: LunId) -> Steps[FullStatus | None]:
 
 
 def proof(path: PathName, lun: LunId) -> Steps[tuple[FullStatus | None, str]]:
-    """Return the full status (None unless GOOD), and a warning for the log if it would not survive a power loss."""
+    """Return the full status (None on failure), and a warning if the reservation would not survive a power loss."""
     status, capabilities = yield from send_scsi(path, lun, READ_FULL_STATUS, REPORT_CAPABILITIES)
     found, able = status.payload, capabilities.payload
     lasts = not isinstance(able, Capabilities) or able.ptpl_active

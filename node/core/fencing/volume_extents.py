@@ -1,13 +1,13 @@
 """Bring a VM's extent on a Cluster Shared Volume online and fence its previous owners.
 
 This is the counterpart of `disk_online` for a LUN that many nodes write to. The steps are: this node registers its key
-on the volume (`owner.volumes`), claims the extent for its fencing token, and removes every key that the database, as of
-the assignment, does not list as current. READ FULL STATUS verifies the result. After that, the array rejects writes
-from previous owners.
+on the volume (`owner.volumes`), claims the extent for its fencing token, and removes every key that the database did
+not list as current at the time of the assignment. READ FULL STATUS verifies the result. After that, the array rejects
+writes from previous owners.
 
 The claim is the first block of the extent and names the fencing token that may use the rest. COMPARE AND WRITE ensures
-that it only increases, even with concurrent writers. The claim determines who may start the VM; the registrations
-determine whose writes are accepted.
+that this token only increases, even with concurrent writers. The claim determines who may start the VM; the
+registrations determine whose writes are accepted.
 
 A node with VMs on a volume never re-registers a key that may have been preempted. It changes its key with REGISTER,
 naming the old key (a compare-and-swap). It adds a path only if a single READ FULL STATUS shows its key both on that
@@ -67,7 +67,7 @@ class Claim:
 
 
 def claim_for(vm: str, generation: Generation, node: NodeId) -> Claim:
-    """Return the claim for one run of a VM."""
+    """Return the claim for one instance of a VM."""
     return Claim(digest(vm), generation, node)
 
 
@@ -112,7 +112,7 @@ class Adopted(Enum):
 
 
 def classify_key(database: Database, me: NodeId, key: int) -> KeyKind:
-    """Classify a key. An admission number above the one in our database belongs to a member in a newer database."""
+    """Classify a key. Another node's key counts as current if its admission number exceeds that in our database."""
     parts = ReservationKey.decode(key)
     if parts is None:
         return KeyKind.FOREIGN
@@ -133,7 +133,7 @@ def adopt(
 ) -> Steps[tuple[Adopted, tuple[PathName, ...]]]:
     """Register this node's key on every path that is up, updating `known` along the way.
 
-    Return the outcome and the paths that are safe to write to. There are none until the volume has a reservation.
+    Return the outcome and the paths that are safe to write to. No path is safe until the volume has a reservation.
     """
     done: list[PathName] = []
     left: set[int] = set()  # our old keys on paths that are down
@@ -188,7 +188,7 @@ def _key_on(
 
 
 def _held(paths: Iterable[PathName], lun: LunId, mine: int) -> Steps[bool]:
-    """Reserve the volume unless it has a holder. Return True if it has one now; until then any host can write."""
+    """Reserve the volume unless it has a holder. Return True if it is now reserved; until then, any host can write."""
     for path in paths:
         status = yield from full_status(path, lun)
         if status is None:
@@ -211,7 +211,7 @@ def _is_unbroken(known: KnownPaths, rows: dict[PathName, int]) -> bool:
 
 GRACE_ROUNDS = 40
 GRACE_PAUSE_US = 25_000
-"""A member that lost a VM gets one second to change its key, since preempting the key fences its other VMs too."""
+"""A member that loses ownership of a VM has one second to change its key, as preemption fences its other VMs too."""
 
 INCARNATION_ENDED = "the incarnation that registered it has ended"
 _LATE = "the node lost a VM on the volume and did not change its key in time"
@@ -227,7 +227,7 @@ class VolumeKey:
 
 @value
 class ExtentRequest:
-    """The extent to bring online, and the run that it is for."""
+    """The extent to bring online, and the VM instance that will use it."""
 
     group: str
     key: ReservationKey

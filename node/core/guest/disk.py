@@ -22,7 +22,7 @@ from .interface import Frozen, GuestEffect, Thawed
 FIRST_BACKOFF_US: Final = 5 * US_PER_MS
 MAX_BACKOFF_US: Final = 250 * US_PER_MS  # short enough that guests resume promptly after the array restarts
 MAX_IMMEDIATE_RETRIES: Final = 4
-"""Immediate retries after a unit attention. Each path reports a few of them, once each."""
+"""The maximum number of immediate retries after unit attentions. A path reports only a few, and each only once."""
 
 PERMANENT_ERRORS: Final = frozenset({SenseKey.ILLEGAL_REQUEST, SenseKey.DATA_PROTECT, SenseKey.MISCOMPARE})
 """Sense keys that a retry cannot fix: the LUN is deleted, masked, too small or write-protected."""
@@ -43,7 +43,7 @@ class Channel:
     def __init__(
         self, name: str, lun: LunId, timeout_us: int, first_token: int, token_step: int, first_block: int = 0
     ) -> None:
-        """`first_block` is where the guest's disk starts on the LUN. Commands address blocks relative to it."""
+        """Create a channel. Block addresses are relative to `first_block`, the start of the guest's disk on the LUN."""
         self._first_block = first_block
         self.retry_timer: Final = f"retry.{name}"
         self.disk_timer: Final = f"disk.{name}"
@@ -52,9 +52,9 @@ class Channel:
         self._next_token = first_token
         self._token_step = token_step
         self._command: Command | None = None
-        self._token = -1  # of the outstanding command, or -1
+        self._token = -1  # the token of the outstanding command, or -1
         self._turn = 0  # selects one of the available paths
-        self._failures = 0  # of the current command
+        self._failures = 0  # how many times the current command has failed
         self._pausing = False
         self._why = ""
         self._extra_us = 0

@@ -16,10 +16,10 @@ from .disk import Channel
 from .interface import Fetch, Fetched, GuestEffect, Refuse
 
 MAX_FETCH: Final = CHUNK_BLOCKS
-"""The most records that one Fetch returns: a single 64 KiB read."""
+"""The maximum number of records that one Fetch returns: a single 64 KiB read."""
 
 MAX_FETCHES: Final = 256
-"""The most fetches that may be queued, equal to the connection limit of a VM's service."""
+"""The maximum number of queued fetches, equal to the connection limit of a VM's service."""
 
 
 class FetchQueue:

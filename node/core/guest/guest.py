@@ -1,9 +1,9 @@
-"""One run of a VM: it boots from the VHD on its LUN and keeps a journal there for its clients.
+"""One instance of a VM, which boots from the VHD on its LUN and keeps a journal there for its clients.
 
 This is a pure state machine: time and I/O results arrive as events, and all I/O leaves as effects. An append is
 acknowledged only after the array has returned GOOD for a WRITE with FUA. A reservation conflict stops the guest
-immediately, because the disk's new owner must never see another write from it. A `Guest` belongs to one fencing token
-and boots only once.
+immediately, because the disk's new owner must never see another write from this guest. A `Guest` belongs to one fencing
+token and boots only once.
 """
 
 from __future__ import annotations
@@ -61,21 +61,21 @@ from .interface import (
 )
 
 FIRST_GENERATION: Final = Generation(1)
-"""Only the first run formats a blank LUN. For a later run, a blank LUN may mean that the disk was replaced."""
+"""Only a VM's first instance formats a blank LUN. Later, a blank LUN may mean that the disk was replaced."""
 
 
 CONTACTS: Final = 6
 """How many VMs an infected VM contacts per guest disk timeout: one every 10 s, before time scaling."""
 
 MAX_WAITING: Final = 4096
-"""The most appends that may be queued: 64 full batches, over six seconds of work at 100 ms per write."""
+"""The maximum number of queued appends: 64 full batches, or over six seconds of work at 100 ms per write."""
 
 BOOT_TIMER: Final = "boot"
 VIRUS_TIMER: Final = "virus"
 SAVE_TIMER: Final = "save"
 
 SAVE_RECORDS: Final = 2
-"""The free records needed to save a VM: one for the saved state, and one for the run that restores it."""
+"""The number of free records needed to save a VM: one for the saved state, and one for restoring it."""
 
 
 class GuestState(Enum):
@@ -97,7 +97,7 @@ class GuestState(Enum):
 
 
 class Guest:
-    """One run of a VM. Only `handle` changes its state."""
+    """One instance of a VM. Only `handle` changes its state."""
 
     def __init__(
         self,
@@ -171,7 +171,7 @@ class Guest:
 
     @property
     def generation(self) -> Generation:
-        """The fencing token of this run."""
+        """The fencing token of this instance."""
         return self._generation
 
     @property
@@ -234,7 +234,7 @@ class Guest:
     # Power
 
     def _boot(self, now: Instant, out: list[GuestEffect]) -> None:
-        """Start reading the disk while the boot delay runs. The boot record waits for both."""
+        """Start reading the disk during the boot delay. The boot record is written once both have finished."""
         if self._state is not GuestState.OFF:
             return
         if self._image is not None:

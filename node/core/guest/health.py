@@ -1,5 +1,4 @@
-"""Faults inside a running VM: hangs and failed services, which last until a restart, and damage stored on its disk.
-
+"""Faults inside a running VM: hangs, failed services and disk damage. Only disk damage survives a restart.
 This filter sits between the host and the guest, and intercepts the requests that an unhealthy guest would not handle.
 The guest itself tracks only damage on its disk. `owner.workloads` decides how the cluster responds.
 """
@@ -17,9 +16,9 @@ from .interface import Append, Break, Damaged, Fetch, GuestEvent, Infects, Power
 SERVICE_PREFIX: Final = "service:"
 """The prefix of a fault that names a service, as in "service:Spooler"."""
 MAX_STALLED: Final = 4096
-"""The most requests that may wait for a hung guest; the same limit as for a healthy one."""
+"""The maximum number of requests that may wait for a hung guest. A healthy guest has the same limit."""
 MAX_FAILED: Final = 64
-"""The most failed services that are tracked. One is enough to make the VM critical."""
+"""The maximum number of failed services to track. A single failed service makes the VM critical."""
 
 
 class InjectedFaults:
@@ -78,7 +77,7 @@ class InjectedFaults:
         self._hangs = True
 
     def fail(self, service: str = JOURNAL_SERVICE) -> None:
-        """Mark a service as failed beyond the guest's own restart attempts."""
+        """Mark a service as failed after the guest's own attempts to restart it have failed."""
         if len(self._failed) < MAX_FAILED:
             self._failed.add(service)
 

@@ -1,7 +1,7 @@
 """The events that a guest receives and the effects that it asks its host to perform.
 
 SubmitScsi, SetTimer, CancelTimer, ScsiCompleted, TimerFired and PathChanged are shared with the node core. Timer names
-and tokens are local to a guest; the host keeps those of different guests apart.
+and tokens are local to a guest; the host tracks them separately for each guest.
 """
 
 from __future__ import annotations
@@ -31,7 +31,7 @@ class Append:
 
 @value
 class Fetch:
-    """A client's request for up to `limit` records (at most MAX_FETCH) from `first`. Gets one Fetched or Refuse."""
+    """A request for up to `limit` records (at most MAX_FETCH), starting at `first`. Gets one Fetched or Refuse."""
 
     ticket: int
     first: int
@@ -79,7 +79,7 @@ class Continue:
 
 @value
 class Break:
-    """Damage the VM permanently, effective once it is written to disk. Ignored unless the VM is online."""
+    """Damage the VM permanently. The damage takes effect once it is on disk. Ignored unless the VM is online."""
 
     damage: int
 
@@ -102,9 +102,10 @@ GuestEvent: TypeAlias = (
 
 @value
 class Online:
-    """The guest has written this run's first record and is serving clients. Sent at most once.
+    """The guest has written its first record and is serving clients. Sent at most once.
 
-    `resumed` means that it continued from migrated memory, and `restored` from a saved state, instead of booting.
+    `resumed` means that it continued from migrated memory, and `restored` that it continued from a saved state.
+    Otherwise it booted.
     """
 
     generation: Generation
@@ -122,7 +123,7 @@ class Paused:
 
 @value
 class Stopped:
-    """The guest is off. Sent exactly once, and only refusals may follow. `cause` is as in VmStopped."""
+    """The guest is off. Sent exactly once, and only refusals may follow. For `cause`, see VmStopped."""
 
     cause: str
     reason: str
@@ -185,7 +186,7 @@ class Damaged:
 
 @value
 class Infects:
-    """An infected VM contacts another VM on its network. `number` counts this run's attempts from 0."""
+    """An infected VM contacts another VM on its network. `number` counts this instance's attempts from 0."""
 
     number: int
 

@@ -51,7 +51,7 @@ class Configure:
 class FormCluster:
     """Start the cluster from cold: mark all members down and let each group wait for its last owner.
 
-    With `offline`, all groups stay offline until an operator starts them.
+    If `offline` is set, all groups stay offline until an operator starts them.
     """
 
     reason: str
@@ -97,7 +97,7 @@ class NodeReturned:
 
 @dataclass(frozen=True, slots=True)
 class QuarantineNode:
-    """Quarantine a node after too many ungraceful exits. Ignored unless its loss count is still `seen`."""
+    """Quarantine a node after too many ungraceful exits. Ignored unless the number of exits is still `seen`."""
 
     node: NodeId
     seen: int
@@ -106,7 +106,7 @@ class QuarantineNode:
 
 @dataclass(frozen=True, slots=True)
 class ReleaseNode:
-    """End a node's quarantine and reset its loss count."""
+    """End a node's quarantine and reset its count of ungraceful exits."""
 
     node: NodeId
     reason: str
@@ -114,7 +114,7 @@ class ReleaseNode:
 
 @dataclass(frozen=True, slots=True)
 class ForgetLosses:
-    """Lower a node's loss count from `seen` to `left`, because older losses have expired."""
+    """Lower a node's count of ungraceful exits from `seen` to `left`, because older exits have expired."""
 
     node: NodeId
     seen: int
@@ -158,9 +158,8 @@ class BeginMove:
 
 @dataclass(frozen=True, slots=True)
 class MoveOffline:
-    """Change the owner of an offline or failed group. Nothing starts, so its state and generation stay.
-
-    Ignored if the group runs or its generation is no longer `seen`. `home`: as in BeginMove.
+    """Change the owner of an offline or failed group without starting it or changing its state or generation.
+    Ignored if the group is running or its generation is no longer `seen`. For `home`, see BeginMove.
     """
 
     group: str
@@ -180,7 +179,7 @@ class FailPlacement:
 
 @dataclass(frozen=True, slots=True)
 class MoveTogether:
-    """Begin the moves of groups that an affinity rule keeps together, all or none."""
+    """Begin moving the groups that an affinity rule keeps together. Either all the moves begin, or none does."""
 
     moves: tuple[BeginMove, ...]
 
@@ -223,7 +222,7 @@ class ReportGroup:
 
 @dataclass(frozen=True, slots=True)
 class SetResource:
-    """Set a resource's PersistentState. Online also applies to its dependencies, and retries a failed resource."""
+    """Set a resource's PersistentState. Setting it online also starts its dependencies, and retries it if it failed."""
 
     group: str
     resource: str
@@ -240,7 +239,7 @@ class FailNow:
 
 @dataclass(frozen=True, slots=True)
 class SetDesired:
-    """Set a group's PersistentState. Online also retries a failed group."""
+    """Set a group's PersistentState. Setting it online also retries a failed group."""
 
     group: str
     online: bool
@@ -314,7 +313,7 @@ class SetProperty:
 class UseWitness:
     """Add the witness to the quorum or remove it. A later Configure changes its vote.
 
-    With `only`, the witness has the only vote (Disk Only).
+    If `only` is set, the witness has the only vote (Disk Only).
     """
 
     used: bool
@@ -337,7 +336,7 @@ class DropRule:
 
 @dataclass(frozen=True, slots=True)
 class AssignVolume:
-    """Assign a coordinator to a Cluster Shared Volume. Ignored unless it has had exactly `seen` coordinators.
+    """Assign a coordinator to a Cluster Shared Volume. Ignored unless its assignment count is still `seen`.
 
     `chosen` means that an operator picked the node, which then stays coordinator for as long as it is eligible.
     """

@@ -131,7 +131,7 @@ class StartVm:
 
 @value
 class UsePath:
-    """Let a running VM use another path. During this `login`, its key was registered there and no newer key was."""
+    """Let a running VM use another path, on which its key was verified as the newest during this `login`."""
 
     group: str
     generation: Generation
@@ -146,7 +146,7 @@ class StopVm:
     Attributes:
         graceful: Let the guest finish its writes and shut down.
         moved: The paused VM resumes on another node; keep its pending requests for RedirectVm.
-        saving_us: Save the VM's memory to its disk, which takes this long.
+        saving_us: If nonzero, save the VM's memory to its disk, taking this many microseconds.
         forced: Reject the requests that are waiting in the VM.
     """
 

@@ -85,7 +85,7 @@ class WitnessReplied:
 
 @value
 class PathChanged:
-    """A path to the array logged in or failed. Paths start down. `login` counts the path's logins."""
+    """A path to the array logged in or failed. Paths are initially down. `login` counts the path's logins."""
 
     path: PathName
     up: bool
@@ -94,7 +94,7 @@ class PathChanged:
 
 @value
 class LinkChanged:
-    """The link to a VM network went down or came back up. Links start up."""
+    """The link to a VM network went down or came back up. Links are initially up."""
 
     network: str
     up: bool

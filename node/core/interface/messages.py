@@ -65,7 +65,7 @@ class OfferVm:
 
 @value
 class VmTaken:
-    """The target's reply to OfferVm or, with `holds`, its confirmation that it has the complete memory."""
+    """The target's reply to OfferVm. If `holds` is set, it confirms that the target has all the VM's memory."""
 
     group: str
     generation: Generation
@@ -233,7 +233,7 @@ class AppendEntries:
 
 @value
 class AppendReply:
-    """On success, the logs match up to `match`. On failure, the leader should retry from `match` + 1."""
+    """The reply to AppendEntries. On success, the logs match up to `match`; otherwise, retry from `match` + 1."""
 
     term: int
     success: bool

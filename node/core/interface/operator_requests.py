@@ -97,7 +97,7 @@ class SetNodePaused:
 
 @dataclass(frozen=True, slots=True)
 class ClearQuarantine:
-    """Let a quarantined node rejoin, and reset its loss count."""
+    """Let a quarantined node rejoin, and reset its count of ungraceful exits."""
 
     node: NodeId
 
@@ -114,7 +114,7 @@ class SetNodeWeight:
 class EvictNode:
     """Remove a node from the cluster, whether it is up or down.
 
-    Refused if quorum would be lost or the node has running groups. With `force`, those groups are turned off and
+    Refused if quorum would be lost or the node has running groups. If `force` is set, those groups are turned off and
     restarted on other nodes.
     """
 
@@ -141,7 +141,7 @@ class SetClusterProperty:
 class SetQuorum:
     """Enable or disable the witness. Refused if quorum would be lost.
 
-    With `only`, the disk witness has the only vote (Disk Only).
+    If `only` is set, the disk witness has the only vote (Disk Only).
     """
 
     witness: bool

@@ -43,7 +43,7 @@ class NodeView:
 
 @dataclass(frozen=True, slots=True)
 class ProblemView:
-    """The reason why a group or resource that should be online is not.
+    """The reason why a group or resource that should be online is not online.
 
     `retry_us` is the time until the next automatic retry. It is 0 if the retry follows as soon as the problem clears,
     and None if an operator must intervene.
@@ -103,7 +103,7 @@ class RunView:
 
 @dataclass(frozen=True, slots=True)
 class VolumeView:
-    """This node's access to a Cluster Shared Volume. `number` is that of its key, or 0 if it is not a member."""
+    """This node's access to a Cluster Shared Volume. `number` is its admission number, or 0 for a non-member."""
 
     name: str
     lun: LunId

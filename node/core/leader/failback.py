@@ -1,6 +1,7 @@
 """Decide when a group fails back to a preferred owner, or to the node that it was drained from.
 
-The failback window is in hours of the leader's local day, and is not scaled. The move is planned like any other.
+The failback window is in hours of the leader's local day, and is not affected by `time_scale`. The move is planned like
+any other.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ class Failbacks:
                 self._pending.add(group.name)
 
     def target(self, now: Instant, group: Group, nodes: Candidates, home: Member | None) -> tuple[NodeId, str] | None:
-        """Return the node to fail back to now and the reason, or None. `home` is the node it was drained from."""
+        """Return the node to fail back to now and the reason, or None. `home` is the group's drained node."""
         policy, able = group.definition.policy, nodes.groups
         if home is not None and home.recalls and home.id != group.owner and home.id in able:
             return home.id, f"failback: {home.name} was resumed"

@@ -1,6 +1,5 @@
-"""Decide what follows a group's failure: a restart on the same node, a failover, or staying Failed.
-
-The failure counts are stored in the database, but their times are known only to the leader. A new leader treats
+"""Decide whether a failed group restarts on the same node, fails over, or stays Failed.
+The failure counts are stored in the database, but only the leader knows when the failures occurred. A new leader treats
 existing failures as having occurred at its election, so a change of leader can lengthen a period but never shorten it.
 A failure while no node can reach the array is not counted, and the group is retried when the array returns.
 """
@@ -41,7 +40,7 @@ class _History:
 
     def __init__(self, group: Group, now: Instant) -> None:
         self.suspect: list[Instant] = []  # counted failures that an undetected array outage may explain
-        self.failed = Generation(-1)  # the fencing token of the last failed run
+        self.failed = Generation(-1)  # the fencing token with which the group last failed
         self.since = now  # when that failure was seen
         self.restarts = [now] * min(group.restarts, MAX_COUNTED)
         self.failovers = [now] * min(group.failovers, MAX_COUNTED)
@@ -116,7 +115,7 @@ class Failures:
     def _excuse(
         self, now: Instant, track: _History, group: Group, without: Without
     ) -> tuple[FailureAction, Instant, str] | None:
-        """Return the action if an array outage caused the failure, else None. One outage excuses one failure."""
+        """Return the action if an array outage caused the failure, else None. Only one failure per outage is exempt."""
         since = Instant(max(track.since - self._timing.guest_disk, self._assigned_at.get(group.name, NEVER)))
         restarts = group.definition.policy.restart_action is not RestartAction.DONT_RESTART
         nodes = without(since) if restarts and group.cause in ARRAY_CAUSES else {}
@@ -149,7 +148,7 @@ class Failures:
         track.failovers = [at for at in track.failovers if now - at < self._timing.failover_period]
 
     def gave_up(self, now: Instant, group: Group) -> Instant | None:
-        """Schedule a retry of a group that stays Failed. Return its time, or None if only an operator can retry."""
+        """Schedule a retry of a group that stays Failed. Return the retry time, or None if an operator must act."""
         if group.definition.policy.restart_action is RestartAction.DONT_RESTART:
             return None
         retry_at = self._tracks[group.name].retry_at = Instant(now + self._timing.retry)

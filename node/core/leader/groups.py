@@ -107,7 +107,7 @@ class GroupPlanner:
         self.unmonitored: Callable[[Instant, Group], bool] = lambda _now, _group: False
         self._leading_since = NEVER
         self.waits = Waits(out)
-        self._tried: dict[str, Generation] = {}  # the run for which a planned move was last tried
+        self._tried: dict[str, Generation] = {}  # the fencing token for which a planned move was last tried
         self._bonds: Bonds = {}
         self._bonds_for: tuple[object, ...] = ()  # the inputs that `_bonds` was computed from
         self._candidates = Candidates.plain({})
@@ -133,7 +133,7 @@ class GroupPlanner:
         self._tried = {}
 
     def candidates(self, database: Database | None = None) -> Candidates:
-        """Return the nodes that may take a group, with what runs where in `database` (default: the applied one)."""
+        """Return the nodes that may take a group, and the group locations in `database` (default: the applied one)."""
         return self._build_candidates(database or self._database(), set())
 
     def _build_candidates(self, database: Database, without: set[NodeId]) -> Candidates:
@@ -164,7 +164,7 @@ class GroupPlanner:
         )
 
     def _free_memory(self, database: Database, without: set[NodeId]) -> dict[NodeId, int]:
-        """Return the free memory of each node in MB. A moving group counts on its target until it starts there."""
+        """Return each node's free memory in MB. A moving group's memory is reserved on its target until it starts."""
         room = {node: memory for node, memory in self._memory.items() if node not in without}
         for group in database.groups.values() if room else ():
             if group.runs and group.owner in room:
@@ -351,7 +351,7 @@ class GroupPlanner:
     def _arrive(self, group: Group) -> AssignGroup | None:
         """Assign a moving group to its target after the previous owner has taken it offline."""
         definition, nodes = group.definition, self._candidates
-        # `_free_memory` has reserved it; the assignment counts it again
+        # `_free_memory` has reserved the group's memory, and the assignment counts it again
         self._reserve_memory(group.moving_to, -definition.memory_mb)
         if obstacle(definition, group.moving_to, nodes, TO_START) is None:
             able = tuple(sorted(nodes.groups))
@@ -395,12 +395,12 @@ class GroupPlanner:
         if rules:
             reason = f"{rules}: no node is left for {group.name}"
             self._unplaced[group.name] = Unplaced((FactKind.GROUP_CONFLICT,), reason, lasting=True)
-        elif not self._plan.cut_short:  # otherwise the next plan finds a node, or the reason
+        elif not self._plan.cut_short:  # otherwise the next plan finds a node or explains why there is none
             self._unplaced[group.name] = self._why_unplaced(group, cause, allowed)
         return None
 
     def _why_unplaced(self, group: Group, cause: str, full: Sequence[NodeId]) -> Unplaced:
-        """Return why no node takes a group that no rule blocks. `full`: the nodes that lack only the memory."""
+        """Explain why a group that no rule blocks has no node. `full` lists the nodes that lack only memory."""
         definition, nodes, database = group.definition, self._candidates, self._database()
         details = describe_obstacles(definition, nodes, group.owner if group.runs else NO_NODE, TO_START)
         if not full:
@@ -451,7 +451,7 @@ _HIGHEST_FIRST: Final = tuple(sorted(Priority, reverse=True))
 
 
 def _by_priority(groups: list[Group]) -> list[Group]:
-    """Sort groups by descending priority, keeping the order of equal ones."""
+    """Sort groups by descending priority, preserving the order of groups with equal priority."""
     return [group for level in _HIGHEST_FIRST for group in groups if group.definition.policy.priority is level]
 
 

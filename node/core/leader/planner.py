@@ -73,7 +73,7 @@ class Planner:
         self._drained_at: dict[NodeId, Instant] = {}  # when each leaving node finished draining
         self._formed = False
         self.steps_down = False
-        """The votes are even and an operator chose this node, the leader, to lose its vote."""
+        """Whether the number of votes is even and an operator chose this node, the leader, to lose its vote."""
 
     def start(self, now: Instant) -> None:
         """Reset for a new term."""
@@ -134,8 +134,8 @@ class Planner:
     def _has_left(self, now: Instant, database: Database, member: Member, gone: Container[NodeId]) -> bool:
         """Return True if a leaving node is drained (or no node can take its groups) and its vote is not needed.
 
-        With dynamic quorum its vote is removed first, unless it keeps it. If it keeps it, the other voters must have
-        quorum without it and without those that are `gone`.
+        Dynamic quorum normally removes the node's vote first. If the node keeps its vote, the other voters must have
+        quorum without this node and without the nodes in `gone`.
         """
         if not member.up or member.id == self._me or not self._drained_and_leaving(database, member):
             self._drained_at.pop(member.id, None)
@@ -164,7 +164,7 @@ class Planner:
         return self.witness is not None and self.witness.usable(now)
 
     def witness_is_available(self, now: Instant) -> bool:
-        """As leader: return True if the witness is usable, is being acquired after an election, or was handed over."""
+        """Return True if this leader can use the witness, is acquiring it after an election, or has handed it over."""
         witness = self.witness
         if witness is None:
             return False
@@ -177,7 +177,7 @@ class Planner:
         return not self._may_be_needed(member)
 
     def _may_be_needed(self, member: Member) -> bool:
-        """Return True if a member votes, or would if the pending removal of its vote were rolled back."""
+        """Return True if a member has a vote, or would have one if its pending removal were rolled back."""
         return self._state.may_count(member.id, member.store)
 
     def _drained(self, database: Database, node: NodeId) -> bool:
@@ -285,7 +285,8 @@ class Planner:
         return [Configure(old, "too few of the new voters respond; reverting to the previous votes", provisional=True)]
 
     def _lower_priority(self, entitled: tuple[Voter, ...]) -> NodeId:
-        """Return the node that loses its vote in a tie: the configured one, else one outside the preferred site.
+        """Return the node that loses its vote in a tie: the configured node, or else a node outside the preferred
+        site.
 
         Windows Server 2012 has neither setting, and picks the lower id of the last two nodes.
         """
@@ -301,7 +302,7 @@ class Planner:
         return (without or away)[-1].node if away else NO_NODE
 
     def _forced_ended(self, now: Instant, members: list[Member], database: Database) -> EndForced | None:
-        """End forced quorum once a majority of the configured votes has joined. `members`: those with NodeWeight 1."""
+        """End forced quorum once a majority of the configured votes is present. `members` all have NodeWeight 1."""
         voters = () if database.disk_only else tuple(Voter(m.id, m.store) for m in members)
         configured, witness = Configuration(voters, database.has_witness), self._witness_is_usable(now)
 
@@ -347,9 +348,9 @@ class Planner:
     def keeps_vote(self, voter: Voter) -> bool:
         """Return True if a voter keeps its vote when it leaves, so that three votes remain with the witness.
 
-        This applies however it leaves: stopped, failed, isolated or quarantined. The last node then has quorum only
-        with the witness, so the witness knows of every commit. Either node can later form the cluster alone with a
-        disk witness, which has the whole log.
+        This applies whether the node stops, fails, is isolated or is quarantined. The last node then has quorum only
+        with the witness, so the witness knows of every commit. A disk witness stores the whole log, so either node can
+        later use it to form the cluster without the other.
         """
         database = self._database()
         member = database.members.get(voter.node)
@@ -358,7 +359,7 @@ class Planner:
         return self._properties.last_node_keeps_disk_witness and keeps_vote(self._state.log.configuration, voter)
 
     def _is_kept(self, member: Member) -> bool:
-        """As leader: return True if a member keeps its vote and the witness has not failed."""
+        """Return True if a member keeps its vote and the witness has not failed. Only the leader calls this."""
         return self._counts_on_witness.healthy is not False and self.keeps_vote(Voter(member.id, member.store))
 
     def _drained_and_leaving(self, database: Database, member: Member) -> bool:

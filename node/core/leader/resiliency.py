@@ -140,7 +140,7 @@ class Resiliency:
         )
 
     def _left_us(self, now: Instant, group: Group) -> int:
-        """Return the rest of a group's resiliency period, or all of it if the owner is not yet isolated."""
+        """Return the time left in a group's resiliency period, or the full period if its owner is not yet isolated."""
         since = self._isolated.get(group.owner, now)
         return resiliency_us(self._settings.now, group.definition.resiliency_period_ms) - (now - since)
 

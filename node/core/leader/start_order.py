@@ -12,7 +12,7 @@ from node.core.database.records import Group
 
 
 class StartOrder:
-    """Tracks since when each set has been online and each group has been waiting."""
+    """Tracks how long each set has been online and how long each group has been waiting."""
 
     def __init__(self, sets: Iterable[GroupSet], timing: Timing) -> None:
         self._sets = {each.name: each for each in sets}
@@ -42,7 +42,7 @@ class StartOrder:
             del self._waiting_since[name]
 
     def wait(self, now: Instant, group: Group) -> tuple[str, Instant] | None:
-        """Return what a group is waiting for and the latest end of the wait, or None if it may start."""
+        """Return what a group is waiting for and when the wait will end at the latest, or None if it may start."""
         after = self._after.get(group.name)
         if not after:
             return None

@@ -19,7 +19,8 @@ SOON: Final = Instant(0)
 class Unplaced:
     """Why a plan has no node for a group, and the facts that record it.
 
-    `details` may change without being recorded again. `lasting`: nothing under way will remove the obstacle.
+    `details` may change without being recorded again. `lasting` means that no operation in progress will remove the
+    obstacle.
     """
 
     kinds: tuple[FactKind, ...]
@@ -36,7 +37,7 @@ class Waits:
         self._reasons: dict[str, tuple[Generation, str, Instant | None]] = {}
         self._due: Instant | None = None  # when to plan again
         self.blocked: dict[str, str] = {}
-        """The groups for which the latest plan found no node and expects none, each with the reason."""
+        """The groups that the latest plan could not place and does not expect to, each with the reason."""
 
     def start(self) -> None:
         """Reset for a new term."""
@@ -69,7 +70,7 @@ class Waits:
             self._out.fact(kind, reason + more, group=group.name, generation=group.generation)
 
     def note(self, group: Group, reason: str, until: Instant) -> None:
-        """Keep the reason for a routine wait for status queries, without recording a fact."""
+        """Store the reason for a routine wait so that status queries can show it. No fact is recorded."""
         self._reasons[group.name] = group.generation, reason, until
 
     def report(self, group: Group, found: Unplaced) -> None:
@@ -83,7 +84,7 @@ class Waits:
                 self._out.fact(kind, found.reason + found.details, group=group.name, generation=group.generation)
 
     def over(self, group: Group) -> None:
-        """Forget the reason for a group that has been assigned."""
+        """Forget why a group was waiting, now that it has been assigned."""
         self._reasons.pop(group.name, None)
 
     def of(self, group: Group) -> tuple[str, Instant | None] | None:

@@ -1,8 +1,8 @@
 """Heartbeats and failure detection.
 
 A route is a bus or the direct connection to a peer. A peer becomes unreachable when all its routes have been silent for
-the detection time. With connection-loss detection, it also does so when its bus connection drops and its port then
-refuses a probe; neither sign is enough alone.
+the detection time. If connection-loss detection is enabled, a peer also becomes unreachable when its bus connection
+drops and its port then refuses a probe; neither sign is enough alone.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ PROBE_TIMER = "probe:"
 PROBE_PAUSE_US = 10_000  # doubles with each probe; a killed process closes its port within a few of these
 MAX_PROBES = 5
 QUIET_DELAYS = 2.5  # heartbeat intervals of bus silence after which we also send directly to a peer
-WANTED_DELAYS = 3  # heartbeat intervals of direct sending after a peer reports that it gets none of ours on a bus
+WANTED_DELAYS = 3  # how many heartbeat intervals to send directly to a peer that misses our bus heartbeats
 
 
 class Peer:
@@ -36,7 +36,7 @@ class Peer:
         self.beat: Heartbeat | None = None
         self.routes: dict[str, Instant] = {}
         self.last_beat = NEVER  # when its last heartbeat arrived
-        self.last_seen = NEVER  # the same, or when the leader last relayed a newer one
+        self.last_seen = NEVER  # when its last heartbeat arrived, directly or relayed by the leader
         self.relayed = 0  # its highest sequence number relayed by the leader
         self.last_bus = NEVER
         self.echo = 0  # our highest sequence number that it has acknowledged
@@ -107,7 +107,7 @@ class Heartbeats:
         return NO_NODE
 
     def acknowledgements(self, now: Instant, audience: NodeId = NO_NODE) -> tuple[Heard, ...]:
-        """Return the acknowledgements for the next heartbeat. One sent only to the leader omits relayed peers."""
+        """Return the acknowledgements for the next heartbeat. If it goes only to the leader, omit relayed peers."""
         quiet = now - self._quiet
         since = NEVER if audience == NO_NODE else now - self._detection
         return tuple(

@@ -22,7 +22,7 @@ class NodeStatus:
         self._beats = beats
         self.storage: tuple[bool, Instant] = (False, NEVER)  # whether this node has a path to the array, and since when
         self.redirected = False
-        """This node uses, or is about to use, redirected I/O for shared volumes."""
+        """Whether this node uses, or is about to use, redirected I/O for shared volumes."""
         self.leaving = False
         self.ignores = False
         self.unlinked: dict[str, Instant] = {}  # this node's VM networks whose link is down, and since when
@@ -37,7 +37,7 @@ class NodeStatus:
         return peer.incarnation, peer.store
 
     def is_present(self, voter: Voter) -> bool:
-        """Return True if the voter's node is this node or is reachable, and still has the store that votes."""
+        """Return True if the voter's node is this node or is reachable, and still has the store that holds the vote."""
         alive = self.alive(voter.node)
         return alive is not None and alive[1] == voter.store
 
@@ -86,7 +86,7 @@ class NodeStatus:
         return "is being stopped" if self.is_leaving(member.id) else ""
 
     def unavailable_nodes(self, database: Database, able: Container[NodeId]) -> dict[NodeId, str]:
-        """Return the state, such as "is paused", of each node that is not in `able`, a result of `eligible_nodes`."""
+        """Return the state, such as "is paused", of each node that is not in `able` (see `eligible_nodes`)."""
         return {
             member.id: self._exclusion(member)
             or ("is down" if self.storage_of(member.id)[0] else "has no path to the array")

@@ -22,7 +22,7 @@ MIN_THRESHOLD = 5
 LEADER_LATE_FRACTION = 0.4
 """Followers broadcast again once the leader has been silent for this fraction of the detection time."""
 MIN_BROADCASTS = 2
-"""The minimum number of those broadcasts per detection time."""
+"""The minimum number of such broadcasts per detection period."""
 MAX_BROADCAST_GAP = 4
 MAX_UNICASTS = 3
 """The maximum number of peers that get an individual reply, or an unsolicited direct heartbeat, per interval."""
@@ -31,7 +31,7 @@ MAX_UNICASTS = 3
 def heartbeats_for(
     me: NodeId, incarnation: Incarnation, nodes: Collection[NodeId], timing: Timing, connection_loss: bool, out: Outbox
 ) -> Heartbeats:
-    """Return the heartbeat implementation for a cluster. A low threshold leaves no time for relaying."""
+    """Return the heartbeat implementation for a cluster. Relaying is not used if the heartbeat threshold is too low."""
     if len(nodes) > MAX_SMALL_CLUSTER and timing.threshold >= MIN_THRESHOLD:
         return RelayedHeartbeats(me, incarnation, nodes, timing, connection_loss, out)
     return Heartbeats(me, incarnation, nodes, timing, connection_loss, out)
@@ -45,8 +45,8 @@ def planning_inputs(beat: Heartbeat) -> tuple[bool, bool, bool, tuple[str, ...]]
 class RelayedHeartbeats(Heartbeats):
     """Heartbeats relayed by the leader, so that a follower's load does not grow with the cluster.
 
-    A relayed heartbeat keeps a peer reachable but never makes it reachable. It is not an echo, so no lease depends on
-    it.
+    A relayed heartbeat keeps a peer reachable but never makes an unreachable peer reachable again. It is not an
+    acknowledgement, so no lease depends on it.
     """
 
     def __init__(
@@ -72,7 +72,7 @@ class RelayedHeartbeats(Heartbeats):
         self._missing_us: set[NodeId] = set()  # peers found to be missing our heartbeats since we last sent one
 
     def audience(self, now: Instant, leader: NodeId) -> NodeId:
-        """Return the leader while it is in contact. Followers also take turns to broadcast, in case one was lost."""
+        """Return the leader while it is in contact. Followers also broadcast in turn, in case a broadcast was lost."""
         peer, late = self.peers.get(leader), int(LEADER_LATE_FRACTION * self._detection)
         if peer is None or peer.unreachable or now - peer.last_beat >= late:
             return NO_NODE
@@ -106,7 +106,7 @@ class RelayedHeartbeats(Heartbeats):
     def _direct_recipients(
         self, now: Instant, leader: NodeId, audience: NodeId, missing_us: set[NodeId]
     ) -> list[NodeId]:
-        """Return the peers that get this heartbeat directly. Silent peers, as at cluster start, take turns."""
+        """Return the peers to send this heartbeat to directly. Silent peers, such as at startup, are tried in turn."""
         wanted = self.wants_direct(now)
         if audience != NO_NODE:
             return [node for node in wanted if node == audience or node in missing_us]
@@ -115,7 +115,7 @@ class RelayedHeartbeats(Heartbeats):
         slowdown = timeout_factor(len(self.peers))
         if self.sequence >= slowdown and all(now - peer.last_bus >= self._quiet for peer in self.peers.values()):
             return heard + self._in_turn(silent, MAX_UNICASTS)
-        # A bus works here, or soon may. Peers without a bus will contact us directly.
+        # A bus is working for this node, or may be soon. Peers without a bus will contact us directly.
         some = self._in_turn([node for node in heard if self.peers[node].direct_wanted_until > now], MAX_SMALL_CLUSTER)
         some += self._in_turn(heard, MAX_SMALL_CLUSTER // slowdown) + self._in_turn(silent, 1, every=slowdown**2)
         return [node for node in wanted if node == leader or node in some]
@@ -141,7 +141,7 @@ class RelayedHeartbeats(Heartbeats):
             self._missing_us.add(peer.id)
 
     def _lacks_leader(self, beat: Heartbeat) -> bool:
-        """Return True if a peer is missing our leader's latest heartbeats, and so gets none of ours relayed."""
+        """Return True if a peer is missing our leader's latest heartbeats, and therefore our relayed heartbeats too."""
         newest = self.peers[self._audience].beat
         return newest is not None and not any(
             heard.node == newest.node and heard.sequence >= newest.sequence - 1 for heard in beat.hears

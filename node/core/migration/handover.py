@@ -1,7 +1,7 @@
 """The leader's part in a live migration: hand the VM over to the target, or cancel the move.
 
-These are pure functions of the database and the available nodes. Each command names the move, so only the first one to
-be committed takes effect.
+These are pure functions of the database and the available nodes. Each command carries the move number, so only the
+first one to be committed takes effect.
 """
 
 from __future__ import annotations

@@ -42,8 +42,7 @@ def saving_us(definition: GroupDefinition, time_scale: float) -> int:
 
 
 def leaving_by(policy: Policy, properties: Properties, *, drained: bool = True) -> MoveKind:
-    """Return how a VM moves off a node that is drained or stopped: by its policy, else by MoveTypeThreshold.
-
+    """Return the move type for a VM on a node that is drained or stopped: from its policy, or else MoveTypeThreshold.
     `drained` is False when the node is being stopped. In that case the VM is saved unless DrainOnShutdown is set.
     """
     if not drained and not properties.drain_on_shutdown:
@@ -72,7 +71,7 @@ def downgrade_live_moves(commands: Sequence[Command], properties: Properties) ->
 
 
 def ending_of(group: Group | None, time_scale: float, *, moves: bool = True) -> Ending:
-    """Return how to stop a group's VM: by its planned move (unless `moves` is False), else by OfflineAction."""
+    """Return how to stop a group's VM. Its planned move decides (unless `moves` is False), or else OfflineAction."""
     if group is None:
         return Ending(True)
     action = group.definition.policy.offline_action

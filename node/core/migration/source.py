@@ -1,7 +1,7 @@
 """The source of a live migration: copy the memory while the VM runs, pause it, and hand it over.
 
-Until the source reports that the VM can be handed over, it may resume the VM at any time. After that, it resumes only
-when the database shows that this particular move has ended. A timeout, a lost peer or a new leader proves nothing,
+Until the source reports that the VM can be handed over, it may resume the VM at any time. After that, it resumes the VM
+only when the database shows that this particular move has ended. A timeout, a lost peer or a new leader proves nothing,
 because the assignment to the target may already be committed.
 """
 
@@ -100,7 +100,7 @@ class Migrations:
     # Changes in the database
 
     def leave(self, now: Instant, group: Group) -> None:
-        """Start the live migration that the database shows for a running VM, once it is admitted."""
+        """Start the live migration that the database shows for a running VM, once the concurrency limit allows it."""
         move = self.moves.get(group.name)
         if move is not None and (move.generation, move.move) != (group.generation, group.moves):
             self._abort(move, "another move has started")
@@ -124,7 +124,7 @@ class Migrations:
             self._abort(move, "the move was abandoned")
 
     def gone(self, name: str) -> Outgoing | None:
-        """Remove and return the migration, if any, of a run that is ending."""
+        """Remove and return the migration, if any, of a VM that is stopping."""
         self.reports.pop(name, None)
         move = self.moves.pop(name, None)
         if move is not None and move.token:
@@ -140,7 +140,7 @@ class Migrations:
     # Migration steps
 
     def taken(self, now: Instant, sender: NodeId, incarnation: Incarnation, message: VmTaken) -> None:
-        """Handle the target's reply to an offer or to the final memory."""
+        """Handle the target's reply to an offer or to the final memory transfer."""
         move = self.moves.get(message.group)
         if move is None or sender != move.target or (message.generation, message.move) != (move.generation, move.move):
             return

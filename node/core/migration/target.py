@@ -1,7 +1,6 @@
-"""The target of a live migration: accept a VM, keep its memory, and pass the memory to the run that resumes it.
-
-Receiving the memory does not start the VM. The memory is used once, by the assignment that names its move and this
-incarnation, and is discarded as soon as the database shows that no such assignment will come.
+"""The target of a live migration: accept a VM, store its memory, and use that memory to resume the VM.
+Receiving the memory does not start the VM. The memory is used only once, by the assignment that carries its move number
+and this node's incarnation. It is discarded as soon as the database shows that no such assignment will come.
 """
 
 from __future__ import annotations
@@ -15,7 +14,7 @@ from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths
 
 MAX_INCOMING = 64
-"""The most incoming migrations, set above any configurable migration limit."""
+"""The maximum number of incoming migrations, which is higher than any configurable migration limit."""
 
 
 class ExpectedVm:
@@ -43,7 +42,7 @@ class Incoming:
         self.held: dict[str, ExpectedVm] = {}
 
     def offered(self, sender: NodeId, message: OfferVm, *, busy: bool) -> None:
-        """Accept or reject an offered VM. `busy` means that an earlier run of the group is still active here."""
+        """Accept or reject an offered VM. `busy` means that an earlier instance of the group is still active here."""
         held = self.held.get(message.group)
         if held is None or (held.generation, held.move) < (message.generation, message.move):
             problem = self._problem(busy)
@@ -63,7 +62,7 @@ class Incoming:
         return "the VM's previous run on the target has not ended" if busy else ""
 
     def last(self, sender: NodeId, message: LastOfVm) -> None:
-        """Store the VM's final memory and confirm it to the source."""
+        """Store the final part of the VM's memory and confirm its receipt to the source."""
         held = self.held.get(message.group)
         expected = (message.generation, message.move, sender)
         if held is None or (held.generation, held.move, held.source) != expected or not is_sane(message.image):

@@ -1,4 +1,6 @@
-"""The state of a run: one assignment of a group to this node. `groups` drives its transitions."""
+"""The state of a `Run`: one instance of a group, from its assignment to this node until it stops.
+`groups` drives the state transitions.
+"""
 
 from __future__ import annotations
 
@@ -21,7 +23,7 @@ class Phase(Enum):
 
 
 class Run:
-    """One group on this node under one fencing token."""
+    """One instance of a group on this node, identified by its fencing token."""
 
     def __init__(self, group: Group, me: NodeId, boot_delay_us: int) -> None:
         self.group = group.name
@@ -44,7 +46,7 @@ class Run:
         self.source = NO_NODE
         self.restore_us = 0  # the time needed to read a saved state
         self.saving_us = 0  # the time needed for the save in progress, or 0
-        self.unreserved = False  # the disk was found without our reservation or any other, so the run must stop
+        self.unreserved = False  # the disk was found to have no reservation at all, so the run must stop
 
     def lost_to(self, holder: int | None) -> str:
         """Note the loss of the disk and return a description. `holder` is the reservation's key, or None."""

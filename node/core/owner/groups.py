@@ -1,7 +1,6 @@
-"""Start and stop runs until this node runs exactly what the committed database assigns to it.
-
-Only an assignment in the database starts a run, and a fencing token is never used for two runs. Placement and all other
-decisions about other nodes are made in the `leader` package.
+"""Start and stop groups until this node runs exactly what the committed database assigns to it.
+Each instance of a group is a `Run`. Only an assignment in the database starts a run, and a fencing token is never used
+for two runs. Placement and all other decisions about other nodes are made in the `leader` package.
 """
 
 from __future__ import annotations
@@ -36,7 +35,7 @@ RETRY_TIMER = "disk-retry"
 
 
 class Groups:
-    """This node's runs, and their reports that the database does not reflect yet."""
+    """The group instances on this node, and their reports that the database does not reflect yet."""
 
     def __init__(
         self,
@@ -81,7 +80,7 @@ class Groups:
         self.fresh = migrations.fresh
         """The reports that have not been sent yet, including those of migrations."""
         self.needs_reconcile = False
-        """Set when a run ends, because the database may call for another in its place."""
+        """Set when a run ends, because the database may require a new run to replace it."""
         self.isolated = False
         """Set while existing runs continue without quorum. No run starts during that time."""
         self._ran: dict[str, Generation] = {}
@@ -89,7 +88,7 @@ class Groups:
     # Changes in the database
 
     def reconcile(self, now: Instant) -> None:
-        """Stop the runs that are no longer assigned to this node, and start the newly assigned ones."""
+        """Stop the groups that are no longer assigned to this node, and start the newly assigned ones."""
         self.needs_reconcile = False
         database = self._database()
         member = database.is_member(self._me, self._incarnation)
@@ -159,7 +158,7 @@ class Groups:
         self._procedures.start(now, f"disk:{run.group}", steps, partial(self._disk_done, run))
 
     def retry(self, now: Instant) -> None:
-        """Try to start the waiting runs, highest priority first."""
+        """Try to start the waiting groups, highest priority first."""
         self._volumes.reconcile(now)
         waiting = [run for run in self.runs.values() if run.phase is Phase.WAITING]
         for run in sorted(waiting, key=lambda run: -run.priority):
@@ -176,7 +175,7 @@ class Groups:
         self._run_paths.down(path)
 
     def _volumes_changed(self, now: Instant) -> None:
-        """Offer newly registered volume paths to running VMs, and retry waiting runs."""
+        """Offer newly registered volume paths to running VMs, and retry the waiting groups."""
         self._run_paths.offer(now)
         self.retry(now)
 
@@ -211,7 +210,7 @@ class Groups:
     # Events from VMs and roles
 
     def vm_started(self, now: Instant, event: VmStarted) -> None:
-        """Report a run as online once its VM is serving."""
+        """Report a group as online once its VM is serving."""
         name, generation = event.group, event.generation
         run = self.runs.get(name)
         if run is None or run.generation != generation or run.phase is not Phase.BOOTING:
@@ -275,7 +274,7 @@ class Groups:
     # Ending a run
 
     def _supersede(self, now: Instant, run: Run, group: Group | None) -> None:
-        """Power off a run that is no longer assigned to this node. The new owner will preempt the disk."""
+        """Power off a group that is no longer assigned to this node. The new owner will preempt the reservation."""
         run.planned = False
         reason = "the group no longer exists"
         if group is not None:
@@ -342,7 +341,7 @@ class Groups:
     # PendingTimeout and health checks
 
     def check_pending(self, now: Instant) -> None:
-        """End the runs that have been starting or stopping for longer than PendingTimeout."""
+        """Stop the groups that have been starting or stopping for longer than PendingTimeout."""
         for run in tuple(self.runs.values()):
             waited = 0 if run.since is None else now - run.since
             if run.phase is Phase.RUNNING or waited < self._timing.pending + run.saving_us:
@@ -370,7 +369,7 @@ class Groups:
             self._out.timer(ALIVE_TIMER, now + self._timing.looks_alive)
 
     def _check_disk(self, now: Instant, run: Run) -> None:
-        """Start checking that this node still has a run's disk."""
+        """Start checking that this node still holds a group's disk."""
         name = f"alive:{run.group}"
         if self._procedures.active(name):
             return

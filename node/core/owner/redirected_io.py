@@ -22,7 +22,7 @@ TIMEOUT_DELAYS: Final = 3
 REGISTRATION_FACTOR: Final = 10
 """The factor by which the timeout grows once the carrier's path is up, to allow time for registering our key."""
 CARRIERS_TRIED: Final = 2
-"""How many carriers to try before reporting to the leader that there is none, which fails the VMs over."""
+"""How many carriers to try before telling the leader that none works. The leader then fails over the VMs."""
 _PREFIX: Final = "via-"
 
 
@@ -70,8 +70,8 @@ class Redirection:
     ) -> None:
         """Connect the callbacks.
 
-        `settled` returns True if all volumes are reachable directly, and `carries` if our key is on a volume through
-        the redirected path. `closed` is called with each path that is closed.
+        `settled` returns True if all volumes are reachable directly, and `carries` returns True if our key is
+        registered on a volume through the redirected path. `closed` is called with each path that is closed.
         """
         self._settled, self._carries, self._closed = settled, carries, closed
 

@@ -1,7 +1,7 @@
-"""Control a role's resources on its owner: start them in dependency order, stop them in reverse, restart failures.
+"""Control a role's resources on its owner: start them in dependency order, stop them in reverse, and restart them.
 
-A `ResourceControl` covers one run, starting when its disk is reserved. It decides which calls go to the resource
-monitor (`node.rhs`), which executes them. The leader decides what happens to a group that fails.
+A `ResourceControl` manages one instance of a role, from the time its disk is reserved. It decides which calls go to the
+resource monitor (`node.rhs`), which executes them. The leader decides what happens to a group that fails.
 """
 
 from __future__ import annotations
@@ -56,7 +56,7 @@ class HostedResource:
 
 
 class ResourceControl:
-    """The resources of one run."""
+    """The resources of one instance of a role."""
 
     def __init__(
         self, group: Group, timing: Timing, out: Outbox, send_call: Callable[[ResourceControl, HostedResource], int]
@@ -75,7 +75,7 @@ class ResourceControl:
         self.going = True
         """Whether the role should be online. False once it is stopped or has failed."""
         self.online = False
-        """Whether the role has settled at least once, with everything online that can be."""
+        """Whether the role has settled at least once, with every resource online that can be brought online."""
         self.reason = ""
         """Why the group must fail over, set when a resource has used up its restarts."""
         self.revision = 1
@@ -102,7 +102,7 @@ class ResourceControl:
 
     @property
     def settled(self) -> bool:
-        """Whether no transition or prompt restart is pending."""
+        """Whether no state transition or short-term restart is pending."""
         return not any(h.working or (h.restart_at is not None and not h.retries) for h in self._held.values())
 
     def due(self, now: Instant) -> Instant | None:
@@ -184,8 +184,7 @@ class ResourceControl:
         self.advance(now)
 
     def array_back(self, now: Instant, since: Instant) -> None:
-        """Retry the resources that failed during the array outage that began at `since`, without counting the
-        failures.
+        """Retry the resources that failed during the array outage that began at `since`. These failures do not count.
 
         An online resource may notice the outage only later. Its next failure is therefore not counted either, unless it
         passes IsAlive first.
@@ -243,7 +242,7 @@ class ResourceControl:
         return self.going and held.wanted
 
     def _kept(self) -> set[str]:
-        """Return the resources that can keep running: they are wanted, and so are the providers that they need."""
+        """Return the resources that can keep running because they and their required providers should be online."""
         states = (ResourceState.ONLINE, ResourceState.ONLINE_PENDING)
         kept = {held.name: held for held in self._held.values() if held.state in states and self._wanted(held)}
         while True:
@@ -336,7 +335,7 @@ class ResourceControl:
         self._call(now, held, EntryPoint.IS_ALIVE if thorough else EntryPoint.LOOKS_ALIVE)
 
     def _fail(self, now: Instant, held: HostedResource, reason: str, *, gone: bool = False) -> None:
-        """Mark a resource as failed and apply its restart policy. If `gone`, there is nothing left to terminate."""
+        """Mark a resource as failed and apply its restart policy. `gone` means that there is nothing to terminate."""
         self._set_state(held, ResourceState.FAILED, reason)
         about: dict[str, Value] = {"resource": held.name, "type": held.definition.type}
         self._out.fact(FactKind.RESOURCE_FAILED, reason, **self._me, **about)

@@ -1,6 +1,6 @@
 """Track which paths to the array each VM may use: those on which its key was verified since the path came up.
 
-A failed path is removed from all runs and must be verified again after its next login. `disk_online` verifies paths to
+A failed path is removed from all VMs and must be verified again after its next login. `disk_online` verifies paths to
 dedicated disks, and `volumes` those to Cluster Shared Volumes.
 """
 
@@ -24,7 +24,7 @@ def _uses_paths(run: Run) -> bool:
 
 
 class RunPaths:
-    """Tracks the login on each path and makes verified paths available to runs."""
+    """Tracks the login on each path and makes verified paths available to VMs."""
 
     def __init__(
         self, runs: dict[str, Run], procedures: Procedures, paths: Paths, volumes: Volumes, work: Workloads
@@ -36,14 +36,14 @@ class RunPaths:
         self._work = work
         self._logins: dict[PathName, int] = {}
         self.refused: Callable[[Instant, Run], None] = lambda _now, _run: None
-        """Called when a run's reservation could not be verified on a path that is up."""
+        """Called when a VM's reservation could not be verified on a path that is up."""
 
     def logged_in(self, path: PathName, login: int) -> None:
         """Record a new login on a path."""
         self._logins[path] = login
 
     def down(self, path: PathName) -> None:
-        """Remove a failed path from all runs."""
+        """Remove a failed path from all VMs."""
         self._volumes.path_down(path)
         for run in self._runs.values():
             run.paths.discard(path)
@@ -51,13 +51,13 @@ class RunPaths:
             self._procedures.cancel(joining(run, path))
 
     def offer(self, now: Instant) -> None:
-        """Start adding all available paths to the runs that need them."""
+        """Start adding all available paths to the VMs that need them."""
         for run in tuple(self._runs.values()):
             if _uses_paths(run):
                 self.join(now, run)
 
     def join(self, now: Instant, run: Run) -> None:
-        """Start adding the paths that a run does not use yet."""
+        """Start adding the paths that a VM does not use yet."""
         on_volume = run.extent is not None
         for path in self._volumes.usable(run.lun) if on_volume else self._paths():
             name = joining(run, path)
@@ -79,7 +79,7 @@ class RunPaths:
             self.refused(now, run)
 
     def verified(self, run: Run, paths: tuple[PathName, ...]) -> tuple[tuple[PathName, int], ...]:
-        """Set a run's paths to those of `paths` that have stayed up, and return them with their logins."""
+        """Give a VM those `paths` that have stayed up, and return them with their login numbers."""
         if run.extent is None:
             run.paths = set(paths) & set(self._paths()) - run.dropped
         else:  # `volumes` verifies each login separately
@@ -87,6 +87,6 @@ class RunPaths:
         return tuple((path, self._logins.get(path, 0)) for path in sorted(run.paths))
 
     def leave(self, run: Run) -> None:
-        """Stop adding paths to a run that is ending."""
+        """Stop adding paths to a VM that is stopping."""
         for path in self._logins:
             self._procedures.cancel(joining(run, path))

@@ -1,7 +1,7 @@
 """Keep this node's key registered on every Cluster Shared Volume while the node is a member.
 
-The key contains the node's admission number from the database. The node switches to a new number only after all its VMs
-on the volume that were reassigned have stopped (decision 0016). The SCSI steps are in `volume_extents`.
+The key contains the node's admission number from the database. The node switches to a new number only after it has
+stopped all the VMs on the volume that were reassigned (decision 0016). The SCSI steps are in `volume_extents`.
 """
 
 from __future__ import annotations
@@ -97,7 +97,7 @@ class Volumes:
         self._out = out
         self._volumes = {volume.lun: _Volume(volume.name) for volume in volumes}
         self.runs: dict[str, Run] = {}
-        """This node's runs."""
+        """The group instances on this node."""
         self.ending: set[tuple[str, int, LunId]] = set()
         """VMs that are still stopping after their run was removed, as (group, fencing token, LUN)."""
         self.changed: Callable[[Instant], None] = lambda _: None
@@ -143,7 +143,7 @@ class Volumes:
         return tuple(path for path in self.paths() if path in volume.fresh)
 
     def online(self, run: Run) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
-        """Return the procedure that brings a run's extent online."""
+        """Return the procedure that brings a VM's extent online."""
         assert run.extent is not None
         claim = claim_for(run.group, run.generation, self._me)
         wanted = ExtentRequest(run.group, run.key, run.lun, run.extent, claim)
@@ -244,12 +244,12 @@ class Volumes:
         self._volumes[lun].fresh.clear()
 
     def path_down(self, path: PathName) -> None:
-        """Forget that a path was verified, since that does not carry over to its next login."""
+        """Forget that a path was verified, because verification does not carry over to the next login."""
         for volume in self._volumes.values():
             volume.fresh.pop(path, None)
 
     def keep(self, run: Run) -> Steps[tuple[int, ...] | None]:
-        """Read the keys on a run's volume and remove the orphaned ones. Return the keys, or None without a response.
+        """Read the keys on a VM's volume and remove the orphaned ones. Return the keys, or None if the read fails.
 
         Orphaned keys result from delayed registrations. This node's own old keys are left to `adopt`.
         """
@@ -273,7 +273,7 @@ class Volumes:
         return keys
 
     def _may_be_restored(self, lun: LunId) -> bool:
-        """Return True if an operator has taken a VM on the volume offline, as every restore does first."""
+        """Return True if an operator has taken a VM on the volume offline, which is the first step of every restore."""
         return any(group.definition.lun == lun and not group.desired for group in self._database().groups.values())
 
     def _left_behind(self, key: int, lun: LunId, keys: tuple[int, ...]) -> bool:
@@ -288,7 +288,7 @@ class Volumes:
         return all(group.definition.lun != lun or group.state in _OFF for group in database.owned_by(parts.node))
 
     def alive(self, run: Run, now: Instant, keys: tuple[int, ...] | None) -> None:
-        """Handle the result of `keep`: stop the run if our key is gone, or clean up our old keys."""
+        """Handle the result of `keep`: stop the VM if our key is gone, or otherwise clean up our old keys."""
         if keys is None or self.runs.get(run.group) is not run:
             return
         volume, mine = self._volumes[run.lun], self._mine()
@@ -313,5 +313,5 @@ class Volumes:
 
 
 def procedure_on(lun: LunId) -> str:
-    """Return the name shared by all procedures that change this node's keys on a volume, so that only one runs."""
+    """Return the name shared by all procedures that change our keys on a volume, so that only one runs at a time."""
     return f"volume:{lun}"

@@ -29,7 +29,7 @@ Stopped: TypeAlias = Callable[[Instant, str, Generation, str, str], None]
 
 
 class Workloads:
-    """The VMs and resources of this node's runs."""
+    """The VMs and resources of the groups on this node."""
 
     def __init__(self, timing: Timing, out: Outbox) -> None:
         self._timing = timing
@@ -67,7 +67,7 @@ class Workloads:
         self._settle(now, run.group)
 
     def stop(self, now: Instant, run: Run, how: Ending, reason: str, moved: bool = False) -> None:
-        """Stop a run's VM or resources in the way given by `how`."""
+        """Stop a group's VM or resources as specified by `how`."""
         if not run.has_resources:
             stop = StopVm(run.group, run.generation, how.graceful, reason, moved, how.saving_us, how.forced)
             self._out.add(stop)
@@ -96,7 +96,7 @@ class Workloads:
             self.stop(self._out.now, run, POWER_OFF, reason)
 
     def use_path(self, run: Run, path: PathName, login: int) -> None:
-        """Let a run's VM use an additional path."""
+        """Let a VM use an additional path."""
         if not run.has_resources:
             self._out.add(UsePath(run.group, run.generation, path, login))
 

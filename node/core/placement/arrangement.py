@@ -1,8 +1,8 @@
 """The placements in one plan of the leader, including the groups that must move to make way for others.
 
 `placement` handles each group that can be placed on its own. If hard rules or possible owners leave a group without a
-node, `search` places several groups together: first groups from the same plan, then also running groups that are linked
-to it by rules. As few running groups as possible are moved.
+node, `search` places several groups together: it first considers groups from the same plan, and then also running
+groups that rules link to the unplaced group. As few running groups as possible are moved.
 """
 
 from __future__ import annotations
@@ -77,7 +77,7 @@ class Arrangement:
         self._planned.add(group.name)
 
     def has_placed(self, group: Group) -> bool:
-        """Return True if this plan has a node for a group, even one that must be vacated first."""
+        """Return True if this plan has a node for a group, even if that node must be vacated first."""
         return group.name in self._planned
 
     def goes_along(self, group: Group) -> bool:
@@ -181,7 +181,7 @@ class Arrangement:
         return None
 
     def _blockers(self, group: Group) -> Iterator[list[str]]:
-        """Yield the sets of placed groups that may be blocking `group`: first by rules, then by their memory."""
+        """Yield the sets of placed groups that may be blocking `group`: first through rules, then through memory."""
         hard, mine = self._hard(group.name), group.definition
         linked = set(bound(group.name, self.nodes.bonds)) if hard else set()
         if hard:

@@ -73,7 +73,7 @@ class Balancer:
         self._able = None
 
     def due(self, now: Instant, nodes: Candidates) -> bool:
-        """Return True once each time the interval elapses or a node joins."""
+        """Return True if the balancing interval has elapsed or a node has joined since the last round."""
         able = frozenset(nodes.groups)
         joined = self._able is not None and bool(able - self._able)
         self._able = able
@@ -107,7 +107,7 @@ class Balancer:
                 target = self._target(group, node, share, usage, nodes)
                 if target is not None:
                     usage.move(group, target)
-                    where[group.name] = target  # later moves in this round must obey the rules given this one
+                    where[group.name] = target  # later moves in this round must take this move into account
                     found.append((group, target))
         return found
 

@@ -14,7 +14,7 @@ from node.core.interface.commands import AssignVolume
 
 
 def coordinators(database: Database, able: Iterable[NodeId], balances: bool) -> list[AssignVolume]:
-    """Assign volumes that lack an available coordinator. If there are none and `balances`, move at most one volume."""
+    """Assign a coordinator to each volume that lacks one. Otherwise, if `balances` is set, move at most one volume."""
     counts = dict.fromkeys(sorted(able), 0)
     for volume in database.volumes.values():
         if volume.coordinator in counts:

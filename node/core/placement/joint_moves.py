@@ -1,4 +1,4 @@
-"""Find the groups that rules link to a group, and the moves that must start together with its own."""
+"""Find the groups that are linked to a given group by rules, and the moves that must start together."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ from .search import PlacementSearch, Seeker
 
 
 def bound(name: str, bonds: Bonds, *, together: bool = False) -> list[str]:
-    """Return the groups linked to `name` by hard rules, directly or indirectly. `together` follows only affinity."""
+    """Return the groups linked to `name` by hard rules, even indirectly. `together` considers only affinity rules."""
     found, ahead = {name: None}, [name]
     while ahead:
         for bond in bonds.get(ahead.pop(), ()):
@@ -40,7 +40,7 @@ def bound(name: str, bonds: Bonds, *, together: bool = False) -> list[str]:
 
 
 def held(group: Group, nodes: Candidates) -> str:
-    """Return why a group cannot move for another group, or "" if it can. A lock applies while its node is available."""
+    """Return why a group cannot make way for another, or "" if it can. Locks apply while the owner is available."""
     if group.leaves:
         return "is already moving or stopping"
     if group.state is not GroupState.ONLINE or group.name not in nodes.where:

@@ -236,7 +236,7 @@ def obstacle(
 
 
 def has_memory(need_mb: int, node: NodeId, room: Mapping[NodeId, int]) -> bool:
-    """Return True if `node` has `need_mb` free. A node whose memory is not counted always has."""
+    """Return True if `node` has `need_mb` MB free, or if its memory is not tracked."""
     return not need_mb or room.get(node, need_mb) >= need_mb
 
 
@@ -246,7 +246,7 @@ def lacks_network(group: GroupDefinition, node: NodeId, nodes: Candidates) -> bo
 
 
 def describe_unavailable(node: NodeId, nodes: Candidates) -> str:
-    """Return why a node takes no groups at all, such as "HyperV-2 is paused"."""
+    """Return why a node cannot take any groups, such as "HyperV-2 is paused"."""
     return f"{nodes.name(node)} {nodes.unavailable.get(node, 'is not available')}"
 
 
@@ -269,7 +269,7 @@ def describe_obstacle(found: Obstacle, group: GroupDefinition, node: NodeId, nod
 def describe_obstacles(
     group: GroupDefinition, nodes: Candidates, skip: NodeId = NO_NODE, ignore: tuple[Obstacle, ...] = ()
 ) -> str:
-    """Return what keeps `group` from each node except `skip`: available nodes first, MAX_NODES_NAMED at most."""
+    """Describe why each node except `skip` cannot take `group`. List up to MAX_NODES_NAMED, available ones first."""
     order = [node for node in (*sorted(nodes.groups), *sorted(nodes.unavailable)) if node != skip]
     found = [(node, each) for node in order if (each := obstacle(group, node, nodes, ignore)) is not None]
     clauses = [describe_obstacle(each, group, node, nodes) for node, each in found[:MAX_NODES_NAMED]]
@@ -297,7 +297,7 @@ def choose(
     able, clauses = _narrowed(group.name, eligible(group, current, nodes, leave, (Obstacle.RULE,)), nodes)
     if (
         not able and why is not PlacementCause.MOVE and nodes.unlinked
-    ):  # a VM without its network is better than a VM that is down
+    ):  # running a VM without its network is better than leaving it down
         unlinked = eligible(group, current, nodes, leave, (Obstacle.RULE, Obstacle.NETWORK))
         able, clauses = _narrowed(group.name, unlinked, nodes)
     if not able:

@@ -18,7 +18,7 @@ from model.values import value
 from .placement import Bond, Candidates, has_memory, place_of
 
 MAX_CHECKS: Final = 100_000
-"""The budget of group-on-node checks for one plan. It takes tens of milliseconds, too little to miss a heartbeat."""
+"""The number of checks allowed per plan. They take tens of milliseconds, so no heartbeat is missed."""
 
 Domains: TypeAlias = Mapping[str, tuple[NodeId, ...]]
 """The remaining nodes for each group, best first."""
@@ -90,7 +90,7 @@ class _Constraints:
         return frozenset(self._at(where[o], bond) for o in bond.others if o in where and o not in seekers)
 
     def _parted(self, seeker: Seeker, bond: Bond, taken: frozenset[object]) -> frozenset[object]:
-        """Return the current locations of a bond's groups if there are several, otherwise an empty set."""
+        """Return the current locations of a bond's groups if they are in several places, otherwise an empty set."""
         running = (seeker, *(self._seekers[other] for other in bond.others if other in self._seekers))
         places = taken | {self._at(each.here, bond) for each in running if each.here != NO_NODE}
         return places if len(places) > 1 else frozenset()
@@ -99,7 +99,7 @@ class _Constraints:
         return place_of(node, bond, self._nodes)
 
     def _is_feasible(self, domains: Domains) -> bool:
-        """Check quickly that there are enough locations for the groups to keep apart, and enough memory in total."""
+        """Check quickly that there are enough locations to keep the groups apart, and enough memory in total."""
         if not all(domains.values()) or not self._few_move(domains):
             return False
         for name, links in self._links.items():

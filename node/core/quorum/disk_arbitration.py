@@ -104,9 +104,8 @@ def _may_be_taken(holder: int, key: ReservationKey) -> bool:
 
 
 def _was_held(path: PathName, lun: LunId) -> Steps[bool]:
-    """Return True if the witness has, or may have, been written.
-
-    Owners never release the reservation, so a written witness without a holder means that the array lost it.
+    """Return True if the witness has been, or may have been, written to.
+    Owners never release the reservation. If a witness has data but no holder, the array has lost the reservation.
     """
     (answer,) = yield from send_scsi(path, lun, Read(0, 1))
     return not isinstance(answer.payload, bytes) or any(answer.payload)

@@ -1,10 +1,11 @@
 """The disk witness as a Raft voter.
 
-The node that holds the LUN's reservation acts for the witness. After winning it (`disk_arbitration`), the node reads
-the stored term and log and adopts them if they are newer. As a candidate it writes the witness's vote to the header. As
-leader it writes a full image once per term and then appends entries, which count towards commitment like a follower's.
+The node that holds the LUN's reservation acts for the witness. After acquiring the reservation (`disk_arbitration`),
+the node reads the stored term and log and adopts them if they are newer. As a candidate it writes the witness's vote to
+the header. As leader it writes a full image once per term and then appends entries, and this copy counts towards
+commitment like a follower's log.
 
-Every acquisition uses a new reservation key, so the array rejects writes left over from an earlier one. See
+Every acquisition uses a new reservation key, so the array rejects writes left over from an earlier acquisition. See
 `disk_witness_layout` for the on-disk format.
 """
 

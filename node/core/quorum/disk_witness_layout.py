@@ -124,7 +124,7 @@ def new_image(old: Header, term: int, snapshot: Snapshot, entries: tuple[Entry, 
     """Build an image of the leader's log for the spare area. Return None if it does not fit.
 
     Images from different terms get different epochs. Otherwise records left by an unfinished image could appear to
-    continue a shorter one. Within a term this is harmless, because the leader's log only grows.
+    continue a shorter image. Within a term this is harmless, because the leader's log only grows.
     """
     body = dump(snapshot)
     epoch = max(old.epoch + 1, (term << IMAGE_BITS) % MAX_EPOCH)

@@ -157,7 +157,7 @@ def _note_defence(out: Outbox, before: TagRecord, after: TagRecord) -> None:
 def hold(
     out: Outbox, me: Owner, delay_us: int, may_form: Callable[[Tag], bool], needed: Callable[[], bool]
 ) -> ShareSteps[tuple[ArbitrationResult, VersionedRecord | None, Instant]]:
-    """Try to acquire the witness. Return the result, the record, and the time at which the proving write began.
+    """Try to acquire the witness. Return the result, the record, and the time at which the confirming write began.
 
     A free witness is taken immediately. Otherwise the owner is challenged and has `delay_us` to defend. `may_form`
     tests whether our log is as new as a tag. The file is written even if we already own it: the new version invalidates

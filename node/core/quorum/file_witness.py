@@ -62,7 +62,7 @@ class FileWitness(Witness):
         self._timing = timing
         self._restart = timing.witness_restart
         self._seen: VersionedRecord | None = None
-        self._tagged_configuration: Configuration | None = None  # in effect when the tag was last raised
+        self._tagged_configuration: Configuration | None = None  # the configuration when the tag was last raised
         self._refused_tag: Tag = (0, 0)
         self._tried = NEVER
         self._failing = False
@@ -163,7 +163,7 @@ class FileWitness(Witness):
         self._procedures.start(now, "witness-write", change(self._out, self._seen, voted), done)
 
     def replicate(self, now: Instant) -> None:
-        """Raise the tag at the start of a term, after a change of voters, or when an entry needs it to commit."""
+        """Raise the tag at the start of a term, after a change of voters, or when that is needed to commit an entry."""
         state, seen = self._state, self._seen
         if (
             not state.leads
@@ -236,7 +236,7 @@ class FileWitness(Witness):
         self.replicate(now)
 
     def poll(self, now: Instant) -> None:
-        """Raise the tag if an entry needs it, or arbitrate again if the witness's vote is needed."""
+        """Raise the tag if that is needed to commit an entry, or arbitrate again if the witness's vote is needed."""
         if self.hold is HoldState.HELD:
             self.replicate(now)
         elif (
@@ -248,7 +248,7 @@ class FileWitness(Witness):
             self._begin(now)
 
     def _write_failed(self, now: Instant, why: ArbitrationResult) -> None:
-        """Back off after a failed write. After NO, check who owns the file; after a timeout, the next check does."""
+        """Back off after a failed write. If the result is NO, check ownership now instead of at the next interval."""
         self._pause_until = Instant(now + self._timing.delay)
         if why is ArbitrationResult.NO:
             self._procedures.cancel("witness-defend")

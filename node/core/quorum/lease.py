@@ -2,13 +2,13 @@
 
 Theory of operation:
 
-A node's *evidence* is the latest time at which it is known to have been part of a quorum. For the leader, that is the
-latest time such that a quorum of voters has echoed a heartbeat sent then; the witness counts from its last successful
-defence. A follower gets evidence from leader heartbeats that have the `quorum` flag set.
+A node's *evidence* is the latest time at which it is known to have been part of a quorum. For the leader, that is when
+it sent the latest heartbeat that a quorum of voters has echoed. The witness counts as of its last successful defence. A
+follower gets evidence from leader heartbeats that have the `quorum` flag set.
 
 Two deadlines follow:
 
-- The *lease* is strict. Voters reject other candidates for the sticky time after hearing from the leader, so no other
+- The *lease* is strict. Voters reject other candidates for `Timing.sticky` after hearing from the leader, so no other
   leader can exist for that time, less clock drift.
 - The *quorum deadline* is generous. When it passes, the node stops its VMs or becomes isolated. It allows for failure
   detection and one election, and is extended during witness arbitration or a slow election. Disk safety does not depend
@@ -31,9 +31,9 @@ from node.core.raft.state import RaftState
 from .witness import HoldState, Witness
 
 TIMER = "quorum"
-GRACE_DELAYS = 3  # heartbeat intervals allowed for an election after detection, so that it does not cost any VMs
+GRACE_DELAYS = 3  # heartbeat intervals allowed for an election after detection, so that no VM has to stop
 SLOW_ELECTION = 4
-"""Detection times allowed for repeated campaigns on a slow network."""
+"""The number of detection periods allowed for repeated campaigns on a slow network."""
 
 
 class Quorum:
@@ -59,7 +59,7 @@ class Quorum:
 
     @property
     def held(self) -> bool:
-        """Whether this incarnation has ever had quorum. Use `has_expired` to test whether it still does."""
+        """Whether this incarnation has ever had quorum. Use `has_expired` to test whether it has since lost quorum."""
         return self._held
 
     def elected(self, now: Instant) -> None:
@@ -98,7 +98,8 @@ class Quorum:
     def is_current(self, since: Instant) -> bool:
         """Return True if this node has every entry that was committed before `since` (a lease read, Ongaro 6.4.1).
 
-        A follower needs a heartbeat that its leader sent, with quorum, after hearing one that we sent after `since`.
+        A follower needs a leader heartbeat that has the `quorum` flag set and echoes a heartbeat that the follower sent
+        after `since`.
         """
         state = self._state
         if state.log.term_at(state.commit) != state.term:
@@ -147,8 +148,8 @@ class Quorum:
     def on_leader_heartbeat(self, now: Instant, leader: NodeId) -> None:
         """Take evidence from a leader heartbeat that has the `quorum` flag set.
 
-        The evidence is dated by the last of our heartbeats that the leader had echoed, because a node that was frozen
-        receives a backlog of old heartbeats. A leader that has not heard from us yet is trusted.
+        The evidence takes its time from the last of our heartbeats that the leader had echoed, because a node that was
+        frozen receives a backlog of old heartbeats. A leader that has not heard from us yet is trusted.
         """
         echo = self._beats.peers[leader].echo
         echoed_at = self._beats.sent_at(echo) if echo else now

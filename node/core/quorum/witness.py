@@ -2,9 +2,9 @@
 
 Theory of operation:
 
-A witness is storage that has a vote but runs no code. At most one node holds it, and that node casts its vote and
-writes to it on its behalf. A node arbitrates for the witness when it needs the vote to be elected, and whenever it is
-the leader (NONE -> ARBITRATING -> HELD).
+A witness is storage that has a vote but runs no code. At most one node holds it, and that node votes and stores data on
+the witness's behalf. A node arbitrates for the witness when it needs the vote to be elected, and whenever it is the
+leader (NONE -> ARBITRATING -> HELD).
 
 A challenger must wait `challenge` microseconds before it takes a witness that has an owner. A live owner checks more
 often than that and removes challengers. Each successful check therefore gives the owner a lease, and the witness's vote

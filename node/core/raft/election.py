@@ -5,8 +5,8 @@ Theory of operation:
 1. A follower that has lost its leader waits for its turn (reachable voters are staggered by node id), then sends
    PreVote to all reachable nodes.
 2. If the granted pre-votes are a quorum, it increments its term and sends RequestVote.
-3. If they are a quorum only together with the witness, and every reachable voter has granted or abstained, it first
-   arbitrates for the witness. It then campaigns and writes the witness's vote on its behalf.
+3. If the pre-votes are a quorum only together with the witness, and every reachable voter has granted its pre-vote or
+   abstained, the node first arbitrates for the witness. It then campaigns and writes the witness's vote on its behalf.
 4. If the witness is unreachable from this node or has a newer tag, the node sends its log to the nodes that replied and
    nominates them instead.
 
@@ -36,9 +36,9 @@ from .state import TIMER, RaftState, Role
 ELECTION_DELAYS = 4
 """An upper bound on the duration of an election after the witness is won, in heartbeat intervals."""
 CANDIDACY_DELAYS = 2
-"""Heartbeat intervals after which a candidate resends RequestVote or starts a new pre-vote."""
+"""The number of heartbeat intervals after which a candidate resends RequestVote or starts a new pre-vote."""
 PRE_VOTE_DELAYS = 3
-"""Heartbeat intervals without a PreVote after which a pre-candidate in a large cluster is assumed to have given up."""
+"""In a large cluster, a pre-candidate that sends no PreVote for this many heartbeat intervals has given up."""
 
 
 class WitnessVote(Protocol):
@@ -108,13 +108,13 @@ class Election:
         self._replied: set[NodeId] = set()
         self._peer_log_ends: dict[NodeId, tuple[int, int]] = {}  # (last index, last term) from each pre-vote reply
         self.parallel_pre_vote = False
-        """Enough voters returned during arbitration, so a pre-vote runs in parallel with it."""
+        """Whether enough voters returned during arbitration for a pre-vote to run in parallel with it."""
         self._nominating = False  # we cannot win the witness, so we nominate every node that replies to our pre-vote
         self._refused: dict[NodeId, str] = {}
         self._transfer_term = 0  # the term in which the leader sent us TimeoutNow
         self._deferred_term = 0  # the last term in which we deferred to a voter with a lower id
         self._pre_voted_for: tuple[NodeId, Incarnation | None, Instant] = (NO_NODE, None, Instant(0))
-        """The candidate that has our pre-vote, its incarnation, and when we first granted one since the last leader."""
+        """The candidate that has our pre-vote, its incarnation, and when we first pre-voted after losing the leader."""
         self._lower_id_active_until = Instant(0)  # until then, an up-to-date voter with a lower id is campaigning
         self._delaying_since: Instant | None = None
         self._no_votes_until = Instant(0)
@@ -163,7 +163,7 @@ class Election:
     def _lease_holder(self, now: Instant, candidate: NodeId) -> NodeId:
         """Return the leader whose lease may depend on our rejecting `candidate`, or NO_NODE.
 
-        The obligation lasts for the sticky time after the leader's last message, even if a newer term has begun: that
+        The obligation lasts for `Timing.sticky` after the leader's last message, even if a newer term has begun: that
         term's candidate may have won its pre-vote while we were cut off from the leader.
         """
         leader = self.state.followed[0]
@@ -217,8 +217,8 @@ class Election:
     def _should_delay_pre_vote(self, now: Instant) -> bool:
         """In a large cluster, wait while no quorum is reachable or a voter with a lower id is campaigning.
 
-        This prevents a flood of pre-votes in which none is answered in time. The other voter gets at most two detection
-        times, because its PreVote may get through while its RequestVote does not.
+        This prevents a flood of pre-votes, none of which would be answered in time. The other voter gets at most two
+        detection periods, because its PreVote may get through while its RequestVote does not.
         """
         if timeout_factor(len(self._context.peer_ids())) == 1 or self.state.role is Role.CANDIDATE:
             return False
@@ -244,9 +244,10 @@ class Election:
         self._out.timer(TIMER, now + pause)
 
     def _waits_for_witness(self) -> bool:
-        """Return True if arbitration is in progress and the reachable voters are no quorum without the witness.
+        """Return True if arbitration is in progress and the reachable voters need the witness for a quorum.
 
-        Arbitration on a slow array takes long. If enough voters return meanwhile, the election proceeds without it.
+        Arbitration on a slow array can take a long time. If enough voters return meanwhile, the election proceeds
+        without the witness.
         """
         return self.witness is not None and self.witness.arbitrating and not self.needs_no_witness()
 
@@ -308,7 +309,7 @@ class Election:
         state.see_term(message.entries.term, f"{self._out.name(sender)} nominated this node")
         has_log = state.log.snapshot is not None
         if state.superseded or (has_log and epoch_of(state.log.last_term) != epoch_of(state.term)):
-            return  # our log is from the side whose quorum was not forced
+            return  # our log is from the partition in which quorum was not forced
         arbitrates = self.witness is None or self.witness.arbitrating
         if arbitrates or state.role in (Role.CANDIDATE, Role.LEADER) or self._refusal(now, sender, False) is not None:
             return
@@ -421,7 +422,7 @@ class Election:
             state.vote_for(sender)
             # If the candidate dies now, the next one must win before the other nodes lose quorum.
             self._out.timer(TIMER, now + self._timing.detection // 2 + self._stagger())
-        # the sender cannot win; the old leader may have appended more after TimeoutNow
+        # the sender cannot win; the old leader may have appended more entries after TimeoutNow
         elif newer and state.leader == NO_NODE:
             self._out.timer(TIMER, now + self._stagger())
         self._out.send(sender, VoteReply(message.term, reason is None, state.term, reason or ""))
@@ -441,7 +442,7 @@ class Election:
             state.see_term(reply.own_term, f"reported by {self._out.name(sender)}")
             self._out.timer(TIMER, now + self._timing.stagger)
             return
-        if reply.abstains:  # treat it like a dead node: if its vote is needed, arbitrate for the witness
+        if reply.abstains:  # treat the voter as dead: if its vote is needed, arbitrate for the witness
             self._replied.add(sender)
             self._count_pre_votes(now)
             return
@@ -553,7 +554,7 @@ class Election:
             self._count_votes(now)
 
     def _has_lost(self) -> bool:
-        """Return True if too many voters rejected us. A candidate that has the witness waits out its time limit."""
+        """Return True if too many voters rejected us. A candidate that holds the witness waits until its time limit."""
         if self.witness is not None and (self.witness.writing or self._witness_granted):
             return False
         return not has_quorum(

@@ -76,14 +76,14 @@ class Replication:
         return progress
 
     def replied_since(self, node: NodeId, store: StoreId, since: Instant) -> bool:
-        """Return True if this store of the node has replied to a request sent at or after `since`."""
+        """Return True if the node, using this store, has replied to a request sent at or after `since`."""
         if node == self.state.me:
             return store == self.state.store
         progress = self.progress.get(node)
         return progress is not None and progress.store == store and progress.acked_request_at >= since
 
     def match(self, node: NodeId, store: StoreId) -> int:
-        """Return the match index of this store of the node, or 0 if it is unknown."""
+        """Return the node's match index for this store, or 0 if it is unknown."""
         if node == self.state.me:
             return self.state.log.last_index if store == self.state.store else 0
         progress = self.progress.get(node)
@@ -230,8 +230,8 @@ class Replication:
         """Return True if our snapshot is known to be a prefix of the leader's log.
 
         That holds if our log has entries from the leader's force epoch, because commits are never undone within an
-        epoch. A log from an older epoch may contain entries that the forced side never had, so it counts only if a
-        common entry proves otherwise.
+        epoch. A log from an older epoch may contain entries that the forced partition never had, so it is accepted only
+        if a common entry proves that the logs match.
         """
         log, root = self.state.log, self.state.log.snapshot_index
         if self._shares_epoch(message.term):

@@ -43,7 +43,7 @@ class RaftState:
         self.followed: tuple[NodeId, int] = (NO_NODE, 0)
         """The leader whose lease depends on our rejecting other candidates, and its term. Survives term changes."""
         self.nominated = False
-        """A voter that cannot win the witness has asked this node to campaign."""
+        """Whether a voter that cannot acquire the witness has asked this node to campaign."""
         self.commit = self.log.snapshot_index
         self.verified = 0  # our log is known to match the current leader's up to this index
         self.superseded = ""
@@ -61,7 +61,7 @@ class RaftState:
         return self.may_count(self.me, self.store)
 
     def may_count(self, node: NodeId, store: StoreId) -> bool:
-        """Return True if this store of the node is a voter in any configuration in effect."""
+        """Return True if the node, with this store, is a voter in any configuration in effect."""
         return any(configuration.has(node, store) for configuration in self.log.quorums)
 
     @property

@@ -80,12 +80,12 @@ def clear(
 ) -> Steps[RequestOutcome]:
     """Remove all keys that are not used by the initiators in `ours`, and take over a foreign reservation.
 
-    `idle` returns True if no group on this node is using or acquiring the disk. Until then the node does not register
-    again, because that would let a fenced VM write before it is powered off.
+    `idle` returns True if no group on this node is using or acquiring the disk. The node does not register again until
+    the disk is idle, because that would let a fenced VM write before it is powered off.
 
     `shared` is True for a Cluster Shared Volume, where this node's key stays no matter who the holder is. On other
-    disks only the holder's key is safe to use: any other may be withdrawn by the procedure that registered it, which
-    would release a reservation that the key had acquired.
+    disks only the holder's key is safe to use: any other key may be withdrawn by the procedure that registered it,
+    which would release a reservation that the key had acquired.
     """
     spare = ReservationKey(SPARE, me).encode()
     removed: dict[str, None] = {}

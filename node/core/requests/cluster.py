@@ -26,7 +26,7 @@ _WEIGHTS = (0, 1)
 
 
 class QuorumRequests:
-    """Decides, on the leader, the requests that change votes."""
+    """The leader's handling of requests that change votes."""
 
     def __init__(self, state: RaftState, nodes: NodeStatus, database: Callable[[], Database]) -> None:
         self._state = state
@@ -35,7 +35,7 @@ class QuorumRequests:
         self.witness: Witness | None = None
 
     def weigh(self, now: Instant, request: SetNodeWeight) -> Decision:
-        """Set a node's NodeWeight, unless that would lose quorum."""
+        """Set a node's NodeWeight, unless the cluster would lose quorum."""
         database, node, weight = self._database(), request.node, request.weight
         if node not in database.members:
             return refused("unknown-node", f"there is no node {node}")
@@ -55,7 +55,7 @@ class QuorumRequests:
         return Decision(None, (SetWeight(node, weight),), watch)
 
     def configure(self, now: Instant, request: SetQuorum) -> Decision:
-        """Change the use of the witness, unless that would lose quorum."""
+        """Enable or disable the witness, unless the cluster would lose quorum."""
         database, used, only = self._database(), request.witness, request.witness and request.only
         if self.witness is None:
             if used:

@@ -30,7 +30,7 @@ from .decision import Decision, RequestOutcome, failed, name_of, refuse_unmonito
 
 
 def decide(database: Database, request: SetResourceOnline | FailResource) -> Decision:
-    """Decide a request to start, stop or fail one resource."""
+    """Decide on a request to start, stop or fail one resource."""
     for group in database.groups.values():
         if request.resource in _fixed(group.definition):
             text = f"{request.resource!r} goes online and offline with its group; start or stop {group.name} instead"
@@ -100,7 +100,7 @@ def _set_online(group: Group, status: ResourceStatus, online: bool) -> Decision:
 _PENDING = (ResourceState.ONLINE_PENDING, ResourceState.OFFLINE_PENDING)
 
 RETRY_STEPS = 3
-"""The state changes of a failed resource that fails again on retry: offline, online pending, failed."""
+"""The number of state changes when a retried resource fails again: offline, online pending, failed."""
 
 
 def _has_failed(was: ResourceStatus, before: Group, now: Group) -> bool:
@@ -155,7 +155,7 @@ def remove_rule(database: Database, request: RemoveAffinityRule) -> Decision:
 
 
 def move_volume(database: Database, request: MoveVolume, nodes: Candidates) -> Decision:
-    """Move a volume to the requested coordinator, or to the node that coordinates the fewest."""
+    """Move a volume to the requested coordinator, or to the node that coordinates the fewest volumes."""
     volume, target, able = database.volumes.get(request.volume), request.target, nodes.groups
     if volume is None:
         return refused("unknown-volume", f"there is no shared volume {request.volume!r}")

@@ -63,7 +63,7 @@ def move(database: Database, nodes: Candidates, request: MoveGroup) -> Decision:
 
 
 def _cannot_move(database: Database, group: Group, request: MoveGroup) -> Decision | None:
-    """Return the refusal of a move that no target could make possible, or None."""
+    """Return a refusal if the group cannot move to any target, or None."""
     if group.state is GroupState.PENDING:
         return refused("refused", f"{group.name} is pending; move it when it is online or offline")
     if group.arrives or (group.runs and group.leaves):
@@ -99,7 +99,7 @@ def _move_offline(group: Group, named: NodeId, nodes: Candidates) -> Decision:
 
 
 def _watch(database: Database, begun: Sequence[BeginMove]) -> Watch:
-    """Return a watch that replies when all the moves have ended, starting with the result of the requested one."""
+    """Return a watch that replies when all the moves have ended. The reply lists the requested move first."""
     before = {each.group: database.groups[each.group].moves for each in begun}
 
     def watch(database: Database) -> RequestOutcome | None:

@@ -33,7 +33,7 @@ from .decision import Decision, RequestOutcome, refuse_unmonitored, refused, suc
 
 
 def evict(now: Instant, me: NodeId, database: Database, request: EvictNode, votes: QuorumRequests) -> Decision:
-    """Evict a node, unless that would lose quorum or, without `force`, stop its groups."""
+    """Evict a node, unless the cluster would lose quorum or the node has running groups and `force` is not set."""
     node = request.node
     member = database.members.get(node)
     if member is None:
@@ -160,7 +160,7 @@ def _drain(
 def _towards(
     request: SetNodePaused, database: Database, nodes: Candidates, properties: Properties
 ) -> Iterator[Command]:
-    """Yield the moves to a drain's target node, for each group that fits there with those that must accompany it.
+    """Yield the moves to a drain's target node, for each group that fits there along with its linked groups.
 
     The leader's plan places the remaining groups.
     """
@@ -186,7 +186,7 @@ def _towards(
 def _moves_to(
     target: NodeId, groups: Iterable[Group], cause: str, database: Database, nodes: Candidates
 ) -> Iterator[list[BeginMove]]:
-    """Yield, for each online group that `target` can still take, its move and those of the groups that go along."""
+    """Yield the move of each online group that `target` can still take, with the moves of its linked groups."""
     where, room = dict(nodes.where), dict(nodes.room)
     only = replace(nodes, groups={n: count for n, count in nodes.groups.items() if n == target}, where=where, room=room)
     gone: set[str] = set()

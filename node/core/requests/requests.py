@@ -1,4 +1,4 @@
-"""Route operators' requests: any node accepts them, the leader decides, and the reply follows the result.
+"""Route operators' requests: any node accepts them, the leader decides, and the reply reports the result.
 
 Each ticket gets exactly one Reply. The leader turns a request into commands, then watches the database until it shows
 the result or the request times out.
@@ -234,9 +234,8 @@ class Requests:
         return self.candidates(self._expected(*after))
 
     def _expected(self, *after: Command) -> Database:
-        """Return the database as it will be once the whole log, and then `after`, is applied.
-
-        Requests that arrive together must not be granted the same memory, so each one sees those before it.
+        """Return the database as it will be after applying the whole log and then the commands in `after`.
+        Requests that arrive together must not be granted the same memory, so each sees the effect of the earlier ones.
         """
         log = self._state.log
         first = self._state.commit + 1  # a leader applies what is committed before it handles the next event

@@ -17,7 +17,7 @@ _SIZES: Final = struct.Struct(">8sQQ")
 FIRST_BLOCK: Final = 64
 """The first data block, as on a VM's disk. Block 0 is the header, and the blocks in between are unused."""
 LOG_SIZE_STEP: Final = 1 << 18
-"""The log's recorded size is rounded up to this many bytes. SQLite finds the real end by checksum."""
+"""The log's recorded size is rounded up to a multiple of this many bytes. SQLite finds the real end by checksum."""
 
 
 class Disk(Protocol):
@@ -120,7 +120,7 @@ class LunFile:
             del self._changed[block]
 
     def sync(self) -> None:
-        """Write the buffered blocks, merging adjacent ones, and then the size."""
+        """Write the buffered blocks, merging adjacent ones, and then record the file size."""
         blocks = sorted(self._changed)
         breaks = [0, *(n for n, (a, b) in enumerate(pairwise(blocks), 1) if b != a + 1), len(blocks)]
         for start, end in pairwise(breaks):

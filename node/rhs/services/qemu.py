@@ -1,6 +1,6 @@
 """Runs a virtual machine as a QEMU process with an `iscsi://` disk, controlled over QMP.
 
-Each `QemuProcess` is one run of one machine. A refused write pauses the machine, so the guest never continues as if
+Each `QemuProcess` is one instance of a machine. A refused write pauses the machine, so the guest never continues as if
 the write had succeeded.
 """
 
@@ -21,7 +21,7 @@ from runtime.process import parent
 PROGRAM: Final = "qemu-system-x86_64"
 PACKAGES: Final = "qemu-system-x86, qemu-block-extra"
 QMP_TIMEOUT_S: Final = 5.0
-"""QMP replies take milliseconds, but never come while QEMU's main loop is blocked on a lost disk."""
+"""The QMP timeout. Replies take milliseconds, but never arrive while QEMU is blocked on a lost disk."""
 
 
 class CannotStart(Exception):
@@ -69,7 +69,7 @@ class QemuProcess:
         return "" if message is None else str(message.get("status", ""))
 
     def shut_down(self, within_s: float) -> None:
-        """Press the virtual power button, and kill QEMU if that has no effect in time."""
+        """Press the virtual power button, and kill QEMU if it has not exited within `within_s` seconds."""
         self._execute("system_powerdown")
         try:
             self._process.wait(within_s)

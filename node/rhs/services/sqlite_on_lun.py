@@ -24,7 +24,7 @@ CACHE_KIB: Final = 16_384
 PAGE: Final = 4_096
 """SQLite's default page size in bytes."""
 MAX_RESULT_BYTES: Final = 32 << 20
-"""Limit in bytes on a value, a row or a client's result set, all held in memory. SQLite's default is 1 GB."""
+"""The maximum size in bytes of a value, row or result set, which are held in memory. SQLite's default is 1 GB."""
 ROW_OVERHEAD: Final = 128
 """Estimated bytes per row, excluding strings and blobs."""
 STATEMENT_TIMEOUT_S: Final = 5.0
@@ -129,7 +129,7 @@ class SqliteStore:
                 "locking_mode=exclusive", *first, "journal_mode=wal", "synchronous=full", "temp_store=memory",
                 f"cache_size=-{CACHE_KIB}", "foreign_keys=on",
                 f"wal_autocheckpoint={files.log.capacity // (2 * PAGE)}",
-                f"max_page_count={files.database.capacity // PAGE}",  # or the log could outgrow the database
+                f"max_page_count={files.database.capacity // PAGE}",  # otherwise the log could outgrow the database
             ):  # fmt: skip
                 self._connection.execute(f"pragma {pragma}").fetchall()
             self._connection.execute(schema)
