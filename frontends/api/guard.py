@@ -1,4 +1,4 @@
-"""Protects the console, its WebSocket and the API from pages of other sites and from metrics scrapers."""
+"""Blocks cross-site requests to the console, its WebSocket and the API, and restricts the metrics address."""
 
 from __future__ import annotations
 

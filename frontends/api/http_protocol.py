@@ -1,4 +1,4 @@
-"""uvicorn's HTTP protocol with a connection limit, and replies to clients that half-close."""
+"""uvicorn's HTTP protocol, extended to limit connections and to reply to clients that half-close."""
 
 from __future__ import annotations
 
@@ -11,13 +11,13 @@ from runtime.process import connections
 
 
 def limited_protocol(max_connections: int) -> type[asyncio.Protocol]:
-    """Return a protocol class for one server. uvicorn itself keeps a client that sends no request forever."""
+    """Return a protocol class for one server. On its own, uvicorn never drops a client that sends no request."""
     limit = connections.ConnectionLimit(max_connections)
 
     class LimitedProtocol(H11Protocol):
         @property
         def busy(self) -> bool:
-            """True while a complete request waits for its reply, or the reply is streamed."""
+            """True while a complete request is waiting for its reply, or the reply is being streamed."""
             cycle = cast("RequestResponseCycle | None", self.cycle)  # None until the first request
             return cycle is not None and not cycle.more_body and not cycle.response_complete
 

@@ -62,7 +62,7 @@ async def on_failure(request: Request, failure: Exception) -> JSONResponse:
 
 
 async def on_invalid_request(request: Request, error: Exception) -> JSONResponse:
-    """Report the first schema violation and the number of further ones."""
+    """Report the first schema violation and how many others there are."""
     assert isinstance(error, RequestValidationError)
     errors = error.errors()
     first = errors[0]
@@ -73,7 +73,7 @@ async def on_invalid_request(request: Request, error: Exception) -> JSONResponse
 
 
 def foreign_origin(request: Request) -> JSONResponse:
-    """Return the response to a request from a page of another site."""
+    """Return the response to a cross-site request."""
     remedy = "open the console at its own address, or use a client that is not a browser"
     return _response(request, HTTPStatus.FORBIDDEN, Exit.REFUSED, origin.REFUSAL, remedy)
 

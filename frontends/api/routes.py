@@ -158,7 +158,7 @@ def _add_state_routes(api: APIRouter, monitor: LabMonitor) -> None:
         group: str,
         generation: Annotated[int, Query(ge=0, description="The fencing token to explain; 0 for the latest.")] = 0,
     ) -> json_models.Explanation:
-        """Explain why a group is on its node, from the first cause until it came online."""
+        """Explain why a group is on its node, tracing events from the root cause until the group came online."""
         lab = monitor.require_lab()
         result = await explanation.why(lab.observer, group, generation)
         return explanation.as_document(result, lab.definition)
@@ -196,7 +196,9 @@ def _add_history_routes(api: APIRouter, monitor: LabMonitor) -> None:
         "/facts",
         tags=["records"],
         response_model=list[json_models.Fact],
-        responses={200: {"content": {"text/event-stream": {}}, "description": "Facts; with `follow`, as a stream."}},
+        responses={
+            200: {"content": {"text/event-stream": {}}, "description": "The facts, streamed if `follow` is set."}
+        },
     )
     async def facts(
         node: NodeName = None,
@@ -209,8 +211,8 @@ def _add_history_routes(api: APIRouter, monitor: LabMonitor) -> None:
     ) -> Any:
         """Return the facts that the nodes recorded, oldest first.
 
-        With `follow`, each fact is a server-sent event whose id is its `wall_us`. Pass the last id as `since` to
-        resume the stream.
+        If `follow` is set, each fact is sent as a server-sent event whose id is its `wall_us`. Pass the last id as
+        `since` to resume the stream.
         """
         lab = monitor.require_lab()
         kinds = {find("fact", each, FactKind.__members__) for each in kind}

@@ -82,7 +82,7 @@ def _listen(host: str, port: int) -> socket.socket:
 async def serve(app: FastAPI, host: str, port: int, ready: Callable[[str], None], metrics_host: str = "") -> None:
     """Serve until cancelled, and call `ready` with the URL once started. Raises OSError if the port is taken.
 
-    `metrics_host`: a second address, with the same port, that serves only /metrics.
+    `metrics_host` is a second address that uses the same port and serves only /metrics.
     """
     with contextlib.ExitStack() as stack:
         bound = stack.enter_context(_listen(host, port))

@@ -53,7 +53,7 @@ FailoverClusters cmdlets also work as commands:
 
 \b
 More:
-  hvc help COMMAND         show the help of a command or cmdlet
+  hvc help COMMAND         show help for a command or cmdlet
   hvc completion SHELL     print a shell completion script
   hvc serve FILE           run a lab and its HTTP API for another program
 
@@ -64,7 +64,7 @@ file; 7 port in use; 8 unreachable; 130 interrupted.
 
 class _RootGroup(SuggestingGroup):
     def shell_complete(self, ctx: click.Context, incomplete: str) -> list[CompletionItem]:
-        """Complete commands, and also cmdlets if the word starts with a capital letter."""
+        """Complete command names, and also cmdlet names if the word starts with a capital letter."""
         found = super().shell_complete(ctx, incomplete)
         if incomplete[:1].isupper():
             from .cmdlets.cmdlets import CMDLETS
@@ -97,19 +97,19 @@ def cli() -> None:
 @cli.command("help")
 @click.argument("command", nargs=-1)
 def help_(command: tuple[str, ...]) -> int:
-    """Show the help of a command or cmdlet."""
+    """Show help for a command or cmdlet."""
     return run([*command, "--help"])
 
 
 def main() -> None:
-    """Entry point of `hvc`."""
+    """Run `hvc` with the arguments of this process."""
     python_child.protect_multiprocessing()
     safe_output.install()
     sys.exit(run(sys.argv[1:]))
 
 
 def run(arguments: list[str]) -> int:
-    """Run a command line and return its exit status. Errors that a user can cause are printed, not raised."""
+    """Run a command line and return its exit status. User errors are printed, not raised."""
     try:
         result = _dispatch(arguments)
         sys.stdout.flush()
@@ -144,7 +144,7 @@ def interrupted() -> int:
 
 
 def _dispatch(arguments: Sequence[str]) -> int:
-    """Run a command or a cmdlet. The cmdlet table is imported only if the first argument may name one."""
+    """Run a command or a cmdlet. The cmdlet table is imported only if the first argument looks like a cmdlet."""
     if arguments and arguments[0] not in cli.commands and "-" in arguments[0].lstrip("-"):
         from .cmdlets.execute import execute
         from .cmdlets.parser import parse

@@ -1,1 +1,1 @@
-"""The web console. It displays and operates a lab, but takes no part in cluster decisions."""
+"""The web console. It displays and operates a lab, but plays no part in cluster decisions."""

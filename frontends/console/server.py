@@ -26,7 +26,7 @@ ICON: Final = """<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><pa
 RECONNECT_TIMEOUT_S: Final = 20.0
 """A page that reconnects within this time keeps its state. After that it reloads."""
 MAX_UNCONNECTED_PAGES: Final = 32
-"""NiceGUI keeps each page that it served for a minute, waiting for a websocket that curl and wrk never open."""
+"""NiceGUI keeps every served page for a minute while it waits for a websocket, which curl and wrk never open."""
 
 
 class _LimitUnconnectedPages:

@@ -21,7 +21,7 @@ __all__ = ["healthy", "online", "owner", "quorum_held"]
 
 
 def healthy(timeout: float = WAIT_TIMEOUT_S, configuration: Configuration = None) -> bool:
-    """Check that the lab is healthy within `timeout` seconds."""
+    """Check that the lab becomes healthy within `timeout` seconds."""
     with _probing(configuration) as target:
         target.wait_until_healthy(timeout=timeout)
     return True

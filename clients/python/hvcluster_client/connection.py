@@ -19,7 +19,7 @@ from .models import Fact
 T = TypeVar("T")
 
 REQUEST_TIMEOUT_S: Final = 120.0
-"""Long enough for the slowest request, a drain."""
+"""Long enough for a drain, which is the slowest request."""
 _EVENT_DATA: Final = "data: "
 _field_types = functools.cache(typing.get_type_hints)
 
@@ -102,7 +102,7 @@ def _content(response: httpx2.Response) -> Any:
 
 
 def _decode(kind: Any, value: Any) -> Any:
-    """Convert a JSON value to the type `kind`. Unknown keys are ignored, so that a newer server may add some."""
+    """Convert a JSON value to the type `kind`. Unknown keys are ignored, so that newer servers can add fields."""
     if value is None:
         return None
     if isinstance(kind, UnionType):  # always `X | None`

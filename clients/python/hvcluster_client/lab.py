@@ -55,7 +55,8 @@ class Lab(Connection):
         """Start a lab and wait until it is healthy. It stops on `close`, or when this process exits.
 
         Pass a lab file, or options: `Lab.up(nodes=5, vms=["web", "db"], profile="ws2025", witness="cloud")`.
-        `trust=True` is `hvc up --trust`: it allows the file's commands, outside paths and outside addresses.
+        `trust=True` is the same as `hvc up --trust`: it allows the file's commands, external paths and external
+        addresses.
         """
         process = LabProcess(file, timeout, dict(options), trust=trust)
         return cls(process.api, process)
@@ -97,13 +98,13 @@ class Lab(Connection):
     def wait_until_online(self, name: str, *, not_on: str | None = None, timeout: float = WAIT_TIMEOUT_S) -> Group:
         """Wait until a VM or role is online and its owner confirms that it is running. Return the VM.
 
-        A killed or frozen owner cannot confirm, so this waits for the failover. An owner that was only cut off keeps
-        running the VM for a while: pass its name as `not_on`.
+        A killed or frozen owner cannot confirm that, so the call waits for the failover. An owner that was only cut off
+        keeps running the VM for a while; to wait for the failover in that case, pass the owner's name as `not_on`.
         """
         return _find("VM", name, self.wait_until(*_is_online(name, not_on), timeout=timeout).groups)
 
     def reset(self, *, timeout: float = WAIT_TIMEOUT_S) -> ClusterStatus:
-        """Restart processes, heal links, bring nodes, VMs and the witness back, and wait until the lab is healthy.
+        """Restart processes, heal links, bring back nodes, VMs and the witness, and wait until the lab is healthy.
 
         VMs stay on their current nodes. Changed settings, such as node weights, are not restored.
         """

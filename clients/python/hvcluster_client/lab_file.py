@@ -9,7 +9,7 @@ Witness = Literal["disk", "file-share", "cloud"]
 Vms = int | Sequence[str]
 WITNESS_SIZE: Final = "64 MiB"
 VM_SIZE: Final = "16 GiB"
-"""Sparse: only written blocks take space. It holds a week of 50 writes per second."""
+"""The disk is sparse, so only written blocks take up space. It can hold a week of writes at 50 per second."""
 BOOT_DELAY_MS: Final = 200
 """Like all durations, this is divided by ten under `timing = "lab"`."""
 
@@ -24,7 +24,7 @@ def render(
 ) -> str:
     """Return a lab file with nodes HyperV-1, HyperV-2, ... and one LUN per VM.
 
-    `vms` is a list of names, or a count for D1, D2, ...
+    `vms` is a list of names, or a number of VMs, which are then named D1, D2 and so on.
     """
     return "\n".join(
         _lines(nodes, [f"D{n + 1}" for n in range(vms)] if isinstance(vms, int) else vms, profile, witness, name)

@@ -64,7 +64,7 @@ class _SharedLab:
 
 
 def _settings(status: ClusterStatus) -> tuple[object, ...]:
-    """Return the configuration that a test may have changed, without anything that a failover changes."""
+    """Return the settings that a test may have changed, excluding any state that a failover changes."""
     return (
         status.cluster_id,
         status.properties,

@@ -22,7 +22,7 @@ def repair_faults(status: ClusterStatus) -> Iterator[Call]:
 
 
 def undo_operations(status: ClusterStatus) -> Iterator[Call]:
-    """Yield the calls that undo evictions, quarantines, pauses and offline requests. They need a leader."""
+    """Yield the calls that undo evictions, quarantines, pauses and offline requests. These calls need a leader."""
     for node in status.nodes:
         if node.evicted:
             yield "add_node", {"name": node.name}

@@ -18,7 +18,7 @@ PROCESS: Final = "PROCESS"
 CLIENT: Final = "CLIENT"
 """The kind of fact that the monitor creates when a group replies to a client. Attributes: `group`, `generation`."""
 MAX_FAULT_AGE_US: Final = 600_000_000
-"""An older fault is not considered the cause of a failover."""
+"""A fault older than this is not considered the cause of a failover."""
 
 
 class FailoverTiming(TypedDict):
@@ -49,7 +49,7 @@ class FailoverTimer:
     _groups: dict[str, _Failover] = field(default_factory=dict)
 
     def apply(self, fact: RecordedFact) -> None:
-        """Process a fact. A PROCESS fact may arrive after the facts in which the nodes react to it."""
+        """Process a fact. A PROCESS fact may arrive after the facts that record the nodes' reaction."""
         match fact.kind:
             case "PROCESS" if fact.about.get("state") != "running":
                 self._failed(fact.number("node"), fact.wall_us)

@@ -2,7 +2,7 @@
 
 `LiveLab` streams each node's facts, merges them in time order and applies them to a scene. When the stream is quiet it
 corrects the scene with a full snapshot. Monitoring never changes the cluster. `LabMonitor` waits for a lab to appear,
-and reconnects after it was restarted.
+and reconnects when the lab is restarted.
 """
 
 from __future__ import annotations
@@ -32,15 +32,15 @@ from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import Done
 
 TIMED_FAULTS: Final = ("kill", "freeze")
-"""Actions that stop a process immediately, so that their time is the exact start of a failover."""
+"""Actions that stop a process immediately, so the time of the action is the exact start of the failover."""
 RETRY_S: Final = 0.5
 """The delay before reconnecting to a node, and the interval between process checks."""
 REORDER_S: Final = 0.015
-"""Facts are buffered this long, so that those of different nodes can be sorted by time."""
+"""Facts are buffered this long, so that facts from different nodes can be sorted by time."""
 SNAPSHOT_INTERVAL_S: Final = 10.0
 """The snapshot interval while no facts arrive."""
 SNAPSHOT_BACKOFF: Final = 4.0
-"""After a snapshot, wait this multiple of its duration, so that monitoring does not overload a large lab."""
+"""After a snapshot, wait this many times as long as it took, so that monitoring does not overload a large lab."""
 QUIET_S: Final = 0.25
 MAX_QUIET_WAITS: Final = 8
 """Before a snapshot, wait for QUIET_S without new facts, at most MAX_QUIET_WAITS times."""
@@ -51,7 +51,7 @@ PROBE_INTERVAL_S: Final = 0.01
 
 
 class LiveLab:
-    """A monitored lab. `snapshot` is its latest snapshot, and `status` is the same as a JSON document."""
+    """A monitored lab. `snapshot` is its latest snapshot, and `status` is that snapshot in JSON form."""
 
     virtual = False
 
@@ -107,9 +107,8 @@ class LiveLab:
     async def _stream_facts(self, node: NodeId, newest: RecordedFact | None) -> None:
         """Stream a node's facts that are newer than `newest`, reconnecting as needed.
 
-        A broken stream is the first sign that the process died. Its successor sends only its own facts, and restarts
-        the
-        sequence numbers if its disk was wiped.
+        A broken stream is the first sign that the process died. The restarted process sends only its own facts, and its
+        sequence numbers start over if its disk was wiped.
         """
         seen, start = ((newest.wall_us, newest.sequence), newest.sequence + 1) if newest is not None else ((0, 0), 0)
         while True:

@@ -1,7 +1,7 @@
 """Replays recorded facts to reconstruct the scene at any point in time.
 
 A fact changes only what it reports; nothing is inferred. For example, a killed node records nothing, so it appears as
-Down only when another node reports that.
+Down only when another node reports it as down.
 """
 
 from __future__ import annotations
@@ -65,7 +65,7 @@ class Playback:
         self._check_any_node_left()
 
     def _check_any_node_left(self) -> None:
-        """Clear quorum if no node is left, because no node can record its loss."""
+        """Mark quorum as lost if no node is left, because there is then no node to record the loss."""
         nodes = self.scene["nodes"].values()
         if all(node["process"] == "dead" or node["state"] in ("Down", "Joining", "Evicted") for node in nodes):
             self.scene["cluster"].update({"leader": "", "quorum": False})
@@ -284,7 +284,7 @@ class FactLog:
     """A cluster's facts in chronological order, with the scene after any of them.
 
     With a `limit`, the oldest facts are dropped, KEYFRAME at a time, as long as at least `limit` remain. Positions
-    count from the oldest fact that is kept; `dropped` is the number before it.
+    count from the oldest fact that is kept; `dropped` is the number of facts that have been dropped.
     """
 
     def __init__(
@@ -328,7 +328,7 @@ class FactLog:
         return self.dropped + len(self.facts)
 
     def since(self, total: int) -> list[RecordedFact]:
-        """Return the kept facts that were added after `self.total` had this value."""
+        """Return the retained facts that were added after the first `total` facts."""
         return self.facts[max(0, total - self.dropped) :]
 
     def after(self, count: int) -> Scene:

@@ -1,1 +1,1 @@
-"""Prometheus metrics: the series of windows_exporter and hvcluster's own, built from the monitored state."""
+"""Prometheus metrics: the windows_exporter series and the hvcluster-specific ones, built from the monitored state."""

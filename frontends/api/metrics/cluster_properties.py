@@ -1,7 +1,7 @@
 """The common properties of a cluster, in Windows Server's units.
 
-Properties that are not emulated have their documented defaults. A property is omitted if the version lacks it, or if
-its default is not documented.
+Properties that are not emulated have their documented defaults. A property is omitted if the Windows Server version
+lacks it, or if its default is not documented.
 """
 
 from __future__ import annotations
@@ -73,7 +73,7 @@ _DEFAULTS: Final[Mapping[str, float]] = {
     "security_level": 1,
     "witness_database_write_timeout": 300,
 }
-"""Documented defaults, the same in all versions, of properties that are not emulated."""
+"""The documented defaults of properties that are not emulated. They are the same in all versions."""
 
 _FUNCTIONAL_LEVELS: Final = {"ws2016": 9, "ws2019": 10, "ws2022": 11, "ws2025": 12}
 _QUORUM_TYPES: Final = {"NodeMajority": 1, "NodeAndFileShareMajority": 2, "NodeAndDiskMajority": 3, "DiskOnly": 3}

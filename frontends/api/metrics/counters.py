@@ -1,6 +1,7 @@
 """Counts failovers, elections and failures in a lab's facts.
 
-A console that starts later first reads the nodes' stored facts, so its counters resume at about their old values.
+A console that starts later first reads the nodes' stored facts, so its counters resume at roughly their previous
+values.
 """
 
 from __future__ import annotations
@@ -20,7 +21,7 @@ PHASES: Final = ("detection", "decision", "reservation", "start", "client")
 BOUNDS_S: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 25.0, 60.0, 240.0)
 """Histogram buckets, from one database commit to the four minutes that a node may stay isolated."""
 SETTLED_US: Final = 45_000_000
-"""A failover is considered complete this long after its decision. The client probe gives up after 30 s."""
+"""A failover is considered complete this long after the cluster decides on it. The client probe gives up after 30 s."""
 
 
 @dataclass(slots=True)
@@ -62,14 +63,14 @@ class FactCounters:
         self._failover_timer = FailoverTimer()
         self._owners: dict[str, int] = {}
         self._moving: dict[str, int] = {}
-        """Groups in a planned move, with the fencing token that the move ends."""
+        """Groups in a planned move, with the fencing token they had before the move."""
         self._ended: dict[str, int] = {}
         """Groups that were taken offline or preempted, with the fencing token at that time."""
         self._open: dict[str, int] = {}
         """Groups whose latest failover is not in the histograms yet, with the time of its decision."""
 
     def read(self, facts: Sequence[RecordedFact], now_us: int, dropped: int = 0) -> None:
-        """Count the facts that are new since the last call. `dropped`: how many older facts precede `facts`."""
+        """Count the facts that are new since the last call. `dropped` is the number of facts before `facts`."""
         self._count(facts[max(0, self._read - dropped) :])
         self._read = dropped + len(facts)
         for group, decided_us in tuple(self._open.items()):

@@ -76,13 +76,13 @@ def from_counters(counters: FactCounters, definition: ClusterDefinition) -> Iter
     elections.add_metric((definition.name,), counters.elections)
     failovers = _counter("failovers", "Number of unplanned changes of the group's owner.")
     disks = _counter(
-        "disk_failures", "Times the group's disk was missing (1034) or lost its reservation (1038).", "event"
+        "disk_failures", "Number of times the group's disk was missing (1034) or lost its reservation (1038).", "event"
     )
     for group in definition.groups:
         failovers.add_metric((group.name,), counters.failovers[group.name])
         for event in DISK_EVENTS:
             disks.add_metric((group.name, str(event)), counters.disk_failures[group.name, event])
-    help_text = "Consecutive missed heartbeats of the node that caused a route to go down."
+    help_text = "Heartbeats from the node that were missed in a row, causing a route to go down."
     missed = _counter("heartbeats_missed", help_text, "network")
     for node in definition.nodes:
         for bus in BUS_NAMES:

@@ -66,7 +66,7 @@ def router(monitor: LabMonitor) -> APIRouter:
 
     @api.get("/metrics", tags=["records"], response_class=Response)
     async def metrics(accept: Annotated[str, Header()] = "") -> Response:
-        """Return Prometheus metrics: the series of windows_exporter, and hvcluster's own."""
+        """Return Prometheus metrics: the windows_exporter series and the hvcluster-specific ones."""
         encode, media_type = choose_encoder(accept)
         return Response(await asyncio.to_thread(encode, await exporter.scrape()), media_type=media_type)
 

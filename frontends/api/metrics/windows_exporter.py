@@ -69,7 +69,7 @@ VERSIONS: Final[Mapping[str, tuple[int, int, int]]] = {
     "ws2022": (10, 0, 20348),
     "ws2025": (10, 0, 26100),
 }
-"""Major version, minor version and build of each Windows Server."""
+"""Major version, minor version and build of each Windows Server release."""
 GROUP_TYPES: Final = {
     "FileServer": 100,
     "PrintSpooler": 101,

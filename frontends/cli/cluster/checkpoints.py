@@ -39,9 +39,9 @@ def checkpoint() -> None:
 def checkpoint_vm(vm: str, file: Path | None, force: bool, as_json: bool, selector: LabSelector) -> None:
     """Save a VM to a fixed VHD file (default: VM.vhd).
 
-    The file can be restored in any lab, and other tools can open it. A running VM is taken offline (usually saved)
-    during the copy and then brought back online; a failed VM is not. On error, no file is written and the VM returns to
-    its previous state.
+    The file can be restored in any lab, and other tools can open it. A running VM is taken offline (usually by saving
+    its state) during the copy and then brought back online. A failed VM is not brought online. On error, no file is
+    written and the VM returns to its previous state.
 
     \b
     hvc checkpoint vm D1 monday.vhd
@@ -77,16 +77,16 @@ def restore() -> None:
 def restore_vm(vm: str, file: Path, as_json: bool, selector: LabSelector) -> None:
     """Restore a VM from a checkpoint file, discarding all later writes.
 
-    This fixes faults on the VM's own disk, which a failover cannot. The file may come from another lab. A file that is
-    damaged, too large or from a different VM is rejected without stopping the VM. Afterwards the VM is online, whatever
-    its previous state.
+    This repairs damage to the VM's own disk, which a failover cannot fix. The file may come from another lab. A file
+    that is damaged, too large or from a different VM is rejected without stopping the VM. Afterwards the VM is online,
+    whatever its previous state.
 
     A restored guest cluster node rejoins as a new member, so the other guest nodes must have quorum without it. Restore
-    them one at a time.
+    guest nodes one at a time.
 
     \b
     hvc restore vm D1 monday.vhd
-    hvc restore vm D1 monday.vhd --lab spare     on other hosts
+    hvc restore vm D1 monday.vhd --lab spare     restore it in another lab
     """
     driver, vm = _find_vm(vm, selector)
 
@@ -135,7 +135,7 @@ def checkpoint_settings(file: Path, selector: LabSelector) -> None:
 def restore_settings(file: Path, dry_run: bool, selector: LabSelector) -> None:
     """Restore the cluster settings on every node (an authoritative restore).
 
-    Differences are applied one at a time. If the cluster refuses one, the command stops and lists the rest. VM
+    Differences are applied one at a time. If the cluster refuses one, the command stops and lists those that remain. VM
     placement and VM data do not change.
 
     \b

@@ -26,7 +26,9 @@ _OUTPUT = click.option(
 
 
 def _command(noun: str, summary: str, cmdlet: str) -> click.Command:
-    @click.command(noun, help=f"{summary}\n\nThe columns match {cmdlet}. Exit status 8 if no node responds.")
+    @click.command(
+        noun, help=f"{summary}\n\nThe columns match those of {cmdlet}. Exits with status 8 if no node responds."
+    )
     @click.argument("names", nargs=-1, metavar="[NAME]...")
     @_OUTPUT
     @click.option("--where", "filters", multiple=True, metavar="COLUMN=VALUE,...", help="Show only matching rows.")
@@ -81,7 +83,7 @@ def _filter(text: str, columns: tuple[str, ...]) -> tuple[str, list[str]]:
 
 
 def _array_command(noun: str, summary: str) -> click.Command:
-    @click.command(noun, help=f"{summary}\n\nExit status 8 if the array does not respond.")
+    @click.command(noun, help=f"{summary}\n\nExits with status 8 if the array does not respond.")
     @_OUTPUT
     @lab_options
     def command(form: str, selector: LabSelector) -> None:
@@ -137,11 +139,11 @@ get = _NounGroup(
         _command("cluster", "Show the cluster; -o yaml adds its properties.", "Get-Cluster"),
         logs.get_log,
         logs.events,
-        _array_command("luns", "List the array's LUNs. With -o wide, add I/O counts and masking."),
+        _array_command("luns", "List the array's LUNs; -o wide adds I/O counts and masking."),
         _array_command("reservations", "List registered keys and reservation holders."),
         _array_command("targets", "List the array's targets and portals."),
-        _array_command("sessions", "List the array's I_T nexuses. With -o wide, add I/O counts and latency."),
-        _array_command("counters", "Show the array's counters since it started."),
+        _array_command("sessions", "List the array's I_T nexuses; -o wide adds I/O counts and latency."),
+        _array_command("counters", "Show the array's counters, which reset when it restarts."),
         logs.journal,
     ],
 )

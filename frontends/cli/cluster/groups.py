@@ -15,7 +15,7 @@ if TYPE_CHECKING:
 
 
 _KIND = click.option(
-    "--kind", type=click.Choice(["group", "resource"]), help="Restrict the name to groups or to resources."
+    "--kind", type=click.Choice(["group", "resource"]), help="Whether the name refers to a group or a resource."
 )
 
 
@@ -27,7 +27,7 @@ _KIND = click.option(
     "target",
     metavar="NODE",
     shell_complete=complete.nodes,
-    help="Destination. Default: the best available node.",
+    help="Destination node. Default: the best available node.",
 )
 @click.option(
     "--type",
@@ -36,13 +36,13 @@ _KIND = click.option(
     default="live",
     show_default=True,
     help=(
-        "live: copy memory while the VM runs. quick: save the VM and resume it there. offline-action: follow "
-        "the VM's policy. The others reboot it."
+        "live: copy memory while the VM runs. quick: save the VM and resume it on the destination. "
+        "offline-action: follow the VM's policy. The other types reboot the VM."
     ),
 )
 @click.option("--ignore-locked", is_flag=True, help="Move the VM even if its policy locks it.")
 @click.option("--cancel", is_flag=True, help="Cancel the VM's live migration; the VM stays where it is.")
-@click.option("--volume", is_flag=True, help="NAME is a Cluster Shared Volume: move its coordinator role.")
+@click.option("--volume", is_flag=True, help="Treat NAME as a Cluster Shared Volume and move its coordinator role.")
 @WAIT
 @lab_options
 def move(
@@ -57,8 +57,8 @@ def move(
 ) -> None:
     """Move a VM, role or shared volume to another node.
 
-    During a live migration, clients see a pause of tens of milliseconds and no errors. VMs that share a same-node
-    affinity rule with the VM move too.
+    During a live migration, clients see a pause of tens of milliseconds and no errors. Any VMs tied to this one by a
+    same-node affinity rule move with it.
 
     \b
     hvc move D1 --to HyperV-2
@@ -101,8 +101,8 @@ def online(vm: str, kind: Any, wait_s: float | None, selector: LabSelector) -> N
 def offline(vm: str, kind: Any, wait_s: float | None, selector: LabSelector) -> None:
     """Take a VM, role or resource offline.
 
-    A VM is stopped according to its offline_action (usually saved). Resources that depend on a resource go offline with
-    it. It stays offline until `hvc online`.
+    A VM is stopped according to its offline_action (usually by saving its state). Taking a resource offline also takes
+    its dependents offline. The VM, role or resource stays offline until you run `hvc online`.
     """
     from orchestrator.operate import groups
 

@@ -70,10 +70,13 @@ def now_us() -> int:
 
 @click.command("log")
 @_NODES
-@click.option("--time-span", type=SECONDS, metavar="MINUTES", help="Show only the last MINUTES.")
+@click.option("--time-span", type=SECONDS, metavar="MINUTES", help="Show only the last MINUTES minutes.")
 @click.option("--use-local-time", is_flag=True, help="Use local time instead of GMT.")
 @click.option(
-    "--destination", type=click.Path(path_type=Path), metavar="DIR", help="Write NODE_cluster.log files here."
+    "--destination",
+    type=click.Path(path_type=Path),
+    metavar="DIR",
+    help="Write one NODE_cluster.log file per node to DIR.",
 )
 @click.option("--level", type=click.IntRange(0, 5), default=3, show_default=True, help="ClusterLogLevel.")
 @lab_options
@@ -133,8 +136,16 @@ def _write(logs: dict[str, list[str]], folder: Path) -> None:
 @click.command()
 @_NODES
 @click.option("--id", "ids", multiple=True, type=int, help="Show only this event id (repeatable).")
-@click.option("--since", metavar="WHEN", help="An age (30s, 90 for minutes, 2h, 1d) or a GMT time.")
-@click.option("--channel", type=click.Choice(["System", "Operational"], case_sensitive=False), help="Event channel.")
+@click.option(
+    "--since",
+    metavar="WHEN",
+    help="Show only events since a GMT time or within a period (30s, 2h, 1d; a bare number means minutes).",
+)
+@click.option(
+    "--channel",
+    type=click.Choice(["System", "Operational"], case_sensitive=False),
+    help="Show only this event channel.",
+)
 @click.option("--last", type=click.IntRange(min=1), metavar="N", help="Show only the last N events.")
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 @lab_options
@@ -188,7 +199,12 @@ def events(
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new entries until Ctrl-C.")
 @_NODES
 @click.option(
-    "-k", "--kind", "kinds", multiple=True, metavar="KIND", help="Show only this kind, such as GROUP_ASSIGNED."
+    "-k",
+    "--kind",
+    "kinds",
+    multiple=True,
+    metavar="KIND",
+    help="Show only entries of this kind, such as GROUP_ASSIGNED.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
 @lab_options
@@ -270,7 +286,7 @@ def _log_line(entry: NodeFact, name: str) -> str:
 def journal(lun: int | None, refused: bool, conflicts: bool, selector: LabSelector) -> None:
     """Print the array's journal of SCSI commands.
 
-    It lists every command that changed something or was refused, with its reservation key.
+    The journal lists every command that changed something or was refused, with its reservation key.
 
     \b
     hvc get journal --lun 2 --conflicts       late writes that were fenced

@@ -17,7 +17,9 @@ if TYPE_CHECKING:
 
 @click.command()
 @click.argument("node", shell_complete=complete.nodes)
-@click.option("--to", "target", metavar="NODE", shell_complete=complete.nodes, help="Prefer this node for the VMs.")
+@click.option(
+    "--to", "target", metavar="NODE", shell_complete=complete.nodes, help="Preferred destination for the VMs."
+)
 @click.option("--force", is_flag=True, help="Turn off VMs that no other node can take.")
 @click.option("--pause-only", is_flag=True, help="Pause the node, but leave its VMs on it.")
 @WAIT
@@ -27,8 +29,9 @@ def drain(
 ) -> None:
     """Pause a node and move its VMs to other nodes.
 
-    A paused node keeps its vote, but accepts no VMs until `hvc resume`. Unless you pass --wait, the command returns
-    only when the node is empty and safe to restart. (Suspend-ClusterNode returns immediately unless you pass -Wait.)
+    A paused node keeps its vote, but accepts no VMs until you run `hvc resume`. Unless you pass --wait, the command
+    returns only when the node is empty and safe to restart. (Suspend-ClusterNode returns immediately unless you pass
+    -Wait.)
 
     \b
     hvc drain HyperV-2
@@ -75,12 +78,12 @@ def stop(node: str, shutdown: bool, selector: LabSelector) -> None:
 
 @click.command()
 @click.argument("nodes", nargs=-1, metavar="[NODE...]")
-@click.option("--dry-run", is_flag=True, help="Print the order of the nodes and exit.")
+@click.option("--dry-run", is_flag=True, help="Print the order in which the nodes would be updated, and exit.")
 @lab_options
 def update(nodes: tuple[str, ...], dry_run: bool, selector: LabSelector) -> None:
     """Drain, restart and resume each node in turn.
 
-    This simulates a rolling update; each node gets its VMs back before the next one starts. Unless you name nodes,
+    This simulates a rolling update. Each node gets its VMs back before the next node is drained. Unless you name nodes,
     those with the fewest VMs go first and the leader goes last. The update stops at the first failure.
 
     \b
@@ -109,7 +112,7 @@ def add() -> None:
 def add_node(name: str, selector: LabSelector) -> None:
     """Add a node that was evicted or is marked `outside` in the lab file.
 
-    Its process is started if necessary.
+    The node's process is started if necessary.
 
     \b
     hvc add node HyperV-3
@@ -126,13 +129,15 @@ def remove() -> None:
 
 @remove.command("node")
 @click.argument("name")
-@click.option("--force", is_flag=True, help="Evict it even if it has VMs; they are turned off and restarted elsewhere.")
+@click.option(
+    "--force", is_flag=True, help="Evict the node even if it owns VMs; they are turned off and restarted elsewhere."
+)
 @lab_options
 def remove_node(name: str, force: bool, selector: LabSelector) -> None:
     """Evict a node, whether it is up or down.
 
-    The node loses its vote and cannot join until it is added again. The eviction is refused if it would cost quorum, or
-    if the node still has VMs.
+    The node loses its vote and cannot join until it is added again. The eviction is refused if the cluster would lose
+    quorum, or if the node still owns VMs.
 
     \b
     hvc drain HyperV-3
@@ -175,14 +180,15 @@ def remove_config(name: str, force: bool, selector: LabSelector) -> None:
     "--node",
     metavar="NODE",
     shell_complete=complete.nodes,
-    help="The node that sends the commands. Default: the disk's owner, or else the leader.",
+    help="The node that sends the commands. Default: the disk's owner, or the leader if there is none.",
 )
 @lab_options
 def remove_reservation(disks: tuple[str, ...], node: str | None, selector: LabSelector) -> None:
-    """Clear the keys and reservation of hosts outside the cluster from a disk.
+    """Clear the keys and reservations that non-cluster hosts hold on a disk.
 
-    Like Clear-ClusterDiskReservation. The cluster's own keys remain, and a running VM keeps its disk. The other hosts
-    lose write access, so make sure that they do not need it. Name a disk as `2`, `LUN2` or `Cluster Disk 2`.
+    This is the equivalent of Clear-ClusterDiskReservation. The cluster's own keys remain, and a running VM keeps its
+    disk. The other hosts lose write access, so make sure that they no longer use the disk. Name a disk as `2`, `LUN2`
+    or `Cluster Disk 2`.
 
     \b
     hvc get reservations

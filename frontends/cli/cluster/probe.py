@@ -29,11 +29,11 @@ def probe(
     """Measure client downtime and verify acknowledged writes.
 
     The probe sends requests to the named VMs (default: all). A gap is a period in which requests fail, or a single
-    request that takes at least half a second. A gap that is still open at the end is reported too. The last 10,000
-    records from before the probe are also verified.
+    request that takes at least half a second. A gap that is still in progress when the probe ends is reported too. The
+    probe also verifies the last 10,000 records written before it started.
 
-    Exit status 1 if an acknowledged write is lost, the record chain is broken, a fencing token decreases, the journal
-    is unreadable, or no request succeeds.
+    Exits with status 1 if an acknowledged write is lost, the record chain is broken, a fencing token decreases, the
+    journal is unreadable, or no request succeeds.
 
     \b
     hvc probe D1 --seconds 30      in another terminal: hvc kill HyperV-1

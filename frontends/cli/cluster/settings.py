@@ -52,7 +52,7 @@ def group(vm: str, settings: tuple[str, ...], selector: LabSelector) -> None:
 @click.option("--weight", type=click.IntRange(0, 1), required=True, help="NodeWeight: 1 for a vote, 0 for none.")
 @lab_options
 def node(name: str, weight: int, selector: LabSelector) -> None:
-    """Give a node a vote, or remove it.
+    """Grant or remove a node's vote.
 
     The node remains a member and keeps its VMs.
 
@@ -70,7 +70,7 @@ def node(name: str, weight: int, selector: LabSelector) -> None:
 def cluster(settings: tuple[str, ...], selector: LabSelector) -> None:
     """Change cluster properties.
 
-    `hvc get cluster -o yaml` lists them. Some cannot be changed while the cluster runs.
+    `hvc get cluster -o yaml` lists the properties. Some cannot be changed while the cluster is running.
 
     \b
     hvc set cluster lower_quorum_priority_node_id=2
@@ -107,8 +107,8 @@ def quorum(
 ) -> None:
     """Change the quorum configuration.
 
-    The witness must be defined in the lab file. Votes change one at a time. Name a disk by its LUN, or as `hvc get
-    quorum` shows it.
+    The witness must be defined in the lab file. The cluster adds or removes one vote at a time. Identify a disk by its
+    LUN, or by the name that `hvc get quorum` shows.
 
     \b
     hvc set quorum --node-majority
@@ -136,7 +136,7 @@ def quorum(
 @click.option("--level", type=click.Choice(_LEVELS), help="Fault domain level. Default: site.")
 @click.option("--add", "added", multiple=True, metavar="VM", help="Add a VM to the rule (repeatable).")
 @click.option("--drop", "dropped", multiple=True, metavar="VM", help="Remove a VM from the rule (repeatable).")
-@click.option("--soft/--hard", default=None, help="A soft rule is ignored if no node satisfies it.")
+@click.option("--soft/--hard", default=None, help="Whether the rule may be ignored (soft) when no node satisfies it.")
 @lab_options
 def affinityrule(
     name: str,

@@ -26,7 +26,7 @@ REFRESH_S = 0.5
 @click.option("-a", "--all", "show_all", is_flag=True, help="List every problem, VM and LUN, with placement reasons.")
 @click.option("-w", "--watch", is_flag=True, help="Refresh the screen until Ctrl-C.")
 @click.option("--check", is_flag=True, help="Print only the verdict, and report it in the exit status.")
-@click.option("--wait", type=SECONDS, metavar="SECONDS", help="First wait this long for the lab to become healthy.")
+@click.option("--wait", type=SECONDS, metavar="SECONDS", help="Wait up to SECONDS for the lab to become healthy.")
 @json_option
 @lab_options
 def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json: bool, selector: LabSelector) -> int:
@@ -34,8 +34,8 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
 
     Exit status: 0 if any node responds, 8 if none does, 5 if --wait times out.
 
-    With --check, the exit status follows the monitoring convention: 0 healthy, 1 degraded, 2 down (no quorum), 3 no
-    lab.
+    With --check, the exit status follows the monitoring convention: 0 healthy, 1 degraded, 2 down (no quorum), 3 no lab
+    found.
     """
     if watch and (check or as_json or wait):
         raise Failure(Exit.USAGE, "--watch cannot be combined with --check, --wait or --json", "remove one of them")
@@ -84,9 +84,10 @@ async def _watch(driver: Driver, *, show_all: bool) -> None:
 @click.option("--timeout", type=SECONDS, default=60.0, show_default=True, help="Seconds to wait.")
 @lab_options
 def wait(vms: tuple[str, ...], timeout: float, selector: LabSelector) -> None:
-    """Wait until the lab is healthy, or until the given VMs run.
+    """Wait until the lab is healthy, or until the given VMs are running.
 
-    A VM counts as running when it is Online and its owner confirms that it runs there. Exit status 5 on timeout.
+    A VM counts as running when it is Online and its owner confirms that it is hosting the VM. Exits with status 5 on
+    timeout.
 
     \b
     hvc kill HyperV-1 && hvc wait D1     wait for the failover

@@ -69,8 +69,9 @@ def load(vm: str, file: Path, selector: LabSelector) -> None:
 
     FILE is a fixed or dynamic VHD. If qemu-img is installed, it may also be VHDX, VMDK, VDI, QCOW2 or raw.
 
-    The VM boots from a blank disk, or continues the journal on a disk that an emulated VM wrote. It cannot boot from
-    other contents. A guest cluster node rejoins as a new member, so the other guest nodes must have quorum without it.
+    The VM can boot only from a blank disk or from one written by an emulated VM, in which case it appends to the
+    existing journal. A guest cluster node rejoins as a new member, so the other guest nodes must have quorum without
+    it.
 
     \b
     hvc offline D1
@@ -117,8 +118,8 @@ def create(file: Path, size: str) -> None:
 def inspect(file: Path, form: str) -> None:
     """Show a virtual disk's properties, like Get-VHD.
 
-    For a VHD, this includes the size that QEMU would report. For other formats and differencing disks, it includes the
-    command that converts the file to a fixed VHD.
+    For a VHD, the output includes the size that QEMU would report. For other formats and differencing disks, it
+    includes the command that converts the file to a fixed VHD.
     """
     from orchestrator.disks import vhd_file
 
@@ -132,7 +133,7 @@ def check(file: Path) -> None:
     """Check the integrity of a VHD file.
 
     This checks the footer and sizes, and a dynamic disk's header and block table. The parent of a differencing disk is
-    not checked. Exit status 1 if the file is damaged.
+    not checked. Exits with status 1 if the file is damaged.
     """
     from orchestrator.disks import vhd_file
     from orchestrator.disks.formats import DIFFERENCING

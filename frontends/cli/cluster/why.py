@@ -18,17 +18,18 @@ from .logs import warn_unreadable
 @click.command()
 @click.argument("name", shell_complete=complete.groups_and_nodes)
 @click.option(
-    "--generation", type=click.IntRange(min=1), help="Explain the earlier assignment with this fencing token."
+    "--generation", type=click.IntRange(min=1), help="Explain the earlier assignment that had this fencing token."
 )
 @json_option
 @lab_options
 def why(name: str, generation: int | None, as_json: bool, selector: LabSelector) -> None:
     """Explain the state of a VM, role or node.
 
-    For a VM or role, trace its latest assignment from the first cause, using the logs of all nodes, including dead
-    ones. Times are relative to that cause. Exit status 1 if no log records the assignment.
+    For a VM or role, the command traces the latest assignment back to its root cause, using the logs of all nodes,
+    including dead ones. Times are relative to that cause. Exits with status 1 if the assignment does not appear in any
+    log.
 
-    For a node, show its most recent membership changes.
+    For a node, it shows the most recent membership changes.
 
     \b
     hvc why D1

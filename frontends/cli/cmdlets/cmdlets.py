@@ -183,7 +183,7 @@ _NODES: Final[dict[str, Cmdlet]] = {
         ),
         ("Name", "Failback"),
         noun="node",
-        until="until the node is resumed, not for failback",
+        until="until the node is resumed, not until failback completes",
         always=("--wait", "0"),
     ),
     "Add-ClusterNode": Cmdlet(
@@ -269,7 +269,7 @@ _GROUPS: Final[dict[str, Cmdlet]] = {
     ),
     "Test-ClusterResourceFailure": Cmdlet(
         ("break", "resource"), (NAME, *OF_OBJECT), noun="resource",
-        until="until the resource fails, not for its recovery",
+        until="until the resource fails, not until it recovers",
     ),
     "Move-ClusterSharedVolume": Cmdlet(
         ("move",), (NAME, option("Node", "--to"), *ONE_STEP, *OF_OBJECT), ("Name", "Node"), noun="sharedvolume",

@@ -18,7 +18,7 @@ from orchestrator.errors import Exit, Failure
 from .parser import Invocation
 
 Run = Callable[[Sequence[str]], int]
-"""Runs one `hvc` command line and returns its exit status. Raises what the command raises."""
+"""Runs one `hvc` command line and returns its exit status. Errors from the command propagate."""
 
 
 def execute(invocation: Invocation, run: Run, helps_of: Callable[[Sequence[str]], Mapping[str, str]]) -> int:

@@ -61,7 +61,7 @@ def _meaning(parameter: Parameter, helps: Mapping[str, str]) -> str:
     if parameter.values:
         parts.append(f"One of {', '.join(parameter.values)}.")
     if parameter.aliases:
-        parts.append(f"Also -{', -'.join(parameter.aliases)}.")
+        parts.append(f"Alias: -{', -'.join(parameter.aliases)}.")
     return " ".join(filter(None, parts))
 
 

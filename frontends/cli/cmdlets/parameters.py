@@ -30,7 +30,7 @@ class Parameter:
         if_absent: Arguments to add when the parameter is omitted, because the defaults differ.
         requires: A switch that must be given with this parameter.
         skips_prompt: The parameter suppresses the confirmation prompt.
-        why: The reason it is ignored or refused, or a note for the help.
+        why: The reason the parameter is ignored or refused, or a note for the help.
     """
 
     name: str
@@ -72,7 +72,7 @@ class Cmdlet:
 
     @property
     def mutates(self) -> bool:
-        """Whether the cmdlet changes something, as opposed to only reporting."""
+        """Whether the cmdlet changes anything, rather than only reporting information."""
         return self.words[0] not in ("get", "test")
 
     @property

@@ -137,7 +137,7 @@ class _LineParser:
                 raise click.UsageError(f"unexpected argument {argument!r} for {self._name}")
 
     def _hvc_option(self, argument: str, rest: Iterator[str]) -> None:
-        """Read an `hvc` option, such as `--lab`, given among the parameters."""
+        """Read an `hvc` option, such as `--lab`, that appears among the cmdlet's parameters."""
         name, equals, value = argument.partition("=")
         if name in _FORM and name not in self._options:
             value = value if equals else next(rest, "")

@@ -13,7 +13,7 @@ _REASONS: Final = {
     "set `workgroup = true` in the lab file for a workgroup cluster": """
         New-WorkgroupCluster Remove-WorkgroupCluster Test-WorkgroupCluster Add-WorkgroupClusterNode
         Remove-WorkgroupClusterNode""",
-    "`hvc get luns` lists the LUNs and their use": "Get-ClusterAvailableDisk",
+    "`hvc get luns` lists the LUNs and what they are used for": "Get-ClusterAvailableDisk",
     "LUNs are defined in the lab file ([[lun]])": "Add-ClusterDisk",
     "volumes are defined in the lab file ([[volume]])": "Add-ClusterSharedVolume Remove-ClusterSharedVolume",
     "shared volumes have no file system to repair": "Repair-ClusterSharedVolume",
@@ -61,7 +61,7 @@ _REASONS: Final = {
     "use `hvc online` or Start-ClusterGroup": "Start-VM",
     "use `hvc offline` or Stop-ClusterGroup": "Stop-VM",
     "use `hvc move` or Move-ClusterVirtualMachineRole": "Move-VM",
-    "VMs cannot be paused by hand; `hvc offline` saves a VM and `hvc online` resumes it": "Suspend-VM Resume-VM",
+    "VMs cannot be paused manually; `hvc offline` saves a VM and `hvc online` resumes it": "Suspend-VM Resume-VM",
     "a VM's disk cannot be moved to other storage": "Move-VMStorage",
     "checkpoints are the files that `hvc checkpoint vm` writes; hvc keeps no list of them": "Get-VMSnapshot",
     "there is no Hyper-V Replica": "Get-VMReplication",

@@ -58,7 +58,7 @@ def switch(definition_file: Path) -> int:
 @click.argument("project")
 @click.argument("ready_file", type=click.Path(path_type=Path))
 def engine_proxy(project: str, ready_file: Path) -> None:
-    """Let the console control the containers of PROJECT, and no others. Creates READY_FILE once it has started."""
+    """Let the console control only the containers of PROJECT. Creates READY_FILE once the proxy is ready."""
 
     from orchestrator.driver import engine
     from orchestrator.driver.compose import NETWORKS

@@ -34,7 +34,7 @@ NICENESS: Final = 10
 def start_console(directory: LabDir, *, tied: bool) -> str:
     """Start a console process for a running lab and return its URL. Raises Failure if it does not start.
 
-    The console stops with the lab or, if `tied`, when this process exits for any reason.
+    The console stops with the lab. If `tied` is set, it also stops when this process exits for any reason.
     """
     from orchestrator.driver import processes
     from runtime.process import parent, ports, python_child
@@ -61,19 +61,27 @@ def start_console(directory: LabDir, *, tied: bool) -> str:
 
 
 @click.command()
-@click.option("--port", type=click.IntRange(0, 65535), default=PORT, show_default=True, help="0 picks a free port.")
-@click.option("--host", default="127.0.0.1", show_default=True, help="Listen address. There is no authentication.")
+@click.option(
+    "--port",
+    type=click.IntRange(0, 65535),
+    default=PORT,
+    show_default=True,
+    help="Port to listen on; 0 picks a free port.",
+)
+@click.option(
+    "--host", default="127.0.0.1", show_default=True, help="Address to listen on. There is no authentication."
+)
 @click.option("--name", "names", multiple=True, metavar="HOST", help="Also accept this host name (repeatable).")
 @click.option("--metrics-host", default="", metavar="HOST", help="A second address that serves only /metrics.")
-@click.option("--open", "open_browser", is_flag=True, help="Open it in the browser.")
+@click.option("--open", "open_browser", is_flag=True, help="Open the console in the browser.")
 @lab_options
 def console(
     port: int, host: str, names: tuple[str, ...], metrics_host: str, open_browser: bool, selector: LabSelector
 ) -> int:
     """Serve the web console and HTTP API.
 
-    The console shows the lab live and lets you inject faults. The API is documented at /docs. The console takes no part
-    in failover, so stopping it (Ctrl-C) does not affect the lab. A lab that starts later appears automatically.
+    The console shows the lab live and lets you inject faults. The API is documented at /docs. The console plays no part
+    in failover, so stopping it (Ctrl-C) does not affect the lab. If you start a lab later, it appears automatically.
 
     \b
     hvc console --open

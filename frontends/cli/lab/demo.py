@@ -19,13 +19,13 @@ _LISTING = "\n".join(f"  {name:<17}{entry.shows}" for name, entry in catalogue.D
 @click.command(epilog=f"\b\nDemos:\n{_LISTING}")
 @click.argument("name", metavar="[DEMO]", type=click.Choice(list(catalogue.DEMOS)), default=catalogue.DEFAULT)
 @click.option("--connection-loss", is_flag=True, help="Detect a dead node by its lost connection, not by heartbeats.")
-@click.option("--console", is_flag=True, help="Open the demo's lab in the console and break it yourself.")
+@click.option("--console", is_flag=True, help="Open the demo's lab in the console and inject faults yourself.")
 @click.option("--show-lab", is_flag=True, help="Print the demo's lab file and exit.")
 @state_option
 def demo(name: str, connection_loss: bool, console: bool, show_lab: bool, state: Path | None) -> int:
-    """Run a narrated failure on real processes.
+    """Run a narrated failure demo on real processes.
 
-    Each demo takes under two minutes and checks its own result. Exit status 1 if a check fails.
+    Each demo takes under two minutes and checks its own result. Exits with status 1 if a check fails.
 
     \b
     hvc demo                   a VM survives the loss of its host

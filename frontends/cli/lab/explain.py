@@ -20,7 +20,7 @@ if TYPE_CHECKING:
 EXPORTED: Final = (".csv", ".xml")
 SUFFIXES: Final = (".log", *EXPORTED)
 PROGRESS_BAR_BYTES: Final = 10 << 20
-"""Total log size, in bytes, from which a progress bar is shown."""
+"""A progress bar is shown if the logs total at least this many bytes."""
 
 
 @contextmanager
@@ -80,7 +80,9 @@ def _read(files: Sequence[Path], explicit: Sequence[Path], *, unknown: bool) -> 
 @click.option("--unknown", is_flag=True, help="Also list unrecognised warnings and errors.")
 @click.option("--html", type=click.Path(path_type=Path, dir_okay=False), help="Write a self-contained HTML report.")
 @click.option(
-    "--scenario", type=click.Path(path_type=Path, dir_okay=False), help="Write a scenario that reproduces it."
+    "--scenario",
+    type=click.Path(path_type=Path, dir_okay=False),
+    help="Write a scenario file that reproduces the incident.",
 )
 @click.option("--console", is_flag=True, help="Step through the incident in the browser.")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON.")
@@ -95,7 +97,7 @@ def explain(
 ) -> None:
     """Explain an incident from Windows cluster logs.
 
-    LOGS are files from Get-ClusterLog, CSV or XML exports from Event Viewer, or folders of them. Nothing leaves this
+    LOGS are files from Get-ClusterLog, CSV or XML exports from Event Viewer, or folders of them. No data leaves this
     machine.
 
     Include every node's log if you can. Logs that cover the same period are combined, and only a node's own log shows
@@ -106,7 +108,7 @@ def explain(
     hvc explain HV-11_cluster.log HV-12_cluster.log
     hvc explain --evidence .
 
-    To try it on a lab, write its logs with `hvc get log --destination .`
+    To try this command on a lab, export the lab's logs with `hvc get log --destination .`
     """
     from analysis.explain import html_report, replay, report
     from analysis.explain.correlation import incidents

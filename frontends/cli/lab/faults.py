@@ -20,7 +20,7 @@ _NAMES = "NAME is a node (by name or number), san, witness, bus-A, bus-B or swit
 @click.argument("name", shell_complete=complete.processes)
 @lab_options
 def kill(name: str, selector: LabSelector) -> None:
-    """Kill a process, like a power cut (SIGKILL).
+    """Kill a process (SIGKILL) to simulate a power failure.
 
     \b
     hvc kill HyperV-1
@@ -35,8 +35,10 @@ def kill(name: str, selector: LabSelector) -> None:
 @click.option("--rejoin-empty", is_flag=True, help="Discard the node's damaged state and rejoin.")
 @click.option("--force-quorum", "-fq", is_flag=True, help="Form the cluster even without enough votes.")
 @click.option("--prevent-quorum", "-pq", is_flag=True, help="Only join an existing cluster; never form one.")
-@click.option("--ignore-persistent-state", "-ips", is_flag=True, help="Leave groups offline on forming.")
-@click.option("--clear-quarantine", "-cq", is_flag=True, help="End the node's quarantine, even if it is running.")
+@click.option("--ignore-persistent-state", "-ips", is_flag=True, help="Leave groups offline when the cluster forms.")
+@click.option(
+    "--clear-quarantine", "-cq", is_flag=True, help="End the node's quarantine. This also works on a running node."
+)
 @lab_options
 def start(
     name: str,
@@ -52,8 +54,9 @@ def start(
     The command returns when the process accepts requests. A restarted array keeps its data, and keeps its reservations
     if the last registration set APTPL.
 
-    With --force-quorum, the node's database becomes authoritative: changes that other nodes committed without it are
-    lost, and other partitions yield to it. If they do not yield automatically, start them with --prevent-quorum.
+    With --force-quorum, the node's database becomes authoritative: changes that other nodes committed in its absence
+    are lost, and other partitions must join this node's partition. If they do not join automatically, start their nodes
+    with --prevent-quorum.
 
     \b
     hvc start HyperV-1
@@ -80,7 +83,7 @@ def start(
 @click.argument("name", shell_complete=complete.processes)
 @lab_options
 def freeze(name: str, selector: LabSelector) -> None:
-    """Freeze a process, like a stalled machine (SIGSTOP)."""
+    """Freeze a process (SIGSTOP) to simulate a stalled machine."""
     print_result(selector, asyncio.run(faults.freeze(selector.driver(), name)))
 
 
@@ -102,11 +105,16 @@ def break_() -> None:
 @click.option("--crash", "how", flag_value="crash", default="crash", help="Kill the VM's worker process (default).")
 @click.option("--hang", "how", flag_value="hang", help="Hang the guest OS, which stops its heartbeat.")
 @click.option("--application", "how", flag_value="application", help="Crash the application in the VM.")
-@click.option("--service", metavar="NAME", help="Fail a guest service. The cluster reacts only if it is monitored.")
+@click.option(
+    "--service", metavar="NAME", help="Fail a guest service. The cluster reacts only if the service is monitored."
+)
 @click.option("--os-corruption", "how", flag_value="os-corruption", help="Corrupt the OS, so the VM cannot boot.")
 @click.option("--app-corruption", "how", flag_value="app-corruption", help="Corrupt the application's files.")
 @click.option(
-    "--virus", "how", flag_value="virus", help="Infect the VM: it gives wrong replies and infects its network."
+    "--virus",
+    "how",
+    flag_value="virus",
+    help="Infect the VM with a virus that corrupts its replies and spreads to other VMs on its network.",
 )
 @click.option("--disk-full", "how", flag_value="disk-full", help="Fill the VM's disk, so writes fail.")
 @lab_options
@@ -114,7 +122,7 @@ def break_vm(vm: str, how: str, service: str | None, selector: LabSelector) -> N
     """Inject a fault into a VM.
 
     The VM's policy determines how the cluster responds. A restart fixes most faults. Corruption and viruses are stored
-    on the VM's disk, so they follow it to every node until you run `hvc restore vm`.
+    on the VM's disk, so they persist on any node until you run `hvc restore vm`.
 
     \b
     hvc break vm D1
@@ -171,7 +179,7 @@ def cut(node: str, links: tuple[str, ...], way: str, selector: LabSelector) -> N
 def heal(node: str | None, links: tuple[str, ...], all_nodes: bool, selector: LabSelector) -> None:
     """Restore links that were cut.
 
-    Without a LINK, all of the node's links are restored. This does not start or thaw any process.
+    If you give no LINK, all of the node's links are restored. This does not start or thaw any process.
 
     \b
     hvc heal HyperV-1 bus:A

@@ -74,8 +74,8 @@ def new_examples(directory: Path) -> None:
 def check(file: Path) -> None:
     """Check a lab or scenario file without starting it.
 
-    Reports each problem with its line number and a remedy. Also lists any commands, paths and addresses outside the
-    lab, for which `hvc up` and `hvc run` require --trust.
+    Reports each problem with its line number and a remedy. Also lists any commands, external paths and external
+    addresses in the file; `hvc up` and `hvc run` allow these only with --trust.
     """
     lab = _read_scenario_lab(file) or read_lab(file, trusted=True)
     votes, witness = votes_at_start(lab)
@@ -114,7 +114,7 @@ def _read_scenario_lab(file: Path) -> Lab | None:
 
 
 def read_lab(file: Path, *, trusted: bool) -> Lab:
-    """Read a lab file. Raises Failure with all its problems, or if it reaches outside its lab and is not `trusted`."""
+    """Read a lab file. Raises Failure if it is invalid, or if it needs external access and is not `trusted`."""
     from orchestrator.lab import lab_file
 
     try:

@@ -76,7 +76,7 @@ def run(
     run` runs the same files in virtual time.
 
     Exit status: 1 if an expectation fails, an invariant is violated or an acknowledged write is lost; 2 if a fault is
-    available only in the simulator; 3 if a file is missing; 4 if it needs --trust; 6 if it is invalid.
+    available only in the simulator; 3 if a file is missing; 4 if a file needs --trust; 6 if a file is invalid.
 
     \b
     hvc run node-killed

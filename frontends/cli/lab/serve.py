@@ -35,7 +35,7 @@ def serve(file: Path, port: int, timeout: float, trust: bool) -> int:
     """Run a lab and its HTTP API until standard input closes.
 
     Once the lab is healthy, one line of JSON on standard output gives the API's URL and the state directory. When the
-    parent program closes the pipe or is killed, all processes and files are removed.
+    parent program closes the pipe or is killed, the lab's processes are stopped and its files are deleted.
 
     \b
     hvc serve lab.toml
@@ -71,7 +71,7 @@ async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
 
 
 def _import_api() -> None:
-    """Import the API, which is slow, while the lab's processes start."""
+    """Import the API while the lab's processes start, because the import is slow."""
     import frontends.api.service  # noqa: F401
 
 

@@ -31,9 +31,11 @@ STARTUP_TIMEOUT_S = 60.0
 
 @click.command()
 @click.argument("file", type=FileOrExample("labs"), default=DEFAULT_LAB)
-@click.option("--foreground", is_flag=True, help="Keep running, and stop the lab when this command exits.")
+@click.option("--foreground", is_flag=True, help="Stay in the foreground, and stop the lab when this command exits.")
 @click.option("--fresh", is_flag=True, help="Discard the data from earlier runs of this lab.")
-@click.option("--no-chaos", is_flag=True, help="Disable fault injection in the processes, such as `hvc cut`.")
+@click.option(
+    "--no-chaos", is_flag=True, help="Make the lab's processes reject fault injection commands such as `hvc cut`."
+)
 @click.option("--console", is_flag=True, help="Also start the web console; it stops with the lab.")
 @click.option(
     "--timeout", type=SECONDS, default=STARTUP_TIMEOUT_S, show_default=True, help="Seconds to wait for a healthy lab."
@@ -53,7 +55,7 @@ def up(
     """Start a lab and wait until it is healthy.
 
     FILE is a lab file (default: lab.toml) or the name of an example: two-nodes, two-sites or guest-cluster. The lab
-    runs in the background until `hvc down`. Labs with different cluster names can run side by side.
+    runs in the background until you run `hvc down`. Labs with different cluster names can run side by side.
 
     \b
     hvc up
@@ -70,7 +72,7 @@ def up(
 
 
 async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, *, console: bool) -> int:
-    """Start a lab, print a summary and return the exit status. If `start.tied`, run until interrupted.
+    """Start a lab, print a summary and return the exit status. If `start.tied` is set, run until interrupted.
 
     Raises Failure if the lab does not start or does not become healthy.
     """
@@ -127,10 +129,10 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
 
 
 async def wait_until_healthy(driver: Driver, timeout_s: float) -> Snapshot:
-    """Wait until a lab is healthy, and print what is missing meanwhile.
+    """Wait until a lab is healthy, printing the remaining problems in the meantime.
 
-    Raises Failure: TIMEOUT; NOT_FOUND if another command stops the lab; REFUSED if a process has failed, as soon as the
-    other processes run all groups.
+    Raises Failure with TIMEOUT if time runs out, NOT_FOUND if another command stops the lab, or REFUSED if a process
+    has failed. REFUSED is raised once the remaining processes are running all groups.
     """
     from orchestrator.observe.observer import Observer
 
@@ -192,7 +194,7 @@ def down(purge: bool, keep_data: bool, selector: LabSelector) -> None:
     """Stop all processes of a lab.
 
     The lab's data is kept for the next `hvc up` unless you pass --purge. To purge a stopped lab, name it with --lab, or
-    run the command in the directory of its lab.toml.
+    run the command in the directory that contains its lab.toml.
 
     \b
     hvc down
@@ -221,7 +223,8 @@ def down(purge: bool, keep_data: bool, selector: LabSelector) -> None:
 def _require_intended(directory: LabDir) -> None:
     """Raise Failure USAGE unless it is clear that `--purge` without `--lab` means this lab.
 
-    It is clear if lab.toml here describes the lab, or if the lab runs and lab.toml describes no other stored lab.
+    That is the case if ./lab.toml describes the lab, or if the lab is running and lab.toml describes no other stored
+    lab.
     """
     try:
         local_name = read_lab(Path(DEFAULT_LAB), trusted=True).name
@@ -245,7 +248,7 @@ def _require_intended(directory: LabDir) -> None:
 def labs(state: Path | None) -> None:
     """List the labs on this machine.
 
-    A stopped lab keeps its data for the next `hvc up`. Remove it with `hvc down --purge --lab NAME`.
+    A stopped lab keeps its data for the next `hvc up`. Remove the data with `hvc down --purge --lab NAME`.
     """
     for directory in states.labs(state or states.state_home()):
         name, summary = directory.name, _lab_line(directory)

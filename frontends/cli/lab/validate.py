@@ -44,7 +44,7 @@ def cluster(
     """Validate the inventory, configuration, networks, storage and system.
 
     Storage tests use temporary LUNs and their own sessions, so disks in use are not touched. By default, the HTML
-    report goes to the lab's directory. Exit status 1 if a test fails; warnings do not count.
+    report is written to the lab's directory. Exits with status 1 if a test fails; warnings do not count.
 
     \b
     hvc test cluster
@@ -72,7 +72,7 @@ def cluster(
 
 
 def _default_report_path(selector: LabSelector) -> Path | None:
-    """Return a path in the lab's directory, named as Windows Server names it. None for a compose project."""
+    """Return a path in the lab's directory, named as Windows Server names its reports, or None for Compose."""
     if selector.compose or os.environ.get("HVC_INSIDE"):
         return None
     stamp = time.strftime("%Y.%m.%d At %H.%M.%S", time.gmtime())

@@ -62,7 +62,7 @@ def study(ctx: click.Context) -> None:
 
 @contextlib.contextmanager
 def _kill_workers_on_interrupt() -> Iterator[None]:
-    """Kill worker processes on Ctrl-C. Otherwise they finish their current task, which can take a minute."""
+    """Kill worker processes on Ctrl-C. Otherwise they would finish their current task, which can take a minute."""
 
     def stop(*_: object) -> NoReturn:
         from multiprocessing import active_children

@@ -74,7 +74,7 @@ def checking_inputs(plots: Sequence[Path]) -> Iterator[None]:
     default=SEEDS,
     show_default=True,
     metavar="N",
-    help="Simulator runs per measured situation.",
+    help="Number of simulator runs used to measure the downtime of each kind of incident.",
 )
 @plot_option
 @into_option
@@ -92,12 +92,12 @@ def command(
 ) -> None:
     """Estimate availability over many virtual years.
 
-    Components fail and are repaired at the rates in FILE. The cluster's own vote counting decides whether quorum
-    survives, and the simulator measures how long a VM is down. The report shows downtime by cause, and availability
-    with a confidence interval, for each topology. The same file and seed give the same result with any number of
-    workers.
+    Components fail and are repaired at the rates in FILE. The cluster's own quorum code decides whether quorum
+    survives, and the simulator measures how long a VM is down. For each topology, the report shows the downtime by
+    cause and the availability with a confidence interval. The same file and seed give the same result with any number
+    of workers.
 
-    Exit status 1 if the simulator contradicts the vote count, or if workers keep dying.
+    Exits with status 1 if the simulator and the quorum calculation disagree, or if worker processes crash repeatedly.
 
     \b
     hvc study run two-three-four --plot out.svg

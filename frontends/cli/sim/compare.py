@@ -54,7 +54,7 @@ def expectations(path: Path) -> dict[tuple[FaultCase, ServiceTopology], float | 
 
 
 def unmet(cell: Cell, within_s: float | None) -> str:
-    """Return why a cell misses its expectation, or "". Recovery in under half the expected time is a miss too."""
+    """Return why a cell fails its expectation, or "". Recovering in under half the expected time also fails."""
     if within_s is None:
         return "" if cell.downtime_s is None else f"the service recovered by itself after {cell.downtime_s:g} s"
     if cell.downtime_s is None:
@@ -87,19 +87,19 @@ def command(
     workers: int,
     as_json: bool,
 ) -> int:
-    """Test every fault against host and guest clusters.
+    """Compare how host clusters and guest clusters handle each fault.
 
-    Each fault is simulated on a single VM, a host cluster, guest clusters, and both combined. The table shows the
-    downtime that a client sees, and whether data is lost. This takes a few minutes.
+    Each fault is simulated on a single VM, a host cluster, guest clusters, and a guest cluster running on a host
+    cluster. The table shows the downtime that a client sees, and whether data is lost. This takes a few minutes.
 
-    Exit status 1 if a result does not match --expect, or if workers keep dying.
+    Exits with status 1 if a result does not match --expect, or if worker processes crash repeatedly.
 
     \b
     hvc study compare
     hvc study compare --rates faults --plot out.svg    with the example rates
 
     \b
-    A --rates file gives each fault's mean hours to failure and to repair:
+    A --rates file gives each fault's mean time to failure and to repair, in hours:
       why = "Which cluster is worth its price?"
       years = 20000
       [rates.host_killed]

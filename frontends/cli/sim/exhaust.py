@@ -20,16 +20,16 @@ from . import status_line
 
 
 def _fault_options(function: F) -> F:
-    """Add an option for each kind of fault, to override a bound's budget."""
+    """Add an option for each kind of fault, to override a configuration's fault limit."""
     for fault in reversed(fields(FaultBudget)):
-        text = f"Maximum number of {fault.name}. Default: set by the bound."
+        text = f"Override the configuration's limit on {fault.name} (see above)."
         function = click.option(f"--{fault.name}", type=click.IntRange(0, 9), metavar="N", help=text)(function)
     return function
 
 
 @click.command("exhaust")
-@click.argument("names", nargs=-1, metavar="[BOUND]...")
-@click.option("--list", "only_list", is_flag=True, help="List the bounds and exit.")
+@click.argument("names", nargs=-1, metavar="[CONFIGURATION]...")
+@click.option("--list", "only_list", is_flag=True, help="List the search configurations and exit.")
 @click.option(
     "--states",
     type=click.IntRange(min=0),
@@ -43,10 +43,10 @@ def _fault_options(function: F) -> F:
     "--seconds",
     type=FiniteRange(0, 60, min_open=True),
     metavar="S",
-    help="Virtual seconds to search after the owner is lost.",
+    help="How many virtual seconds to explore after the VM's owner fails.",
 )
 @_fault_options
-@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per bound, then a summary.")
+@click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per configuration, then a summary.")
 def command(
     names: tuple[str, ...],
     only_list: bool,
@@ -58,9 +58,12 @@ def command(
 ) -> int:
     """Check every possible order of events in a tiny lab.
 
-    A bound is a tiny lab with a fault budget; by default all bounds are searched, breadth first. A state consists of
-    the memory and disks of all nodes, the messages in flight, the array and the time. Any message in flight may arrive
-    next; time advances only when there is none. Exit status 1 if an invariant is violated.
+    Each search configuration defines a tiny lab and limits the number of node crashes, message losses, node starts and
+    node thaws. By default, all configurations are searched.
+
+    The search is breadth-first. A state consists of the memory and disks of all nodes, the messages in
+    flight, the array and the time. Any message in flight may arrive next; time advances only when no messages are in
+    flight. Exits with status 1 if an invariant is violated.
 
     \b
     hvc sim exhaust --list
@@ -70,7 +73,7 @@ def command(
     known = {bound.name: bound for bound in BOUNDS}
     for name in names:
         if name not in known:
-            raise click.UsageError(f"unknown bound {name!r}; {suggest(name, known) or '--list shows them all'}")
+            raise click.UsageError(f"unknown configuration {name!r}; {suggest(name, known) or '--list shows them all'}")
     overrides = {name: count for name, count in budgets.items() if count is not None}
     bounds = [
         replace(bound, faults=replace(bound.faults, **overrides), seconds=seconds or bound.seconds)
@@ -81,7 +84,7 @@ def command(
             print(f"{bound.name:17} {bound.why}; {bound.seconds:g} virtual seconds")
         return 0
     if not as_json:
-        print(f"{'bound':17}{'states':>9}{'transitions':>13}{'depth':>7}{'ends':>7}{'s':>8}  result")
+        print(f"{'configuration':17}{'states':>9}{'transitions':>13}{'depth':>7}{'ends':>7}{'s':>8}  result")
     reports = [_search(bound, states, depth, as_json=as_json) for bound in bounds]
     broken = [report.name for report in reports if not report.ok]
     complete = sum(not report.cut_off and report.ok for report in reports)

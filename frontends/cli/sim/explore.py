@@ -33,7 +33,9 @@ _DEFAULT = Plan()
 @click.option("--nodes", type=click.IntRange(1, 64), default=_DEFAULT.nodes, metavar="N", help="Number of nodes.")
 @click.option("--vms", type=click.IntRange(0, 200), default=_DEFAULT.vms, metavar="N", help="Number of VMs.")
 @click.option("--volumes", type=click.IntRange(0, 16), default=0, metavar="N", help="Put the VMs on N shared volumes.")
-@click.option("--paths", type=click.IntRange(0, 4), default=_DEFAULT.paths, metavar="N", help="Array paths per node.")
+@click.option(
+    "--paths", type=click.IntRange(0, 4), default=_DEFAULT.paths, metavar="N", help="Number of storage paths per node."
+)
 @click.option("--no-witness", is_flag=True, help="Use Node Majority instead of Node and Disk Majority.")
 @click.option("--no-aptpl", is_flag=True, help="Make the array lose its reservations on power loss.")
 @click.option(
@@ -44,7 +46,7 @@ _DEFAULT = Plan()
     type=FiniteRange(0.1, 86400),
     default=_DEFAULT.fault_every_s,
     metavar="S",
-    help="Mean seconds between faults.",
+    help="Mean time between faults, in seconds.",
 )
 @click.option("--profile", type=click.Choice(list(PROFILES)), default=DEFAULT_PROFILE, help="Windows Server version.")
 @click.option("--static-quorum", is_flag=True, help="Turn off dynamic quorum and dynamic witness.")
@@ -59,7 +61,10 @@ _DEFAULT = Plan()
     "--journal", type=click.Path(path_type=Path), metavar="FILE", help="Record progress in FILE, and resume from it."
 )
 @click.option(
-    "--findings", type=click.Path(path_type=Path, file_okay=False), default=".", help="Where to write shrunk failures."
+    "--findings",
+    type=click.Path(path_type=Path, file_okay=False),
+    default=".",
+    help="Directory for the minimized failing scenarios.",
 )
 @click.option("--no-shrink", is_flag=True, help="Only report which seeds failed.")
 @click.option("--facts", is_flag=True, help="Print every recorded fact. Requires --seeds 1.")
@@ -78,10 +83,10 @@ def command(
     as_json: bool,
     **lab: Any,
 ) -> int:
-    """Search for invariant violations with random faults.
+    """Inject random faults to search for invariant violations.
 
-    A failing seed is shrunk to a scenario file and a trace; view it with `hvc sim replay FILE --timeline`. Exit status
-    1 if an invariant is violated.
+    A failing run is shrunk to a minimal scenario and saved with its trace; view the result with `hvc sim replay FILE
+    --timeline`. Exits with status 1 if an invariant is violated.
 
     \b
     hvc sim explore --seeds 1000

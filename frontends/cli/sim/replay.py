@@ -21,7 +21,7 @@ def trace_path(file: Path) -> Path:
 
 
 def _compare(file: Path, lines: list[str]) -> str:
-    """Describe the first difference from the saved trace, or why it is unusable. Return "" if they match."""
+    """Describe the first difference from the saved trace, or why the trace is unusable; "" if it matches."""
     saved = trace_path(file)
     remedy = f"write it with `hvc sim replay --write {file}`"
     if not saved.exists():
@@ -36,13 +36,13 @@ def _compare(file: Path, lines: list[str]) -> str:
 
 @click.command("replay")
 @click.argument("file", type=click.Path(path_type=Path))
-@click.option("--write", is_flag=True, help="Write the trace instead of comparing with it.")
+@click.option("--write", is_flag=True, help="Save a new trace instead of comparing with the saved one.")
 @click.option("--timeline", is_flag=True, help="Print the faults and decisions in order.")
 @json_option
 def command(file: Path, write: bool, timeline: bool, as_json: bool) -> int:
     """Check that a scenario still matches its saved trace.
 
-    Every decision is compared with FILE.trace. Exit status 1 if they differ or there is no trace.
+    Every decision is compared with FILE.trace. Exits with status 1 if any decision differs or the trace is missing.
     """
     scenario = read_scenario(file)
     outcome = run(scenario)

@@ -32,7 +32,7 @@ from sim.scenario.run import run
     type=click.IntRange(1, 10**9),
     default=1,
     metavar="COUNT",
-    help="Repeat with this many consecutive seeds.",
+    help="Run each scenario with this many consecutive seeds.",
 )
 @click.option("--facts", is_flag=True, help="Print every recorded fact with its virtual time.")
 @click.option("--json", "as_json", is_flag=True, help="Print one line of JSON per file and seed.")
@@ -43,7 +43,7 @@ def command(files: tuple[Path, ...], first_seed: int, count: int, facts: bool, a
     Each argument is a scenario file or the name of an example (see `hvc new examples`). A file that sets its own `seed`
     runs once, with that seed. `hvc run` runs the same files on real processes.
 
-    Exit status: 1 if a scenario fails, 3 if a file is missing, 6 if it is invalid.
+    Exit status: 1 if a scenario fails, 3 if a file is missing, 6 if a file is invalid.
 
     \b
     hvc sim run node-killed

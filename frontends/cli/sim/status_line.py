@@ -8,5 +8,5 @@ from model.formats.control_characters import escape_controls
 
 
 def show(text: str, end: str = "\r") -> None:
-    """Replace the current line with `text`. Uses the original stream: `hvc` escapes controls on `sys.stderr`."""
+    """Replace the current line with `text`. Bypasses `sys.stderr`, where `hvc` escapes control characters."""
     print(f"\r{escape_controls(text)}\x1b[K", end=end, file=sys.__stderr__, flush=True)

@@ -36,7 +36,7 @@ _LAB_OPTION: Final = re.compile(r" (?:-L|--lab) ")
 
 
 class FiniteRange(click.FloatRange):
-    """A FloatRange that also rejects infinity and NaN, which passes every range check."""
+    """A FloatRange that also rejects infinity and NaN. NaN would otherwise pass every range check."""
 
     def convert(self, value: Any, param: click.Parameter | None, ctx: click.Context | None) -> Any:
         number = super().convert(value, param, ctx)
@@ -52,7 +52,7 @@ WAIT: Final = click.option(
     "wait_s",
     type=FiniteRange(min=0, max=1e9),
     metavar="SECONDS",
-    help="Return after this long, even if unfinished; 0 returns once the operation starts. Default: no limit.",
+    help="Maximum time to wait for the operation to finish; 0 returns as soon as it starts. Default: no limit.",
 )
 
 
@@ -70,7 +70,7 @@ class LabSelector:
         return self.state or state_home()
 
     def directory(self, stopped: bool = False) -> LabDir:
-        """Return the selected lab's directory; with `stopped`, consider stopped labs too.
+        """Return the selected lab's directory. If `stopped` is set, consider stopped labs too.
 
         Raises Failure if no lab or several labs match.
         """
@@ -90,7 +90,7 @@ class LabSelector:
     def options(self, named: bool = False) -> str:
         """Return the options that select this lab in another command, with a leading space, or "".
 
-        If `named`, that command already has `--lab`, so it is omitted.
+        Set `named` to omit `--lab` when that command already has it.
         """
         arguments = ["--compose"] if self.compose else []
         arguments += ["--project", self.project] if self.compose and self.project != PROJECT else []
@@ -101,7 +101,7 @@ class LabSelector:
     def qualify(self, remedy: str, prefix: str = "") -> str:
         """Add this lab's options to the commands in a remedy, so that they can be pasted.
 
-        `prefix` is a prefix for each command, for when `hvc` runs in a container.
+        `prefix` is prepended to each command; it is needed when `hvc` runs in a container.
         """
         return _COMMAND.sub(
             lambda match: f"`{prefix}{match[1]}{self.options(_LAB_OPTION.search(match[1]) is not None)}`", remedy
@@ -132,7 +132,7 @@ def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
     """Return the lab called `name` or `LAB/NAME`. Raises Failure if there is none or the name is ambiguous.
 
     Guest clusters of different labs may share a name; a running one is preferred. A host lab takes precedence over a
-    guest cluster, because it has no longer name to use instead.
+    guest cluster, because only the guest cluster can also be addressed as `LAB/NAME`.
     """
     found = [each for each in known if name.lower() in (each.name.lower(), each.title.lower())]
     if not found:
@@ -216,7 +216,7 @@ def progress(text: str) -> None:
 
 
 trust_option = click.option(
-    "--trust", is_flag=True, help="Allow the commands, outside paths and addresses that `hvc check` lists."
+    "--trust", is_flag=True, help="Allow the commands, external paths and external addresses that `hvc check` lists."
 )
 
 

@@ -44,7 +44,7 @@ _DRAINS: Final = {
 
 
 MAX_ROWS: Final = 8
-"""Lists of problems, groups and LUNs are shortened beyond this length."""
+"""Lists of problems, groups and LUNs that are longer than this are shortened."""
 
 
 def status(snapshot: Snapshot, addresses: Addresses, *, show_all: bool = False) -> RenderableType:
@@ -78,7 +78,7 @@ def _is_online(snapshot: Snapshot, row: node_pb2.GroupRow) -> bool:
 
 
 def _problems(snapshot: Snapshot, limit: int | None) -> list[RenderableType]:
-    """List the problems, causes first. A stopped process is mentioned once, and so is a group with a known cause."""
+    """List the problems, causes first. Each stopped process, and each group with a known cause, appears only once."""
     lab, failures = snapshot.lab_state(), snapshot.problems()
     seen = {failure.name for failure in failures}
     lines: list[str] = []
@@ -107,7 +107,7 @@ def _more(count: int, command: str) -> list[RenderableType]:
 
 
 def duration(seconds: float) -> str:
-    """A time to wait, in the two units that matter: `59 min 12 s`."""
+    """Format a duration using its two largest units, such as `59 min 12 s`."""
     whole = math.ceil(seconds)
     if whole >= 3600:
         return f"{whole // 3600} h {whole % 3600 // 60} min"
@@ -146,7 +146,7 @@ def _quorum(snapshot: Snapshot) -> list[RenderableType]:
 
 
 def _nodes(snapshot: Snapshot) -> Table:
-    """Nodes, as Get-ClusterNode and a look at each node's own service show them."""
+    """Return a table of the nodes, with their Get-ClusterNode state and the state of their cluster service."""
     table = _table("Node", "State", "Vote", "Service", "Routes", "Paths", "VMs")
     best = snapshot.best
     rows = {row.id: row for row in best.nodes} if best is not None else {}
@@ -168,7 +168,7 @@ def _nodes(snapshot: Snapshot) -> Table:
 
 
 def _node_state(snapshot: Snapshot, row: node_pb2.NodeRow | None) -> Text:
-    """How a node is, and how far its drain is."""
+    """Return a node's state and the status of its drain."""
     if row is not None and row.outside:
         return Text("not in the cluster", style="yellow")
     state = _coloured("?" if row is None else node_state(snapshot, row))

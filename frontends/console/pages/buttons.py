@@ -11,7 +11,7 @@ from frontends.api.live.scene import Scene
 
 @dataclass(frozen=True, slots=True)
 class ActionButton:
-    """A button. It is enabled only while the process is in one of `process_states`, unless that is empty."""
+    """A button. If `process_states` is not empty, it is enabled only while the process is in one of those states."""
 
     heading: str
     label: str

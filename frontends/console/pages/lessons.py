@@ -18,7 +18,7 @@ from orchestrator.demos.catalogue import DEMOS
 from orchestrator.demos.outcomes import NO_CLUSTER, FaultOutcome
 
 REFRESH_S: Final = 0.15
-"""Only changes are sent to the browser."""
+"""The interval between page refreshes. Only changes are sent to the browser."""
 
 
 def has_visitors() -> bool:

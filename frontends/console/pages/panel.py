@@ -33,8 +33,7 @@ class ActionResults:
     """The results of button clicks, one line each.
 
     Lines are cleared on the next click, unless an action is still running. That way a slow action cannot hide the
-    refusal
-    of a later one.
+    message that a later action was refused.
     """
 
     def __init__(self) -> None:
@@ -52,9 +51,10 @@ class ActionResults:
         self._lines[line] = state, text
 
     async def report(self, label: str, action: Callable[[], Awaitable[Done]], show: Callable[[str], object]) -> None:
-        """Run an action on a line of its own, and call `show` with the HTML before and after it.
+        """Run an action, report it on its own line, and call `show` with the HTML when it starts and ends.
 
-        The line ends however the action ends. Anything but a `Failure` is raised again, so that NiceGUI logs it.
+        The line is completed even if the action fails. Any exception other than `Failure` is re-raised, so that NiceGUI
+        logs it.
         """
         line = self.begin(label)
         show(self.html())

@@ -22,7 +22,7 @@ from orchestrator.observe.records import RecordedFact, with_node_names
 WIDTH: Final = 1000
 """The width of the axis in SVG units."""
 MAX_LANES: Final = 40
-"""Nodes come first, then the VMs that have events."""
+"""The maximum number of lanes. Nodes come first, then the VMs that have events."""
 MAX_STEPS: Final = 60
 """The maximum number of step buttons in an explanation."""
 GOOD: Final = frozenset({"VM_ONLINE", "NODE_UP", "LEADER_ELECTED", "DISK_ONLINE", CLIENT})

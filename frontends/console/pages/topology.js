@@ -153,7 +153,7 @@ export default {
     pick(kind, name) {
       this.$emit("pick", { kind, name: String(name) });
     },
-    // True if the process of a host, or of a VM's host, is running, whatever the cluster believes.
+    // True if the process of a host, or of a VM's host, is running, regardless of its state in the cluster.
     runs(name) {
       const { process } = this.now.nodes[name] || this.now.nodes[(this.now.groups[name] || {}).owner] || {};
       return process !== "dead" && process !== "frozen";

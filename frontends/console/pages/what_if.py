@@ -25,7 +25,7 @@ MAX_ROWS: Final = 12
 ASSUMPTIONS: Final = """<p>The simulator runs the lab's cluster code with simulated networks, disks and clocks.</p><ul>
 <li>A running lab is recreated from its lab file, the current owner of each VM, and its failed processes and links.
 Settings changed since it started, and the contents of the VMs, are not copied.</li>
-<li>A simulator run is replayed exactly from its start. With a different witness or version, it may diverge.</li>
+<li>A simulator run is replayed exactly from its start. Changing the witness or version may make it diverge.</li>
 <li>Messages take a fraction of a millisecond and the machine is never busy, so failovers are slightly faster than in a
 real lab.</li></ul>"""
 

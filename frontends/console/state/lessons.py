@@ -190,7 +190,7 @@ class Lesson:
                 self._home.rmdir()
 
     async def _play(self, stage: Stage, step: DemoStep, part: StepReport) -> None:
-        """Wait for the user, then run a step. The probe is paused meanwhile, or it would fill the disks."""
+        """Wait for the user, then run a step. The probe is paused while waiting, or it would fill the disks."""
         await stage.probe.pause()
         part.plan = await step.plan(stage)
         if part.plan is not None:
@@ -242,7 +242,7 @@ class LessonRunner:
             self._task = asyncio.create_task(self.lesson.run(), name=f"lesson {name}")
 
     async def end(self) -> None:
-        """End the lesson and remove its lab. Its reports remain."""
+        """End the lesson and remove its lab. The step reports are kept."""
         async with self._lock:
             await self._end()
 

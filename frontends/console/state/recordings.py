@@ -115,7 +115,7 @@ def _process_changes(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]
 
 
 class SimulatorRun(Recording):
-    """A simulator run. `start` has what is needed to replay it."""
+    """A simulator run. `start` holds the inputs needed to replay it."""
 
     def __init__(self, facts: Iterable[Fact], start: BranchPoint) -> None:
         self.start = start
@@ -127,7 +127,7 @@ class SimulatorRun(Recording):
 
 
 class IncidentRecording(Recording):
-    """An incident that `hvc explain` found in cluster logs. `causes` has the most likely cause first."""
+    """An incident that `hvc explain` found in cluster logs. `causes` lists the most likely cause first."""
 
     def __init__(self, incident: Incident) -> None:
         converted = as_facts.convert(incident)

@@ -13,7 +13,7 @@ from model.cluster.definition import ClusterDefinition
 
 
 class Viewable(Protocol):
-    """A cluster that pages can display. If `virtual`, times count from the start of the cluster."""
+    """A cluster that pages can display. If `virtual` is set, times are measured from the start of the cluster."""
 
     virtual: bool
 

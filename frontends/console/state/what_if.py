@@ -23,7 +23,7 @@ from sim.scenario.branches import Branch, Change, branch_point_after, play_all
 from sim.world.interface import InvariantViolation
 
 BRANCH_LENGTH_S: Final = 300.0
-"""The length of a branch before `time_scale`. From ws2016 on, an isolated host keeps its VMs for 240 s."""
+"""The length of a branch before `time_scale` is applied. From ws2016 on, an isolated host keeps its VMs for 240 s."""
 _SERVING_STATES: Final = ("Online", "Unmonitored")
 
 
