@@ -1,1 +1,1 @@
-"""Answers about a cluster that need no running lab: log analysis and availability studies."""
+"""Tools that analyse a cluster without a running lab: log analysis and availability studies."""

@@ -104,13 +104,13 @@ def _add_durability_options(parser: argparse.ArgumentParser) -> None:
         "--power-loss-safe",
         action=argparse.BooleanOptionalAction,
         default=True,
-        help="flush to disk before replying; without this, data survives an array crash but not a machine crash",
+        help="flush to disk before replying; otherwise data survives an array crash but not a machine crash",
     )
     parser.add_argument(
         "--write-cache",
         choices=("on", "off"),
         default="off",
-        help="on: keep writes without FUA in memory until flushed; they are lost if the array is killed",
+        help="if on, writes without FUA stay in memory until flushed and are lost if the array is killed",
     )
     parser.add_argument(
         "--aptpl",

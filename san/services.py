@@ -64,7 +64,7 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 SERVICES: Final = ("hvcluster.v1.San", "hvcluster.v1.SanAdmin")
 CHAOS_SERVICES: Final = ("hvcluster.v1.SanChaos",)
-JOURNAL_CHUNK_ROWS: Final = 512  # about 64 KiB per message, which blocks the event loop for under 2 ms
+JOURNAL_CHUNK_ROWS: Final = 512  # about 64 KiB per message, so each blocks the event loop for under 2 ms
 
 
 class Paths(san_pb2_grpc.SanServicer):
@@ -162,7 +162,7 @@ class Admin(san_pb2_grpc.SanAdminServicer):
         portals: Portals,
         grpc_portals: Sequence[san_pb2.SanPortal],
     ) -> None:
-        """`grpc_portals` are the addresses that serve the array's gRPC protocol."""
+        """Create the service. `grpc_portals` lists the addresses that serve the array's gRPC protocol."""
         self._target = target
         self._media = media
         self._journal = journal

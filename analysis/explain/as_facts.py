@@ -1,7 +1,7 @@
 """Converts an incident to facts, so that the console can show a real cluster the way it shows a lab.
 
 This is the inverse of `logs.own_lines`. Only the initial state is inferred: a node counts as a member at the start of
-the logs unless it first appears starting or joining.
+the logs unless its first event shows it starting or joining.
 """
 
 from __future__ import annotations
@@ -74,7 +74,7 @@ class IncidentFacts:
 
 
 def convert(incident: Incident) -> IncidentFacts:
-    """Return the cluster as far as the logs name its parts, and all events as facts in time order.
+    """Return a definition of the cluster parts that the logs mention, and all events as facts in time order.
 
     Times are in microseconds since 1970 on the log's own clock.
     """
@@ -136,7 +136,7 @@ class _FactWriter:
             lost |= {*event.numbers("downers")}
             group, owner = event.about["group"], event.about["from_id"]
             if owner == event.about["to_id"] and len(lost) == 1:
-                owner = str(*lost)  # on a takeover from a dead node, the log names the new owner as the source too
+                owner = str(*lost)  # after a node dies, the log gives the new owner as both source and target
             if event.kind is Kind.GROUP_MOVED and group not in groups:
                 groups.add(group)
                 if owner:
@@ -148,7 +148,7 @@ class _FactWriter:
         return self._named(case, event) if event.kind is Kind.JOINED else set()
 
     def _members(self, case: Case, event: Event) -> set[int]:
-        """Return the other nodes that `event` shows were members until then."""
+        """Return the other nodes that, according to `event`, were members until that time."""
         if event.kind is Kind.VIEW:
             return {*event.numbers("downers"), *event.numbers("left")} or self._named(case, event)
         if event.kind is Kind.JOIN_TARGET:
@@ -164,7 +164,7 @@ class _FactWriter:
     def _event(self, case: Case, event: Event) -> None:
         here, text, source = self._ids[case.here], sentence(case, event), id(event)
         if event.description and event.kind in FACT_KINDS:
-            text = event.about["reason"]  # a lab's log: viewers prefix the fact's kind themselves
+            text = event.about["reason"]  # in a lab's log; viewers add the fact's kind as a prefix themselves
         if event.kind in MEMBER_ONLY and here in self._stopped:
             self._stopped.discard(here)
             self._add(event, here, FactKind.QUORUM_HELD.name, "the node rejoined the cluster", source)
@@ -193,12 +193,12 @@ class _FactWriter:
             self._add(event, here, kind, text, source, **about)
 
     def _is_minority(self, case: Case, view: Event) -> bool:
-        """Return True if this node loses quorum soon after `view`, so the nodes it dropped may still be up."""
+        """Return True if this node loses quorum soon after `view`, in which case the nodes it dropped may be up."""
         lost = case.of(Kind.QUORUM_LOST, Kind.REMOVED)
         return any(view.line.at <= event.line.at < view.line.at + CAUSE_WINDOW for event in lost)
 
     def _assign(self, event: Event, here: int, group: str, owner: str, text: str, source: int) -> None:
-        """Add the assignment and report the group online: a move is logged when it completes."""
+        """Add the assignment and report the group as online, because a move is logged only when it completes."""
         generation = self._generations[group] = self._generations.get(group, 0) + 1
         about = {"group": group, "generation": str(generation)}
         self._add(event, here, FactKind.GROUP_ASSIGNED.name, text, source, owner=owner, **about)

@@ -12,11 +12,11 @@ from .logs.case import Case
 from .logs.events import Event, Kind
 
 SIMULTANEOUS: Final = timedelta(seconds=5)
-"""Events this close count as simultaneous: components log related events with a delay and in any order."""
+"""Events this close together count as simultaneous, because components log with a delay and in any order."""
 CAUSE_WINDOW: Final = timedelta(minutes=2)
 """How far before an effect to look for its cause."""
 CONSEQUENCE_WINDOW: Final = timedelta(minutes=10)
-"""How long after a cause an event can still be its consequence: death timers, deadlocks and restarts take minutes."""
+"""How long after a cause an event can still be its consequence. Timeouts, deadlocks and restarts take minutes."""
 LOSSES: Final = (Kind.QUORUM_LOST, Kind.CONNECTION_LOST, Kind.NODE_UNREACHABLE)
 
 
@@ -77,11 +77,11 @@ NOT_FAILURES: Final = frozenset({"moved-on-request", "stopped-on-purpose", "volu
 
 
 STAYED_DOWN: Final = "stayed-down"
-"""Why a group did not come back. It is listed after the causes that took the group down."""
+"""The cause that explains why a group did not come back. It is listed after the causes that took the group down."""
 
 
 HARMLESS: Final = frozenset({"witness-lost", "route-lost", "volume-paused", "moved-on-request"})
-"""Causes that lead to no outage on their own."""
+"""Causes that do not lead to an outage on their own."""
 
 
 def in_report_order(causes: Iterable[Cause]) -> list[Cause]:
@@ -106,7 +106,7 @@ def _rank(cause: Cause) -> tuple[bool, bool]:
 
 
 def _severity_rank(cause: Cause) -> int:
-    """Return 0 for the most severe causes (an unplanned node loss) up to 3 for harmless ones."""
+    """Rank a cause from 0 for the most severe (an unplanned node loss) to 3 for a harmless one."""
     if cause.name in HARMLESS:
         return 3
     if cause.name in NOT_FAILURES:

@@ -1,6 +1,7 @@
 """Finds the root causes in a single log.
 
-The rules run independently. The tables here say which cause explains which, and consequences are dropped.
+The rules run independently. The tables in this module identify causes that merely follow from another cause, and those
+are dropped.
 """
 
 from __future__ import annotations
@@ -55,7 +56,7 @@ SUPERSEDES: Final[dict[str, frozenset[str]]] = {
     "outrun": frozenset({"node-died", "cut-off"}),
     "quarantined": frozenset({"node-died"}),
 }
-"""For each cause, the less specific descriptions of the same problem, whichever was logged first."""
+"""For each cause, the less specific causes that describe the same problem, regardless of which was logged first."""
 EXPLAINS: Final[dict[str, frozenset[str]]] = {
     **dict.fromkeys(
         ("bad-name", "name-elsewhere", "adapter-isolated", "account-missing", "account-password"), _FAILURES
@@ -95,7 +96,7 @@ def find(case: Case) -> Sequence[Cause]:
 
 
 def is_consequence(cause: Cause, other: Cause, cases: Sequence[Case], reporter: str) -> bool:
-    """Return True if `cause` follows from `other` and no node lost to `other` rejoined in between."""
+    """Return True if `cause` follows from `other`, and none of the nodes lost in `other` rejoined in between."""
     if not follows(cause, other, reporter):
         return False
     return not any(case.rejoined(node, other.until, cause.at) for case in cases for node in other.lost)

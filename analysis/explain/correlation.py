@@ -35,7 +35,7 @@ class Incident:
     cases: tuple[Case, ...]
     causes: tuple[Cause, ...]
     is_guess: bool = False
-    """True if the logs name no node in common and were grouped only by time and node id."""
+    """True if the logs have no node name in common and were grouped only by time and node id."""
 
 
 def incidents(cases: Iterable[Case]) -> list[Incident]:
@@ -92,7 +92,7 @@ class _Finding:
 
     @property
     def is_own(self) -> bool:
-        """Whether the log's own node is among the lost nodes."""
+        """Whether the node that wrote the log is among the lost nodes."""
         return self.case.here in self.cause.lost
 
 
@@ -111,7 +111,7 @@ def _explain(cases: Sequence[Case]) -> list[Cause]:
 
 
 def _with_peer_evidence(own: _Finding, findings: Sequence[_Finding]) -> _Finding:
-    """Add the peers' evidence to a node's own cause. The peers know when it stopped responding."""
+    """Add the peers' evidence to the cause that a node logged itself. The peers know when it stopped responding."""
     seen = [each.cause for each in findings if not each.is_own and own.case.here in each.cause.lost]
     seen = [cause for cause in seen if _same_loss(own.cause, cause)]
     newest = max((cause.at for cause in seen), default=own.cause.at)
@@ -171,7 +171,7 @@ def _as_one_way_fault(case: Case, cause: Cause) -> Cause:
 
 
 def _accounted_for(cause: Cause, own: Sequence[_Finding]) -> bool:
-    """Return True if the own log of every lost node already explains its loss."""
+    """Return True if the loss of every lost node is already explained by that node's own log."""
     return (
         cause.name != "quarantined"
         and bool(cause.lost)
@@ -212,7 +212,10 @@ def _misses(case: Case, cause: Cause, node: str) -> bool:
 
 
 def _classify_silent_node(finding: _Finding, cases: Sequence[Case]) -> _Finding:
-    """Classify a lost node that logged no cause: dead if its log ends first, partitioned if it also lost the peer."""
+    """Classify a lost node that logged no cause.
+
+    The node is dead if its log ends first, and partitioned if it also lost contact with the peer.
+    """
     cause = finding.cause
     logs = [case for case in cases if case.here in cause.lost]
     if cause.name != "node-died" or len(logs) < len(cause.lost):
@@ -283,7 +286,7 @@ def _died_together(first: Cause, others: Sequence[Cause], lost: tuple[str, ...])
 
 
 def _cut_apart(cause: Cause, lost: tuple[str, ...]) -> Cause:
-    text = f"{join_names(lost)} lost the other nodes at the same time and stopped: the network failed."
+    text = f"{join_names(lost)} lost contact with the other nodes at the same time and stopped: the network failed."
     advice = f"Check the switches and cables between {join_names(lost)} and the other nodes."
     return replace(cause, text=text, advice=advice, lost=lost, ask="")
 

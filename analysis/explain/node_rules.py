@@ -27,7 +27,7 @@ from .logs.events import Event, Kind
 
 
 def stopped_on_purpose(case: Case) -> Iterator[Cause]:
-    """Detect a requested stop: `Service Stopping` with no loss before it, or a peer's graceful shutdown."""
+    """Detect a requested stop: `Service Stopping` with no preceding node loss, or a peer's graceful shutdown."""
     graceful = case.of(Kind.GRACEFUL)
     for stop in case.of(Kind.SERVICE_STOPPING):
         if any(stop.line.at - CAUSE_WINDOW < loss.line.at < stop.line.at for loss in case.of(*LOSSES)):
@@ -231,7 +231,7 @@ def _consequence(case: Case, found: Event) -> str:
 
 
 def _still_missed(case: Case, event: Event) -> tuple[Event, ...]:
-    """Return the losses shortly before `event`, except those of nodes that became reachable again."""
+    """Return the node losses shortly before `event`, except for nodes that became reachable again."""
     recovered_at = {case.name(back): back.line.at for back in just_before(case, event, Kind.ROUTE_UP)}
     lost = just_before(case, event, Kind.ROUTE_DOWN, Kind.CONNECTION_LOST, Kind.NODE_UNREACHABLE, Kind.VIEW)
     return tuple(
@@ -242,7 +242,7 @@ def _still_missed(case: Case, event: Event) -> tuple[Event, ...]:
 
 
 STALL_ADVICE: Final = (
-    "Check what paused all of {here} just before that time: a snapshot, a memory dump, a pause of its "
+    "Check what paused everything on {here} just before that time: a snapshot, a memory dump, a pause of its "
     "virtual machine, or a driver."
 )
 
@@ -366,5 +366,5 @@ def route_lost(case: Case) -> Iterator[Cause]:
             "Repair that network before the other one fails: the cluster has no redundant path.",
             Confidence.LIKELY,
             found,
-            ask="the other nodes' logs: the fault is at the node that all of them lost a route to",
+            ask="the other nodes' logs: the faulty node is the one to which all of them lost a route",
         )

@@ -1,6 +1,6 @@
 """Converts an incident to a scenario file, so that it can be replayed with a different configuration.
 
-The scenario has the same node count and version, and the same node losses and returns at the same intervals. Nodes are
+The scenario has the same node count and version, and its nodes fail and return at the same intervals. Nodes are
 renamed HyperV-1, HyperV-2, ... in id order, and nothing else about the real cluster is included. Causes that cannot be
 simulated, such as a missing account, appear only in `why`.
 """
@@ -40,7 +40,7 @@ CUT: Final = frozenset({"cut-off", "outrun"})
 WITNESSES: Final = {"": "false", "disk": "true", "file-share": '"file-share"'}
 """The scenario file value for each kind of witness."""
 ONLINE_WITHIN_S: Final = 300
-"""In 2016 and later, the VMs of an isolated node fail over only after four minutes."""
+"""In Windows Server 2016 and later, the VMs of an isolated node fail over only after four minutes."""
 REPAIR_AFTER_S: Final = 120
 """The delay before all faults are repaired at the end."""
 LONGEST_WAIT_S: Final = 900.0

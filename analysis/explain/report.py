@@ -16,7 +16,7 @@ from .logs.case import Case
 from .logs.events import Event, Kind
 
 MAX_EVIDENCE: Final = 12
-"""Evidence lines per cause. A node that tries to join logs the same line every second."""
+"""The maximum number of evidence lines per cause. A node that is trying to join logs the same line every second."""
 GUESS_WARNING: Final = (
     "These logs name no node in common. They were grouped by time only and may come from different clusters."
 )
@@ -37,13 +37,13 @@ REPORTED_ONCE: Final = frozenset(
 )
 """Events that are reported once, even if they repeat soon after or appear in several logs."""
 COLLAPSED: Final = frozenset({Kind.GROUP_MOVED, Kind.MOVE_REQUESTED, Kind.ONLINE, Kind.DISK_TAKEN})
-"""Events that happen to all groups of a node at once. Long runs are collapsed."""
+"""Events that happen to all groups of a node at once. Long sequences of them are collapsed."""
 MAX_UNCOLLAPSED: Final = 3
 _NUMBERED: Final = re.compile(r"\bnode (\d+)\b")
 
 
 def text_lines(incident: Incident, *, evidence: bool) -> Iterator[str]:
-    """Yield the lines of the text report. With `evidence`, include the log lines behind each cause."""
+    """Yield the lines of the text report. If `evidence` is set, include the log lines that support each cause."""
     yield _heading(incident)
     if not incident.causes:
         yield "  No failure was found. The logs of other nodes may show more."
@@ -109,7 +109,7 @@ def _files(incident: Incident) -> dict[int, str]:
 
 
 def _collapse_runs(steps: Iterable[tuple[Case, Event]]) -> Iterator[tuple[Case, Event, int]]:
-    """Collapse long runs of per-group events from one node. Yield (case, event, number of events omitted)."""
+    """Collapse long sequences of per-group events from one node. Yield (case, event, number of events omitted)."""
     for (_, is_collapsible), same in groupby(steps, key=lambda step: (id(step[0]), step[1].kind in COLLAPSED)):
         run = list(same)
         if is_collapsible and len(run) > MAX_UNCOLLAPSED:
@@ -119,7 +119,7 @@ def _collapse_runs(steps: Iterable[tuple[Case, Event]]) -> Iterator[tuple[Case, 
 
 
 def _timeline(incident: Incident, *, near_causes: bool) -> Iterator[tuple[Case, Event]]:
-    """Yield the timeline in order. With `near`, keep only events close to a cause, if there are causes."""
+    """Yield the timeline in order. If `near_causes` is set and there are causes, keep only the events close to one."""
     spans = (
         [(cause.at - CAUSE_WINDOW, cause.evidence[-1].line.at + CAUSE_WINDOW) for cause in incident.causes]
         if near_causes

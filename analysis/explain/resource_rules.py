@@ -1,4 +1,4 @@
-"""Rules for causes in a resource, its host process (RHS), its disk or the storage.
+"""Rules for causes that originate in a resource, its host process (RHS), its disk or the storage.
 
 Each rule detects one cause and is independent of the others. A rule receives one burst of events, not the whole log.
 Sources: docs/how-to/explain.md.
@@ -54,7 +54,7 @@ def disk_held(case: Case) -> Iterator[Cause]:
             "disk-held",
             f"{case.here} could not reserve {disk} ({status}, {describe_status(status)}).{key_owner}{then}",
             (
-                f"Check on the storage who holds the reservation on {disk}, and whether "
+                f"On the storage, check who holds the reservation on {disk}, and whether "
                 f"{case.node(owner) if owner else 'another host'} is still attached to it. Under a hypervisor, "
                 "mark raw-mapped disks as perennially reserved. Clear a reservation only when its holder is "
                 "powered off."
@@ -139,7 +139,7 @@ def witness_lost(case: Case) -> Iterator[Cause]:
             f"{share} denied access to {case.here} (error 5)" if is_refused else f"{case.here} could not reach {share}"
         )
         missed = [event for event in case.of(Kind.QUORUM_LOST) if event.line.at > found[0].line.at]
-        then = "Another vote was then lost, and with it quorum" if missed else NO_OUTAGE
+        then = "Another vote was then lost, so the cluster lost quorum" if missed else NO_OUTAGE
         yield Cause(
             "witness-lost",
             f"{what}. {then}.",
@@ -235,7 +235,7 @@ def start_failed(case: Case) -> Iterator[Cause]:
         yield Cause(
             "start-failed",
             f"{name} did not start on {case.here}{f': {reason}' if reason else ', and the log does not say why'}.",
-            f"Check the prerequisites of {name} on {case.here}, and its own log at {format_time(case, found[0])}. "
+            f"Check the prerequisites of {name} on {case.here}, and check its log at {format_time(case, found[0])}. "
             f"{then}",
             Confidence.LIKELY,
             (*moved, *found),
@@ -284,7 +284,7 @@ def moved_on_request(case: Case) -> Iterator[Cause]:
             "moved-on-request",
             f"A user or program requested a move of {join_names(groups) or 'the roles on a node'}. This is not a "
             "failure.",
-            "Find out who requested it. Patching, backup and load-balancing tools also move roles.",
+            "Find out who requested the move. Patching, backup and load-balancing tools also move roles.",
             Confidence.CERTAIN,
             tuple(found),
             groups=groups,

@@ -29,7 +29,7 @@ SETTLE_S: Final = 120
 CHECKPOINT_S: Final = 30
 """How long the client keeps writing between the last checkpoint and the fault."""
 WATCH_S: Final = 180
-"""A service that is still down after this long needs a manual repair."""
+"""A service that is still down after this long is considered to need a manual repair."""
 
 
 class ServiceTopology(Enum):

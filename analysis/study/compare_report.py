@@ -25,7 +25,7 @@ ORIGINS: Final = {
 
 
 def draw(cells: Cells, estimates: Mapping[ServiceTopology, Estimate], file: Path) -> None:
-    """Save the plot, with yearly downtime if there are estimates. Raises PlottingUnavailable and OSError."""
+    """Save the plot, including yearly downtime if there are estimates. Raises PlottingUnavailable or OSError."""
     with saved_figure(file, (13 if estimates else 8, 4.8)) as figure:
         grid = figure.add_gridspec(1, 2 if estimates else 1, width_ratios=(3, 2) if estimates else None)
         _draw_grid(figure.add_subplot(grid[0, 0]), cells)

@@ -18,7 +18,7 @@ from .study_file import Rate, RatesFile
 
 HOST_FAULTS: Final = frozenset({FaultCase.HOST_KILLED, FaultCase.HOST_FROZEN, FaultCase.PATH_LOST})
 SHARED_FAULTS: Final = frozenset({FaultCase.ARRAY_KILLED, FaultCase.VIRUS})
-"""All hosts share one array, and a virus spreads to all VMs over their network."""
+"""Faults that affect everything: all hosts share one array, and a virus spreads to all VMs over their network."""
 SHORT_S: Final = BINS_S[0]
 """A client that writes four times a second does not notice an outage shorter than this."""
 RATE_NAMES: Final = tuple(fault.name.lower() for fault in FaultCase)
@@ -40,10 +40,10 @@ Cells = Mapping[tuple[FaultCase, ServiceTopology], Cell]
 
 
 class TwoNodeQuorum:
-    """A fast shortcut for `quorum.Membership` with two nodes, dynamic quorum and a disk witness.
+    """A faster equivalent of `quorum.Membership` for two nodes with dynamic quorum and a disk witness.
 
-    The last surviving node holds the only vote, so after a total outage the cluster waits for that node to return.
-    A test checks this against `Membership`.
+    The last surviving node holds the only vote, so after a total outage the cluster waits for that node to return. A
+    test checks this class against `Membership`.
     """
 
     def __init__(self) -> None:

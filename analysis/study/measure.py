@@ -28,7 +28,7 @@ STALL_EVERY_US: Final = 100_000
 
 
 class IncidentKind(Enum):
-    """The interval that is measured. The value is its label in tables."""
+    """The time interval that is measured. The value is its label in tables."""
 
     FAILOVER = "failover after the owner dies"
     STOP = "surviving VMs stop after quorum loss"
@@ -43,7 +43,7 @@ class IncidentKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Incident:
-    """A kind of incident in a given cluster state. `up` is the number of hosts up before it, or 0 if irrelevant."""
+    """A kind of incident in a given cluster state. `up` is the number of hosts up beforehand, or 0 if irrelevant."""
 
     kind: IncidentKind
     up: int = 0
@@ -102,7 +102,7 @@ def _can_form_without_one_host(topology: Topology) -> bool:
 
 
 def incidents(topology: Topology) -> tuple[Incident, ...]:
-    """Return the incidents to measure: those that the topology's votes make possible."""
+    """Return the incidents to measure, which are those that can occur with the topology's votes."""
     found = [Incident(IncidentKind.BACK), Incident(IncidentKind.STALL), Incident(IncidentKind.ACCESS)]
     for up in range(topology.hosts, 1, -1):
         for leader in (False, True):
@@ -169,7 +169,7 @@ class _Measurement:
         self.world.run_for(self._random.randrange(2 * self._timing.detection))
 
     def _wait(self, done: Callable[[], bool], failure: str) -> None:
-        """Run until `done()` is true. Raises ModelMismatch with `failure` once every protocol timeout has passed."""
+        """Run until `done()` is true. Raises ModelMismatch with `failure` if all protocol timeouts expire first."""
         timing = self._timing
         waits = timing.detection + timing.regroup + timing.challenge + timing.guest_disk + timing.scsi
         limit = self.world.now + 4 * waits + 2 * timing.pending + timing.group_wait
@@ -204,13 +204,13 @@ class _Measurement:
         return [online[group] for group in sorted(groups)]
 
     def _victim(self) -> Machine:
-        """Return the host to fail: the leader, or the follower with the most VMs."""
+        """Return the host that should fail: the leader, or the follower with the most VMs."""
         if self._incident.leader:
             return self._leader()
         return max(self._others(), key=lambda machine: (len(machine.guests), machine.node))
 
     def _lose_hosts(self) -> None:
-        """Kill followers one at a time until the incident's initial number of hosts is up."""
+        """Kill followers one at a time until only as many hosts are up as the incident specifies."""
         for _ in range(self._topology.hosts - self._incident.up):
             self._others()[-1].kill()
             self._pause(SETTLED_S + self._topology.boot_s)

@@ -159,7 +159,7 @@ class Estimate:
 
 
 def nines(unavailability: float) -> float | None:
-    """Return the number of nines: 3.0 for 99.9 % availability, or None if no downtime was observed."""
+    """Return the number of nines (3.0 for 99.9 % availability), or None if no downtime was observed."""
     return -math.log10(unavailability) if unavailability > 0 else None
 
 

@@ -37,7 +37,7 @@ def load_pyplot() -> Any:
 
 @contextmanager
 def saved_figure(file: Path, size: tuple[float, float]) -> Iterator[Any]:
-    """Yield a figure of `size` inches and save it on exit. Raises PlottingUnavailable and OSError."""
+    """Yield a figure of `size` inches and save it on exit. Raises PlottingUnavailable or OSError."""
     plot = load_pyplot()
     # Keep text as text and omit dates and random ids, so that equal results give identical files.
     with plot.rc_context({"svg.fonttype": "none", "svg.hashsalt": "study", "font.size": 9}):
@@ -50,7 +50,7 @@ def saved_figure(file: Path, size: tuple[float, float]) -> Iterator[Any]:
 
 
 def draw(study: Study, results: Sequence[TopologyResult], file: Path) -> None:
-    """Save the plot in the format given by the suffix of `file`. Raises PlottingUnavailable and OSError."""
+    """Save the plot in the format given by the suffix of `file`. Raises PlottingUnavailable or OSError."""
     rows = len(results)
     with saved_figure(file, (11, 2.2 + 0.75 * rows)) as figure:
         grid = figure.add_gridspec(rows, 2, width_ratios=(3, 2))
@@ -90,7 +90,7 @@ def stacked_bars(
 
 
 def _histogram(figure: Any, place: Any, result: TopologyResult, first: Any, *, last: bool) -> Any:
-    """Draw incidents per year by duration, sharing axes with `first`. Return the axes to share next."""
+    """Draw incidents per year by duration, sharing axes with `first`. Return the axes for the next plot to share."""
     axes = figure.add_subplot(place, sharex=first, sharey=first)
     heights = [sum(result.estimate.histogram[cause][at] for cause in CAUSES) for at in range(len(BIN_NAMES))]
     axes.bar(BIN_NAMES, heights, color="#444444", width=0.7)

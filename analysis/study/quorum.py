@@ -103,7 +103,7 @@ class Membership:
         self._update_leader(node)
 
     def reach(self, nodes: set[NodeId]) -> None:
-        """Set the hosts that can reach the array, and with it the disk witness."""
+        """Set the hosts that can reach the array, and therefore the disk witness."""
         self._reaching = set(nodes)
         self._update_leader(NO_NODE)
 
@@ -149,7 +149,7 @@ class Membership:
         self.up.add(node)
 
     def try_form(self, waiting: set[NodeId]) -> bool:
-        """Form the cluster if possible, and return True if it formed. `waiting`: the hosts that were already up."""
+        """Form the cluster if possible, and return True if it formed. `waiting` has the hosts that were already up."""
         if self.leader != NO_NODE:
             return False
         self.leader = self._candidate(waiting)
@@ -168,7 +168,7 @@ class Membership:
     def _settle(self) -> None:
         for _ in range(MAX_STEPS):
             step = next_vote_change(self.configuration, self._electorate())
-            # A leader commits a new configuration only after a quorum of it has replied (decision 0009).
+            # A leader commits a new configuration only after a quorum of its voters has replied (decision 0009).
             if step is None or not self._is_quorum(step.configuration):
                 return
             self.configuration = step.configuration

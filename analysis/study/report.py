@@ -145,7 +145,7 @@ def replace_section(document: str, tables: str, marks: tuple[str, str] = (BEGIN,
 
 
 def as_json(study: Study, results: Sequence[TopologyResult]) -> dict[str, object]:
-    """Return the report as a JSON-serializable dict. Durations are in seconds; rates are per VM and year."""
+    """Return the report as a JSON-serializable dict. Durations are in seconds; rates are per VM per year."""
     return {
         "study": study.name,
         "years": study.years,

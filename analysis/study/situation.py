@@ -1,7 +1,7 @@
 """The quorum calculator: shows which nodes vote and whether the cluster survives a sequence of failures.
 
-It applies the cluster's own vote rules and needs no lab. A `Situation` is a cluster plus the steps applied to it;
-`Situation.code` encodes both for use in a URL.
+It applies the cluster's own vote rules and needs no lab. A `Situation` holds a cluster and the failures and repairs
+(steps) applied to it. `Situation.code` encodes both for use in a URL.
 """
 
 from __future__ import annotations
@@ -96,7 +96,7 @@ class Situation:
         return clone
 
     def state(self) -> Hashable:
-        """Return a key that is equal for two situations that will behave the same from now on."""
+        """Return a key that is equal for two `Situation` objects that will behave the same from now on."""
         return self._members.state(), frozenset(self._partitioned), self._witness_up
 
     def play(self, step: str) -> None:
@@ -235,7 +235,7 @@ class Situation:
 
 
 def replay(code: str) -> Situation:
-    """Rebuild a situation from the result of `Situation.code`."""
+    """Rebuild a `Situation` from the result of `Situation.code`."""
     head, *steps = code.split("_")
     situation = Situation(parse_setup(head))
     for step in steps[:200]:

@@ -13,17 +13,17 @@ from typing_extensions import TypedDict
 from .situation import Setup, Situation
 
 MAX_SITUATIONS: Final = 6_000
-"""Enough for every state of a four-node cluster. With five nodes, the states fewest steps away are kept."""
+"""Enough for every state of a four-node cluster. For five nodes, the states reachable in the fewest steps are kept."""
 MAX_TABLE_NODES: Final = 5
 """A larger cluster has too many combinations of simultaneous failures."""
 
 
 class TableEntry(TypedDict):
-    """One situation, in the compact form that the static page reads.
+    """One cluster state, in the compact form that the static page reads.
 
-    `seats` holds (state, votes, leads) for each node and `witness` holds (reachable, votes). `texts` holds the text
-    indexes of the verdict and the smallest loss. `steps` maps each applicable step to the index of the next situation,
-    of its description and of its consequences. Steps that lead outside the table are omitted.
+    `seats` holds (state, votes, leads) for each node, and `witness` holds (reachable, votes). `texts` holds the text
+    indexes of the results of `verdict` and `smallest_loss`. `steps` maps each applicable step to the index of the next
+    state and the text indexes of the step's description and consequences. Steps that leave the table are omitted.
     """
 
     seats: list[tuple[str, int, int]]
@@ -35,7 +35,7 @@ class TableEntry(TypedDict):
 
 @dataclass(slots=True)
 class Table:
-    """The precomputed situations of a cluster, starting with the healthy one. `texts` holds each sentence once."""
+    """The precomputed states of a cluster, starting with the healthy one. `texts` holds each sentence once."""
 
     setup: Setup
     entries: list[TableEntry] = field(default_factory=list)
@@ -43,7 +43,7 @@ class Table:
 
 
 def table(setup: Setup, limit: int = MAX_SITUATIONS) -> Table:
-    """Explore the cluster's situations breadth first, up to `limit` of them.
+    """Explore the cluster's states breadth first, up to `limit` of them.
 
     Takes several seconds. Raises ValueError if the cluster has more than `MAX_TABLE_NODES` nodes.
     """
@@ -94,7 +94,7 @@ def _entry(situation: Situation, steps: dict[str, tuple[int, int, list[int]]], n
 
 
 def _steps(situation: Situation) -> Iterator[str]:
-    """Yield every applicable step: single and multiple failures, returns, partitions and the witness."""
+    """Yield every applicable step: node failures and returns, partitions, and the witness failing or returning."""
     seats = situation.seats()
     here = [str(seat.node) for seat in seats if seat.reachable]
     yield from here

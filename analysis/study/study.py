@@ -48,8 +48,8 @@ def run(
 ) -> list[TopologyResult]:
     """Return one result per topology. Raises ModelMismatch or WorkersLost.
 
-    `seeds` is the number of simulator runs per incident. `progress` is called with a stage name, the jobs finished
-    and the total. `lost` is called with the jobs to retry after a worker dies.
+    `seeds` is the number of simulator runs per incident. `progress` is called with a stage name, the number of finished
+    jobs and the total number of jobs. `lost` is called with the jobs to retry after a worker dies.
     """
     topologies, first = study.topologies, study.seed * 1000
     jobs = [_MeasureJob(t, incident, range(first, first + seeds)) for t in topologies for incident in incidents(t)]

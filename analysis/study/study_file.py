@@ -231,7 +231,7 @@ def _duration(table: Table, key: str, mean_s: float) -> RandomDuration:
     if distribution is Distribution.WEIBULL and shape_key not in table:
         table.error(key, f"{shape_key} is missing", "Weibull needs a shape (1 is exponential)")
     elif distribution is not Distribution.WEIBULL and shape_key in table:
-        table.error(shape_key, f'{shape_key} requires {key} = "weibull"', "set that or remove the shape")
+        table.error(shape_key, f'{shape_key} requires {key} = "weibull"', "add that setting or remove the shape")
     return RandomDuration(mean_s, distribution, table.get(shape_key))
 
 

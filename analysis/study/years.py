@@ -52,7 +52,7 @@ class Vm:
         self.epoch = 0
         self.boot = 0
         self.stalled_since: float | None = None
-        """When the owner lost the array, if the guest is still waiting for its disk."""
+        """The time at which the owner lost access to the array, if the guest is still waiting for its disk."""
 
 
 class ClusterModel(Simulation[Component]):

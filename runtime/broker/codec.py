@@ -10,7 +10,7 @@ from enum import IntEnum
 MAX_PACKET_BYTES = 64 * 1024
 """The largest accepted packet. A heartbeat is about 200 bytes and a status message under 4 KiB."""
 MAX_FILTERS_PER_PACKET = 64
-"""The limit for one SUBSCRIBE. A node sends three filters."""
+"""The maximum number of filters in one SUBSCRIBE. A node sends three."""
 _MAX_HEADER_BYTES = 5
 _PROTOCOL_NAME = b"\x00\x04MQTT"
 PROTOCOL_LEVEL = 4

@@ -14,11 +14,11 @@ from .codec import ConnectCode, Malformed, Publish
 MAX_SESSIONS = 1024
 """A 64-node lab with observers and probes needs fewer than 200 connections."""
 MAX_SUBSCRIPTIONS = 128
-"""Per session. A node needs three."""
+"""The limit per session. A node needs three subscriptions."""
 MAX_RETAINED = 8192
-"""Enough for 64 nodes with two topics each and 100 VMs each."""
+"""Enough for 64 nodes, each with two topics and 100 VMs."""
 MAX_UNACKNOWLEDGED = 1000
-"""QoS 1 messages in flight to one client; further ones are dropped. Mosquitto has the same default."""
+"""The limit on QoS 1 messages in flight to one client; further ones are dropped. Mosquitto has the same default."""
 MAX_CLIENT_ID_CHARS = 256
 _MAX_ROUTES = 4096
 """The size of the topic-to-subscribers cache. It is cleared when full."""
@@ -146,7 +146,7 @@ class Broker:
             self.publish(session.will)
 
     def publish(self, message: Publish) -> None:
-        """Store a retained message, and deliver it once per subscriber at the lower of the two QoS levels."""
+        """Deliver a message once per subscriber, at the lower of the two QoS levels, and retain it if requested."""
         self.counters.received += 1
         if message.retain:
             self._retain(message)
@@ -158,7 +158,7 @@ class Broker:
                 self._deliver_once(session, replace(message, retain=False))
 
     def _deliver_once(self, session: Session, message: Publish) -> None:
-        """Deliver with QoS 1. "At least once" holds only while the connection lasts."""
+        """Deliver a message with QoS 1. The at-least-once guarantee holds only while the connection lasts."""
         packet_id = session.next_packet_id()
         if packet_id is None:
             self._count(session, False)

@@ -61,7 +61,7 @@ def mosquitto_config(port: int, bind: str) -> str:
     """Return a Mosquitto 2.0 configuration that runs as the current user.
 
     When started by root, Mosquitto would otherwise switch users. That would clear its parent-death signal (see
-    `parent`) and cost it access to a private log file.
+    `parent`) and prevent it from writing to a private log file.
     """
     account = pwd.getpwuid(os.geteuid()).pw_name
     lines = (

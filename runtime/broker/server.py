@@ -1,8 +1,8 @@
 """The embedded broker's sockets and timers.
 
 Each client's `Connection` decodes packets for `core` and sends its output. A client is disconnected if it sends no
-CONNECT in time or is silent for 1.5 times its keepalive [MQTT 3.1.2.10]. A client that does not read first loses
-messages and then its connection.
+CONNECT in time or is silent for 1.5 times its keepalive [MQTT 3.1.2.10]. If a client stops reading, its messages
+are dropped, and eventually it is disconnected.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from .core import Broker, Session
 CONNECT_TIMEOUT_S = 5.0
 """A connection that sends no CONNECT within this time is closed."""
 DROP_ABOVE_BYTES = 256 * 1024
-"""Messages to a client are dropped while it has more unsent bytes than this, about a thousand heartbeats.
+"""Messages to a client are dropped while its unsent data exceeds this size (about a thousand heartbeats).
 
-A late reader, such as a frozen node, has no use for any but the newest.
+A client that has fallen behind, such as a frozen node, needs only the newest heartbeats.
 """
 CLOSE_ABOVE_BYTES = 1024 * 1024
-"""A client with more unsent bytes than this is disconnected. It must be sending requests without reading replies."""
+"""A client is disconnected if its unsent data exceeds this size, which means that it does not read its replies."""
 LISTEN_BACKLOG = 256
-"""All nodes reconnect at the same moment after a broker restart."""
+"""The backlog is large because all nodes reconnect at the same moment after a broker restart."""
 
 Note = Callable[[str, str], None]
 """A logging callback, `note(text, subject)`. The subject is a client identifier or an address."""
@@ -192,7 +192,7 @@ class Server:
         return port
 
     async def close(self) -> None:
-        """Stop listening and disconnect all clients. Their wills reach no subscriber."""
+        """Stop listening and disconnect all clients, without delivering their wills."""
         self._server.close()
         for connection in tuple(self._connections):
             connection.close("broker is shutting down")

@@ -3,8 +3,8 @@
 An array identifies an initiator port by initiator name and ISID. Because a path always has the same ISID, its
 registrations survive a restart of the node, and a new login replaces the path's previous session.
 
-A guest node can run twice at the same time: in its VM, and as a stale copy on a host that has lost the VM. Each run of
-the VM therefore gets its own ISIDs. Otherwise the stale copy could write under its successor's registration.
+Two instances of a guest node can exist at once: the current one, and a stale copy on a host that no longer owns its VM.
+Each instance therefore gets its own ISIDs. Otherwise the stale copy could write under its successor's registration.
 """
 
 from __future__ import annotations
@@ -30,7 +30,7 @@ def is_encodable(path: str) -> bool:
 def isid_of(path: PathName, run: int = 0) -> bytes:
     """Return the ISID of a path whose name satisfies `is_encodable`.
 
-    `run` numbers the run of a guest node's VM, and is 0 for a host. A guest node's path name must be one character.
+    `run` is the instance number of a guest node's VM, or 0 for a host. A guest node's path name must be one character.
     """
     assert is_encodable(path), "the path name does not fit in an ISID"
     assert not run or len(path) == 1, "a guest node's path name must be one character"
@@ -63,12 +63,12 @@ def port_name(path: PathName, run: int) -> PathName:
 
 
 def path_of_port(port: PathName) -> PathName:
-    """Return the path name for one of the array's port names. A port that is not a node's is returned unchanged."""
+    """Return the path name for one of the array's port names. Ports that do not belong to a node are returned as is."""
     return parse_port(port)[0]
 
 
 def parse_port(port: PathName) -> tuple[PathName, int]:
-    """Return the path name and VM run for one of the array's port names, or (port, 0) if it is not a node's."""
+    """Return the path name and VM instance number for a node's port name, or (port, 0) for any other port."""
     found = _PORT.fullmatch(port)
     if found is None:
         path, _, run = port.partition("@")

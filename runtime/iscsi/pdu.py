@@ -75,7 +75,7 @@ class Framer:
         self.header_digest = False
         self.data_digest = False
         self.parts: list[bytes] = []
-        """The bytes received so far of an incomplete PDU."""
+        """The part of an incomplete PDU that has been received so far."""
         self._waiting = 0
         self._wanted = BHS
 

@@ -1,7 +1,7 @@
 """Keeps the clients of a server from using up its file descriptors or locking out other clients.
 
 A server that is full closes its least recently used idle connection to make room for a new one, as nginx does. It
-refuses the new connection only if every other one is busy.
+refuses the new connection only if all existing connections are busy.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ _LINGER_RESET: Final = struct.pack("ii", 1, 0)
 
 
 def raise_open_file_limit() -> int:
-    """Raise the soft limit on open files to the hard limit (at most MAX_OPEN_FILES) and return the usable number."""
+    """Raise the soft limit on open files to the hard limit (at most MAX_OPEN_FILES) and return the resulting limit."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     wanted = MAX_OPEN_FILES if hard == resource.RLIM_INFINITY else min(hard, MAX_OPEN_FILES)
     if soft != resource.RLIM_INFINITY and soft < wanted:
@@ -33,7 +33,7 @@ def raise_open_file_limit() -> int:
 
 
 def enable_keepalive(server: asyncio.Server) -> None:
-    """Make the kernel end a connection about 90 s after its client vanished without closing it.
+    """Make the kernel drop a connection about 90 s after its client disappears without closing it.
 
     Accepted sockets inherit the options. The kernel of a frozen client still replies, so its connection stays open.
     """
@@ -45,7 +45,7 @@ def enable_keepalive(server: asyncio.Server) -> None:
 
 
 def reset(transport: asyncio.BaseTransport) -> None:
-    """Close with a TCP RST, so that the peer cannot mistake it for the end of a complete reply."""
+    """Close the connection with a TCP RST, so that the peer cannot mistake it for the end of a complete reply."""
     sock = transport.get_extra_info("socket")
     if sock is not None:
         with contextlib.suppress(OSError):
@@ -65,10 +65,10 @@ class Evictable(Protocol):
 
 
 class ConnectionLimit:
-    """The open connections of one or more listeners, at most `total` and at most `per_listener` for each.
+    """Limits the open connections of one or more listeners to `total` overall and `per_listener` for each listener.
 
-    When `total` is reached, the listener with the most connections loses one, so a flood on one listener does not
-    disturb the others. A listener is any hashable value.
+    When `total` is reached, a connection is evicted from the listener that has the most, so a flood on one listener
+    does not affect the others. A listener is identified by any hashable value.
     """
 
     def __init__(self, total: int, per_listener: int | None = None) -> None:
@@ -96,7 +96,7 @@ class ConnectionLimit:
             self._open[listener].move_to_end(connection)
 
     def release(self, connection: Evictable, listener: Hashable = None) -> None:
-        """Stop counting a connection. Do nothing if it was refused, evicted or released before."""
+        """Stop counting a connection. Do nothing if it was already refused, evicted or released."""
         if connection in self._open.get(listener, ()):
             del self._open[listener][connection]
             self._count -= 1

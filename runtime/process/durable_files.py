@@ -23,8 +23,8 @@ def boot_id() -> str:
 def write(path: Path, content: bytes, mode: int = 0o600, power_loss_safe: bool = True) -> None:
     """Replace the file atomically and durably. Raises OSError, leaving the old content intact.
 
-    Without `power_loss_safe` nothing is synced, so the update survives only a process crash. Only one writer may use a
-    path at a time, because they would share the temporary file.
+    If `power_loss_safe` is false, nothing is synced, so the update survives only a process crash. Only one writer may
+    use a path at a time, because concurrent writers would share the temporary file.
     """
     temporary = path.with_name(path.name + _TEMPORARY)
     fd = os.open(temporary, os.O_WRONLY | os.O_CREAT | os.O_TRUNC | os.O_CLOEXEC, mode)
@@ -44,7 +44,7 @@ def write(path: Path, content: bytes, mode: int = 0o600, power_loss_safe: bool =
 
 
 def write_text(path: Path, text: str, mode: int = 0o600) -> None:
-    """Like `write`, for UTF-8 text."""
+    """Write UTF-8 text in the same way as `write`."""
     write(path, text.encode(), mode)
 
 

@@ -1,7 +1,7 @@
 """Starts Python programs by forking a process that has already imported their modules.
 
-All nodes of a lab import the same modules, which costs half a second and 50 MB each. Forked nodes start in milliseconds
-and share that memory. `ForkServer` is the launcher's side; run as a program, this module is the server.
+All nodes of a lab import the same modules, which costs half a second and 50 MB per node. Forked nodes start in
+milliseconds and share that memory. The launcher uses `ForkServer`, which runs this module as the server.
 
 A forked program becomes a direct child of the launcher: the server forks twice, the intermediate process exits, and the
 launcher adopts the orphan (PR_SET_CHILD_SUBREAPER). This works only on Linux; elsewhere programs are started normally.
@@ -55,7 +55,7 @@ class Forked:
         if self.returncode is None:
             try:
                 pid, status = os.waitpid(self.pid, flags)
-            except ChildProcessError:  # this process was itself forked, so that one is not its child
+            except ChildProcessError:  # this process was itself forked, so the program is not its child
                 pid, status = self.pid, 0
             if pid:
                 self.returncode = os.waitstatus_to_exitcode(status)
@@ -127,7 +127,7 @@ _servers = 0
 
 
 def _adopt(delta: int) -> None:
-    """Adjust the number of open servers. This process is a subreaper while it is positive."""
+    """Adjust the number of open servers. This process acts as a subreaper while any server is open."""
     global _servers
     if sys.platform != "linux":
         raise OSError("the fork server requires Linux")
@@ -176,7 +176,7 @@ def _serve(launcher: socket.socket) -> dict[str, Any] | None:
                 os._exit(0)
             os.close(adopting)
             os.read(adopted, 1)  # end of file means that the launcher has adopted this process
-            for fd in (reading, writing, adopted, launcher.detach()):  # the program may need these numbers
+            for fd in (reading, writing, adopted, launcher.detach()):  # free these numbers for the program
                 os.close(fd)
             _set_up_child(fds, request["fds"])
             return request

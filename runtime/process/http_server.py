@@ -1,4 +1,4 @@
-"""aiohttp servers with a connection limit, an idle timeout, and replies to clients that half-close."""
+"""aiohttp servers that limit connections, time out idle ones, and still reply to clients that half-close."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ class HttpConnection(web.RequestHandler):
         self._limit = limit
         self._reply_count = 0
         self._half_closed = False
-        self._socket_transport: asyncio.BaseTransport | None = None  # aiohttp forgets its own before it is closed
+        self._socket_transport: asyncio.BaseTransport | None = None  # aiohttp drops its reference too early
 
     @property
     def busy(self) -> bool:
@@ -55,7 +55,7 @@ class HttpConnection(web.RequestHandler):
     async def finish_response(
         self, request: web.BaseRequest, resp: web.StreamResponse, start_time: float | None
     ) -> tuple[web.StreamResponse, bool]:
-        self._reply_count += 1  # before the write: a client that never reads must stay evictable
+        self._reply_count += 1  # counted before the write, so that a client that never reads can be evicted
         self._limit.touch(self, self._server)
         result = await super().finish_response(request, resp, start_time)
         if self._half_closed and not self.busy:

@@ -1,4 +1,4 @@
-"""Bounds the size of log files. A log that reaches the limit continues empty, and `NAME.1` holds the older part."""
+"""Limits the size of log files. When a log reaches the limit, its contents are moved to `NAME.1`."""
 
 from __future__ import annotations
 

@@ -33,7 +33,7 @@ def _without(package: str) -> Iterator[None]:
         del sys.modules[package]
 
 
-with _without("rich"):  # structlog would import it for unused colours, adding a tenth to a node's startup time
+with _without("rich"):  # structlog would import it for colours that we never use, slowing startup by 10 %
     import structlog
     from structlog.contextvars import bind_contextvars
     from structlog.typing import EventDict, FilteringBoundLogger, WrappedLogger
@@ -64,9 +64,10 @@ def configure(
     file: Path | None = None,
     level: Level = "info",
 ) -> Logger:
-    """Set up logging for this process and return its logger. `file` is appended to and rotated (None: standard error).
+    """Set up logging for this process and return its logger.
 
-    Each line is written immediately, so SIGKILL loses none. Raises OSError if the file cannot be opened.
+    Lines are appended to `file`, which is rotated, or go to standard error if it is None. Each line is written
+    immediately, so none is lost on SIGKILL. Raises OSError if the file cannot be opened.
     """
     stream: TextIO = sys.stderr if file is None else _RotatingFile(file)
     structlog.configure(
@@ -103,8 +104,8 @@ def _stamp(_: WrappedLogger, __: str, event: EventDict) -> EventDict:
 class OncePerSender:
     """Rate-limited logging of invalid messages, per sender and kind.
 
-    A message is logged the first time and at every power of ten, so a flood is visible without filling the disk.
-    Senders can invent names, so beyond `max_senders` they are counted together as "(others)".
+    A message is logged on its 1st, 10th, 100th (and so on) occurrence, so a flood is visible without filling the disk.
+    Senders can invent names, so any senders beyond the first `max_senders` are counted together as "(others)".
     """
 
     OTHERS = "(others)"

@@ -103,7 +103,7 @@ def factory(loop: Loop) -> Callable[[], asyncio.AbstractEventLoop] | None:
 def run(main: Coroutine[Any, Any, T], loop: Loop = "auto") -> T:
     """Run `main` on a new loop and return its result, like `asyncio.run`.
 
-    Objects loaded so far are permanent, so they are first excluded from garbage collection.
+    Objects loaded before this call live until the process exits, so they are excluded from garbage collection.
     """
     gc.freeze()
     with asyncio.Runner(loop_factory=factory(loop)) as runner:

@@ -1,7 +1,7 @@
-"""Decides whether an HTTP request was made by a page of another site.
+"""Detects HTTP requests made by a web page from another site.
 
-A browser lets any page send a POST or open a WebSocket to a loopback port. It names that page in the `Origin` header
-(RFC 6454). Other clients, such as curl, send no such header.
+A browser lets any page send a POST or open a WebSocket to a loopback port, but it identifies the page in the `Origin`
+header (RFC 6454). Other clients, such as curl, do not send this header.
 """
 
 import ipaddress
@@ -13,10 +13,10 @@ REFUSAL: Final = "requests from pages of another origin are refused"
 
 
 def is_foreign(origin: str | None, host: str | None, names: Collection[str] | None = ("localhost",)) -> bool:
-    """Return True unless a request has no `Origin` header or comes from a page of the server itself.
+    """Return True if a request has an `Origin` header that does not refer to this server.
 
-    `origin` and `host` are the request's headers. Both can match after DNS rebinding, so the host must also be an IP
-    address or one of `names`. Pass None if the caller has checked the host name already.
+    `origin` and `host` are the request's headers. DNS rebinding can make the two match, so the host must also be an IP
+    address or one of `names`. Pass None for `names` if the caller has already checked the host name.
     """
     if origin is None:
         return False

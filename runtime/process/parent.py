@@ -1,6 +1,6 @@
 """Ties a child process to its parent, so that it exits when the parent does, even after SIGKILL.
 
-A tied process calls `tie` first thing. `--die-with-parent PID` has the Linux kernel send SIGKILL when the parent dies
+A tied process calls `tie` at startup. `--die-with-parent PID` makes the Linux kernel send SIGKILL when the parent dies
 (PR_SET_PDEATHSIG). `--parent-fd FD` is portable: the parent holds the write end of a pipe, and the child exits at end
 of file. A lab that should outlive its orchestrator uses neither.
 
@@ -103,7 +103,7 @@ def tied(program: Sequence[str], parent_pid: int | None = None) -> list[str]:
 
 
 def main(arguments: Sequence[str] | None = None) -> int:
-    """Exec the program. Returns an exit status only if that fails."""
+    """Exec the program. Return an exit status only if that fails."""
     parser = argparse.ArgumentParser(
         prog="hvc --module runtime.process.parent", description="Tie a program to its parent."
     )

@@ -1,7 +1,7 @@
 """Finds free loopback ports, and the process that holds a busy one.
 
 Nothing here opens a connection. Holders are looked up in /proc, which shows only the current user's processes unless
-that user is root. In all other cases the holder is reported as unknown.
+that user is root. A holder that is not visible there is reported as unknown.
 """
 
 import contextlib
@@ -120,7 +120,7 @@ def busy(address: str, port: int) -> PortBusy:
 def holder(port: int, address: str | None = None) -> Holder | None:
     """Return the process that listens on a TCP port, or None if there is none or it cannot be identified.
 
-    With `address`, consider only listeners that conflict with a bind to it: the same address or a wildcard.
+    If `address` is given, consider only listeners on that address or on a wildcard address.
     """
     if not sys.platform.startswith("linux"):
         return None

@@ -91,8 +91,8 @@ def announce(
 class Announcement:
     """The parent's end of the readiness pipe. Always close it.
 
-    Start the child with `pass_fds=(a.fd,)` and `a.arguments()`, call `started()` so that the child has the only write
-    end, and then `await a.wait(...)`.
+    Start the child with `pass_fds=(a.fd,)` and `a.arguments()`, call `started()` so that only the child holds the
+    write end, and then `await a.wait(...)`.
     """
 
     def __init__(self) -> None:

@@ -1,7 +1,8 @@
 """Checks the files of a SQLite database before SQLite opens them.
 
-SQLite treats an empty file as a new database and deletes its write-ahead log. It treats a missing or short log as an
-older state, and closing a connection rewrites the database. Damage must therefore be found before the first connection.
+SQLite treats an empty file as a new database and deletes its write-ahead log. If the log is missing or truncated,
+SQLite silently falls back to an older state, and it rewrites the database when the connection closes. Damage must
+therefore be detected before the first connection is opened.
 
 Sources: https://sqlite.org/fileformat2.html (sections 1.3 and 4.1) and https://sqlite.org/walformat.html (2.1).
 """
@@ -20,10 +21,10 @@ _FRAME_HEADER_BYTES: Final = 24
 
 
 def find_damage(path: Path, version: int) -> str | None:
-    """Return what is wrong with the database at `path`, or None if SQLite may open it. Changes no file.
+    """Return what is wrong with the database at `path`, or None if SQLite may open it. No file is modified.
 
-    `version` is the expected `PRAGMA user_version`. A stored 0 passes, because the value may still be in the log.
-    Raises OSError if a file cannot be read.
+    `version` is the expected `PRAGMA user_version`. A stored version of 0 is accepted, because the real value may still
+    be in the write-ahead log. Raises OSError if a file cannot be read.
     """
     header, size = _head(path, _HEADER.size)
     if not size:
@@ -36,7 +37,8 @@ def find_damage(path: Path, version: int) -> str | None:
     log = path.with_name(f"{path.name}-wal")
     log_header, log_size = _head(log, _LOG_HEADER.size)
     page_bytes = 65_536 if page_bytes <= 1 else page_bytes
-    # A kill during a checkpoint can leave the file shorter than its header states; the log then has the other pages.
+    # A process killed during a checkpoint can leave the file shorter than its header states. The missing pages are then
+    # in the log.
     if size < pages * page_bytes and not _logged(log, log_size, page_bytes, range(size // page_bytes + 1, pages + 1)):
         return f"the file is truncated ({size} of {pages * page_bytes} bytes)"
     frames, salt = _pending_frames(path.with_name(f"{path.name}-shm"))
@@ -46,7 +48,7 @@ def find_damage(path: Path, version: int) -> str | None:
     ):
         return (
             f"its write-ahead log {log.name} is missing or damaged, so the latest changes are lost "
-            f"(removing {path.name}-shm accepts the older state)"
+            f"(remove {path.name}-shm to accept the older state)"
         )
     return None
 
@@ -64,7 +66,10 @@ def _logged(log: Path, size: int, page_bytes: int, pages: range) -> bool:
 
 
 def _pending_frames(index: Path) -> tuple[int, bytes]:
-    """Return the frame count and salt that the log must have; 0 frames if the index is unusable or nothing is due."""
+    """Return the frame count and salt expected in the log.
+
+    The count is 0 if the index is unusable or all frames have been checkpointed.
+    """
     wanted = 2 * _INDEX.size + _CHECKPOINTED.size
     data, _ = _head(index, wanted)
     if len(data) < wanted or data[: _INDEX.size] != data[_INDEX.size : 2 * _INDEX.size]:

@@ -1,7 +1,7 @@
 """The termination message of a process: one line that explains why it exited, shown by `hvc status`.
 
-A log cannot serve this purpose, because a full disk also loses the last log line. The parent therefore fills a small
-file in advance, and the child maps it at startup. Writing the message then needs no disk space and no file descriptor.
+A log cannot serve this purpose, because its last line is lost if the disk is full. The parent therefore preallocates a
+small file, and the child maps it at startup. Writing the message then needs no disk space or file descriptor.
 """
 
 import argparse
@@ -39,7 +39,7 @@ def add_argument(parser: argparse.ArgumentParser) -> None:
 
 
 def install(path: Path | None) -> None:
-    """Map the file made by `prepare`, and report uncaught exceptions to it. Does nothing for None. Raises OSError."""
+    """Map the file created by `prepare`, if `path` is given, and report uncaught exceptions to it. Raises OSError."""
     global _file
     if path is None:
         return
@@ -55,7 +55,7 @@ def install(path: Path | None) -> None:
 
 
 def report(reason: str | BaseException) -> None:
-    """Record why this process is about to exit. The first reason is kept, because later errors follow from it."""
+    """Record why this process is about to exit. Only the first reason is kept, because it causes any later errors."""
     if _file is None or _file[0]:
         return
     while isinstance(reason, BaseExceptionGroup):

@@ -15,7 +15,7 @@ import grpc
 import grpc.aio
 
 MAX_MESSAGE_BYTES = 4 * 1024 * 1024
-"""The limit in both directions, and gRPC's default for receiving.
+"""The message size limit in both directions. It equals gRPC's default limit for received messages.
 
 SCSI transfers and snapshot chunks are at most 1 MiB, so this leaves room for envelopes.
 """
@@ -36,7 +36,7 @@ two minutes, regardless of options), or waiting on an address that the peer no l
 """
 KEEPALIVE_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
-"""Detects dead idle connections. Heartbeats detect dead nodes much sooner."""
+"""The keepalive timeout, which detects dead idle connections. Heartbeats detect dead nodes much sooner."""
 
 LIMITS: list[tuple[str, int]] = [
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
@@ -135,7 +135,7 @@ async def unary(
 
 
 class Caller(Generic[StubT]):
-    """A long-lived client for one peer. It replaces its channel after each RENEW_AFTER_S without a reply.
+    """A long-lived client for one peer. It replaces its channel whenever RENEW_AFTER_S passes without a reply.
 
     `stub` builds a stub from a channel. Close the client with `await caller.close()`.
     """
@@ -154,7 +154,7 @@ class Caller(Generic[StubT]):
         request: RequestT,
         deadline_s: float,
     ) -> CallResult[ReplyT]:
-        """Like the module's `unary`. `method` selects the method from the current stub."""
+        """Make a call as the module-level `unary` does. `method` selects the method from the current stub."""
         now = time.monotonic()
         if self._silent_since is None:
             self._silent_since = now

@@ -45,9 +45,9 @@ from model.storage.scsi import (
 )
 
 PROTOCOL_VERSION: Final = 1
-"""Incremented when an old initiator could misinterpret a new array. Adding fields does not require it."""
+"""Incremented when an old initiator could misinterpret a new array. Adding fields does not require a new version."""
 MAX_TRANSFER_BYTES: Final = MAX_TRANSFER_BLOCKS * BLOCK_BYTES
-MAX_BATCH_BYTES: Final = 2 * 1024 * 1024  # data per message; one more command still fits in 4 MiB
+MAX_BATCH_BYTES: Final = 2 * 1024 * 1024  # data per message; leaves room for one more command within 4 MiB
 MAX_BATCH_COMMANDS: Final = 256  # limits how long one message occupies the receiver's event loop
 
 INVALID_OPCODE: Final = Result(Status.CHECK_CONDITION, Sense(SenseKey.ILLEGAL_REQUEST, 0x20, 0x00))

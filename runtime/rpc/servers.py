@@ -12,7 +12,7 @@ from runtime.process import ports
 from .channels import KEEPALIVE_MS, LIMITS, target
 
 MAX_CONCURRENT_STREAMS = 1_024
-"""Per connection. 64 nodes with one stream per path and a few calls each need far fewer."""
+"""The limit per connection. Even 64 nodes, each with one stream per path and a few calls, need far fewer streams."""
 SERVER_GRACE_S = 0.5
 """How long running calls may continue during a graceful stop."""
 _SERVER_OPTIONS: list[tuple[str, int]] = [

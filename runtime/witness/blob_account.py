@@ -22,7 +22,7 @@ VERSION: Final = "2021-08-06"
 """The REST API version. It is old enough for all current services and emulators."""
 SCHEME: Final = "SharedKey"
 CLOCK_SKEW_S: Final = 900
-"""Requests whose date is further off than this are rejected."""
+"""A request is rejected if its date differs from the server's clock by more than this."""
 _SIGNED: Final = (
     *("content-encoding", "content-language", "content-length", "content-md5", "content-type", "date"),
     *("if-modified-since", "if-match", "if-none-match", "if-unmodified-since", "range"),

@@ -74,7 +74,10 @@ def prepare(directory: Path, cluster_id: str) -> None:
 
 @contextmanager
 def _locked(path: Path, deadline_s: float) -> Iterator[None]:
-    """Hold an exclusive flock. Network file systems forward it, and it is released if its holder dies."""
+    """Hold an exclusive flock, which is released if its holder dies.
+
+    Network file systems pass the lock on to the server.
+    """
     end = time.monotonic() + deadline_s
     lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
     try:

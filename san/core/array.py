@@ -91,7 +91,7 @@ class Array:
         removable: frozenset[LunId] = frozenset(),
         ptpl: bool = True,
     ) -> None:
-        """`thick` lists the fully provisioned LUNs, and `removable` those with a removable medium.
+        """Create the array. `thick` lists the fully provisioned LUNs, and `removable` those with a removable medium.
 
         `ptpl` enables persistence through power loss; without it, commands that set APTPL are rejected.
         """

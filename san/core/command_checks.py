@@ -1,4 +1,4 @@
-"""Limits and range checks for SCSI commands, and their names in the journal."""
+"""Limits and range checks for SCSI commands, and the command names used in the journal."""
 
 from __future__ import annotations
 

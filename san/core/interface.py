@@ -18,8 +18,8 @@ from model.values import value
 class Login:
     """A nexus logs in. `session` is a number that the driver never reuses while the array runs.
 
-    This reinstates any older session of the same nexus (RFC 7143 6.3.5): its later commands are neither executed nor
-    answered. `max_blocks` is the largest transfer allowed in one command.
+    The login replaces any older session of the same nexus (session reinstatement, RFC 7143 6.3.5), and further commands
+    on that session are neither executed nor answered. `max_blocks` is the largest transfer allowed in one command.
     """
 
     nexus: Nexus
@@ -54,7 +54,7 @@ class BlocksRead:
 
 @value
 class BlocksMapped:
-    """The result of `MapBlocks`: a run of `blocks` blocks that are all mapped or all unmapped."""
+    """The result of `MapBlocks`: the next `blocks` blocks are either all mapped or all unmapped."""
 
     token: int
     blocks: int
@@ -89,7 +89,7 @@ class ResizeLun:
 
 @value
 class DeleteLun:
-    """Delete a LUN and its data. Refused while it has registrations, unless `force` is set."""
+    """Delete a LUN and its data. The request is refused if the LUN has registrations, unless `force` is set."""
 
     request: int
     lun: LunId
@@ -98,7 +98,7 @@ class DeleteLun:
 
 @value
 class Mask:
-    """Hide a LUN from an initiator. Its registrations remain until they are cleared or preempted."""
+    """Hide a LUN from an initiator. The initiator's registrations remain until they are cleared or preempted."""
 
     request: int
     lun: LunId
@@ -122,7 +122,7 @@ Event: TypeAlias = Login | Logout | CommandReceived | BlocksRead | BlocksMapped 
 class LunImage:
     """The state of one LUN, excluding its blocks. A saved image has registrations only if APTPL is active.
 
-    `initiators` are the sorted names for which the LUN is unmasked. `registrations` are sorted by nexus. `type` is None
+    `initiators` are the sorted names that have access to the LUN. `registrations` are sorted by nexus. `type` is None
     if there is no reservation; `holder` is None in that case and for the two all-registrants types.
     """
 
@@ -187,7 +187,7 @@ class DiscardBlocks:
 
 @value
 class WriteBlocks:
-    """Write whole blocks at `lba`. With `durable`, they must be on the medium before the response is sent."""
+    """Write whole blocks at `lba`. If `durable` is set, they must reach the medium before the response is sent."""
 
     lun: LunId
     lba: int
@@ -217,7 +217,7 @@ class FillBlocks:
 
 @value
 class MapBlocks:
-    """Measure the mapped or unmapped run at `lba`. The driver must deliver `BlocksMapped` before any other event."""
+    """Measure the mapped or unmapped extent at `lba`. The driver must deliver `BlocksMapped` before any other event."""
 
     token: int
     lun: LunId

@@ -119,7 +119,7 @@ class LogicalUnit:
         return initiator in self.initiators or EVERYONE in self.initiators
 
     def on_nexus_loss(self, nexus: Nexus) -> None:
-        """Handle I_T nexus loss: release the nexus's RESERVE (6) and its prevention of medium removal."""
+        """Handle I_T nexus loss: release the nexus's RESERVE (6) reservation and its lock on the medium."""
         self.prevented_by.discard(nexus)
         if self.reserved_by == nexus:
             self.reserved_by = None

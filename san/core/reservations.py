@@ -1,11 +1,11 @@
-"""Registrations and the one persistent reservation of a logical unit (SPC-4 5.13), and what each nexus may do under it.
+"""The registrations and persistent reservation of a logical unit (SPC-4 5.13), and the access they grant each nexus.
 
-A persistent reservation always has at least one registered holder, and every change of it happens here. The APTPL bit
-of the last REGISTER alone decides whether registrations and reservation outlive a loss of power (SPC-4 5.13.5).
-PRgeneration never does: it counts from zero after each power on.
+A persistent reservation always has at least one registered holder, and only this module changes it. The APTPL bit of
+the most recent REGISTER determines whether the registrations and the reservation survive a power loss (SPC-4 5.13.5).
+PRgeneration never survives one: it restarts from zero at each power on.
 
-The rules are tables: SPC-4 tables 65 and 66, and SBC-3 table 13. A command has an access class, a nexus has a rank, and
-the type of the reservation says which rank an access class needs.
+The access rules follow SPC-4 tables 65 and 66, and SBC-3 table 13. Each command has an access class and each nexus has
+a rank. The reservation type determines the rank that each access class requires.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ from .interface import LunImage
 
 
 class Rank(IntEnum):
-    """What a nexus is to a persistent reservation; a higher rank may do all that a lower one may."""
+    """The standing of a nexus under a persistent reservation. A higher rank may do everything that a lower one may."""
 
     UNREGISTERED = 0
     REGISTERED = 1
@@ -66,10 +66,10 @@ class Rank(IntEnum):
 
 
 class Access(IntEnum):
-    """What a command wants from the logical unit, as far as reservations care. Values index `NEEDED` rows."""
+    """The kind of access that a command needs, for reservation checks. The values index the rows of `NEEDED`."""
 
     ALWAYS = 0
-    """Allowed under any reservation: queries the unit, not its data."""
+    """Queries the unit rather than its data, and is allowed under any reservation."""
     READS = 1
     """Reads the medium. Exclusive access denies this to other nexuses; write exclusive does not."""
     WRITES = 2
@@ -97,7 +97,7 @@ COMMAND_ACCESS: Final[dict[type[DeviceCommand], Access]] = {
     ReserveUnit: Access.ALWAYS,
     ReleaseUnit: Access.ALWAYS,
 }
-"""Commands whose type determines their access class. For the others it depends on a service action or field."""
+"""Commands whose type determines their access class. For other commands, a service action or field determines it."""
 
 ASKING: Final[dict[Topic, Access]] = {
     Topic.INQUIRY: Access.ALWAYS,
@@ -137,17 +137,17 @@ NEEDED: Final[dict[ReservationType, tuple[Rank, ...]]] = {
     ReservationType.WRITE_EXCLUSIVE_ALL_REGISTRANTS: (_ANY, _ANY, _REG, _REG, _HOLD),
     ReservationType.EXCLUSIVE_ACCESS_ALL_REGISTRANTS: (_ANY, _REG, _REG, _REG, _HOLD),
 }
-"""The lowest rank that gets no RESERVATION CONFLICT, by reservation type and access class."""
+"""The lowest rank that does not get RESERVATION CONFLICT, by reservation type and access class."""
 
 ALL_REGISTRANTS: Final = frozenset(
     (ReservationType.WRITE_EXCLUSIVE_ALL_REGISTRANTS, ReservationType.EXCLUSIVE_ACCESS_ALL_REGISTRANTS)
 )
-"""Types that every registered nexus holds (SPC-4 5.13.10)."""
+"""Reservation types for which every registered nexus is a holder (SPC-4 5.13.10)."""
 
 REGISTRANTS_ONLY: Final = frozenset(
     (ReservationType.WRITE_EXCLUSIVE_REGISTRANTS_ONLY, ReservationType.EXCLUSIVE_ACCESS_REGISTRANTS_ONLY)
 )
-"""Types that one nexus holds and every registered nexus may use."""
+"""Reservation types that have a single holder but give access to every registered nexus."""
 
 
 def access_of(command: DeviceCommand) -> Access:
@@ -169,7 +169,7 @@ def access_of(command: DeviceCommand) -> Access:
     raise AssertionError(f"no such command: {command}")
 
 
-MAX_REGISTRATIONS: Final = 256  # 64 nodes with 4 paths each; arrays of this class stop at 64 to 1,024
+MAX_REGISTRATIONS: Final = 256  # 64 nodes with 4 paths each; comparable arrays allow 64 to 1,024
 _GENERATION_MASK: Final = 0xFFFF_FFFF  # PRgeneration is a 32-bit counter that wraps (SPC-4 6.15.2)
 
 
@@ -193,18 +193,18 @@ _TYPES: Final = tuple(ReservationType)
 
 
 class Reservations:
-    """The reservation state of one logical unit, from power on.
+    """The reservation state of one logical unit since power on.
 
-    `capable` (PTPL_C): without it every command that asks for registrations that outlive a loss of power is refused.
+    `capable` is the PTPL_C bit. If it is false, any command that requests persistence through power loss is refused.
     """
 
     def __init__(self, image: LunImage, *, capable: bool = True) -> None:
         self._keys: dict[Nexus, int] = dict(image.registrations) if capable else {}
-        self._sorted = tuple(sorted(self._keys.items()))  # they are read far more often than they change
+        self._sorted = tuple(sorted(self._keys.items()))  # cached, because reads far outnumber changes
         self._capable = capable
         self._generation = 0
         self.persists = bool(self._keys)
-        """PTPL_A: whether registrations and reservation outlive a loss of power; those found at power on do."""
+        """PTPL_A: whether the registrations and reservation survive a power loss. True if any existed at power on."""
         self._holder: Nexus | None = None
         self._type: ReservationType | None = None
         self._needed: tuple[Rank, ...] = UNRESERVED
@@ -250,7 +250,7 @@ class Reservations:
         outcome = self._execute(nexus, command, is_visible_to)
         if outcome.changed:
             self._sorted = tuple(sorted(self._keys.items()))
-            self._keys = dict(self._sorted)  # sorting what is nearly in order takes few comparisons
+            self._keys = dict(self._sorted)  # sorting a nearly sorted list takes few comparisons
         return outcome
 
     def _execute(
@@ -273,7 +273,7 @@ class Reservations:
             case ReserveOut.CLEAR:
                 return self._clear(nexus)
             case ReserveOut.PREEMPT | ReserveOut.PREEMPT_AND_ABORT:
-                # The core finishes every command before it takes the next, so there is never one to abort.
+                # The core finishes each command before starting the next, so there is never a command to abort.
                 return self._preempt(nexus, command.service_key, command.type)
             case ReserveOut.REGISTER_AND_MOVE:
                 return self._move(nexus, command, is_visible_to)
@@ -299,7 +299,7 @@ class Reservations:
     # -- service actions ---------------------------------------------------------------------------
 
     def _register(self, nexus: Nexus, command: PersistentReserveOut) -> ReserveOutcome:
-        """REGISTER, also AND IGNORE EXISTING KEY (SPC-4 5.13.7); key 0 unregisters."""
+        """Execute REGISTER or REGISTER AND IGNORE EXISTING KEY (SPC-4 5.13.7). A key of 0 unregisters the nexus."""
         known, new = nexus in self._keys, command.service_key
         if new and not known and len(self._keys) >= MAX_REGISTRATIONS:
             return ReserveOutcome(sense.NO_REGISTRATION_RESOURCES)
@@ -312,7 +312,7 @@ class Reservations:
         return ReserveOutcome(GOOD, True)
 
     def _unregister(self, nexus: Nexus) -> tuple[tuple[Nexus, Sense], ...]:
-        """Remove one registration, and with its last holder the reservation (SPC-4 5.13.11.3)."""
+        """Remove one registration, and release the reservation if no holder remains (SPC-4 5.13.11.3)."""
         type, held = self._type, self._holds(nexus)
         del self._keys[nexus]
         if not held or (type in ALL_REGISTRANTS and self._keys):
@@ -323,14 +323,14 @@ class Reservations:
         return ()
 
     def _take(self, nexus: Nexus, type: ReservationType) -> ReserveOutcome:
-        """RESERVE (SPC-4 5.13.9). The holder may repeat its reservation but not change the type."""
+        """Execute RESERVE (SPC-4 5.13.9). The holder may repeat its reservation but may not change the type."""
         if self._type is None:
             self._reserve(nexus, type)
             return ReserveOutcome(GOOD, True)
         return _NOTHING_DONE if self._holds(nexus) and self._type is type else _REFUSED
 
     def _release(self, nexus: Nexus, type: ReservationType) -> ReserveOutcome:
-        """RELEASE (SPC-4 5.13.11.2): not an error for a registrant that holds nothing."""
+        """Execute RELEASE (SPC-4 5.13.11.2). It is not an error if the registrant does not hold the reservation."""
         if not self._holds(nexus):
             return _NOTHING_DONE
         if self._type is not type:
@@ -341,7 +341,7 @@ class Reservations:
         return ReserveOutcome(GOOD, True)
 
     def _clear(self, nexus: Nexus) -> ReserveOutcome:
-        """CLEAR (SPC-4 5.13.11.6): no reservation and no registration remains."""
+        """Execute CLEAR (SPC-4 5.13.11.6), which removes the reservation and all registrations."""
         attentions = self._notify_registrants(sense.RESERVATIONS_PREEMPTED, nexus)
         self._keys.clear()
         self._reserve(None, None)
@@ -349,7 +349,7 @@ class Reservations:
         return ReserveOutcome(GOOD, True, attentions)
 
     def _preempt(self, nexus: Nexus, victim_key: int, type: ReservationType) -> ReserveOutcome:
-        """PREEMPT (SPC-4 5.13.11.4). The effect depends on whose key is named."""
+        """Execute PREEMPT (SPC-4 5.13.11.4). The effect depends on whose key is being preempted."""
         everyone = self._type in ALL_REGISTRANTS
         if victim_key == 0:
             if not everyone:
@@ -368,7 +368,7 @@ class Reservations:
         return ReserveOutcome(GOOD, True, self._notify_victims(victims, nexus))
 
     def _preempt_holder(self, nexus: Nexus, victims: list[Nexus], type: ReservationType) -> ReserveOutcome:
-        """Take the reservation itself (SPC-4 5.13.11.4.3); preempting oneself keeps the registration."""
+        """Take over the reservation (SPC-4 5.13.11.4.3). A nexus that preempts itself keeps its registration."""
         changed = self._type is not type
         for victim in victims:
             del self._keys[victim]
@@ -385,7 +385,7 @@ class Reservations:
     def _move(
         self, nexus: Nexus, command: PersistentReserveOut, is_visible_to: Callable[[str], bool]
     ) -> ReserveOutcome:
-        """REGISTER AND MOVE (SPC-4 5.13.8): hand registration and reservation to another nexus, same type."""
+        """Execute REGISTER AND MOVE (SPC-4 5.13.8): register another nexus and transfer the reservation to it."""
         to = command.move_to
         if self._type is None:
             return ReserveOutcome(sense.INVALID_FIELD)

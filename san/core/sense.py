@@ -10,13 +10,13 @@ from typing import Final
 from model.storage.scsi import Result, Sense, SenseKey, Status
 
 POWER_ON_OCCURRED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x29, 0x00)
-"""POWER ON, RESET, OR BUS DEVICE RESET OCCURRED: first login of a nexus since the array started."""
+"""POWER ON, RESET, OR BUS DEVICE RESET OCCURRED: the nexus logged in for the first time since the array started."""
 NEXUS_LOSS_OCCURRED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x29, 0x07)
 """I_T NEXUS LOSS OCCURRED: the nexus logged in again."""
 RESERVATIONS_PREEMPTED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x2A, 0x03)
 """Another initiator's CLEAR removed this nexus's registration."""
 RESERVATIONS_RELEASED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x2A, 0x04)
-"""The reservation was released or changed its type."""
+"""The reservation was released, or its type changed."""
 REGISTRATIONS_PREEMPTED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x2A, 0x05)
 """Another initiator's PREEMPT removed this nexus's registration."""
 CAPACITY_CHANGED: Final = Sense(SenseKey.UNIT_ATTENTION, 0x2A, 0x09)

@@ -24,9 +24,9 @@ from .login import TargetLogin
 
 MAX_BYTES: Final = MAX_TRANSFER * 512
 MAX_BUFFERED: Final = 64 * 1024 * 1024
-"""The most bytes that a session may buffer for incomplete writes."""
+"""The maximum number of bytes that a session may buffer for incomplete writes."""
 MAX_READ: Final = 128 * 1024 * 1024
-"""The most bytes to read for one batch of commands before sending any of it: 128 commands of 1 MiB."""
+"""The maximum number of bytes to read for one batch before sending responses: 128 commands of 1 MiB each."""
 _COMMAND: Final = struct.Struct(">8x8sIII4x16s")
 _DATA_OUT: Final = struct.Struct(">16xII4x4x4xII")
 _DATA_IN: Final = struct.Struct(">BBxBI8xIIIIIIII")
@@ -94,7 +94,9 @@ class Connection:
         }
 
     def receive(self, chunk: bytes) -> None:
-        """Process incoming bytes. If any are left in `unread`, send `out` and call again, with b"" if needed."""
+        """Process incoming bytes. If `unread` is not empty afterwards, send `out` and call this again (b"" is
+        allowed).
+        """
         if self.closing:
             return
         self._read = 0
@@ -171,7 +173,7 @@ class Connection:
         if opcode != Opcode.DATA_OUT and not pdu.header[0] & 0x40:
             cmd_sn = int.from_bytes(pdu.header[24:28], "big")
             if cmd_sn != self._order.exp_cmd_sn:
-                return  # outside the window, or a gap, which one connection cannot have (RFC 7143 4.2.2.1)
+                return  # outside the window, or a gap, which is impossible on one connection (RFC 7143 4.2.2.1)
             self._order.exp_cmd_sn = (cmd_sn + 1) & MASK
         handler(pdu)
 
@@ -215,7 +217,7 @@ class Connection:
             )
 
     def _begin_write(self, task: PendingWrite | None, pdu: Pdu, tag: int, expected: int) -> None:
-        """Start a write that needs more data, either unsolicited or in response to R2T."""
+        """Start a write whose remaining data will arrive either unsolicited or in response to R2T."""
         if task is None:
             self._respond(tag, _TOO_LONG, expected, 0)
             return

@@ -24,9 +24,9 @@ _LONG: Final = struct.Struct(">BQIBB")
 _DATA_IN: Final = struct.Struct(">BBxxI8xIIIII12x")
 _RESPONSE: Final = struct.Struct(">BBxxI8xI4xIII12x")
 _BATCH_BYTES: Final = 256 * 1024
-"""Bytes to read before pausing to send, so that the initiator can receive while the array keeps reading."""
+"""The number of bytes to read before pausing to send, so that the initiator receives while the array is reading."""
 _SMALL: Final = 16 * 1024
-"""The largest data segment to wait for. Partial data is copied again each time more arrives."""
+"""The largest data segment that the fast path waits for. Partial data is copied again each time more arrives."""
 _COMMAND: Final = 0x01
 _TEN: Final = 0x28
 _SIXTEEN: Final = 0x88
@@ -70,8 +70,8 @@ class SequenceNumbers:
 class FastCommands:
     """The fast path of a connection without digests. `segment` is the initiator's MaxRecvDataSegmentLength.
 
-    After `process`, `full` means that it paused to let the output be sent. `waits` means that it stopped at a small
-    command whose data has not arrived yet; initiators often send the header and the data separately.
+    After a call to `process`, `full` is true if processing paused so that the output can be sent. `waits` is true if it
+    stopped at a small command whose data has not arrived yet; initiators often send header and data separately.
     """
 
     def __init__(self, order: SequenceNumbers, segment: int, find: Callable[[LunId], FastPath | None]) -> None:
@@ -82,7 +82,10 @@ class FastCommands:
         self.full = self.waits = False
 
     def process(self, chunk: bytes | memoryview, out: list[bytes | memoryview]) -> int:
-        """Execute the eligible commands at the start of `chunk`, respond into `out`, and return the bytes used."""
+        """Execute the eligible commands at the start of `chunk` and return the number of bytes consumed.
+
+        Responses are appended to `out`.
+        """
         order, fast_paths, segment = self._order, self._fast_paths, self._segment
         due, stat_sn = order.exp_cmd_sn, order.stat_sn
         at, size, budget = 0, len(chunk), _BATCH_BYTES

@@ -18,7 +18,7 @@ from .interface import Host, LoginStatus, Opened
 _SECURITY, _OPERATIONAL, _FULL = 0, 1, 3
 _TRANSIT, _CONTINUE = 0x80, 0x40
 MAX_TEXT: Final = 65_536
-"""The most bytes of text keys in one login, across all its PDUs."""
+"""The maximum size in bytes of the text keys in one login, across all its PDUs."""
 _RESPONSE: Final = struct.Struct(">BBBBI6sHI4xIII H10x")
 
 

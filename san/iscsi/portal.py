@@ -1,6 +1,6 @@
 """iSCSI over TCP: the array's portals, targets and connections.
 
-Commands that arrive together are executed, committed once, and only then answered.
+Commands that arrive together are executed and committed as one batch, and only then answered.
 
 All targets share the same portals. A target exposes all LUNs or a subset; other LUNs do not exist for its sessions,
 regardless of masking. Each target has its own portal group tags, because the tag is part of an I_T nexus's name.
@@ -53,7 +53,7 @@ class IscsiTarget:
         return lun if self.luns is None or lun in self.luns else NO_LUN
 
     def result(self, result: Result) -> Result:
-        """Remove the LUNs that this target does not expose from a result."""
+        """Return `result` without the LUNs that this target does not expose."""
         unit = result.payload
         if self.luns is None or not isinstance(unit, Unit):
             return result
@@ -63,7 +63,7 @@ class IscsiTarget:
 LOGIN_TIMEOUT_S: Final = 15.0
 """A connection is closed if it has not logged in within this time."""
 MAX_CONNECTIONS: Final = 4_096
-"""Further limited to half of the file descriptors; the array needs the rest for its LUNs and journal."""
+"""The limit is also capped at half of the file descriptors; the array needs the rest for its LUNs and journal."""
 _NAME_PREFIXES: Final = ("iqn.", "eui.", "naa.")
 """The prefixes of initiator names (RFC 7143 4.2.7)."""
 CLOSE_TIMEOUT_S: Final = 5.0
@@ -142,7 +142,7 @@ class Portals:
         report: OncePerSender,
         extra_targets: Mapping[str, frozenset[LunId]] | None = None,
     ) -> None:
-        """`extra_targets` maps the names of additional targets to the LUNs that they expose."""
+        """Set up the targets. `extra_targets` maps the names of additional targets to the LUNs that they expose."""
         self.target = target
         self.name = name
         self.is_thin = is_thin
@@ -199,7 +199,7 @@ class Portals:
         return self.targets[target].group(portal)
 
     def secrets(self, initiator: str) -> Secrets | None:
-        """Return the secrets valid for an initiator. A secret stored under an initiator name is valid only for it."""
+        """Return the secrets that an initiator may use. Secrets stored under other initiators' names are excluded."""
         known = self._secrets
         if known is None:
             return None
@@ -370,7 +370,7 @@ class TcpConnection(asyncio.Protocol):
         if reason not in ("logged out", ""):
             self._portals.report.report("iscsi", self.peer, reason)
         connection = self.connection
-        connection.out = []  # unsent responses here were never committed
+        connection.out = []  # any responses still queued here were never committed
         connection.announce_close()
         connection.closing = connection.closing or reason
         if self._transport is not None:

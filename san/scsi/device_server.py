@@ -82,7 +82,7 @@ class DeviceServer:
         *,
         volatile: bool = False,
     ) -> None:
-        """`volatile` advertises a write cache: writes without FUA are not durable until SYNCHRONIZE CACHE."""
+        """Create the server. If `volatile` is set, writes without FUA are not durable until SYNCHRONIZE CACHE."""
         self._perform = perform
         self._array = array
         self._target = target

@@ -65,7 +65,7 @@ def port_parts(port: PathName) -> tuple[str, int] | None:
 
 
 def transport_id(nexus: Nexus) -> bytes:
-    """Encode the TransportID of the nexus's initiator port, padded to a multiple of 4 and at least 20 name bytes.
+    """Encode the TransportID of the nexus's initiator port. The name is padded to a multiple of 4 bytes, at least 20.
 
     A node's port on another transport is given the ISID that it would have over iSCSI.
     """
@@ -79,7 +79,7 @@ def transport_id(nexus: Nexus) -> bytes:
 
 
 def nexus_of(data: bytes, group: int) -> tuple[Nexus, int] | None:
-    """Decode a TransportID into a nexus on portal group `group` and the bytes consumed. Return None if invalid."""
+    """Decode a TransportID. Return its nexus in portal group `group` and its length in bytes, or None if invalid."""
     if len(data) < 4:
         return None
     kind, size = struct.unpack_from(">BxH", data)
@@ -180,7 +180,7 @@ DATA_OUT_LENGTH: Final[dict[int, Callable[[bytes], int]]] = {
     0xAE: _of_blocks(_BLOCKS32_12),
     0xAF: _of_verify(_BLOCKS32_12),
 }
-"""By opcode, a function that returns the CDB's Data-Out length in bytes. Omits operations that take no data."""
+"""Maps an opcode to a function that returns the CDB's Data-Out length in bytes. Opcodes without data are omitted."""
 
 PLAIN_WRITES: Final = frozenset({0x0A, 0x2A, 0x2E, 0x8A, 0x8E, 0x9C, 0xAA, 0xAE})
 """Opcodes that ignore any data beyond the transfer length in the CDB."""
@@ -251,7 +251,7 @@ def _read16(cdb: bytes, _data: Data) -> Decoded:
 
 
 def _write(lba: int, blocks: int, data: Data, fua: bool) -> Decoded:
-    """Build a write. If data is short, only its whole blocks are written; the transport reports the residual."""
+    """Build a write. If `data` is too short, only its whole blocks are written; the transport reports the residual."""
     sent = len(data) // BLOCK_BYTES
     return Write(lba, bytes(data[: min(sent, blocks) * BLOCK_BYTES]), fua)
 
@@ -288,7 +288,7 @@ def _write_atomic(cdb: bytes, data: Data) -> Decoded:
 
 
 def _write_verify(unpack: struct.Struct) -> Decode:
-    """Return a decoder for WRITE AND VERIFY, which is a write with FUA: there is no second copy to compare with."""
+    """Return a decoder for WRITE AND VERIFY. It runs as a write with FUA, as there is no second copy to compare."""
 
     def decode(cdb: bytes, data: Data) -> Decoded:
         lba, blocks = _extent(unpack, cdb)
@@ -305,7 +305,7 @@ def _verify(unpack: struct.Struct) -> Decode:
                 return Verify(lba, blocks)
             case 1 if _blocks(data, blocks):
                 return Verify(lba, blocks, bytes(data))
-            # limited because the block is repeated in memory
+            # the length is limited because the repeated block is expanded in memory
             case 3 if _blocks(data, 1) and blocks <= MAX_WRITE_SAME_BLOCKS:
                 return Verify(lba, blocks, bytes(data) * blocks)
         return sense.INVALID_FIELD

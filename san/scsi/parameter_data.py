@@ -64,7 +64,7 @@ class Identity:
     """The identifiers of a logical unit: serial number, NAA identifier and target port."""
 
     def __init__(self, array: str, lun: int, group: int, target: str = "") -> None:
-        """`target` is the name of the iSCSI target that exposes the unit. It defaults to the array's name."""
+        """Derive the identifiers. `target` names the iSCSI target that exposes the unit (default: the array's name)."""
         digest = hashlib.sha256(f"{array}/{lun}".encode()).hexdigest()
         self.target = target or array
         self.group = group

@@ -1,7 +1,7 @@
 """The array's data directory: one sparse file per LUN, and reservations in a SQLite database.
 
 Operations are applied in the order in which the core issued them. `commit` makes them durable, and `driver` sends no
-response before that. A damaged or inconsistent directory is refused.
+response before that. The array refuses to open a damaged or inconsistent directory.
 
     <directory>/array.sqlite    one row per LUN: its `LunImage` with a checksum (WAL, one connection)
     <directory>/lun-<n>.blocks  the 512-byte blocks of LUN n; never shorter than the size in its image
@@ -42,8 +42,8 @@ class MediaError(Exception):
 class Media:
     """An array's open data directory. Any `OSError` after opening means that the store failed and the array must stop.
 
-    With `power_loss_safe`, durable data is flushed to the device. Without it, data is only handed to the kernel, so it
-    survives a process crash but not a machine crash. With `write_cache`, blocks written without FUA stay in memory
+    If `power_loss_safe` is set, durable data is flushed to the device. Otherwise it is only handed to the kernel, so it
+    survives a process crash but not a machine crash. If `write_cache` is set, blocks written without FUA stay in memory
     until flushed, so killing the process loses them as a power cut would.
     """
 
@@ -215,7 +215,7 @@ class Media:
         return self._files[lun]
 
     def write(self, lun: LunId, lba: int, data: bytes | memoryview, fua: bool) -> None:
-        """Write blocks. With `fua` or without a write cache, they are durable after the next `commit`.
+        """Write blocks. They are durable after the next `commit` if `fua` is set or there is no write cache.
 
         Pending state is committed first, so that a write never reaches the disk before the reservation that allowed it.
         """
@@ -244,7 +244,7 @@ class Media:
         self._unsynced.add(lun)
 
     def mapped(self, lun: LunId, lba: int) -> tuple[int, bool]:
-        """Return the length in blocks of the run at `lba`, and whether it is allocated in the file."""
+        """Return the length in blocks of the data or hole that starts at `lba`, and whether it is allocated."""
         self.flush(lun)  # blocks in the write cache are mapped too, but the file does not show them yet
         file, at = self._files[lun], lba * BLOCK_BYTES
         end = self.images[lun].blocks * BLOCK_BYTES

@@ -2,8 +2,8 @@
 
 The journal is append-only. Rows reach the kernel before the matching responses are sent, so killing the array loses no
 row for a command that an initiator saw complete. Rows are not flushed to the device, so a machine crash can lose the
-newest rows, or pages in any order. After a reboot the journal is therefore truncated at the first damaged row;
-otherwise a damaged row is an error.
+newest rows, and not necessarily in order. After a reboot the journal is therefore truncated at the first damaged row.
+If there was no reboot, a damaged row is an error.
 
     <directory>/journal.0  the current file: records of length, checksum, row
     <directory>/journal.1  the previous file; older ones are dropped
@@ -12,7 +12,7 @@ otherwise a damaged row is an error.
 A row starts with a format byte and fixed-width fields that vary between writes. The rest is a `SanJournalRow`, which is
 identical for most writes and serialized only once. The format byte selects the checksum: 0 is a CRC-32 of the row; 1 is
 the CRC-32 of the `SanJournalRow` plus the sum of the fixed fields, which is cheaper and still detects a lost page. Any
-other first byte marks the older format, a plain `SanJournalRow`.
+other first byte marks the older format, which is a plain `SanJournalRow`.
 """
 
 from __future__ import annotations
@@ -151,7 +151,7 @@ class Journal:
                 self._waiting.remove(waiter)
 
     def read(self, sequence: int, limit: int) -> list[san_pb2.SanJournalRow]:
-        """Return up to `limit` rows starting at `sequence`, or at the oldest row if that one was rotated out."""
+        """Return up to `limit` rows, starting at `sequence` or, if that row was rotated out, at the oldest one."""
         rows: list[san_pb2.SanJournalRow] = []
         for file in (self._older, self._current):
             if len(rows) < limit and sequence < file.first + file.records:

@@ -83,7 +83,7 @@ class SessionCounters:
             tally.refused += 1
 
     def time(self, session: int, us: int) -> None:
-        """Record a latency of `us` microseconds for each of the session's commands that has none yet."""
+        """Record a latency of `us` microseconds for each of the session's commands that has not been timed yet."""
         bucket = min(us.bit_length(), BUCKETS - 1)
         for tally in self._now.get(session, {}).values():
             new = tally.commands - tally.timed

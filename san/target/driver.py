@@ -1,10 +1,10 @@
 """The array's driver: passes events to the core one at a time and performs the effects in order.
 
 Events are queued in one inbox, which is drained once per turn of the event loop. The turn's changes are committed
-together at its end, and only then are its responses sent. This group commit keeps `SaveImage` a barrier. iSCSI sessions
+together at its end, and only then are its responses sent. As a result, `SaveImage` acts as a barrier. iSCSI sessions
 bypass the inbox: they call `execute` and must call `commit` before responding.
 
-A backing store failure ends the process, because after a failed flush the array cannot guarantee acknowledged data.
+A backing store failure ends the process, because after a failed flush acknowledged data may have been lost.
 """
 
 from __future__ import annotations
@@ -140,7 +140,7 @@ class Target:
         removable: frozenset[LunId] = frozenset(),
         ptpl: bool = True,
     ) -> None:
-        """`thick`, `removable` and `ptpl` are passed to `Array`."""
+        """Create the target. `thick`, `removable` and `ptpl` are passed to `Array`."""
         self._media = media
         self._journal = journal
         self._core = Array(media.image(), thick=thick, removable=removable, ptpl=ptpl)
@@ -247,7 +247,7 @@ class Target:
         self._core.handle(self._now(), ResetUnit(number, lun))
 
     def commit(self) -> bool:
-        """Make executed commands durable. Return False if the store failed; no response may be sent then."""
+        """Make executed commands durable. Return False if the store failed, in which case no response may be sent."""
         if self.failed.done():
             return False
         try:

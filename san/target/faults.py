@@ -47,8 +47,9 @@ class Faults:
         self._faults.pop((initiator, port), None)
 
     def on(self, nexus: Nexus) -> Fault | None:
-        """Return the most specific fault for a nexus, trying its path, its initiator, its port name, then the
-        wildcard.
+        """Return the most specific fault for a nexus, or None.
+
+        Faults are looked up by initiator and port, then by initiator, then by port, and finally by the wildcard.
         """
         if not self._faults:
             return None

@@ -40,13 +40,13 @@ def _parser() -> argparse.ArgumentParser:
     kinds = [kind.value for kind in FileWitnessKind]
     parser.add_argument("--kind", choices=kinds, default=kinds[0], help="witness type (default: %(default)s)")
     parser.add_argument("--data", type=Path, required=True, metavar="DIR", help="directory for witness files")
-    text = "cloud only: require requests signed with the account whose connection string is in FILE"
+    text = "cloud only: accept only requests signed with the key from the connection string in FILE"
     parser.add_argument("--account", type=Path, metavar="FILE", help=text)
     parser.add_argument(
         "--power-loss-safe",
         action=argparse.BooleanOptionalAction,
         default=True,
-        help="flush to disk before replying; without this, data survives a witness crash but not a machine crash",
+        help="flush to disk before replying; otherwise data survives a witness crash but not a machine crash",
     )
     parser.add_argument("--bind", default=ports.LOOPBACK, metavar="ADDRESS", help="default: %(default)s")
     parser.add_argument("--port", type=int, default=0, help="port to listen on (0: any)")

@@ -80,7 +80,7 @@ def _reply(reply: ShareReply) -> share_pb2.FileReply:
 def blobs(share: Share, failed: Failed, account: BlobAccount | None = None) -> web.Application:
     """Build the blob API that a cloud witness needs: GET, HEAD and conditional PUT of one blob per cluster.
 
-    With an account, blobs are served under `/ACCOUNT/` and requests must be signed with its key.
+    If `account` is given, blobs are served under `/ACCOUNT/` and requests must be signed with its key.
     """
 
     @web.middleware

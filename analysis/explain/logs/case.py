@@ -103,7 +103,7 @@ def node_from_file_name(file: str) -> str:
 
 
 def _infer_lost_node_names(case: Case) -> None:
-    """Infer node names by pairing an event that gives a name with a simultaneous view change that drops one id."""
+    """Infer node names by pairing an event that names a node with a simultaneous view change that drops one node id."""
     name, at = "", None
     number, gone = 0, None
     for event in case.events:

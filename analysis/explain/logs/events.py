@@ -100,7 +100,7 @@ class Event:
         return int(found[1]) if found else 0
 
     def named(self) -> Iterator[tuple[str, int]]:
-        """Yield (name, id) for each node that the event identifies by both."""
+        """Yield (name, id) for each node whose name and id both appear in the event."""
         for name, number in (("node", "id"), ("from", "from_id"), ("to", "to_id")):
             if self.about.get(number):
                 yield self.about[name], int(self.about[number])

@@ -26,7 +26,7 @@ from .read_log import Line, Log, encoding_of
 
 @dataclass(frozen=True, slots=True)
 class KnownEvent:
-    """The kind of an event id, and field names for the quoted values in its message, in order."""
+    """Maps an event id to its kind and to the names of the quoted values in its message, in order."""
 
     kind: Kind
     fields: tuple[str, ...] = ()
@@ -48,11 +48,11 @@ IDS: Final = {
     6008: KnownEvent(Kind.CRASHED),
     1074: KnownEvent(Kind.SERVICE_STOPPING),
 }
-"""The relevant ids of the System and FailoverClustering channels."""
+"""The relevant event ids in the System and FailoverClustering channels."""
 PROVIDERS: Final = {41: "Kernel-Power", 6008: "EventLog", 1074: "User32"}
-"""The providers of ids that do not come from FailoverClustering. Ids are unique only within a provider."""
+"""The providers of events that do not come from FailoverClustering. Event ids are unique only within a provider."""
 CLUSTERING: Final = "FailoverClust"
-"""A prefix, because some tools truncate the provider name."""
+"""Only a prefix of the provider name, because some tools truncate it."""
 _QUOTED: Final = re.compile(r"""['"\u2018\u201e\u00ab](.+?)['"\u2019\u201c\u00bb](?!\w)""")
 DATE_FORMATS: Final = (
     "%m/%d/%Y %I:%M:%S %p",
@@ -107,7 +107,7 @@ def read(file: Path) -> Case:
 
 
 def _parse_csv(text: str) -> Iterator[Row]:
-    """Parse CSV. Columns are found by name for `Export-Csv`, and by position for Event Viewer, which localises them."""
+    """Parse CSV. Columns are found by name for `Export-Csv`, and by position for Event Viewer's localised headers."""
     lines = [line for line in text.splitlines(keepends=True) if not line.startswith("#TYPE")]
     begin = lines[0] if lines else ""
     rows = csv.reader(lines, delimiter=";" if begin.count(";") > begin.count(",") else ",")

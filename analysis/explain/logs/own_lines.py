@@ -1,4 +1,4 @@
-"""Maps the facts in an emulated cluster's log to the same events as Windows log lines.
+"""Maps the facts in an emulated cluster's log to the same events that Windows log lines produce.
 
 The recorded reason serves as the event's description.
 """

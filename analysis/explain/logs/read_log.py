@@ -1,7 +1,8 @@
 """Splits the output of `Get-ClusterLog`, from any Windows version, into lines with time, component and text.
 
-Edited logs are accepted: ids removed, line numbers added by a viewer, or re-encoded as UTF-8. A log can have millions
-of lines, so it is scanned in blocks, and blocks without a known phrase are skipped. Sources: docs/how-to/explain.md.
+A log is accepted even if its ids were removed, a viewer added line numbers, or it was re-encoded as UTF-8. A log can
+have millions of lines, so it is scanned in blocks, and blocks without a known phrase are skipped.
+Sources: docs/how-to/explain.md.
 """
 
 from __future__ import annotations
@@ -47,7 +48,7 @@ UNDATED: Final = "1900/01/01"
 EVENT_CHANNELS: Final = frozenset({"System", "Operational"})
 """Sections copied from event logs. They can cover a longer period than the cluster log itself."""
 BLOCK: Final = 1 << 16
-"""Characters scanned at a time."""
+"""The number of characters scanned at a time."""
 CONTEXT: Final = 30
 """How many preceding lines are searched for the last message of the same process."""
 
@@ -110,8 +111,8 @@ def load(
 ) -> Log:
     """Read one log, keeping the lines that contain one of `phrases`.
 
-    With `unknown`, also count unrecognised warnings and errors. `seen` is called with the size in bytes of each block
-    read. Raises Failure if the file is unreadable or not a cluster log.
+    If `unknown` is set, also count unrecognised warnings and errors. `seen` is called with the size in bytes of each
+    block read. Raises Failure if the file is unreadable or not a cluster log.
     """
     try:
         with file.open("rb") as begin:
@@ -144,7 +145,7 @@ def parse(
     unknown: bool = False,
     seen: Callable[[int], object] = lambda _: None,
 ) -> Log:
-    """Like `load`, but read from a text stream. `seen` receives character counts."""
+    """Read a log from a text stream, as `load` does from a file. `seen` receives character counts."""
     log = Log(name)
     lines = list(_lines(log, _blocks(text, seen), (*phrases, *HEADER_PHRASES), unknown=unknown))
     log.lines = sorted(lines, key=lambda line: line.at)  # stable, so equal times keep their file order
@@ -199,7 +200,7 @@ def _line(number: int, at: datetime, found: re.Match[str], before: Sequence[str]
 
 
 def _times(log: Log, rows: Sequence[str], day: str) -> Iterator[datetime]:
-    """Yield the times of the rows that have one, skipping event log sections."""
+    """Yield the timestamp of each row that has one, skipping event log sections."""
     for row in rows:
         found = _LINE.match(row.strip())
         if found is None or found["channel"] in EVENT_CHANNELS:

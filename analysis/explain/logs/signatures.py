@@ -1,6 +1,6 @@
 """Log lines that identify a cause on their own, each with an explanation and advice.
 
-To support a new one, add a row here and a sample log to the tests. In the texts, braces refer to the pattern's groups,
+To support a new line, add a row here and a sample log to the tests. In the texts, braces refer to the pattern's groups,
 and {here} is the node that wrote the log. Sources: docs/how-to/explain.md.
 """
 
@@ -39,7 +39,8 @@ SIGNATURES: Final = (
         "no-domain-controller", "winError 1311", "",
         "no domain controller responded: 1311",
         "{here} could not reach a domain controller, so its network names cannot log on.",
-        "Check that {here} can find a domain controller (`nltest /dsgetdc:DOMAIN`): first DNS, then the controllers.",
+        ("Check that {here} can find a domain controller (`nltest /dsgetdc:DOMAIN`). Start with DNS, then "
+"check the controllers."),
         1069,
     ),
     _signature(
@@ -105,7 +106,7 @@ SIGNATURES: Final = (
         "letter-held", "Failed to set volguid", _DISK + r"Failed to set volguid .*Error:? (?P<status>183)",
         "the drive letter of {resource} was in use: {status}",
         "Another program or disk is using the drive letter of {resource}.",
-        "Find the disk that has the letter now and change one of the two. Then bring {resource} online again.",
+        "Find the disk that has the letter now and change either letter. Then bring {resource} online again.",
         1035, 1069,
     ),
     _signature(
@@ -113,7 +114,7 @@ SIGNATURES: Final = (
         r"cluster disk '(?P<resource>.+)' has been unexpectedly lost",
         "this node lost ownership of {resource}",
         "{here} lost its reservation on {resource}: another host took it, or the storage dropped it.",
-        "Check on the storage who holds {resource} now, and whether a backup host or another cluster can access it.",
+        "On the storage, check who holds {resource} now, and whether a backup host or another cluster can access it.",
         1038,
     ),
     _signature(
