@@ -94,9 +94,7 @@ class Connection:
         }
 
     def receive(self, chunk: bytes) -> None:
-        """Process incoming bytes. If `unread` is not empty afterwards, send `out` and call this again (b"" is
-        allowed).
-        """
+        """Process incoming bytes. If any remain in `unread`, send `out` and call this again, with b"" if needed."""
         if self.closing:
             return
         self._read = 0

@@ -39,8 +39,8 @@ SIGNATURES: Final = (
         "no-domain-controller", "winError 1311", "",
         "no domain controller responded: 1311",
         "{here} could not reach a domain controller, so its network names cannot log on.",
-        ("Check that {here} can find a domain controller (`nltest /dsgetdc:DOMAIN`). Start with DNS, then "
-"check the controllers."),
+        "Check that {here} can find a domain controller (`nltest /dsgetdc:DOMAIN`). Start with DNS, then "
+        "check the controllers.",
         1069,
     ),
     _signature(
