@@ -121,8 +121,8 @@ def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledFault]]:
 
 def known_seeds() -> dict[str, int]:
     """Return the seed that the mutants page records for each mutant. Code changes may have made it stale."""
-    rows = re.findall(r"^\| `(\w+)`.* \| (\d+) \| [\d.]+ \| ", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE)
-    return {name: int(seeds) - 1 for name, seeds in rows}
+    rows = re.findall(r"^\| `(\w+)`.* \| (\d+) \| ", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE)
+    return {name: int(seed) for name, seed in rows}
 
 
 def find_violation(mutant: Mutant | None, seed: int) -> str | None:

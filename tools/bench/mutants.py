@@ -106,8 +106,6 @@ def main() -> int:
         problems.append("--limit and --workers must be at least 1, --clean at least 0")
     if args.markdown and (not args.markdown.is_file() or BEGIN not in args.markdown.read_text(encoding="utf-8")):
         problems.append(f"{args.markdown} does not contain the line {BEGIN!r}")
-    if args.markdown and args.again:
-        problems.append("--again cannot be combined with --markdown: the table counts from seed 0")
     if problems:
         parser.error("; ".join(problems))
     if args.list:
@@ -165,8 +163,8 @@ def write_table(document: Path, hunts: list[Hunt]) -> None:
         plain = re.sub(r"^seed \d+(, [\d.]+ s)?: ", "", seen).replace("|", "\\|")
         short = plain if len(plain) <= 160 else plain[:157] + "..."
         about = f"`{hunt.mutant.name}`<br>{hunt.mutant.description}"
-        rows[hunt.name] = f"| {about} | {hunt.mutant.rule} | {hunt.seeds} | {hunt.cpu_s:.1f} | {short} |"
-    head = ["| mutant | rule it breaks | seeds | CPU s | detected as |", "|---|---|---:|---:|---|"]
+        rows[hunt.name] = f"| {about} | {hunt.mutant.rule} | {hunt.seeds - 1} | {short} |"
+    head = ["| mutant | rule it breaks | seed | detected as |", "|---|---|---:|---|"]
     lines = [*head, *(rows[mutant.name] for mutant in MUTANTS if mutant.name in rows)]
     document.write_text(before + BEGIN + "\n\n" + "\n".join(lines) + "\n\n" + END + after, encoding="utf-8")
 

@@ -45,7 +45,7 @@ __all__ = [
 
 
 def kill(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Kill a process with SIGKILL, like a power failure.
+    """Kill a process with SIGKILL to simulate a power failure.
 
     `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
     """
@@ -66,7 +66,7 @@ def start(
 
 
 def freeze(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Freeze a process with SIGSTOP, like a stalled machine.
+    """Freeze a process with SIGSTOP to simulate a stalled machine.
 
     `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
     """
@@ -112,7 +112,7 @@ def cut(
     direction: Literal["both", "out", "in"] = "both",
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Cut links of a node. The direction `out` drops what it sends, and `in` drops what it receives.
+    """Cut links of a node. The direction `out` drops what the node sends, and `in` drops what it receives.
 
     `name`: A node's name (case-insensitive) or id.
     `links`: Links: bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness.
@@ -151,13 +151,14 @@ def pause(
     wait_s: float | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Pause a node so that it receives no VMs. It keeps its vote, and keeps its VMs unless it is drained.
+    """Pause a node so that no VMs are placed on it. The node keeps its vote, and keeps its VMs unless it is
+    drained.
 
     `name`: A node's name (case-insensitive) or id.
     `drain`: Move the node's VMs to other nodes.
-    `force`: With `drain`: turn off VMs that no other node can take.
-    `to`: With `drain`: the preferred target node.
-    `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+    `force`: When draining, turn off VMs that no other node can take.
+    `to`: The preferred target node for the drain.
+    `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
     ends.
     """
     return asdict(lab(configuration).pause(name=name, drain=drain, force=force, to=to, wait_s=wait_s))
@@ -172,19 +173,21 @@ def resume(
 ) -> dict[str, str]:
     """Resume a paused node and wait for any failback.
 
-    Fails if an immediate failback leaves a VM on another node; the node is still resumed.
+    The operation fails if an immediate failback leaves a VM on another node, but the node is resumed
+    regardless.
 
     `name`: A node's name (case-insensitive) or id.
     `failback`: Whether drained VMs stay where they are, return immediately, or follow their failback
     policy.
-    `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+    `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
     ends.
     """
     return asdict(lab(configuration).resume(name=name, failback=failback, wait_s=wait_s))
 
 
 def set_node(name: str, *, weight: int, configuration: Configuration = None) -> dict[str, str]:
-    """Give a node a vote (NodeWeight 1) or remove its vote (0). It remains a member and keeps its VMs.
+    """Grant (NodeWeight 1) or remove (NodeWeight 0) a node's vote. The node remains a member and keeps its
+    VMs.
 
     `name`: A node's name (case-insensitive) or id.
     """
@@ -206,7 +209,7 @@ def remove_node(name: str, *, force: bool = False, configuration: Configuration 
     not set.
 
     `name`: A node's name (case-insensitive) or id.
-    `force`: Evict the node even if it owns VMs. They are turned off and restart on other nodes.
+    `force`: Evict the node even if it owns VMs. The VMs are turned off and restart on other nodes.
     """
     return asdict(lab(configuration).remove_node(name=name, force=force))
 
@@ -241,14 +244,14 @@ def move(
     wait_s: float | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Move a VM to another node; by default, to the best available one.
+    """Move a VM to another node. By default, the best available node is chosen.
 
     `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target. `offline-
-    action` follows the VM's policy. The other types reboot the VM. VMs tied to it by an affinity rule move
-    too, and are listed in the result.
+    action` follows the VM's policy. The other move types reboot the VM. Any VMs that an affinity rule ties
+    to this VM also move, and are listed in the result.
 
     `vm`: The name of a VM or another group (case-insensitive).
-    `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+    `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
     ends.
     """
     return asdict(lab(configuration).move(vm=vm, to=to, type=type, ignore_locked=ignore_locked, wait_s=wait_s))
@@ -271,12 +274,11 @@ def online(
 ) -> dict[str, str]:
     """Bring a VM, group or resource online.
 
-    A failed file share or cloud witness can be brought online too ("File Share Witness", "Cloud Witness").
-    A resource's dependencies are brought online too. Use `kind` if a group and a resource have the same
-    name.
+    A resource's dependencies are also brought online. Use `kind` if a group and a resource have the same
+    name. To bring a failed witness online, pass "File Share Witness" or "Cloud Witness" as the name.
 
     `name`: The name of a VM or another group (case-insensitive).
-    `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+    `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
     ends.
     """
     return asdict(lab(configuration).online(name=name, kind=kind, wait_s=wait_s))
@@ -295,7 +297,7 @@ def offline(
     offline too.
 
     `name`: The name of a VM or another group (case-insensitive).
-    `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+    `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
     ends.
     """
     return asdict(lab(configuration).offline(name=name, kind=kind, wait_s=wait_s))
@@ -305,14 +307,16 @@ def set_group(name: str, *, settings: Mapping[str, Any], configuration: Configur
     """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
 
     `name`: The name of a VM or another group (case-insensitive).
-    `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default`
-    resets one.
+    `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. Use
+    `default` to reset one.
     """
     return asdict(lab(configuration).set_group(name=name, settings=settings))
 
 
 def fail_resource(resource: str, configuration: Configuration = None) -> dict[str, str]:
-    """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what follows."""
+    """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what happens
+    next.
+    """
     return asdict(lab(configuration).fail_resource(resource=resource))
 
 
@@ -335,10 +339,10 @@ def set_quorum(
     disk: str | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Stop using the lab file's witness (`none`), or use it again. Votes then change one at a time.
+    """Stop using the witness defined in the lab file (`none`), or start using it again.
 
-    With `disk-only`, the disk has the only vote: the cluster has quorum exactly as long as a node holds the
-    disk.
+    The votes are then adjusted one at a time. In `disk-only` mode, the disk has the only vote, so the
+    cluster has quorum if and only if a node holds the disk.
 
     `disk`: The LUN of the disk witness. Default: the one in the lab file.
     """

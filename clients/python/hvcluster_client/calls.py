@@ -62,7 +62,7 @@ class Calls(ABC):
         return self._send(list[Network], "GET", "/networks")
 
     def why(self, group: str, *, generation: int = 0) -> Explanation:
-        """Explain why a group is on its node, from the first cause until it came online.
+        """Explain why a group is on its node, tracing events from the root cause until the group came online.
 
         `generation`: The fencing token to explain; 0 for the latest.
         """
@@ -89,8 +89,8 @@ class Calls(ABC):
     ) -> list[Fact]:
         """Return the facts that the nodes recorded, oldest first.
 
-        With `follow`, each fact is a server-sent event whose id is its `wall_us`. Pass the last id as `since`
-        to resume the stream.
+        If `follow` is set, each fact is sent as a server-sent event whose id is its `wall_us`. Pass the last id
+        as `since` to resume the stream.
 
         `node`: Filter by node.
         `kind`: Filter by kind, such as GROUP_ASSIGNED.
@@ -100,7 +100,7 @@ class Calls(ABC):
         return self._send(list[Fact], "GET", "/facts", query={"node": node, "kind": kind, "since": since, "last": last})
 
     def kill(self, name: str) -> ActionResult:
-        """Kill a process with SIGKILL, like a power failure.
+        """Kill a process with SIGKILL to simulate a power failure.
 
         `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
@@ -119,7 +119,7 @@ class Calls(ABC):
         return self._send(ActionResult, "POST", "/start", body={"name": name, "mode": mode})
 
     def freeze(self, name: str) -> ActionResult:
-        """Freeze a process with SIGSTOP, like a stalled machine.
+        """Freeze a process with SIGSTOP to simulate a stalled machine.
 
         `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
@@ -154,7 +154,7 @@ class Calls(ABC):
         return self._send(ActionResult, "POST", "/wipe", body={"name": name})
 
     def cut(self, name: str, *, links: Sequence[str], direction: Literal["both", "out", "in"] = "both") -> ActionResult:
-        """Cut links of a node. The direction `out` drops what it sends, and `in` drops what it receives.
+        """Cut links of a node. The direction `out` drops what the node sends, and `in` drops what it receives.
 
         `name`: A node's name (case-insensitive) or id.
         `links`: Links: bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness.
@@ -184,13 +184,14 @@ class Calls(ABC):
     def pause(
         self, name: str, *, drain: bool = False, force: bool = False, to: str | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """Pause a node so that it receives no VMs. It keeps its vote, and keeps its VMs unless it is drained.
+        """Pause a node so that no VMs are placed on it. The node keeps its vote, and keeps its VMs unless it is
+        drained.
 
         `name`: A node's name (case-insensitive) or id.
         `drain`: Move the node's VMs to other nodes.
-        `force`: With `drain`: turn off VMs that no other node can take.
-        `to`: With `drain`: the preferred target node.
-        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        `force`: When draining, turn off VMs that no other node can take.
+        `to`: The preferred target node for the drain.
+        `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
         ends.
         """
         return self._send(
@@ -205,18 +206,20 @@ class Calls(ABC):
     ) -> ActionResult:
         """Resume a paused node and wait for any failback.
 
-        Fails if an immediate failback leaves a VM on another node; the node is still resumed.
+        The operation fails if an immediate failback leaves a VM on another node, but the node is resumed
+        regardless.
 
         `name`: A node's name (case-insensitive) or id.
         `failback`: Whether drained VMs stay where they are, return immediately, or follow their failback
         policy.
-        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
         ends.
         """
         return self._send(ActionResult, "POST", "/resume", body={"name": name, "failback": failback, "wait_s": wait_s})
 
     def set_node(self, name: str, *, weight: int) -> ActionResult:
-        """Give a node a vote (NodeWeight 1) or remove its vote (0). It remains a member and keeps its VMs.
+        """Grant (NodeWeight 1) or remove (NodeWeight 0) a node's vote. The node remains a member and keeps its
+        VMs.
 
         `name`: A node's name (case-insensitive) or id.
         """
@@ -236,7 +239,7 @@ class Calls(ABC):
         not set.
 
         `name`: A node's name (case-insensitive) or id.
-        `force`: Evict the node even if it owns VMs. They are turned off and restart on other nodes.
+        `force`: Evict the node even if it owns VMs. The VMs are turned off and restart on other nodes.
         """
         return self._send(ActionResult, "POST", "/remove-node", body={"name": name, "force": force})
 
@@ -268,14 +271,14 @@ class Calls(ABC):
         ignore_locked: bool = False,
         wait_s: float | None = None,
     ) -> ActionResult:
-        """Move a VM to another node; by default, to the best available one.
+        """Move a VM to another node. By default, the best available node is chosen.
 
         `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target. `offline-
-        action` follows the VM's policy. The other types reboot the VM. VMs tied to it by an affinity rule move
-        too, and are listed in the result.
+        action` follows the VM's policy. The other move types reboot the VM. Any VMs that an affinity rule ties
+        to this VM also move, and are listed in the result.
 
         `vm`: The name of a VM or another group (case-insensitive).
-        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
         ends.
         """
         return self._send(
@@ -297,12 +300,11 @@ class Calls(ABC):
     ) -> ActionResult:
         """Bring a VM, group or resource online.
 
-        A failed file share or cloud witness can be brought online too ("File Share Witness", "Cloud Witness").
-        A resource's dependencies are brought online too. Use `kind` if a group and a resource have the same
-        name.
+        A resource's dependencies are also brought online. Use `kind` if a group and a resource have the same
+        name. To bring a failed witness online, pass "File Share Witness" or "Cloud Witness" as the name.
 
         `name`: The name of a VM or another group (case-insensitive).
-        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
         ends.
         """
         return self._send(ActionResult, "POST", "/online", body={"name": name, "kind": kind, "wait_s": wait_s})
@@ -316,7 +318,7 @@ class Calls(ABC):
         offline too.
 
         `name`: The name of a VM or another group (case-insensitive).
-        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
         ends.
         """
         return self._send(ActionResult, "POST", "/offline", body={"name": name, "kind": kind, "wait_s": wait_s})
@@ -325,13 +327,15 @@ class Calls(ABC):
         """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
 
         `name`: The name of a VM or another group (case-insensitive).
-        `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default`
-        resets one.
+        `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. Use
+        `default` to reset one.
         """
         return self._send(ActionResult, "POST", "/set-group", body={"name": name, "settings": settings})
 
     def fail_resource(self, resource: str) -> ActionResult:
-        """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what follows."""
+        """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what happens
+        next.
+        """
         return self._send(ActionResult, "POST", "/fail-resource", body={"resource": resource})
 
     def move_csv(self, volume: str, *, to: str | None = None) -> ActionResult:
@@ -348,10 +352,10 @@ class Calls(ABC):
     def set_quorum(
         self, witness: Literal["none", "disk", "disk-only", "file-share", "cloud"], *, disk: str | None = None
     ) -> ActionResult:
-        """Stop using the lab file's witness (`none`), or use it again. Votes then change one at a time.
+        """Stop using the witness defined in the lab file (`none`), or start using it again.
 
-        With `disk-only`, the disk has the only vote: the cluster has quorum exactly as long as a node holds the
-        disk.
+        The votes are then adjusted one at a time. In `disk-only` mode, the disk has the only vote, so the
+        cluster has quorum if and only if a node holds the disk.
 
         `disk`: The LUN of the disk witness. Default: the one in the lab file.
         """
@@ -445,7 +449,7 @@ class AsyncCalls(ABC):
         return await self._send(list[Network], "GET", "/networks")
 
     async def why(self, group: str, *, generation: int = 0) -> Explanation:
-        """Explain why a group is on its node, from the first cause until it came online.
+        """Explain why a group is on its node, tracing events from the root cause until the group came online.
 
         `generation`: The fencing token to explain; 0 for the latest.
         """
@@ -472,8 +476,8 @@ class AsyncCalls(ABC):
     ) -> list[Fact]:
         """Return the facts that the nodes recorded, oldest first.
 
-        With `follow`, each fact is a server-sent event whose id is its `wall_us`. Pass the last id as `since`
-        to resume the stream.
+        If `follow` is set, each fact is sent as a server-sent event whose id is its `wall_us`. Pass the last id
+        as `since` to resume the stream.
 
         `node`: Filter by node.
         `kind`: Filter by kind, such as GROUP_ASSIGNED.
@@ -485,7 +489,7 @@ class AsyncCalls(ABC):
         )
 
     async def kill(self, name: str) -> ActionResult:
-        """Kill a process with SIGKILL, like a power failure.
+        """Kill a process with SIGKILL to simulate a power failure.
 
         `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
@@ -504,7 +508,7 @@ class AsyncCalls(ABC):
         return await self._send(ActionResult, "POST", "/start", body={"name": name, "mode": mode})
 
     async def freeze(self, name: str) -> ActionResult:
-        """Freeze a process with SIGSTOP, like a stalled machine.
+        """Freeze a process with SIGSTOP to simulate a stalled machine.
 
         `name`: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
         """
@@ -541,7 +545,7 @@ class AsyncCalls(ABC):
     async def cut(
         self, name: str, *, links: Sequence[str], direction: Literal["both", "out", "in"] = "both"
     ) -> ActionResult:
-        """Cut links of a node. The direction `out` drops what it sends, and `in` drops what it receives.
+        """Cut links of a node. The direction `out` drops what the node sends, and `in` drops what it receives.
 
         `name`: A node's name (case-insensitive) or id.
         `links`: Links: bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness.
@@ -573,13 +577,14 @@ class AsyncCalls(ABC):
     async def pause(
         self, name: str, *, drain: bool = False, force: bool = False, to: str | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """Pause a node so that it receives no VMs. It keeps its vote, and keeps its VMs unless it is drained.
+        """Pause a node so that no VMs are placed on it. The node keeps its vote, and keeps its VMs unless it is
+        drained.
 
         `name`: A node's name (case-insensitive) or id.
         `drain`: Move the node's VMs to other nodes.
-        `force`: With `drain`: turn off VMs that no other node can take.
-        `to`: With `drain`: the preferred target node.
-        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        `force`: When draining, turn off VMs that no other node can take.
+        `to`: The preferred target node for the drain.
+        `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
         ends.
         """
         return await self._send(
@@ -594,12 +599,13 @@ class AsyncCalls(ABC):
     ) -> ActionResult:
         """Resume a paused node and wait for any failback.
 
-        Fails if an immediate failback leaves a VM on another node; the node is still resumed.
+        The operation fails if an immediate failback leaves a VM on another node, but the node is resumed
+        regardless.
 
         `name`: A node's name (case-insensitive) or id.
         `failback`: Whether drained VMs stay where they are, return immediately, or follow their failback
         policy.
-        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
         ends.
         """
         return await self._send(
@@ -607,7 +613,8 @@ class AsyncCalls(ABC):
         )
 
     async def set_node(self, name: str, *, weight: int) -> ActionResult:
-        """Give a node a vote (NodeWeight 1) or remove its vote (0). It remains a member and keeps its VMs.
+        """Grant (NodeWeight 1) or remove (NodeWeight 0) a node's vote. The node remains a member and keeps its
+        VMs.
 
         `name`: A node's name (case-insensitive) or id.
         """
@@ -627,7 +634,7 @@ class AsyncCalls(ABC):
         not set.
 
         `name`: A node's name (case-insensitive) or id.
-        `force`: Evict the node even if it owns VMs. They are turned off and restart on other nodes.
+        `force`: Evict the node even if it owns VMs. The VMs are turned off and restart on other nodes.
         """
         return await self._send(ActionResult, "POST", "/remove-node", body={"name": name, "force": force})
 
@@ -659,14 +666,14 @@ class AsyncCalls(ABC):
         ignore_locked: bool = False,
         wait_s: float | None = None,
     ) -> ActionResult:
-        """Move a VM to another node; by default, to the best available one.
+        """Move a VM to another node. By default, the best available node is chosen.
 
         `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target. `offline-
-        action` follows the VM's policy. The other types reboot the VM. VMs tied to it by an affinity rule move
-        too, and are listed in the result.
+        action` follows the VM's policy. The other move types reboot the VM. Any VMs that an affinity rule ties
+        to this VM also move, and are listed in the result.
 
         `vm`: The name of a VM or another group (case-insensitive).
-        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
         ends.
         """
         return await self._send(
@@ -688,12 +695,11 @@ class AsyncCalls(ABC):
     ) -> ActionResult:
         """Bring a VM, group or resource online.
 
-        A failed file share or cloud witness can be brought online too ("File Share Witness", "Cloud Witness").
-        A resource's dependencies are brought online too. Use `kind` if a group and a resource have the same
-        name.
+        A resource's dependencies are also brought online. Use `kind` if a group and a resource have the same
+        name. To bring a failed witness online, pass "File Share Witness" or "Cloud Witness" as the name.
 
         `name`: The name of a VM or another group (case-insensitive).
-        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
         ends.
         """
         return await self._send(ActionResult, "POST", "/online", body={"name": name, "kind": kind, "wait_s": wait_s})
@@ -707,7 +713,7 @@ class AsyncCalls(ABC):
         offline too.
 
         `name`: The name of a VM or another group (case-insensitive).
-        `wait_s`: Seconds to wait for completion. 0: return once the operation has started. null: wait until it
+        `wait_s`: Seconds to wait for completion. If 0, return once the operation starts. If null, wait until it
         ends.
         """
         return await self._send(ActionResult, "POST", "/offline", body={"name": name, "kind": kind, "wait_s": wait_s})
@@ -716,13 +722,15 @@ class AsyncCalls(ABC):
         """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
 
         `name`: The name of a VM or another group (case-insensitive).
-        `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default`
-        resets one.
+        `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. Use
+        `default` to reset one.
         """
         return await self._send(ActionResult, "POST", "/set-group", body={"name": name, "settings": settings})
 
     async def fail_resource(self, resource: str) -> ActionResult:
-        """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what follows."""
+        """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what happens
+        next.
+        """
         return await self._send(ActionResult, "POST", "/fail-resource", body={"resource": resource})
 
     async def move_csv(self, volume: str, *, to: str | None = None) -> ActionResult:
@@ -739,10 +747,10 @@ class AsyncCalls(ABC):
     async def set_quorum(
         self, witness: Literal["none", "disk", "disk-only", "file-share", "cloud"], *, disk: str | None = None
     ) -> ActionResult:
-        """Stop using the lab file's witness (`none`), or use it again. Votes then change one at a time.
+        """Stop using the witness defined in the lab file (`none`), or start using it again.
 
-        With `disk-only`, the disk has the only vote: the cluster has quorum exactly as long as a node holds the
-        disk.
+        The votes are then adjusted one at a time. In `disk-only` mode, the disk has the only vote, so the
+        cluster has quorum if and only if a node holds the disk.
 
         `disk`: The LUN of the disk witness. Default: the one in the lab file.
         """

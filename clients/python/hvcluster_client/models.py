@@ -9,8 +9,8 @@ from dataclasses import dataclass
 class Waiting:
     """A group or resource that should be online but is not.
 
-    `retry_in_s`: seconds until the cluster retries; 0 if it retries as soon as the cause is gone, null if
-    it does not retry. `remedy`: the command that retries now.
+    `retry_in_s` is the number of seconds until the cluster retries: 0 if it retries as soon as the cause is
+    gone, or null if it does not retry. `remedy` is the command that retries immediately.
     """
 
     name: str
@@ -21,7 +21,7 @@ class Waiting:
 
 @dataclass(frozen=True, slots=True)
 class Quorum:
-    """The votes and the witness. Quorum requires `votes_needed` of `votes`, unless it is `forced`."""
+    """The votes and the witness. Unless quorum is `forced`, it requires `votes_needed` out of `votes` votes."""
 
     held: bool
     mode: str
@@ -93,8 +93,8 @@ class Group:
 
 @dataclass(frozen=True, slots=True)
 class Registration:
-    """A persistent reservation key on a LUN. `node` is the host behind `initiator`; `meaning` is the decoded
-    key.
+    """A persistent reservation key on a LUN. `node` is the host that uses `initiator`; `meaning` is the
+    decoded key.
     """
 
     node: str
@@ -121,7 +121,7 @@ class Lun:
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A process of the lab: running, frozen or dead. `reason` explains an exit that the process recorded."""
+    """A process of the lab: running, frozen or dead. `reason` says why it exited, if it recorded a reason."""
 
     name: str
     role: str
