@@ -1,6 +1,6 @@
-"""The definition of a cluster at creation, which a lab passes to every node and to the invariant checkers.
+"""The initial definition of a cluster, which a lab passes to every node and to the invariant checkers.
 
-It is serialised by `canonical_json`. Network addresses are not part of it.
+The definition is serialised by `canonical_json`. It does not include network addresses.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from .resources import ResourceDefinition
 from .vocabulary import LunId, NodeId, PathName, StoreId
 
 EXTENT_BLOCKS: Final = 2_049
-"""The default size of a VM on a volume: one claim block plus a 1 MiB VHD."""
+"""The default size of a VM's extent on a volume: one claim block plus a 1 MiB VHD."""
 
 NETWORK_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._ -]{0,31}")
 """A valid name for a VM network."""
@@ -27,9 +27,9 @@ NETWORK_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._ -]{0,31}")
 class NodeDefinition:
     """A cluster node.
 
-    `weight` is NodeWeight; 0 removes its vote. `site`, `rack` and `chassis` are its fault domains, or "". `memory_mb`
-    is the memory available to VMs, and `processors` is the processor count used for balancing; either is ignored if 0.
-    An `outside` node runs but is not a member until it is added.
+    `weight` is NodeWeight; a node with weight 0 has no vote. `site`, `rack` and `chassis` are its fault domains, or "".
+    `memory_mb` is the memory available to VMs, and `processors` is the processor count used for balancing; either is
+    ignored if 0. A node with `outside` set runs, but is not a member until it is added to the cluster.
     """
 
     id: NodeId
@@ -143,7 +143,7 @@ class ClusterDefinition:
 
     Nodes in `preferred_site` keep their votes in a tie. The witness is a disk (`witness_lun`), a file share or cloud
     witness (`file_witness`), or absent. `aptpl` is True if the array can persist reservations through power loss;
-    otherwise it rejects commands that request this.
+    otherwise the array rejects commands that request persistence.
     """
 
     name: str
@@ -178,7 +178,10 @@ class ClusterDefinition:
 def resource_group(
     name: str, lun: LunId, resources: tuple[ResourceDefinition, ...], owner: NodeId | None = None
 ) -> GroupDefinition:
-    """Return a role made of resources. It uses no memory and is never unmonitored. Restarts apply per resource."""
+    """Return a role made of resources.
+
+    The role uses no memory and is never unmonitored. Restart policies apply to each resource, not to the whole role.
+    """
     policy = Policy(restart_threshold=0)
     return GroupDefinition(
         name, lun, owner=owner, policy=policy, memory_mb=0, resiliency_period_ms=0, resources=resources

@@ -29,17 +29,17 @@ def first_term(epoch: int) -> int:
 
 
 def round_of(epoch: int) -> int:
-    """Return how many forced starts the forced node knew of, up to and including this epoch."""
+    """Return the epoch's round: the number of forced starts that the forced node knew of, including its own."""
     return epoch >> NODE_BITS
 
 
 def forced_node(epoch: int) -> NodeId:
-    """Return the node that was forced. `epoch` must not be 0."""
+    """Return the node on which quorum was forced to start this epoch. `epoch` must not be 0."""
     return NodeId((epoch & (1 << NODE_BITS) - 1) + 1)
 
 
 def next_epoch(epoch: int, node: NodeId) -> int:
-    """Return the epoch that `node` starts when it is forced. `epoch` is the highest epoch that the node knows of."""
+    """Return the epoch that starts when quorum is forced on `node`. `epoch` is the highest one that the node knows."""
     return round_of(epoch) + 1 << NODE_BITS | node - 1
 
 

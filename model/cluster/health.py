@@ -7,7 +7,7 @@ A lab is healthy when:
 
 - every process is running, and the array replies;
 - the cluster has quorum, and that quorum is not forced;
-- every node of the cluster is Up, in the database and by its own report, and has the vote it is entitled to;
+- every node of the cluster is Up, according to both the database and the node itself, and votes if it should;
 - the witness, if there is one, has its vote when the number of nodes is even;
 - every group that should be online is Online, runs on its owner and nowhere else, serves a client, and has
   room on its disk.
@@ -26,7 +26,7 @@ from .definition import ClusterDefinition
 
 
 class Health(Enum):
-    """The health of a lab, from best to worst. The exit code of `hvc status --check` is the index in this order."""
+    """The health of a lab, from best to worst. `hvc status --check` exits with the index of the value in this order."""
 
     HEALTHY = "healthy"
     DEGRADED = "degraded"
@@ -71,7 +71,7 @@ class GroupRecord:
 class ClusterView:
     """The cluster as seen by the node with the highest `view_rank`.
 
-    `witness_votes` is WitnessDynamicWeight, or None without a witness. If `disk_only`, only the disk witness votes.
+    `witness_votes` is WitnessDynamicWeight, or None without a witness. If `disk_only` is true, no node votes.
     """
 
     quorum: bool
@@ -156,7 +156,7 @@ def _node_problems(lab: LabState, view: ClusterView, evicted: set[str]) -> Itera
 
 
 def _vote_problems(view: ClusterView) -> Iterator[HealthProblem]:
-    """Yield missing votes. A node or witness regains its vote only some time after it returns."""
+    """Yield a problem for each missing vote. A node or witness regains its vote only some time after it returns."""
     if view.forced:
         yield HealthProblem("", "quorum is still forced")
     if view.disk_only:

@@ -17,7 +17,7 @@ JOURNAL_SERVICE: Final = "journal"
 
 
 class Priority(IntEnum):
-    """Priority of a group; numbers as in clusapi.h."""
+    """The priority of a group. The values match clusapi.h."""
 
     NO_AUTO_START = 0
     LOW = 1000
@@ -26,7 +26,7 @@ class Priority(IntEnum):
 
 
 class RestartAction(IntEnum):
-    """The response to a resource failure; numbers as in Windows Server."""
+    """The response to a resource failure. The values match Windows Server."""
 
     DONT_RESTART = 0
     RESTART_NO_NOTIFY = 1
@@ -41,7 +41,7 @@ class FaultDomain(Enum):
     CHASSIS = "chassis"
 
     def of(self, place: tuple[str, ...]) -> tuple[str, ...]:
-        """Return the path to this level's domain in `place` (site, rack, chassis), or () if there is no such domain."""
+        """Return the part of `place` (site, rack, chassis) that names its domain at this level, or () if unset."""
         depth = _WIDEST_FIRST.index(self) + 1
         return place[:depth] if len(place) >= depth and place[depth - 1] else ()
 

@@ -17,7 +17,7 @@ PROFILES: Final = ("ws2008r2", "ws2012", "ws2012r2", "ws2016", "ws2019", "ws2022
 DEFAULT_PROFILE: Final = "ws2012r2"
 
 RELOGIN_US: Final = 1_200_000
-"""All nodes log in again within this time after the array restarts. `time_scale` does not affect their retries."""
+"""All nodes log in to a restarted array within this time. `time_scale` does not affect their login retries."""
 
 MAX_CLOCK_DRIFT: Final = 0.01
 """The maximum relative drift between two clocks. Leases are shortened to allow for it."""
@@ -33,7 +33,7 @@ class Properties:
     """Common properties of one cluster, before `time_scale` is applied."""
 
     profile: str = DEFAULT_PROFILE
-    # Below 0.01, heartbeats would be due every 10 ms, which is less than a scheduling delay.
+    # With a scale below 0.01, heartbeats would be due within 10 ms, which is less than a scheduling delay.
     time_scale: float = _property(
         1.0, "The factor by which every duration is multiplied, including boot delays.", (0.01, 10.0)
     )
@@ -73,7 +73,9 @@ class Properties:
     )
     # The owner polls the witness three times within this delay.
     arbitration_delay_ms: int = _property(
-        6000, "How long a challenger waits for the owner of a file share or cloud witness to defend it.", (2000, 60_000)
+        6000,
+        "How long a challenging node waits for the owner of a file share or cloud witness to defend its lock.",
+        (2000, 60_000),
     )
     witness_restart_interval_ms: int = _property(
         900_000,
@@ -105,7 +107,7 @@ class Properties:
     )
     pending_timeout_ms: int = _property(180_000, "The time limit for a disk or VM to come online.", (1_000, 3_600_000))
     path_loss_grace_ms: int = _property(
-        5_000, "How long a node keeps its VMs after losing all paths to the array.", (500, 600_000)
+        5_000, "How long a node keeps its VMs running after it loses all paths to the array.", (500, 600_000)
     )
     scsi_timeout_ms: int = _property(
         10_000, "How long to wait for a SCSI command before its outcome is treated as unknown.", (500, 600_000)
@@ -168,7 +170,7 @@ class Properties:
     storage_resiliency_period_ms: int = _property(
         0,
         (
-            "How long a VM waits in the Paused-Critical state for its disk to return. If it is 0, the VM is "
+            "How long a VM waits in the Paused-Critical state for its disk to return. If set to 0, the VM is "
             "turned off instead."
         ),
         (0, 86_400_000),
@@ -213,7 +215,7 @@ class Properties:
 
     @property
     def force_quorum_resiliency(self) -> bool:
-        """True if a partition with quorum yields to a forced partition (Windows Server 2012 R2 and later)."""
+        """True if a partition with quorum gives way to one with forced quorum (Windows Server 2012 R2 and later)."""
         return self.profile not in ("ws2008r2", "ws2012")
 
 
@@ -235,7 +237,7 @@ CHANGEABLE: Final = (
     "quarantine_threshold",
     "virtual_machine_migration_performance_option",
 )
-"""The properties that can change at run time. Neither timers nor safety guarantees depend on them."""
+"""The properties that can change at run time. No timer or safety guarantee depends on them."""
 
 Changes: TypeAlias = tuple[tuple[str, int], ...]
 """Run-time changes as (name, value), sorted by name. Booleans are 0 and 1, as in Windows Server."""
@@ -333,7 +335,7 @@ def problems(properties: Properties) -> list[tuple[str, str]]:
 
 @dataclass(frozen=True, slots=True)
 class Timing:
-    """The scaled durations that cores use, in microseconds."""
+    """The scaled durations that the state machines (cores) use, in microseconds."""
 
     delay: int
     threshold: int
@@ -374,7 +376,7 @@ class Timing:
 
     @staticmethod
     def of(p: Properties) -> Timing:
-        """Return the scaled durations of these properties."""
+        """Compute the scaled durations from these properties."""
 
         def us(ms: float) -> int:
             return max(1, int(ms * p.time_scale * US_PER_MS))
@@ -413,7 +415,7 @@ class Timing:
 
 
 def resiliency_us(p: Properties, own_ms: int | None) -> int:
-    """Return how long a VM runs unmonitored on an isolated node, in scaled microseconds; 0 means it fails over.
+    """Return how long a VM runs unmonitored on an isolated node, in scaled microseconds (0: immediate failover).
 
     `own_ms` is the VM's ResiliencyPeriod, or None for the cluster default.
     """

@@ -58,7 +58,7 @@ class ResourceDefinition:
     policy: ResourcePolicy = field(default_factory=ResourcePolicy)
 
     def needs(self) -> Expression:
-        """Return the parsed dependencies. An invalid expression is treated as empty, so that cores never raise."""
+        """Return the parsed dependencies. An invalid expression is treated as empty instead of raising an error."""
         try:
             return parse(self.depends)
         except ExpressionError:

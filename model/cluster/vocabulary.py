@@ -21,7 +21,7 @@ counting resumes from the current Unix time.
 """
 
 StoreId = NewType("StoreId", int)
-"""A 63-bit id for a node's store. A wiped node gets a new id, so that it cannot cast its old votes again."""
+"""A 63-bit id for a node's store. A wiped store gets a new id, so that the node cannot vote twice in a term."""
 
 LunId = NewType("LunId", int)
 """Logical unit number, 0..255."""
@@ -40,7 +40,7 @@ US_PER_MS: Final = 1_000
 US_PER_S: Final = 1_000_000
 
 KEY_MARK: Final = 0x734D
-"""Low 16 bits of every registration key of a Windows failover cluster (seen in published cluster logs)."""
+"""The low 16 bits of every registration key of a Windows failover cluster (seen in published cluster logs)."""
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -63,11 +63,11 @@ class ReservationKey:
 
 
 IMPORT_KEY: Final = ReservationKey(Generation(0), NodeId(0)).encode()
-"""The key used to restore a VM's disk. Its fencing token is lower than any owner's, so starting the VM preempts it."""
+"""The key used to restore a VM's disk. It has the lowest fencing token, so the VM's next owner preempts it."""
 
 
 class NodeState(IntEnum):
-    """A node's state in the cluster database; numbers as in clusapi.h."""
+    """A node's state in the cluster database. The values match clusapi.h."""
 
     UP = 0
     DOWN = 1
@@ -76,7 +76,7 @@ class NodeState(IntEnum):
 
 
 class NodeStatus(IntEnum):
-    """Additional node status (Windows Server 2016 and later); numbers as in clusapi.h."""
+    """Additional node status (Windows Server 2016 and later). The values match clusapi.h."""
 
     NORMAL = 0
     ISOLATED = 1
@@ -84,7 +84,7 @@ class NodeStatus(IntEnum):
 
 
 class GroupState(IntEnum):
-    """State of a group (role); numbers as in clusapi.h."""
+    """The state of a group (role). The values match clusapi.h."""
 
     ONLINE = 0
     OFFLINE = 1
@@ -94,7 +94,7 @@ class GroupState(IntEnum):
 
 
 class VolumeState(IntEnum):
-    """How a node reaches a Cluster Shared Volume; numbers as in Windows Server (SharedVolumeStateInfo)."""
+    """How a node reaches a Cluster Shared Volume. The values match Windows Server (SharedVolumeStateInfo)."""
 
     UNAVAILABLE = 0
     PAUSED = 1
@@ -103,7 +103,7 @@ class VolumeState(IntEnum):
 
 
 class ResourceState(IntEnum):
-    """State of a resource; numbers as in clusapi.h."""
+    """The state of a resource. The values match clusapi.h."""
 
     ONLINE = 2
     OFFLINE = 3
@@ -113,7 +113,7 @@ class ResourceState(IntEnum):
 
 
 class VmHealth(Enum):
-    """A VM's health as its host sees it. The value is its description."""
+    """A VM's health as its host sees it. Each value describes the state."""
 
     WELL = "its guest is responding and its services are running"
     SILENT = "its guest is not sending heartbeats"
@@ -121,7 +121,7 @@ class VmHealth(Enum):
 
 
 class MoveKind(IntEnum):
-    """How a VM moves to another node; numbers as in Windows Server (VM migration type)."""
+    """How a VM moves to another node. The values match Windows Server (VM migration type)."""
 
     QUICK = 1
     SHUTDOWN = 2
@@ -131,7 +131,7 @@ class MoveKind(IntEnum):
 
 
 class OfflineAction(IntEnum):
-    """The action that takes a VM offline; numbers as in Windows Server."""
+    """The action that takes a VM offline. The values match Windows Server."""
 
     TURN_OFF = 0
     SAVE = 1
@@ -140,7 +140,7 @@ class OfflineAction(IntEnum):
 
 
 class MigrationState(IntEnum):
-    """The progress or result of a VM's latest migration; numbers as in Windows Server."""
+    """The progress or result of a VM's latest migration. The values match Windows Server."""
 
     NO_MIGRATION = 0
     SETUP = 1
@@ -151,7 +151,7 @@ class MigrationState(IntEnum):
 
 
 class DrainStatus(IntEnum):
-    """The progress of a node's drain; numbers as in Windows Server (NodeDrainStatus)."""
+    """The progress of a node's drain. The values match Windows Server (NodeDrainStatus)."""
 
     NOT_INITIATED = 0
     IN_PROGRESS = 1
@@ -160,7 +160,7 @@ class DrainStatus(IntEnum):
 
 
 class Failback(Enum):
-    """What happens to drained groups when their node is resumed. The value is its description."""
+    """What happens to drained groups when their node is resumed. Each value describes the behaviour."""
 
     NO_FAILBACK = "they stay where they are"
     IMMEDIATE = "they return immediately"
@@ -168,7 +168,7 @@ class Failback(Enum):
 
 
 class ServiceState(Enum):
-    """The state of a node's cluster service. The value is its description."""
+    """The state of a node's cluster service. Each value describes the state."""
 
     JOINING = "The service is looking for a leader to admit it."
     UP = "The node is a member and in contact with a leader that has quorum."

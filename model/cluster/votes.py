@@ -1,4 +1,4 @@
-"""Quorum arithmetic: which nodes vote, how many votes are needed, and how the votes should change next.
+"""Quorum arithmetic: which nodes vote, how many votes are needed, and how to change the voter set.
 
 `next_vote_change` adds or removes one voter at a time, so a majority before a change always overlaps a majority after
 it (Ongaro's dissertation, 4.1). `Voter` and `Configuration` are stored on disk.
@@ -38,7 +38,7 @@ def majority(votes: int) -> int:
 
 @dataclass(frozen=True, slots=True)
 class Configuration:
-    """The voters: the sorted nodes with DynamicWeight 1, and whether the witness votes (WitnessDynamicWeight 1)."""
+    """A voter set: the nodes with DynamicWeight 1, sorted, and whether the witness votes (WitnessDynamicWeight 1)."""
 
     voters: tuple[Voter, ...]
     witness: bool
@@ -73,7 +73,7 @@ class Configuration:
         return values[self.quorum - 1] if values else default
 
     def has(self, node: NodeId, store: StoreId) -> bool:
-        """Return True if this node votes with this store."""
+        """Return True if this node is a voter and its vote belongs to this store."""
         return any(v.node == node and v.store == store for v in self.voters)
 
     def with_voter(self, voter: Voter) -> Configuration:
@@ -90,13 +90,13 @@ class Configuration:
 
 
 Quorums: TypeAlias = tuple[Configuration, ...]
-"""The configurations in force, newest first. A majority of any of them is a quorum. While a vote change is
-provisional, there are two configurations. They differ by one voter, so their majorities always overlap.
+"""The voter sets in effect, newest first. A majority of any of them is a quorum. While a change is provisional, there
+are two sets. They differ by one voter, so their majorities always overlap.
 """
 
 
 def has_quorum(quorums: Quorums, counts: VoterTest, *, witness: bool) -> bool:
-    """Return True if the selected voters are a majority of any configuration in force."""
+    """Return True if the selected voters are a majority of any voter set in effect."""
     return any(configuration.is_quorum(counts, witness=witness) for configuration in quorums)
 
 
@@ -128,7 +128,7 @@ WITNESS_FAILED: Final = "the witness cannot vote"
 
 @value
 class Electorate:
-    """The leader's view of the cluster, from which it decides the next change of votes.
+    """The leader's view of the cluster, from which it decides how to change the voter set.
 
     - `entitled`: members that are Up with NodeWeight 1, with their current stores.
     - `ready`: entitled members whose logs have caught up, so that they can be given a vote.
@@ -139,7 +139,7 @@ class Electorate:
     - `witness_pending`: the leader is arbitrating for the witness or initialising it, so it does not count as failed.
     - `configured`: all nodes with NodeWeight 1. With static quorum they vote even while they are down.
     - `weightless`, `outside`: nodes with NodeWeight 0, and nodes that are not members.
-    - `unreachable`: voters that lose their votes first, because the others are needed to commit the change.
+    - `unreachable`: voters that the leader cannot reach. They lose their votes first.
     - `disk_only`: only the disk witness should have a vote.
     """
 
@@ -181,7 +181,7 @@ class Electorate:
 
 @value
 class VoteChange:
-    """A new configuration that differs by one voter, and the reason for it."""
+    """A new voter set that differs from the current one by one voter, and the reason for the change."""
 
     configuration: Configuration
     reason: str
@@ -207,7 +207,7 @@ def keeps_vote(configuration: Configuration, voter: Voter) -> bool:
 def tie_breaker(configuration: Configuration, electorate: Electorate) -> Voter | None:
     """Return the node that loses its vote to break a tie. It is never the leader.
 
-    Prefer LowerQuorumPriorityNodeID, then a node that already has no vote (to keep votes stable), then the highest id.
+    Prefer LowerQuorumPriorityNodeID, then a node that already has no vote (to avoid a change), then the highest id.
     """
     others = [v for v in electorate.entitled if v.node != electorate.leader]
     if not others:
@@ -220,7 +220,7 @@ def tie_breaker(configuration: Configuration, electorate: Electorate) -> Voter |
 
 
 def next_vote_change(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
-    """Return the next single change towards the desired votes, or None if none is needed.
+    """Return the next single change towards the desired voter set, or None if none is needed.
 
     The order is: remove lost nodes, remove a failed witness, add nodes, adjust the witness, break a tie.
     """
@@ -255,7 +255,7 @@ def next_vote_change(configuration: Configuration, electorate: Electorate) -> Vo
 
 
 def _disk_only_change(configuration: Configuration, electorate: Electorate) -> VoteChange | None:
-    """Move towards Disk Only: add the witness's vote, then remove the nodes' votes, the leader's last."""
+    """Move towards Disk Only: add the witness's vote, then remove the nodes' votes, ending with the leader's."""
     if not configuration.witness:
         return VoteChange(configuration.with_witness(True), "the witness gets its vote for Disk Only quorum")
     others = [v for v in electorate.unreachable_first(configuration.voters) if v.node != electorate.leader]

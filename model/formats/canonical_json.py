@@ -1,4 +1,4 @@
-"""Converts frozen dataclasses to and from canonical JSON, for node stores, the witness and the wire.
+"""Converts frozen dataclasses to and from canonical JSON, for node stores, the witness and network messages.
 
 Decoding is driven by type annotations. Input is untrusted: any mismatch raises `Malformed`, and nothing is executed or
 imported by name.
@@ -88,7 +88,7 @@ def _plain(value: object) -> object:
 
 
 Reader = Callable[[object], object]
-"""Converts parsed JSON to a value. Enclosing readers prepend the location to its error messages."""
+"""Converts parsed JSON to a value. If it fails, the enclosing readers add the location to the error message."""
 
 
 def _read(kind: type, plain: object) -> object:

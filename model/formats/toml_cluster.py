@@ -63,7 +63,7 @@ VM_KEYS: Final[Schema] = {**VM_SETTING_KEYS, **POLICY_KEYS}
 
 
 def read_properties(table: Table, base: Properties) -> Properties:
-    """Return `base` with the table's values applied, and report combinations that are not allowed."""
+    """Return `base` with the table's values applied, and report invalid combinations of properties."""
     values = {name: table.get(name, default=getattr(base, name)) for name in table.keys if name in table}
     properties = with_values(base, values)
     for name, message in problems(properties):

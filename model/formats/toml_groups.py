@@ -77,7 +77,7 @@ POLICY_KEYS: Final[Schema] = {
         int,
         None,
         (
-            "The start and end hours of the daily failback window, such as `[22, 4]`. They are not affected by "
+            "The start and end hours of the daily failback window, such as `[22, 4]`. The hours are not affected by "
             "`time_scale`."
         ),
         (0, 23),
@@ -147,7 +147,7 @@ _RULE_KEYS: Final[Schema] = {
     "soft": Key(
         bool,
         False,
-        "If true, the rule is ignored when no node satisfies it. If false, the group stays offline in that case.",
+        "If true, the rule is ignored when no node satisfies it. If false, the group stays offline instead.",
     ),
     "level": Key(
         str,

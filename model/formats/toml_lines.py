@@ -22,7 +22,7 @@ class Lines:
         _Walker(text, self._lines).document()
 
     def of(self, path: KeyPath) -> int:
-        """Return the line of `path`, or of its nearest ancestor that is in the file, or 1."""
+        """Return the line of `path`. If it is not in the file, use its nearest ancestor that is, or else line 1."""
         while path:
             if path in self._lines:
                 return self._lines[path]

@@ -41,14 +41,14 @@ class Key:
     limits: tuple[float, float] | None = None
     """The inclusive range; required for numbers."""
     choices: Collection[str] | None = None
-    """The allowed strings. A mapping also gives the value that each string is read as."""
+    """The allowed strings. If this is a mapping, each string is converted to the value it maps to."""
     pattern: tuple[re.Pattern[str], str] | None = None
     """A regular expression for strings, and its description."""
     required: bool = False
     many: bool = False
-    """The value is a list of `type`, read as a tuple."""
+    """If true, the value is a list of `type` and is read as a tuple."""
     or_one: bool = False
-    """A single value may be written in place of a list."""
+    """If true, a single value may be written in place of a list."""
     unique: bool = False
     keys: Schema | None = None
     """The schema of a table; None allows any key."""
@@ -127,7 +127,7 @@ def format_value(value: object) -> str:
 
 
 class Report:
-    """Collects the problems in one file. If `name_tables` is true, each has a prefix such as "step 3, expect: "."""
+    """Collects the problems in one file. If `name_tables` is true, messages name their table ("step 3, expect: ")."""
 
     def __init__(self, file: str = "", text: str = "", *, name_tables: bool = False) -> None:
         self.file = file
@@ -179,9 +179,10 @@ class Table:
         return f"[[{'.'.join([*(part for part in self.path if isinstance(part, str)), name])}]]"
 
     def error(self, name: str | None, text: str, remedy: str = "", index: int | None = None) -> None:
-        """Report a problem with a key or with element `index` of its list. If `name` is None, report the table itself.
+        """Report a problem with a key or with element `index` of its list.
 
-        If `remedy` is omitted, `text` must have the form "problem; remedy".
+        If `name` is None, the problem concerns the whole table. If `remedy` is omitted, `text` must have the form
+        "problem; remedy".
         """
         if not remedy:
             text, _, remedy = text.partition("; ")
@@ -222,7 +223,7 @@ class Table:
         return tuple(items)
 
     def _check(self, name: str, key: Key, value: Any, index: int | None = None) -> Any:
-        """Return the converted value, or report it and return None."""
+        """Return the converted value. If the value is invalid, report it and return None."""
         valid = key.type is object or type(value) is key.type or (key.type is float and type(value) is int)
         if valid and key.limits is not None:
             valid = key.limits[0] <= value <= key.limits[1]

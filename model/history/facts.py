@@ -142,7 +142,7 @@ class FactKind(Enum):
 
 @value
 class Fact:
-    """One recorded change. `about` holds its attributes in a fixed order."""
+    """One recorded state change. `about` holds the fact's attributes in a fixed order."""
 
     kind: FactKind
     at: Instant

@@ -113,7 +113,7 @@ def one_leader_per_term(facts: Iterable[RecordedFact]) -> list[str]:
 
 
 def one_owner_per_generation(facts: Iterable[RecordedFact]) -> list[str]:
-    """Check state machine safety: each fencing token of a group has exactly one owner, and a recorded reason."""
+    """Check state machine safety: each fencing token of a group is assigned to one owner, with a recorded reason."""
     owners: dict[tuple[str, str], str] = {}
     found: list[str] = []
     for fact in facts:

@@ -13,7 +13,7 @@ from model.cluster.properties import MAX_CLOCK_DRIFT
 
 
 class FaultKind(Enum):
-    """A kind of fault. The value is its description. Kinds that are not in TARGETS affect the whole lab."""
+    """A kind of fault. Each value describes the fault. Kinds that are not in TARGETS affect the whole lab."""
 
     KILL = "kill a node's process"
     START = "start a node's process"
@@ -88,7 +88,7 @@ class Target(Enum):
     NODE = auto()
     """A node, by name or by its current role."""
     NAMED_NODE = auto()
-    """A node by name only, because a dead or frozen node has no role."""
+    """A node, by name only, because a dead or frozen node has no role."""
     NODE_OR_ALL = auto()
     """A node, or the whole lab if the name is empty."""
     VM = auto()
@@ -208,11 +208,11 @@ GUEST_FAULTS: Final = frozenset(
         FaultKind.MOVE, FaultKind.OFFLINE, FaultKind.ONLINE, FaultKind.CRASH_APP,
     }
 )  # fmt: skip
-"""Faults that apply to guest nodes and their roles. Other faults apply to a guest node's VM."""
+"""Faults that act on a guest node itself or on its roles. Other faults act on the guest node's VM."""
 LAB_WIDE_FAULTS: Final = frozenset(
     {FaultKind.HEAL, FaultKind.REPAIR, FaultKind.LOSS, FaultKind.DUPLICATION, FaultKind.SLOWDOWN, FaultKind.SAN_SLOW}
 )
-"""If they have no target, these faults also affect the links of guest nodes."""
+"""When given without a target, these faults also affect the links of guest nodes."""
 VM_FAULTS: Final = {
     FaultKind.CRASH_VM: "crash",
     FaultKind.HANG_VM: "hang",
@@ -255,7 +255,7 @@ class Direction(Enum):
 class Fault:
     """A fault to inject. TARGETS and AMOUNTS define `target` and `amount` for each kind.
 
-    `link` selects one bus, path or network instead of all. `via` is the node that receives an operator's request, by
+    `link` limits the fault to one bus, path or network. `via` is the node that receives an operator's request, by
     default the leader. `type` is one of MOVE_TYPES, or "" for the default.
     """
 

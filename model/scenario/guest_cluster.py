@@ -1,4 +1,4 @@
-"""The guest cluster of a scenario: G1, G2 and so on are both VMs of the hosts and nodes of their own cluster."""
+"""The guest cluster of a scenario. Its nodes (G1, G2 and so on) are also VMs in the host cluster."""
 
 from __future__ import annotations
 
@@ -25,7 +25,7 @@ def guest_names(count: int) -> tuple[str, ...]:
 
 
 def as_guest(group: GroupDefinition) -> GroupDefinition:
-    """Return a copy of the VM that has the anti-affinity class used for guest nodes."""
+    """Return a copy of the VM with the guest nodes' anti-affinity class."""
     classes = tuple(dict.fromkeys((*group.policy.anti_affinity_class_names, GUEST_CLUSTER)))
     return replace(group, policy=replace(group.policy, anti_affinity_class_names=classes))
 
@@ -33,7 +33,7 @@ def as_guest(group: GroupDefinition) -> GroupDefinition:
 def guest_cluster(hosts: ClusterDefinition, nodes: tuple[str, ...], roles: tuple[str, ...]) -> ClusterDefinition | None:
     """Return the guest cluster's definition, or None if there are no guest nodes.
 
-    It has a disk witness, its LUNs follow the hosts' LUNs, and its roles are assigned round robin.
+    The cluster has a disk witness, its LUNs follow the hosts' LUNs, and its roles are assigned round robin.
     """
     if not nodes:
         return None

@@ -1,4 +1,4 @@
-"""Rules shared by both fault injectors, so that scenarios behave alike in the simulator and on real processes."""
+"""Rules that make scenarios behave alike in the simulator and on real processes. Both fault injectors use them."""
 
 from __future__ import annotations
 
@@ -32,8 +32,8 @@ class NodeRoles:
     def resolve(self, target: str, taken: Collection[str] = ()) -> str:
         """Return the node name for a fault's target, or "" if no node has that role. Other names are returned as is.
 
-        If the node is in `taken`, another one replaces it, preferably a running one. This keeps one side of a partition
-        as large as the scenario specifies when two of its roles are on the same node.
+        If the node is in `taken`, return another node instead, preferably a running one. This way, one side of a
+        partition has as many nodes as the scenario lists, even if two of the listed roles resolve to the same node.
         """
         follower = next((name for name in self.running if name != self.leader), "")
         found = {LEADER: self.leader, A_FOLLOWER: follower, HOLDER: self.witness_holder}.get(target, target)
@@ -64,7 +64,7 @@ class OperatorAction(NamedTuple):
 
 
 def action_of(fault: Fault, node: int = 0) -> OperatorAction | None:
-    """Return the operator's request that performs a fault, or None if it is not a request.
+    """Return the operator request that carries out a fault, or None if the fault is not an operator action.
 
     `node` is the id of the target, for faults in NODE_FAULTS.
     """

@@ -91,7 +91,7 @@ class LabNames:
         return LabNames(tuple(n.name for n in definition.nodes), tuple(g.name for g in definition.groups), definition)
 
     def check_node(self, table: Table, key: str, name: str) -> None:
-        """Report `name` unless it identifies a node by name or by role, such as "leader"."""
+        """Report an error unless `name` identifies a node by name or by role, such as "leader"."""
         roles = [role for role in ROLE_TARGETS if role != HOLDER or self.definition.has_witness]
         if name not in (*self.nodes, *roles, *(OWNER_OF + vm for vm in self.vms)):
             table.invalid(key, name, f"use {format_names(self.nodes)}, {', '.join(roles)} or {OWNER_OF}VM")

@@ -26,12 +26,12 @@ class ScenarioError(ValueError):
 
 @dataclass(frozen=True, slots=True)
 class Expectation:
-    """Conditions that must become true within `within_s` or, with `hold`, stay true for that long.
+    """Conditions that must become true within `within_s` or, if `hold` is set, stay true for that long.
 
     Lists of VMs may be ("all",). `stayed`, `moved` and `restarted` are relative to the last `remember` step.
 
     - `online`: VMs that are online and run on exactly one node.
-    - `stayed`: VMs with the same owner and fencing token.
+    - `stayed`: VMs whose owner and fencing token have not changed.
     - `moved`, `restarted`: VMs that are online with a newer token, on another node or the same node respectively.
     - `down`: VMs that are not running on any node.
     - `served`, `unserved`: running VMs that do, or do not, serve their clients.
@@ -62,7 +62,7 @@ class Expectation:
 class ScenarioStep:
     """A step can inject a fault, wait, check an expectation, and `remember` the current state.
 
-    `at_us` is the time since the lab started, or None to follow the previous step.
+    `at_us` is the time since the lab started, or None if the step runs right after the previous one.
     """
 
     fault: Fault | None = None
@@ -97,7 +97,7 @@ class Scenario:
 
 @dataclass(frozen=True, slots=True)
 class GroupObservation:
-    """A group's state name, owner name and fencing token."""
+    """A group's observed state, owner and fencing token."""
 
     state: str
     owner: str

@@ -17,7 +17,7 @@ from .scenario import Expectation, Scenario, ScenarioStep
 
 
 def format_scenario(scenario: Scenario) -> str:
-    """Return the text of a scenario file. If the format can express the scenario, parsing the text restores it."""
+    """Return the text of a scenario file. Parsing it gives the same scenario, provided the format can express it."""
     return "\n".join(_lines(scenario)) + "\n"
 
 

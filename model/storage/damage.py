@@ -1,4 +1,4 @@
-"""Persistent damage inside a VM. It is stored on the VM's disk, so it survives restarts and failovers.
+"""Persistent damage inside a VM. The damage is stored on the VM's disk, so it survives restarts and failovers.
 
 Every journal record carries the damage flags. For faults that a restart repairs, see `node/core/guest/health.py`.
 """
@@ -45,9 +45,9 @@ REMEDY: Final = "the damage is on its disk and follows it to every node; restore
 
 
 def infection_target(vm: str, number: int, groups: Iterable[GroupDefinition]) -> str | None:
-    """Return the VM that an infected VM attacks on attempt `number` (from 0), or None if it is alone on its network.
+    """Return the VM that an infected VM attacks on attempt `number` (from 0), or None if there is none to attack.
 
-    Targets are chosen round robin, in name order.
+    Targets are the other VMs on the same network, chosen round robin in name order.
     """
     network = {group.name: group.network for group in groups if not group.resources}
     others = sorted(name for name, where in network.items() if name != vm and where == network[vm])

@@ -5,9 +5,9 @@ so a delayed duplicate write is harmless. If a multi-block write is torn, the bl
 never acknowledged; later records overwrite these leftovers. Each record carries the VM's damage flags, and only a
 DAMAGE record can add to them.
 
-`TailSearch` finds the end of the journal in a logarithmic number of reads. Block n holds record n up to the end, but
-never from MAX_GROUP blocks after the end. An exponential search followed by bisection finds a point where this stops
-being true, and the chunk before that point contains the end.
+`TailSearch` finds the end of the journal in a logarithmic number of reads. Up to the end, the nth block always holds
+record n; MAX_GROUP or more blocks past the end, it never does. An exponential search followed by bisection finds a
+record that is followed by a missing one, and the chunk before that point contains the end.
 """
 
 from __future__ import annotations
@@ -32,12 +32,12 @@ MAX_PAYLOAD_BYTES: Final = 400
 """A record, including its header and checksum, must fit in one block."""
 
 MAX_GROUP: Final = 64
-"""The maximum number of records per WRITE (32 KiB). This limits the leftovers of a torn write, which boot relies on."""
+"""The maximum number of records per WRITE (32 KiB). Booting relies on this limit on the leftovers of a torn write."""
 
 FIRST_SEQUENCE: Final = 1
 
 BOOT_RESERVE: Final = 1024
-"""Records reserved for boots, so that a VM with a full journal can still fail over. At most an eighth is reserved."""
+"""Records reserved for boots, so that a VM with a full journal can fail over. Capped at an eighth of the journal."""
 
 MAGIC: Final = b"HVCJRNL1"
 
@@ -61,11 +61,11 @@ assert _HEADER.size + MAX_PAYLOAD_BYTES <= _CHECKED
 class RecordKind(IntEnum):
     """The type of a journal record."""
 
-    BOOT = 1  # the VM booted; the first record of its fencing token
+    BOOT = 1  # the VM booted; first record with this fencing token
     DATA = 2  # a client's payload
-    RESUME = 3  # the VM resumed after live migration; the first record of its fencing token
-    SAVED = 4  # the VM's memory was saved to this disk; the last record of its fencing token
-    RESTORED = 5  # the VM resumed from, and consumed, its saved state; the first record of its fencing token
+    RESUME = 3  # the VM resumed after live migration; first record with this fencing token
+    SAVED = 4  # the VM's memory was saved to this disk; last record with this fencing token
+    RESTORED = 5  # the VM resumed from, and consumed, its saved state; first record with this fencing token
     DAMAGE = 6  # the VM suffered persistent damage
 
 
@@ -93,7 +93,7 @@ class Record:
 class Tail:
     """The end of a chain, with everything that the next record depends on. `sequence` is 0 for an empty journal.
 
-    `saved` is True if the last record is a saved state, which is valid until another record is written.
+    `saved` is True if the last record marks a saved VM state, which remains valid until another record is written.
     """
 
     vm: bytes
@@ -116,7 +116,7 @@ class Chain:
 
 
 def digest(vm: str) -> bytes:
-    """Return the 8-byte id of a VM in its records."""
+    """Return the 8-byte id that identifies a VM in journal records."""
     return hashlib.blake2b(vm.encode(), digest_size=8, person=b"hvcluster-vm").digest()
 
 
@@ -254,8 +254,8 @@ def follow_problem(tail: Tail, record: Record) -> str | None:
 def check(tail: Tail, blocks: Sequence[bytes]) -> Chain:
     """Follow the chain from `tail` through consecutive blocks.
 
-    After its end, only blank blocks and the leftovers of a torn write are allowed: valid records of this VM within
-    MAX_GROUP blocks. `Chain.broken` describes the first block that is neither.
+    After the chain ends, only blank blocks and the leftovers of a torn write (valid records of this VM within
+    MAX_GROUP blocks of the end) are allowed. `Chain.broken` describes the first block that is neither.
     """
     records: list[Record] = []
     why = ""
@@ -311,7 +311,7 @@ class TailSearch:
     """Finds the end of a journal. Pass the data for each `next_read` to `feed` until it returns a result."""
 
     def __init__(self, empty: Tail, blocks: int) -> None:
-        """`empty` is the VM's `genesis`, and `blocks` is the journal's capacity in records (at least 1)."""
+        """Start a search. `empty` is the VM's `genesis`; `blocks` is the journal's capacity in records (at least 1)."""
         self._empty = empty
         self._blocks = blocks
         self._low = 0  # the highest record known to exist

@@ -147,8 +147,8 @@ class PersistentReserveOut:
     KEY.
 
     `type` applies to RESERVE, RELEASE, PREEMPT and PREEMPT AND ABORT; `move_to` and `unregister` to REGISTER AND MOVE.
-    `aptpl` (Activate Persist Through Power Loss) applies to the three REGISTER actions. The latest of these sets it for
-    the whole logical unit, even if it removed a registration (SPC-4 5.13.5).
+    `aptpl` (Activate Persist Through Power Loss) applies to the three REGISTER actions. The most recent one sets APTPL
+    for the whole logical unit, even if that command removed a registration (SPC-4 5.13.5).
     """
 
     action: ReserveOut
@@ -237,7 +237,7 @@ class PreventRemoval:
 
 @value
 class ReserveUnit:
-    """RESERVE (6) of SPC-2: reserve the whole unit until the nexus releases it or is lost."""
+    """RESERVE (6) of SPC-2: reserve the whole unit until the nexus releases the reservation or the nexus is lost."""
 
 
 @value
@@ -246,7 +246,7 @@ class ReleaseUnit:
 
 
 class Topic(Enum):
-    """The command that a `Describe` represents. The value is its SCSI name."""
+    """The command that a `Describe` represents. Each value is the command's SCSI name."""
 
     INQUIRY = "INQUIRY"
     REPORT_LUNS = "REPORT LUNS"
@@ -278,7 +278,7 @@ Command: TypeAlias = (
 )
 """The commands that nodes send."""
 GrpcCommand: TypeAlias = Command | GetLbaStatus | Unmap
-"""The commands accepted over gRPC: those of nodes, and those that `hvc` uses to copy sparse disks."""
+"""The commands accepted over gRPC: those that nodes send, and those that `hvc` uses to copy sparse disks."""
 DeviceCommand: TypeAlias = (
     Command
     | OrWrite
@@ -389,7 +389,7 @@ UNKNOWN = Result(Status.UNKNOWN)
 
 
 class Transport(Enum):
-    """The transport of a path to the array. The value is its name in lab files and on command lines."""
+    """The transport of a path to the array. Each value is the name used in lab files and on command lines."""
 
     FC = "fc"
     SAS = "sas"

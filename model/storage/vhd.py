@@ -34,7 +34,7 @@ _CHECKSUM_AT: Final = slice(64, 68)
 
 RESTORED: Final = b"restored"
 _MARK_AT: Final = slice(504, 512)
-"""The location of the restored mark, in reserved bytes that other tools ignore."""
+"""The location of the mark that flags a restored disk. It is in reserved bytes that other tools ignore."""
 
 HEADER_BYTES: Final = 1024
 _HEADER: Final = struct.Struct(">8sQQIIII")  # cookie, data offset, table offset, version, entries, block size, checksum
@@ -135,7 +135,7 @@ def footer_problem(footer: bytes, lun_blocks: int) -> str | None:
 
 
 def mark_restored(footer: bytes) -> bytes:
-    """Return the footer marked as restored, which lets a VM start no matter which fencing token last wrote the disk."""
+    """Return the footer marked as restored. A VM can then start regardless of the fencing tokens on its disk."""
     return _marked(footer, RESTORED)
 
 

@@ -1,7 +1,7 @@
 """The requests and replies of a file share or cloud witness.
 
-The witness file is versioned, and a write succeeds only against the version that was read, so the file can serve as a
-lock. Blob services provide this with conditional requests (RFC 9110, If-Match and If-None-Match).
+The witness file is versioned, and a write succeeds only if the version has not changed since it was read, so the file
+can serve as a lock. Blob services do this with conditional requests (RFC 9110, If-Match and If-None-Match).
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ class ShareOutcome(Enum):
 
 @value
 class ShareReply:
-    """A reply with the file's current version. It includes the contents, except after a successful write."""
+    """A reply with the file's current version. The file's contents are included, except after a successful write."""
 
     outcome: ShareOutcome
     data: bytes = b""
@@ -69,7 +69,7 @@ class StoredFile:
 
 
 def execute_request(file: StoredFile, request: ShareRequest) -> tuple[StoredFile, ShareReply]:
-    """Return the file after a request, and the reply. An oversized write is rejected as CHANGED."""
+    """Execute a request and return the resulting file and the reply. An oversized write is rejected as CHANGED."""
     match request:
         case ReadFile():
             return file, ShareReply(ShareOutcome.DONE, file.data, file.tag)

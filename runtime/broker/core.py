@@ -1,7 +1,7 @@
 """The broker's message routing: sessions, subscriptions, retained messages and wills.
 
 There is no I/O here; a session writes through its `Link`. Sessions end with their connection, so nothing is persisted.
-A new connection with an existing client identifier takes over, and the old one is closed [MQTT 3.1.4-2].
+If a new connection reuses a client identifier, it replaces the old connection, which is closed [MQTT 3.1.4-2].
 """
 
 from collections.abc import Callable
@@ -12,11 +12,11 @@ from . import codec
 from .codec import ConnectCode, Malformed, Publish
 
 MAX_SESSIONS = 1024
-"""A 64-node lab with observers and probes needs fewer than 200 connections."""
+"""The maximum number of sessions. A 64-node lab with observers and probes needs fewer than 200."""
 MAX_SUBSCRIPTIONS = 128
-"""The limit per session. A node needs three subscriptions."""
+"""The maximum number of subscriptions per session. A node needs three."""
 MAX_RETAINED = 8192
-"""Enough for 64 nodes, each with two topics and 100 VMs."""
+"""The maximum number of retained messages. This is enough for 64 nodes, each with two topics and 100 VMs."""
 MAX_UNACKNOWLEDGED = 1000
 """The limit on QoS 1 messages in flight to one client; further ones are dropped. Mosquitto has the same default."""
 MAX_CLIENT_ID_CHARS = 256
@@ -137,7 +137,7 @@ class Broker:
                 raise Malformed("a second CONNECT on one connection")
 
     def lost(self, session: Session) -> None:
-        """Remove a disconnected session and publish its will unless it sent DISCONNECT. Idempotent."""
+        """Remove a disconnected session and publish its will, unless the client sent DISCONNECT. Safe to call twice."""
         if self._sessions.get(session.client_id) is not session:
             return
         del self._sessions[session.client_id]

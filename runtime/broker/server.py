@@ -1,8 +1,8 @@
 """The embedded broker's sockets and timers.
 
 Each client's `Connection` decodes packets for `core` and sends its output. A client is disconnected if it sends no
-CONNECT in time or is silent for 1.5 times its keepalive [MQTT 3.1.2.10]. If a client stops reading, its messages
-are dropped, and eventually it is disconnected.
+CONNECT in time or is silent for 1.5 times its keepalive [MQTT 3.1.2.10]. If a client stops reading, messages to
+it are dropped, and eventually it is disconnected.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ DROP_ABOVE_BYTES = 256 * 1024
 A client that has fallen behind, such as a frozen node, needs only the newest heartbeats.
 """
 CLOSE_ABOVE_BYTES = 1024 * 1024
-"""A client is disconnected if its unsent data exceeds this size, which means that it does not read its replies."""
+"""A client is disconnected if more than this much data is waiting for it, because it is not reading its replies."""
 LISTEN_BACKLOG = 256
 """The backlog is large because all nodes reconnect at the same moment after a broker restart."""
 
@@ -52,7 +52,7 @@ class Connection(asyncio.Protocol):
 
     @property
     def busy(self) -> bool:
-        """True once the client has sent CONNECT. Other connections may be closed to make room."""
+        """True once the client has sent CONNECT. Until then, the connection may be closed to make room for another."""
         return self._session is not None
 
     def evict(self) -> None:

@@ -84,7 +84,7 @@ class TargetChap:
 
 @dataclass(frozen=True, slots=True)
 class Credentials:
-    """An initiator's CHAP name and secret, plus the target's for mutual CHAP (empty if unused)."""
+    """An initiator's CHAP name and secret, plus the target's name and secret for mutual CHAP (empty if unused)."""
 
     name: str
     secret: str = field(repr=False)

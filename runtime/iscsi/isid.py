@@ -63,7 +63,7 @@ def port_name(path: PathName, run: int) -> PathName:
 
 
 def path_of_port(port: PathName) -> PathName:
-    """Return the path name for one of the array's port names. Ports that do not belong to a node are returned as is."""
+    """Return the path name for a port name reported by the array. A port that is not a node's is returned as is."""
     return parse_port(port)[0]
 
 

@@ -1,4 +1,4 @@
-"""Keeps the clients of a server from using up its file descriptors or locking out other clients.
+"""Prevents a server's clients from exhausting its file descriptors or locking out other clients.
 
 A server that is full closes its least recently used idle connection to make room for a new one, as nginx does. It
 refuses the new connection only if all existing connections are busy.
@@ -45,7 +45,7 @@ def enable_keepalive(server: asyncio.Server) -> None:
 
 
 def reset(transport: asyncio.BaseTransport) -> None:
-    """Close the connection with a TCP RST, so that the peer cannot mistake it for the end of a complete reply."""
+    """Close the connection with a TCP RST, so that the peer cannot mistake a truncated reply for a complete one."""
     sock = transport.get_extra_info("socket")
     if sock is not None:
         with contextlib.suppress(OSError):
@@ -67,8 +67,8 @@ class Evictable(Protocol):
 class ConnectionLimit:
     """Limits the open connections of one or more listeners to `total` overall and `per_listener` for each listener.
 
-    When `total` is reached, a connection is evicted from the listener that has the most, so a flood on one listener
-    does not affect the others. A listener is identified by any hashable value.
+    When `total` is reached, a connection is evicted from the listener with the most connections, so a flood on one
+    listener does not affect the others. A listener is identified by any hashable value.
     """
 
     def __init__(self, total: int, per_listener: int | None = None) -> None:

@@ -64,12 +64,12 @@ class Forked:
 
 _running: list[Forked] = []
 """Programs that were running at the last check. They are reaped here because callers do not wait for the nodes they
-kill, and a process that starts many labs would accumulate zombies.
+kill, so a process that starts many labs would otherwise accumulate zombies.
 """
 
 
 class ForkServer:
-    """A server that preloads the `__main__` of some packages. Close it once all programs are started."""
+    """A server that preloads the `__main__` modules of the given packages. Close it once all programs have started."""
 
     def __init__(self, packages: Sequence[str], environment: Mapping[str, str]) -> None:
         """Start the server. Raises OSError outside Linux or if the process cannot be created."""
@@ -160,7 +160,7 @@ def main(arguments: Sequence[str]) -> int:
 
 
 def _serve(launcher: socket.socket) -> dict[str, Any] | None:
-    """Fork a process for each request. Return the request in the child, and None in the server when it is done."""
+    """Fork a process for each request. In the child, return the request. In the server, return None at the end."""
     while True:
         data, fds, _, _ = socket.recv_fds(launcher, _REQUEST_BYTES, _MAX_FDS)
         if not data:

@@ -1,4 +1,4 @@
-"""aiohttp servers that limit connections, time out idle ones, and still reply to clients that half-close."""
+"""aiohttp servers that limit connections, time out idle ones, and still reply after a client half-closes its socket."""
 
 from __future__ import annotations
 

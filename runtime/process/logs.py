@@ -90,7 +90,7 @@ def configure(
 
 
 def get() -> Logger:
-    """Return the process's logger. Before `configure`, it uses structlog's console defaults."""
+    """Return the process's logger. Until `configure` is called, the logger uses structlog's console defaults."""
     logger: Logger = structlog.get_logger()
     return logger
 

@@ -1,8 +1,8 @@
 """A process's event loop and stop signals.
 
 Only this module chooses between uvloop and asyncio's own loop; grpc.aio, aiomqtt and aiohttp run on both. The first
-SIGTERM or SIGINT sets an event so that the process can stop gracefully. A second one exits immediately with status 128
-plus the signal number.
+SIGTERM or SIGINT sets an event so that the process can stop gracefully. A second signal causes an immediate exit with
+status 128 plus the signal number.
 """
 
 import argparse
@@ -56,7 +56,7 @@ def install() -> Stop:
 
 
 async def until_stopped(stop: Stop, work: Coroutine[Any, Any, T], name: str = "work") -> T | None:
-    """Run `work` and return its result. If a stop is requested first, cancel and await it, and return None.
+    """Run `work` and return its result. If a stop is requested first, cancel and await `work`, and return None.
 
     Exceptions from `work` propagate, even those raised during cancellation. Put the process's TaskGroup inside `work`,
     so that a stop cancels the whole group.

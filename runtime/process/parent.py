@@ -1,11 +1,11 @@
-"""Ties a child process to its parent, so that it exits when the parent does, even after SIGKILL.
+"""Ties a child process to its parent, so that the child exits when the parent does, even if the parent gets SIGKILL.
 
 A tied process calls `tie` at startup. `--die-with-parent PID` makes the Linux kernel send SIGKILL when the parent dies
 (PR_SET_PDEATHSIG). `--parent-fd FD` is portable: the parent holds the write end of a pipe, and the child exits at end
 of file. A lab that should outlive its orchestrator uses neither.
 
 `hvc --module runtime.process.parent [--parent PID] -- program arguments...` ties a program that cannot call `tie`,
-such as Mosquitto. It sets the signal and then execs the program.
+such as Mosquitto. The command sets the parent-death signal and then execs the program.
 
 The kernel treats the *thread* that started the child as its parent, so launchers must start children from a long-lived
 thread, in practice the main thread. Changing user clears the signal (prctl(2)), which is why the Mosquitto
@@ -54,9 +54,10 @@ def arguments() -> list[str]:
 
 
 def tie(die_with_parent: int | None, parent_fd: int | None = None) -> None:
-    """Tie this process to its parent, and exit immediately if the parent is gone. Does nothing if both are None.
+    """Tie this process to its parent, and exit immediately if the parent is already gone.
 
-    Raises OSError if `die_with_parent` is used outside Linux; use `parent_fd` there.
+    Does nothing if both arguments are None. Raises OSError if `die_with_parent` is used outside Linux; use `parent_fd`
+    there.
     """
     if parent_fd is not None:
         os.set_inheritable(parent_fd, False)
@@ -71,8 +72,8 @@ def tie(die_with_parent: int | None, parent_fd: int | None = None) -> None:
 def set_death_signal(parent_pid: int) -> None:
     """Request SIGKILL when `parent_pid` dies. The setting survives exec but not a change of user.
 
-    Raises `Orphaned` if the parent is already dead; checking after the request closes the race. Raises OSError outside
-    Linux.
+    Raises `Orphaned` if the parent is already dead; this is checked after the request to avoid a race. Raises OSError
+    outside Linux.
     """
     if sys.platform != "linux":
         raise OSError("--die-with-parent needs Linux; use --parent-fd")

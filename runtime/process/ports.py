@@ -18,7 +18,7 @@ from pathlib import Path
 _LISTEN = "0A"
 LOOPBACK = "127.0.0.1"
 _FIRST_PORT = 10_000
-"""Lower ports are often used by local services such as databases and web servers."""
+"""The lowest port to allocate. Lower ports are often used by local services such as databases and web servers."""
 _EPHEMERAL_FROM = 32_768
 """The start of Linux's default ephemeral port range. Other systems start higher."""
 _MIN_PORTS = 1_000
@@ -74,7 +74,7 @@ def held(count: int, address: str = LOOPBACK) -> Iterator[list[int]]:
 
 
 def _candidates() -> Iterator[int]:
-    """Yield the ports below the ephemeral range from a random start, so that concurrent labs rarely collide."""
+    """Yield the ports below the ephemeral range, starting at a random one so that concurrent labs rarely collide."""
     first, end = _FIRST_PORT, _EPHEMERAL_FROM
     with contextlib.suppress(OSError, ValueError, IndexError):
         end = int(Path("/proc/sys/net/ipv4/ip_local_port_range").read_text(encoding="ascii").split()[0])

@@ -23,7 +23,7 @@ def command(module: str, *arguments: str) -> tuple[str, ...]:
 
 
 def arguments_of(argv: Sequence[str], module: str) -> Sequence[str] | None:
-    """Return the arguments in `argv` if it is a `command` for `module`, otherwise None."""
+    """Return the arguments in `argv` if `command` built it for `module`. Otherwise return None."""
     prefix = command(module)
     return argv[len(prefix) :] if tuple(argv[: len(prefix)]) == prefix else None
 

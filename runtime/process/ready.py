@@ -18,7 +18,7 @@ from typing import Protocol
 from . import durable_files, log_rotation
 
 LINE_LIMIT_BYTES = 64 * 1024
-"""A valid readiness line lists only a few ports."""
+"""The maximum length of a readiness line. A valid line lists only a few ports."""
 LOG_TAIL_LINES = 12
 _LOG_TAIL_BYTES = 16 * 1024
 _CONNECT_RETRY_S = 0.01
@@ -44,7 +44,7 @@ class Ready:
 
 
 class NotReady(Exception):
-    """A child did not become ready. `exit_status` is None if it is still running, and negative for a signal."""
+    """A child did not become ready. `exit_status` is None if it is still running, or negative if a signal killed it."""
 
     def __init__(self, name: str, why: str, exit_status: int | None, log_tail: Sequence[str]) -> None:
         self.name = name

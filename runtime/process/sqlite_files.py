@@ -1,6 +1,6 @@
 """Checks the files of a SQLite database before SQLite opens them.
 
-SQLite treats an empty file as a new database and deletes its write-ahead log. If the log is missing or truncated,
+SQLite treats an empty file as a new database and deletes its write-ahead log. If that log is missing or truncated,
 SQLite silently falls back to an older state, and it rewrites the database when the connection closes. Damage must
 therefore be detected before the first connection is opened.
 

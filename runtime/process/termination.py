@@ -1,7 +1,7 @@
 """The termination message of a process: one line that explains why it exited, shown by `hvc status`.
 
 A log cannot serve this purpose, because its last line is lost if the disk is full. The parent therefore preallocates a
-small file, and the child maps it at startup. Writing the message then needs no disk space or file descriptor.
+small file, and the child memory-maps it at startup. Writing the message then needs no disk space or file descriptor.
 """
 
 import argparse
@@ -55,7 +55,7 @@ def install(path: Path | None) -> None:
 
 
 def report(reason: str | BaseException) -> None:
-    """Record why this process is about to exit. Only the first reason is kept, because it causes any later errors."""
+    """Record why this process is about to exit. Only the first reason is kept, since later errors follow from it."""
     if _file is None or _file[0]:
         return
     while isinstance(reason, BaseExceptionGroup):

@@ -21,15 +21,15 @@ SCSI transfers and snapshot chunks are at most 1 MiB, so this leaves room for en
 """
 BACKOFF_INITIAL_MS = 50
 BACKOFF_MAX_MS = 500
-"""A restarted peer is retried within half a second. gRPC's default backoff grows to two minutes."""
+"""The maximum reconnect backoff, so that a restarted peer is found quickly. gRPC's default grows to two minutes."""
 CONNECT_MS = 1_000
-"""The connection timeout, generous because both sides may wait for the CPU on a busy machine.
+"""The connection timeout. It is generous because both sides may wait for the CPU on a busy machine.
 
 gRPC calls this the minimum reconnect backoff, but it is not a delay: a refused connection is retried after the backoff
 above.
 """
 RENEW_AFTER_S = 2.0
-"""After this long without a reply, a peer is called over a new channel.
+"""If a peer has not replied for this long, the next call uses a new channel.
 
 The old channel may be stuck re-resolving a name that did not exist while the peer was down (gRPC backs off for up to
 two minutes, regardless of options), or waiting on an address that the peer no longer has.

@@ -12,7 +12,7 @@ from runtime.process import ports
 from .channels import KEEPALIVE_MS, LIMITS, target
 
 MAX_CONCURRENT_STREAMS = 1_024
-"""The limit per connection. Even 64 nodes, each with one stream per path and a few calls, need far fewer streams."""
+"""The stream limit per connection. Even 64 nodes, each with one stream per path and a few calls, need far fewer."""
 SERVER_GRACE_S = 0.5
 """How long running calls may continue during a graceful stop."""
 _SERVER_OPTIONS: list[tuple[str, int]] = [
@@ -74,7 +74,7 @@ async def serve(
 
 
 def _bind_error(address: str, port: int, detail: str) -> OSError:
-    """Find out why binding failed by trying again, because gRPC does not report the reason."""
+    """Find out why binding failed by attempting the bind again, because gRPC does not report the reason."""
     try:
         if not ports.is_free(port, address):
             return ports.busy(address, port)

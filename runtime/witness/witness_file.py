@@ -1,7 +1,7 @@
 """The on-disk format of a witness file, and locking for a directory that several machines share.
 
 A request returns only after its change is on disk. In a shared directory, the lock file is held from the read until
-after the write. Each file contains its version, so versions are never reused.
+after the write. Each file stores its own version number, so a version is never reused.
 """
 
 from __future__ import annotations

@@ -1,1 +1,1 @@
-"""Invariant checkers. They observe every event of a simulation and never modify it."""
+"""Invariant checkers. They observe every event of a simulation and never change its state."""

@@ -1,6 +1,6 @@
 """The top-level invariant checker, which routes each observed event to the specialized checkers.
 
-A violation raises `InvariantViolation` with the seed and the time; the cores never see it. This module also checks the
+A violation raises `InvariantViolation` with the seed and the time; no node can catch it. This module also checks the
 invariants of whole machines: no VMs run without quorum, and the cluster recovers once faults are repaired.
 """
 
@@ -174,13 +174,13 @@ class ClusterChecker(Watcher):
         return self._raft.transfer_pending()
 
     def votes_of(self, nodes: set[NodeId], *, witness: bool) -> Configuration | None:
-        """Return the committed configuration if these nodes (and the witness) are a quorum with the newest entry."""
+        """Return the committed voter set if these nodes (and the witness) form a quorum and hold the newest entry."""
         return self._raft.votes.enough(nodes, witness=witness)
 
     def _lost_for_good(self) -> bool:
         """Return True if so many stores were wiped that the newest configuration has no quorum.
 
-        This can happen when a store is lost during another failure. Only forcing quorum recovers from it.
+        This can happen when a store is lost during another failure. The only way to recover is to force quorum.
         """
         machines = self._world.machines.values()
         if not all(machine.run_id for machine in machines):
@@ -198,7 +198,7 @@ class ClusterChecker(Watcher):
         return True
 
     def _kept_apart(self, leader: Machine, group: Group) -> bool:
-        """Return True if a group is offline because hard rules or lack of memory exclude every available node."""
+        """Return True if a group is offline because hard affinity rules or lack of memory exclude every node."""
         if group.state is not GroupState.OFFLINE:
             return False
         definition, database = self._world.definition, leader.core.replica.database

@@ -20,7 +20,7 @@ FIRST = 2
 
 
 Quorums: TypeAlias = tuple[Configuration, ...]
-"""The voter configurations in effect, newest first. During a provisional change, a majority of either is a quorum."""
+"""The voter sets in effect, newest first. During a provisional change, a majority of either set is a quorum."""
 
 
 def after(quorums: Quorums, command: Configure) -> Quorums:
@@ -44,7 +44,7 @@ class CommittedLog:
         return self.committed[-1] if self.committed else None
 
     def quorums_at(self, index: int) -> tuple[int, Quorums]:
-        """Return the index at which the configurations at `index` took effect, and those configurations."""
+        """Return the voter sets in effect at `index`, preceded by the index at which they took effect."""
         return next(row for row in reversed(self.configurations) if row[0] <= index)
 
     def until(self, index: int) -> CommittedLog:

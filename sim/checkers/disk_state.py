@@ -38,8 +38,8 @@ class DiskState:
     def is_open_to(self, generation: Generation) -> bool:
         """Return True if an older fencing token may take the disk. This is the only exception to the one-writer rule.
 
-        It requires forced quorum, and an array without APTPL that has lost the forced partition's reservation. The
-        other partition still has quorum and cannot know about the newer owner. A VM there reads the journal and then
-        writes nothing, but a role has no journal and is not protected.
+        The exception applies when quorum was forced on one side of a network partition, and an array without APTPL has
+        lost that side's reservation. The other side still has quorum and cannot know about the newer owner. A VM on the
+        other side reads the journal and then writes nothing, but a role has no journal and is not protected.
         """
         return self.forgot == self.fence and epoch_of_generation(generation) < epoch_of_generation(self.fence)

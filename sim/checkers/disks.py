@@ -160,7 +160,7 @@ class DiskChecker:
             )
 
     def online(self, fact: Fact) -> None:
-        """Check that a disk reported online is reserved for its owner, and that earlier registrations are gone."""
+        """Check that a disk reported as online is reserved for its owner, and that earlier registrations are gone."""
         disk = self._by_group[str(fact.get("group"))]
         generation = int(fact.get("generation") or 0)
         disk.fence = max(disk.fence, generation)
@@ -269,7 +269,7 @@ class DiskChecker:
     def vm_started(self, machine: NodeProcess, start: StartVm) -> None:
         """Check that a VM boots only once per fencing token, and only after the disk was reserved for that token.
 
-        A newer owner may already hold the disk. A node that froze between reserving and booting continues when it
+        A newer owner may already hold the disk. A node that froze between reserving and booting boots the VM when it
         resumes, and the array then rejects its VM's writes.
         """
         boot = (start.group, start.generation)
@@ -314,7 +314,7 @@ class DiskChecker:
             raise self._violation(f"node {fact.node} restarts generation {boot[1]} of {boot[0]}, which has ended")
 
     def has_booted(self, group: str, generation: Generation) -> bool:
-        """Return True if a boot record was written with this fencing token or, for a role, if the disk was reserved."""
+        """Return True if a VM wrote a boot record with this fencing token, or a role reserved its disk with it."""
         if self._roles.has_disk(group, generation):
             return True
         return generation in self._by_group[group].generations

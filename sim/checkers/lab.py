@@ -1,6 +1,6 @@
 """A simulated lab with its invariant checkers attached, and two checks on quorum.
 
-- No node loses quorum while nothing is wrong. Without this check, a cluster that stopped its VMs at random would count
+- No node loses quorum in a fault-free lab. Without this check, a cluster that stopped its VMs at random would count
   as safe.
 - No partition keeps running VMs long after it lost quorum. Two nodes are in the same partition if any link connects
   them, even in one direction only.
@@ -19,7 +19,7 @@ from sim.world.world import World
 from .cluster import ClusterChecker
 
 MARGIN_US = 12 * US_PER_S
-"""Extra time for the steps after failure detection and arbitration: elections, restarts and vote changes."""
+"""Extra time for the steps after failure detection and arbitration: elections, restarts and voter set changes."""
 
 
 class Disturbances:
@@ -93,7 +93,7 @@ class Lab(World):
     """A world that raises `InvariantViolation` as soon as an invariant is violated."""
 
     def watch(self) -> Watcher:
-        """Create the checker. Runs before the network, array and machines exist."""
+        """Create the checker. This is called before the network, array and machines exist."""
         self.checker = ClusterChecker(self)
         self.disturbances = Disturbances(self)
         self.quorum_loss_listeners: list[Callable[[Fact], None]] = []

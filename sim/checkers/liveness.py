@@ -1,10 +1,10 @@
 """Checks liveness while faults are still being injected.
 
-- `MajorityChecker`: a healthy majority has a leader. It counts only nodes without any fault, so a missing leader is a
+- `MajorityChecker`: a healthy majority has a leader. Only fault-free nodes count as healthy, so a missing leader is a
   protocol bug regardless of what else is broken.
-- `JoinChecker`: a node with working links to a leader that holds its lease joins within JOIN_US, even if every bus is
+- `JoinChecker`: a node joins within JOIN_US if it can reach a leader whose lease is valid, even if every bus is
   down.
-- `WitnessReleaseChecker`: a follower does not keep the witness from its leader.
+- `WitnessReleaseChecker`: a follower releases the witness so that its leader can take it.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ if TYPE_CHECKING:
 
 JOINING_EVERY_US: Final = US_PER_S // 2
 JOIN_US: Final = 10 * US_PER_S
-"""Time allowed for a node to join. The longest seen in 100 random labs was 3 s."""
+"""The time allowed for a node to join. The slowest join in 100 random labs took 3 s."""
 SLOW: Final = 10
 """Join time is not checked when the network is slowed by more than this factor."""
 COMMANDS: Final = 30
@@ -108,7 +108,7 @@ class JoinChecker:
         return leader if any(map(partial(self._can_replicate, leader), leader.core.state.log.quorums)) else None
 
     def _can_replicate(self, leader: Machine, configuration: Configuration) -> bool:
-        """Return True if a quorum can acknowledge the leader's entries. Bus heartbeats alone only renew its lease."""
+        """Return True if a quorum can acknowledge the leader's entries. Bus heartbeats can only renew the lease."""
         cut, machines = self._world.network.peer_cut, self._world.machines
         voting = [v.node for v in configuration.voters if machines[v.node].core.state.store == v.store]
         running = [node for node in voting if machines[node].alive and not machines[node].frozen]
@@ -143,7 +143,7 @@ _Conditions: TypeAlias = tuple[frozenset[NodeId], frozenset[NodeId], tuple[objec
 
 
 class MajorityChecker:
-    """Checks that a majority that has been healthy and undisturbed for long enough has a leader."""
+    """Checks that a majority of voters has a leader once those voters have been healthy and undisturbed long enough."""
 
     def __init__(self, lab: Lab) -> None:
         self._world = lab
@@ -198,7 +198,7 @@ class MajorityChecker:
     def _needs_evicted(self, conditions: _Conditions, votes: Configuration) -> bool:
         """Return True if only an evicted node could lead.
 
-        This is the case if no other node can reach the witness or has the newest entry. Evictions are read from the
+        This happens if only evicted nodes can reach the witness or have the newest entry. Evictions are read from the
         newest log, because restarted nodes without a leader have applied only their snapshots.
         """
         nodes, users, _ = conditions
@@ -212,7 +212,7 @@ class MajorityChecker:
         return self._world.checker.votes_of(inside | voting, witness=bool(inside & users)) is None
 
     def _quorum_lost(self, fact: Fact) -> None:
-        """Check that a node does not lose quorum when others fail, if the survivors are a majority.
+        """Check that a node does not lose quorum when other nodes fail, as long as a majority survives.
 
         Only the first disturbance after a long quiet period is checked, because a node that was cut off earlier may be
         out of date. A witness that only some nodes can use helps elect a new leader but cannot preserve the old

@@ -47,7 +47,7 @@ class PreVoteChecker:
         self._granted[candidate, machine.node] = term
 
     def _promised(self, machine: NodeProcess, candidate: NodeId, *, transfer: bool) -> None:
-        """Check that a node grants no pre-vote while a leader's lease may depend on its refusal.
+        """Check that a node grants no pre-vote while a leader's lease may rely on the node to refuse.
 
         A leadership transfer is exempt, because the leader has given up its lease.
         """

@@ -1,6 +1,6 @@
 """Checks Raft's invariants: voting, leader election, commitment and the order of applied entries.
 
-The checks read saved state and messages, and only those parts of a core's state that the core itself acts on. A process
+The checks read saved state and messages. Of a node's memory, they read only what the node itself acts on. A process
 frozen in the middle of an event can record a fact late, so no check relies on a fact's timestamp alone.
 """
 
@@ -174,8 +174,8 @@ class RaftChecker:
     def transfer_pending(self) -> bool:
         """Return True if a node is campaigning, or just campaigned, because of a leadership transfer.
 
-        The target loses if the leader appended another entry in the meantime. The old leader then campaigns again
-        within two heartbeats.
+        The target of the transfer loses the election if the leader appended another entry in the meantime. The old
+        leader then campaigns again within two heartbeats.
         """
         for machine in (each for each in self._world.machines.values() if each.alive):
             since = self._handed_over.get((machine.node, machine.core.state.term))
@@ -185,7 +185,7 @@ class RaftChecker:
         return False
 
     def check_epoch_saved(self, machine: NodeProcess, term: int) -> None:
-        """Check that a node saved the force epoch of `term` before it sends that term."""
+        """Check that a node saved the force epoch of `term` before sending any message with that term."""
         if epoch_of(term) > epoch_of(machine.saved.term):
             raise self._violation(
                 f"node {machine.node} sends a message in epoch {format_epoch(epoch_of(term))}, "
@@ -193,7 +193,7 @@ class RaftChecker:
             )
 
     def _prevented(self, machine: NodeProcess, message: Message) -> None:
-        """Check that a node started with prevented quorum neither campaigns nor votes until it is admitted."""
+        """Check that a node started with `-PreventQuorum` neither campaigns nor votes until it is admitted."""
         helps = isinstance(message, PreVote | RequestVote)
         helps = helps or (isinstance(message, VoteReply | PreVoteReply) and message.granted)
         joined = (machine.node, machine.core.incarnation) in self._joined_by
@@ -201,7 +201,7 @@ class RaftChecker:
             raise self._violation(f"node {machine.node} was started with prevented quorum but helps to form a cluster")
 
     def _check_quorum_claim(self, machine: NodeProcess, beat: Heartbeat) -> None:
-        """Check that a leader that claims quorum has heard from enough voters within the stickiness period."""
+        """Check that a leader claims quorum only if it has heard from enough voters within `Timing.sticky`."""
         core = machine.core
         if any(votes.witness for votes in core.state.log.quorums) and (
             core.witness is None or core.witness.hold is not HoldState.HELD
@@ -241,7 +241,7 @@ class RaftChecker:
     def _committed_by(self, core: NodeCore, before: Quorums, done: int) -> None:
         """Check that a leader commits only entries of its own term that a quorum has saved (Raft 5.4.2).
 
-        The quorum may come from a configuration that was in effect before the event, or from one introduced by it.
+        The quorum may come from a configuration that was in effect before the event, or from one that the event added.
         """
         log = core.state.log
         index = core.state.commit
@@ -314,7 +314,7 @@ class RaftChecker:
     # Leadership
 
     def elected(self, fact: Fact) -> None:
-        """Check a new leader: it is unique in its term, has a quorum of saved votes, and has every committed entry."""
+        """Check that a new leader is unique in its term, won a quorum of saved votes and lacks no committed entry."""
         term = int(fact.get("term") or 0)
         if self._leaders.setdefault(term, fact.node) != fact.node:
             raise self._violation(f"nodes {self._leaders[term]} and {fact.node} both lead term {term}")

@@ -44,7 +44,7 @@ class ResourceChecker:
         return any((group, generation) == each[:2] for each in self._reserved)
 
     def called(self, machine: NodeProcess, call: CallResource, others: dict[str, Generation]) -> None:
-        """Check a call to a resource entry point. `others` are the group's resources online on that node."""
+        """Check a call to a resource entry point. `others` are the group's resources that are online on that node."""
         self._counts[f"calls {call.entry.name}"] = self._counts.get(f"calls {call.entry.name}", 0) + 1
         match call.entry:
             case EntryPoint.ONLINE:
@@ -82,7 +82,7 @@ class ResourceChecker:
     # Resource states in the database
 
     def reported(self, command: ReportGroup) -> None:
-        """Record a committed report from a role's owner. The database may have ignored it."""
+        """Record a committed report from a role's owner. The database may have ignored the report."""
         if command.group in self._roles and command.revision:
             self._reports[command.group, command.seen, command.revision] = dict(command.resources)
             self._new.add(command.group)

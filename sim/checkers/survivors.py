@@ -69,9 +69,9 @@ class _Log:
 
 
 class SurvivorChecker:
-    """Checks that any survivors with a majority of the last committed configuration could form a cluster.
+    """Checks that any surviving majority of the last committed voter set could form a cluster.
 
-    Whenever a configuration change is saved, it tries every subset of the nodes, with and without the witness.
+    Whenever a configuration change is saved, the checker tries every subset of the nodes, with and without the witness.
     """
 
     def __init__(self, world: World, counts: dict[str, int], witness: WitnessContents) -> None:
@@ -92,7 +92,7 @@ class SurvivorChecker:
             )
 
     def enough(self, committed: tuple[int, int], here: set[NodeId], *, witness: bool) -> Configuration | None:
-        """Return the committed configuration if these nodes (and the witness) are a quorum with the newest entry.
+        """Return the committed voter set if these nodes (and the witness) form a quorum and hold the newest entry.
 
         `committed` is the term and index of the newest entry known to be committed.
         """
@@ -199,7 +199,7 @@ class SurvivorChecker:
         return ways
 
     def _casting(self, votes: Configuration) -> int:
-        """Return the bitmask of the voters that still have their store."""
+        """Return the bitmask of the voters whose stores have not been wiped."""
         machines = self._world.machines
         nodes = _bits([voter.node for voter in votes.voters if machines[voter.node].saved.store == voter.store])
         return nodes | (_WITNESS if votes.witness else 0)

@@ -121,7 +121,7 @@ class VolumeChecker:
                 )
 
     def written(self, lba: int, data: bytes) -> DiskState:
-        """Check that a write stays within one extent and that claims never use an older token. Return the VM's disk."""
+        """Check that a write stays in one extent and that no claim uses an older fencing token. Return the disk."""
         disk = self._at(lba)
         assert disk.extent is not None, "a disk on a volume has an extent"
         if lba + len(data) // BLOCK_BYTES > disk.extent.end:

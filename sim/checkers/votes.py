@@ -1,4 +1,4 @@
-"""Checks vote changes: each affects one voter, only one is pending, and no voter loses its vote just for being slow."""
+"""Checks voter set changes: each affects one voter, only one is pending, and no voter is removed for being slow."""
 
 from __future__ import annotations
 
@@ -45,7 +45,7 @@ class VoteChecker:
             self._survivors.check(self._newest_committed(epoch_of(machine.saved.term)))
 
     def enough(self, nodes: set[NodeId], *, witness: bool) -> Configuration | None:
-        """Return the committed configuration if these nodes (and the witness) are a quorum with the newest entry."""
+        """Return the committed voter set if these nodes (and the witness) form a quorum and hold the newest entry."""
         epoch = max(epoch_of(machine.saved.term) for machine in self._world.machines.values())
         return self._survivors.enough(self._newest_committed(epoch), nodes, witness=witness)
 
@@ -61,7 +61,7 @@ class VoteChecker:
             raise self._violation(f"node {machine.node} changes votes while an earlier change is not committed")
 
     def _check_witness_timeout(self, machine: NodeProcess, command: Configure) -> None:
-        """Check that a slow witness loses its vote no sooner than a silent node would."""
+        """Check that a slow witness keeps its vote for at least as long as an unresponsive node would."""
         core, now = machine.core, machine.clock()
         failed = command.provisional and command.reason == WITNESS_FAILED and core.witness is not None
         if failed and core.witness is not None and core.replication.witness_match >= core.state.commit:

@@ -60,7 +60,7 @@ class FileWitnessChecker:
         return self._record.tag
 
     def held(self, index: int, term: int) -> bool:
-        """Return True if the tag reached this entry during the force epoch of `term`."""
+        """Return True if the witness's tag reached this entry during the force epoch of `term`."""
         return (term, index) <= self._tags.get(epoch_of(term), (0, 0))
 
     def written(self, data: bytes) -> None:

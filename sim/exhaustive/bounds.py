@@ -1,6 +1,6 @@
 """The predefined searches, and their initial states.
 
-Each search starts in a lab whose VM owner has just died or frozen, shortly before the failure is detected. That state
+Each search starts just after the node that owns the VM has died or frozen, before the failure is detected. That state
 is reached by an ordinary simulation with a fixed seed.
 """
 
@@ -29,8 +29,9 @@ WITNESS_BLOCKS = 96
 class Bound:
     """A search configuration: the lab, the fault budget and the number of virtual seconds to explore.
 
-    By default, the VM's owner is killed. If `frozen` is set, the owner is frozen with a write in flight instead, and
-    `cut` also partitions it. If `votes` is set, the search starts just before the owner's vote is removed.
+    By default, the VM's owner is killed. If `frozen` is set, the owner is frozen instead, with a write in flight.
+    If `cut` is set, the owner is also cut off from the other nodes. If `votes` is set, the search starts just before
+    the owner's vote is removed.
     """
 
     name: str
@@ -123,7 +124,7 @@ def _after_failure(bound: Bound, seed: int) -> Lab:
 
 
 def _under_way(bound: Bound, world: Lab) -> bool:
-    """Return True once the vote change or the election to be explored has started."""
+    """Return True once the voter set change or the election to be explored has started."""
     if bound.votes:
         return any(machine.alive and len(machine.core.state.log.quorums) > 1 for machine in world.machines.values())
     return any(fact.kind is FactKind.PRE_VOTE_STARTED for fact in world.facts)

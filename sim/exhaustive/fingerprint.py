@@ -66,11 +66,11 @@ _OPENED: Final = frozenset({"saved", "guests", "links", "core"})
 
 
 Digests: TypeAlias = dict[object, bytes]
-"""One digest per node and one for the array, cached because they are expensive and rarely change."""
+"""One digest per node and one for the array. They are cached because they are slow to compute and rarely change."""
 
 
 def fingerprint(world: Lab, parts: Digests) -> bytes:
-    """Return a 16-byte digest of the world. `parts` is the result of `digests` for it."""
+    """Return a 16-byte digest of the world. `parts` is the result of calling `digests` on the same world."""
     rest = (
         world.now,
         _contents(world.network),

@@ -31,7 +31,7 @@ _LINK_EVENTS: Final = {
 
 
 def is_timer(entry: Due) -> bool:
-    """Return True for a timer, and False for a delivery, which may arrive immediately."""
+    """Return True for a timer, and False for a delivery. Unlike a timer, a delivery may happen immediately."""
     name = entry.run.__name__
     assert name in TIMERS or name in DELIVERIES, f"add {entry.run.__qualname__} to TIMERS or DELIVERIES"
     return name in TIMERS

@@ -1,8 +1,8 @@
 """Breadth-first search over the states of a world that runs the real cores.
 
-`steps` lists the possible transitions, `fingerprint` identifies duplicate states, and the checkers verify each one. A
-world with a running procedure cannot be copied, because generators cannot be pickled. A state is therefore stored as a
-copy of an earlier world plus the choices made since. Immutable objects are shared by all copies.
+`steps` lists the possible transitions, `fingerprint` identifies duplicate states, and the checkers verify each state.
+A world with a running procedure cannot be copied, because generators cannot be pickled. A state is therefore stored as
+a copy of an earlier world plus the choices made since. Immutable objects are shared by all copies.
 """
 
 from __future__ import annotations
@@ -67,7 +67,7 @@ class _Reader(pickle.Unpickler):
 
 
 COPY_EVERY = 8
-"""The number of choices after which a state gets its own copy. Making a copy costs about as much as 40 events."""
+"""The number of choices after which a state gets its own copy of the world. A copy costs as much as about 40 events."""
 LIVE = 600
 """Number of queued states that keep their world in memory. The others are rebuilt from a copy."""
 
@@ -79,7 +79,7 @@ Path: TypeAlias = tuple[Transition, ...]
 
 @dataclass(frozen=True, slots=True)
 class Limits:
-    """Search limits: virtual time (microseconds), number of states and depth. For the last two, 0 means unlimited."""
+    """Search limits: virtual time (microseconds), number of states and depth. For states and depth, 0 is unlimited."""
 
     until: int
     states: int = 0
@@ -95,11 +95,11 @@ class SearchReport:
     transitions: int = 0
     depth: int = 0
     ends: int = 0
-    """Final states, in which nothing more is due before the time limit."""
+    """The number of final states, in which nothing more is due before the time limit."""
     served: int = 0
-    """Final states in which a new owner serves the VM."""
+    """The number of final states in which a new owner serves the VM."""
     refused: int = 0
-    """Final states in which a late write got RESERVATION CONFLICT."""
+    """The number of final states in which a late write got RESERVATION CONFLICT."""
     cut_off: str = ""
     """The limit that stopped the search, or "" if it completed."""
     broken: str = ""

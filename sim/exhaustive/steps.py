@@ -1,6 +1,6 @@
 """The transitions of an exhaustive search: what can happen next in a world, and how to apply it.
 
-Time stops while any delivery is pending; after that, the earliest timer fires. Everything else is an explicit choice:
+Time stands still until no delivery is pending, and then the earliest timer fires. All else is an explicit choice:
 which message, command or result arrives next, and which fault occurs. Nothing is random.
 """
 
@@ -53,7 +53,7 @@ class FaultBudget:
 class Transition:
     """One transition: `run` or `lose` the pending call `entry`, or `crash`, `start` or `thaw` a node.
 
-    If a `run` names a `node`, that node crashes after executing the number of effects given by `effects`.
+    If a `run` transition names a `node`, that node crashes after executing the number of effects given by `effects`.
     """
 
     what: str

@@ -34,11 +34,11 @@ from .coverage import (
 from .source_hash import source_hash
 
 AHEAD: Final = 3
-"""Batches queued per worker, so that no worker is idle."""
+"""The number of batches queued per worker, so that no worker is idle."""
 MAX_BATCH_SIZE: Final = 10
-"""The maximum seeds per batch. Dispatching a batch costs about 1 ms of CPU time; a short history takes about 40 ms."""
+"""The maximum number of seeds per batch. Dispatching a batch takes about 1 ms of CPU, and a short seed about 40 ms."""
 MIN_BATCHES: Final = 100
-"""Minimum batches per worker, so that workers finish together and progress is visible."""
+"""The minimum number of batches per worker, so that workers finish together and progress is visible."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -153,7 +153,7 @@ class Pool:
         self._task = task
 
     def run(self, campaign: Campaign, seeds: Sequence[int]) -> Iterator[SeedResult | str]:
-        """Run all seeds. A dead worker's seeds are retried one at a time to find the cause."""
+        """Run all seeds. If a worker dies, retry its seeds one at a time to find the one that killed it."""
         suspects: list[int] = []
         left = list(seeds)
         while left:
@@ -205,7 +205,7 @@ class Journal:
         self._file: IO[str] | None = None
 
     def resume(self, campaign: Campaign) -> Iterator[SeedResult]:
-        """Yield earlier results, which the caller must consume fully. Raises ValueError for another campaign's file."""
+        """Yield earlier results; the caller must consume them all. Raises ValueError for another campaign's file."""
         header = json.loads(json.dumps(_described(campaign)))
         known = self._known(header)
         first = next(known, None)

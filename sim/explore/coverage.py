@@ -50,7 +50,7 @@ class Coverage:
         self.transitions.update(other.transitions)
 
     def pairs_never_met(self) -> dict[str, list[str]]:
-        """Map each fault to the faults that never followed it, omitting empty lists."""
+        """Map each fault to the faults that never followed it. Faults with no missed pairs are omitted."""
         never = {first: [then for then in PAIRED if not self.pairs[f"{first} then {then}"]] for first in PAIRED}
         return {first: missed for first, missed in never.items() if missed}
 

@@ -30,7 +30,7 @@ class VersionMismatch(Exception):
 
 
 def _run_on_worker(task: bytes, sources: str, seed: int) -> SeedResult:
-    """Run the pickled `task` for a seed. It is unpickled only after the versions are known to match."""
+    """Run the pickled `task` for a seed. The task is unpickled only after the source versions are known to match."""
     if source_hash(with_simulator=True) != sources:
         raise VersionMismatch("has another version of hvcluster; install the same version as on this machine")
     done: SeedResult = pickle.loads(task)(seed)

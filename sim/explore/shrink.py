@@ -1,7 +1,7 @@
 """Shrinks a failing history to fewer faults, VMs and nodes and a shorter run.
 
-The shrinker removes parts and keeps each candidate that still fails in the same way (delta debugging; Zeller and
-Hildebrandt 2002). It never adds faults. The result can be saved as a scenario that reproduces the failure.
+The shrinker removes parts of the history and keeps each candidate that still fails in the same way (delta debugging;
+Zeller and Hildebrandt 2002). It never adds faults. The result can be saved as a scenario file.
 
 For a nested history, only faults are removed, and the result is not saved as a scenario.
 """
@@ -212,7 +212,7 @@ def as_scenario(history: History, name: str, why: str) -> Scenario:
 
 
 LayeredFault = tuple[bool, ScheduledFault]
-"""A pair (targets the guest cluster, fault)."""
+"""A fault, preceded by a flag that is True if the fault targets the guest cluster."""
 
 
 class NestedShrinker:

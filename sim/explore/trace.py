@@ -33,5 +33,5 @@ def difference(before: Sequence[str], now: Sequence[str]) -> str:
         if was != is_now:
             return f"line {number} was\n  {was}\nand is\n  {is_now}"
     if len(before) != len(now):
-        return f"there were {len(before)} lines and there are {len(now)}"
+        return f"the line count changed from {len(before)} to {len(now)}"
     return ""

@@ -94,7 +94,7 @@ class Checkpoints:
         self._set_online(vm, True, self.unfinished.discard, MAX_RETRIES)
 
     def _fenced(self, lun: LunId) -> bool:
-        """Preempt the key of one host that is down, as an import does. Return True once no such keys remain."""
+        """Preempt the key of one host that is down, as a disk import does. Return True once no such keys remain."""
         leader, array = self._leader(), self._world.array
         if leader is None or not array.alive:
             return False

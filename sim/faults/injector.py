@@ -1,8 +1,8 @@
 """Injects faults into a simulated world.
 
 A fault takes effect immediately, or raises `NoSuchTarget`. Operator actions become requests to a node. Schedules and
-scenario files decide which faults occur and when; `model.scenario.injection` has the rules shared with the injector for
-real processes.
+scenario files decide which faults occur and when. Rules that also apply to real processes are in
+`model.scenario.injection`.
 """
 
 from __future__ import annotations
@@ -57,7 +57,7 @@ _REQUESTS: Final[dict[str, Callable[..., ev.Request]]] = {
 
 
 def request_of(action: OperatorAction) -> ev.Request:
-    """Convert an operator's action to the request that a node core takes."""
+    """Convert an operator's action to a request for the node's state machine."""
     if action.name == "move_group":
         return ev.MoveGroup(action.values["group"], NO_NODE, MOVE_KINDS[action.values["type"] or "live"])
     return _REQUESTS[action.name](**action.values)
@@ -68,7 +68,7 @@ class NoSuchTarget(Exception):
 
 
 class NotElected(NoSuchTarget):
-    """No node has the role that the fault names ("leader", "owner of D1"), but one may have it later."""
+    """No node has the role that the fault names ("leader", "owner of D1") yet, but a node may take it on later."""
 
 
 class FaultInjector:
@@ -367,8 +367,8 @@ class FaultInjector:
     def _join_all(self) -> None:
         """Restart the nodes left in an old force epoch, as an administrator would, until all nodes are in one cluster.
 
-        Only early Windows Server versions need this; later ones rejoin automatically. A node that was started with
-        prevented quorum and found no cluster is restarted normally.
+        Only early Windows Server versions need this; in later ones, nodes rejoin automatically. A node that was started
+        with `-PreventQuorum` and found no cluster is restarted normally.
         """
         world = self._world
         machines = world.machines.values()
@@ -409,8 +409,8 @@ class FaultInjector:
     def wipe_is_survivable(self, node: NodeId) -> bool:
         """Return True if the other nodes would keep quorum if this node's store were wiped now.
 
-        Losing a store during another failure can destroy the last copy of a vote or of a force epoch. Only forcing
-        quorum recovers from that.
+        Losing a store during another failure can destroy the last copy of a vote or of a force epoch. The only way
+        to recover is to force quorum.
         """
         machines, leader = self._world.machines, self.leader()
         if leader is None or not leader.core.quorum.has_lease(leader.clock()):

@@ -1,7 +1,7 @@
 """Describes simulated labs (`Plan`) and generates random ones from a seed.
 
 The same seed gives the same lab on any machine. Restart, resiliency and similar periods are kept short enough to expire
-within a run of a few minutes. Optional features use separate random streams, so that adding one does not change the
+within a run of a few minutes. Optional features use separate random streams, so that a new feature does not change the
 rest of a seed's lab.
 """
 
@@ -37,7 +37,7 @@ def resource_names(role: int, number: int) -> tuple[str, ...]:
 
 
 def roles(count: int, number: int, first_lun: int) -> tuple[GroupDefinition, ...]:
-    """Generate the roles R1 to R`count`, each on its own LUN."""
+    """Generate `count` roles, named R1, R2 and so on, each on its own LUN."""
     return tuple(_role(role, number, LunId(first_lun + role - 1)) for role in range(1, count + 1))
 
 

@@ -115,7 +115,7 @@ def heal_limit_us(plan: Plan) -> int:
 
 
 def run_seed(plan: Plan, seed: int, *, keep_facts: bool = False) -> Verdict:
-    """Simulate one seed with its generated faults. Deterministic except for `wall_s`."""
+    """Simulate one seed with its generated faults. The result is deterministic except for `wall_s`."""
     return run_history(plan, seed, draw(plan, seed), keep_facts=keep_facts)
 
 
@@ -132,7 +132,7 @@ def infrequent_gc() -> Iterator[None]:
 
 @infrequent_gc()
 def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledFault], *, keep_facts: bool = False) -> Verdict:
-    """Simulate a lab with the given faults. Deterministic except for `wall_s`."""
+    """Simulate a lab with the given faults. The result is deterministic except for `wall_s`."""
     began = time.perf_counter()
     world = Lab(plan.definition(), seed, append_every_us=int(plan.requests_every_s * US_PER_S))
     play = FaultPlayer(world, schedule)

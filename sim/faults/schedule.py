@@ -2,8 +2,8 @@
 
 Targets such as "leader" or "owner of D1" are resolved by the injector when the fault is due.
 
-Optional fault families (vote changes, evictions, forced quorum, unplugged cables, rack failures) use separate random
-streams, so that they do not change the rest of a seed's schedule.
+Optional fault families (voter set changes, evictions, forced quorum, unplugged cables, rack failures) use separate
+random streams, so that they do not change the rest of a seed's schedule.
 """
 
 from __future__ import annotations
@@ -21,7 +21,7 @@ from model.scenario.faults import HOLDER, LEADER, OWNER_OF, Direction, Fault, Fa
 from .labs import Plan, resource_names
 
 VOTING: Final = 0.25
-"""Fraction of histories in which an operator changes votes."""
+"""Fraction of histories in which an operator changes the voter set."""
 DISK_ONLY: Final = 0.3
 """Fraction of witness changes that select the disk-only quorum mode."""
 EVICTING: Final = 0.2
@@ -128,7 +128,7 @@ def _trouble(chance: random.Random, victim: str, nodes: Sequence[str], vms: Sequ
 
 REPAIR_LOW_S, REPAIR_HIGH_S = 2, 60
 FOLLOWED: Final = 0.3
-"""Fraction of faults followed by a second one before the cluster has handled the first."""
+"""Fraction of faults that are followed by a second fault before the cluster has handled the first."""
 FOLLOW_LOW_US, FOLLOW_DECADES = 1_000, 4.0  # log-uniform from 1 ms to 10 s; a takeover lasts tens of milliseconds
 ROLE_TARGETS: Final = 0.25
 """Fraction of faults that target a role (leader, VM owner, witness holder) instead of a named node."""
@@ -291,10 +291,10 @@ class _Draw:
         return tuple(sorted(self._schedule, key=lambda scheduled: scheduled.at_us))
 
     def _administrator(self, end: int) -> None:
-        """Occasionally force quorum on one or two nodes after killing them.
+        """Occasionally kill one or two nodes and restart them with forced quorum.
 
         The other nodes may still be running, usually partitioned from the forced ones. Some nodes are started with
-        prevented quorum.
+        `-PreventQuorum`.
         """
         chance = random.Random(f"{self._seed}/forced")
         if chance.random() >= FORCING:
@@ -422,7 +422,7 @@ class _Draw:
         self._add(at, Fault(FaultKind.CUT_PEERS, self._target(), direction, side))
 
     def _hold_path(self, at: int) -> None:
-        """Stall a path, sometimes beyond the command timeout, and sometimes for new logins too."""
+        """Stall a path. Some stalls outlast the command timeout, and some also block new logins."""
         direction = Direction.BOTH if self._random.random() < 0.5 else Direction.OUT
         link = self._paths[self._random.randrange(len(self._paths))] if self._paths else ""
         amount = float(self._random.randrange(1, 40))

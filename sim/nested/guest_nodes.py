@@ -1,7 +1,7 @@
 """The guest cluster of a nested lab, whose nodes run in VMs.
 
-A guest node runs the same core as a host. It stalls while its VM is paused and dies when the VM does. Its store is on
-the VM's disk, so the effects after a `Save` wait until that write completes.
+A guest node runs the same state machine (core) as a host. The node stalls while its VM is paused and dies with the VM.
+Its store is on the VM's disk, so the effects after a `Save` wait until that write completes.
 
 A stale node is the old copy of a guest node: it still exists on a frozen or isolated host after its VM has failed over.
 """
@@ -123,7 +123,7 @@ class GuestNode(Machine):
     # Power
 
     def start(self, how: Start = Start.NORMAL) -> None:
-        """Start the service now, or as soon as its VM runs."""
+        """Start the cluster service now, or as soon as the node's VM is running."""
         if self.alive:
             return
         self._wanted = True
@@ -139,7 +139,7 @@ class GuestNode(Machine):
         return link
 
     def scsi_completed(self, run_id: int, owner: Vm | None, token: int, result: Result) -> None:
-        """Deliver a result, translating this node's ports back to plain path names."""
+        """Deliver a command's result, translating this node's port names back to plain path names."""
         status = result.payload
         if type(status) is FullStatus:
             own = {link.nexus: Nexus(link.nexus.initiator, path) for path, link in self.links.items()}
@@ -192,7 +192,7 @@ class GuestNode(Machine):
             self._world.after(NOTICED_US, self._hangs, self.ticket)
 
     def _hangs(self, ticket: int) -> None:
-        """Stall the whole VM while a save is slow, except on a stale node."""
+        """Stall the whole VM while a save is slow to complete, unless this is a stale node."""
         if ticket == self.ticket and not self.stale:
             self.hold("writing")
 
@@ -240,7 +240,7 @@ class GuestNode(Machine):
         self._as_this_copy(super()._finish, core, effects, applied, votes)
 
     def _perform(self, core: NodeCore, effects: Sequence[ef.Effect]) -> int:
-        """Execute effects like any machine, but stop after a `Save` until it has completed."""
+        """Execute effects like any other machine, but pause after each `Save` until the save has completed."""
         run_id = self.run_id
         for done, effect in enumerate(effects):
             if self.crash_in is not None or self._freeze_in is not None:
@@ -282,7 +282,7 @@ class GuestNode(Machine):
 
 
 class GuestNetwork(Network):
-    """The guest cluster's network. A message to a node may reach its stale copy, if that is running."""
+    """The guest cluster's network. A message to a node may reach the node's stale copy, if that copy is running."""
 
     def __init__(self, world: GuestWorld, buses: tuple[str, ...]) -> None:
         super().__init__(world, world.machines, buses)

@@ -47,7 +47,7 @@ class VmListener:
         """Called when a VM has stopped and lost its memory."""
 
     def service_failed(self, sim: HostedVm) -> None:
-        """Called when the service in a VM has crashed."""
+        """Called when the cluster service inside a VM has crashed."""
 
     def written(self, ticket: int, sequence: int) -> bool:
         """Handle a completed write. Return True if it was a guest node's save."""
@@ -59,7 +59,7 @@ class VmListener:
 
 
 class SystemDisk(InjectedFaults):
-    """Injected faults of a guest node's VM. An application failure or virus does not block the node's saves."""
+    """The faults injected into a guest node's VM. An application failure or virus does not block the node's saves."""
 
     def filter_event(self, event: gio.GuestEvent) -> tuple[gio.GuestEvent | None, tuple[gio.Refuse, ...]]:
         """Filter events as usual, but refuse the node's saves only if the disk is full or the VM hangs."""

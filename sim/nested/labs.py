@@ -29,7 +29,7 @@ _NOT_IN_VMS: Final = frozenset({FaultKind.WIPE})
 
 @dataclass(frozen=True, slots=True)
 class NestedPlan:
-    """A host cluster and a guest cluster. The first `guests.nodes` VMs of the hosts are the guest nodes.
+    """A host cluster and a guest cluster. The first `guests.nodes` VMs in the host cluster are the guest nodes.
 
     Attributes:
         apart: Anti-affinity keeps the guest nodes on different hosts where possible.
@@ -163,7 +163,7 @@ def random_nested(seed: int, minutes: float) -> NestedPlan:
 
 
 def _fitting(plan: Plan, has_host_per_guest: bool) -> Plan:
-    """Remove properties that refer to a missing node, or that enforce anti-affinity with too few hosts."""
+    """Remove properties that refer to a missing node, or that enforce anti-affinity when there are too few hosts."""
     kept = (
         (name, value)
         for name, value in plan.properties

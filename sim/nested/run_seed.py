@@ -66,7 +66,7 @@ class _Both:
         self.nested.run_until(end_us)
 
     def _same_array(self) -> None:
-        """Count new host faults as disturbances of the guest cluster, and apply faults of a shared array to it too."""
+        """Count new host faults as disturbances of the guest cluster. If the array is shared, copy its faults too."""
         new = self.hosts.performed[self._forwarded :]
         self._forwarded += len(new)
         if new:
@@ -99,7 +99,7 @@ class _Both:
 
 
 def run_nested(plan: NestedPlan, seed: int) -> NestedVerdict:
-    """Simulate one seed with its generated faults. Deterministic except for `wall_s`."""
+    """Simulate one seed with its generated faults. The result is deterministic except for `wall_s`."""
     return run_nested_history(plan, seed, *plan.schedule(seed))
 
 

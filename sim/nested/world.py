@@ -1,7 +1,7 @@
 """Two clusters on one clock: the guest cluster's nodes run in VMs of the host cluster.
 
 A guest node shares the fate of its VM. Its saves are records on the VM's disk, so fencing the VM also fences the node.
-Neither cluster's cores know about the other cluster.
+Neither cluster knows about the other.
 
 Each cluster has its own checker. This module checks the only invariant that spans both: a stale node saves nothing
 after its VM has booted elsewhere.
@@ -27,7 +27,7 @@ MARK: Final = b"saved "
 
 
 class NestedLab(VmListener):
-    """A host cluster, and a guest cluster whose nodes run in the VMs of the same name."""
+    """A host cluster and a guest cluster. Each guest node runs in the VM that has the same name as the node."""
 
     def __init__(self, hosts: ClusterDefinition, guests: ClusterDefinition, seed: int, append_every_us: int) -> None:
         self._names = {node.name for node in guests.nodes}
@@ -71,7 +71,7 @@ class NestedLab(VmListener):
         return next((each for each in (node, *self.guests.stale_nodes) if each.vm is sim), None)
 
     def came_up(self, sim: HostedVm, effect: gio.Online) -> None:
-        """Start the node from the disk if the VM booted, or continue it if the VM resumed from memory."""
+        """Start the node from its saved state if the VM booted, or let it continue if the VM resumed from memory."""
         self.guests.now = self.hosts.now
         node = self.guests.nodes[sim.group]
         self._booted_at[sim.group] = sim.guest.sequence

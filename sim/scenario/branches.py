@@ -22,13 +22,13 @@ from sim.world.interface import InvariantViolation
 from .cluster import OneCluster, TwoClusters
 
 APART_S: Final = 20
-"""The gap between setup faults, multiplied by `time_scale`. It allows for failure detection and vote changes."""
+"""The gap between setup faults, multiplied by `time_scale`. It allows for failure detection and voter changes."""
 POLL_US: Final = US_PER_S // 4
 
 
 @dataclass(frozen=True, slots=True)
 class BranchPoint:
-    """The point at which branches leave a history, `at_us` microseconds after the lab started.
+    """The point at which branches diverge from a history, `at_us` microseconds after the lab started.
 
     `scenario` supplies only the lab; its steps are ignored. `faults` lists all faults, including those after `at_us`.
     """

@@ -1,4 +1,4 @@
-"""Injects a scenario's faults into its simulated cluster, and guest cluster if any, and observes the result.
+"""Injects a scenario's faults into the simulated cluster (and its guest cluster, if any) and observes the result.
 
 `model.scenario` decides whether an observation meets an expectation.
 """

@@ -89,7 +89,7 @@ class _Runner:
         self._lab.run_until(self._lab.now + us)
 
     def _inject(self, number: int, fault: Fault) -> None:
-        """Inject a fault, waiting before and after it wherever the injector for real processes waits."""
+        """Inject a fault. Before and after it, wait for the same conditions as the real-process injector does."""
         self._wait_for_operations(number, fault)
         until = self._lab.now + self._us(0 if self._scenario.timed else TARGET_TIMEOUT_S)
         while True:

@@ -1,1 +1,1 @@
-"""The simulated environment of the real cores: clock, network, array, machines and clients."""
+"""The simulated environment in which the real state machines run: clock, network, array, machines and clients."""

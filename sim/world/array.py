@@ -1,4 +1,4 @@
-"""The simulated array, which runs the real array core, and the nodes' paths to it.
+"""The simulated array and the nodes' paths to it. The array runs the same state machine (core) as the real one.
 
 Each path is an ordered stream. When a session breaks, its outstanding commands complete as UNKNOWN. A new login on the
 same nexus makes the array drop commands still in flight on the old session.
@@ -117,7 +117,7 @@ class SimArray:
             self.feed(array_io.CommandReceived(session, tag, lun, command))
 
     def from_operator(self, lun: LunId, *commands: Command) -> None:
-        """Send commands in a temporary operator session, after clearing its unit attentions."""
+        """Open a temporary operator session, clear its unit attentions, and send the commands."""
         self._sessions += 1
         self.feed(array_io.Unmask(0, lun, OPERATOR.initiator))
         self.feed(array_io.Login(OPERATOR, self._sessions))

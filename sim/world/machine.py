@@ -1,7 +1,7 @@
 """A simulated machine: one node's process, with its clock, timers, VMs, storage paths and store.
 
-The machine executes the core's effects in order and can crash or freeze before any of them. Only state written by
-`Save` effects survives a crash.
+The node's I/O-free state machine (core) returns effects. The simulated machine executes them in order, and can crash or
+freeze before any of them. Only state written by `Save` effects survives a crash.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ class Machine(Host):
         self._rate = 1.0 + share
 
     def in_world(self, at: int) -> int:
-        """Convert local time `at` to world time, but no earlier than now."""
+        """Convert local time `at` to world time. A time in the past becomes the current time."""
         world, ours = self._rate_since
         passed = at - ours
         due = world + (passed if self._rate == 1.0 else int(passed / self._rate) + 1)
@@ -181,7 +181,7 @@ class Machine(Host):
         self.saved = wiped(store, Incarnation(self._wipes * 1_000_000))
 
     def freeze(self, effects: int = 0) -> None:
-        """Simulate SIGSTOP, either now or just before effect number `effects`, counted from now."""
+        """Simulate SIGSTOP. If `effects` is 0, freeze now. If it is n, freeze just before the nth upcoming effect."""
         if self.alive and effects:
             self._freeze_in = effects
         elif self.alive:
@@ -344,7 +344,7 @@ class Machine(Host):
     # Storage
 
     def submit(self, effect: ef.SubmitScsi, owner: Vm | None = None) -> None:
-        """Send a command on its path. On an abandoned path it completes as UNKNOWN."""
+        """Send a command on its path. If the path was abandoned, the command completes as UNKNOWN."""
         link = self.links.get(effect.path)
         if link is None:
             self._world.after(1, self.scsi_completed, self.run_id, owner, effect.token, UNKNOWN)
@@ -395,7 +395,7 @@ class Machine(Host):
             self.deliver(ev.VmChecked(effect.group, effect.generation, sim.injected.health, sim.injected.failed))
 
     def break_vm(self, group: str, how: str) -> None:
-        """Inject a fault known to `InjectedFaults` into a VM, if the VM runs here."""
+        """Inject a fault into a VM, if the VM runs here. `how` is a fault name that `InjectedFaults` accepts."""
         sim = self.guests.get(group)
         event = sim.injected.inject_fault(how) if self.alive and sim is not None else None
         if sim is not None and event is not None:

@@ -119,7 +119,7 @@ class Network:
     def partition(self, side: tuple[NodeId, ...], other: tuple[NodeId, ...]) -> None:
         """Cut every link between two sets of nodes.
 
-        A bus cannot be split, so only `other` keeps the buses. The nodes in `side` communicate over direct links.
+        A bus cannot be split, so only the nodes in `other` stay on the buses. Those in `side` use their direct links.
         """
         for node in side:
             for bus in self.buses:

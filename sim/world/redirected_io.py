@@ -1,4 +1,4 @@
-"""Simulated redirected I/O: paths to the array that go through another node, the carrier.
+"""Simulated redirected I/O: paths to the array that go through another node, called the carrier.
 
 A redirected path adds a peer link and the carrier's process to a normal path. A frozen carrier queues commands and
 forwards them in order whenever it resumes. If the carrier dies, both ends lose the session.

@@ -31,7 +31,7 @@ class Hosted:
         self.dead = False
         """True if the resource is online but has silently failed."""
         self.call = 0
-        """Token of the latest state-changing call. Earlier calls have no effect."""
+        """The token of the latest state-changing call. Earlier calls that are still pending have no effect."""
 
 
 class SimMonitor:

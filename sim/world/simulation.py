@@ -61,7 +61,7 @@ class Simulation:
         heappush(self._heap, Due(self.now + delay, self._order, run, arguments))
 
     def run_until(self, when: int) -> None:
-        """Run all events up to time `when`. Raises `InvariantViolation` if a message storm stalls time."""
+        """Run all events up to time `when`. Raises `InvariantViolation` if a message storm stalls the clock."""
         heap = self._heap
         second, limit = 0, 0
         while heap and heap[0].at <= when:

@@ -232,8 +232,8 @@ class Cables:
 class Clients:
     """One client per VM, which appends records and reports acknowledgements to the watcher.
 
-    Clients locate a VM only through its announcements. They usually follow the newest announcement, but occasionally
-    the previous one.
+    Clients locate a VM only through its address announcements. They usually follow the newest announcement, but
+    occasionally use the previous one.
     """
 
     def __init__(self, world: Datacenter, every_us: int) -> None:

@@ -29,9 +29,9 @@ class SimShare:
         self.key_revoked = False
         """True if the cluster's credentials were revoked, so that every request is denied."""
         self.cut_out: set[NodeId] = set()
-        """Nodes whose requests are dropped."""
+        """Nodes whose requests to the server are dropped."""
         self.cut_in: set[NodeId] = set()
-        """Nodes whose replies are dropped."""
+        """Nodes that do not receive the server's replies."""
 
     def kill(self) -> None:
         """Simulate SIGKILL. Pending replies are lost; the file survives."""
@@ -81,7 +81,7 @@ class SimShare:
 
 
 class _PendingCall:
-    """A pending request from one run of a node. Only the first reply counts."""
+    """A pending request from one incarnation of a node's process. Only the first reply is delivered."""
 
     def __init__(self, world: Simulation, machine: NodeProcess, token: int) -> None:
         self._world = world
