@@ -1,1 +1,1 @@
-"""How people and programs reach a lab: the command line, the HTTP API and the web console."""
+"""The user-facing interfaces to a lab: the command line, the HTTP API and the web console."""

@@ -40,7 +40,7 @@ FACT_KINDS: Final = {
 }
 """Events that map to one fact. Any other event becomes a fact of kind LOG_<name>."""
 LOST: Final = frozenset({Kind.GRACEFUL, Kind.CONNECTION_LOST, Kind.NODE_UNREACHABLE, Kind.QUARANTINED})
-"""Events that name a former member."""
+"""Events that name a node that has left the cluster."""
 NON_MEMBER_ONLY: Final = frozenset(
     {
         Kind.SERVICE_STARTED,
@@ -54,19 +54,22 @@ NON_MEMBER_ONLY: Final = frozenset(
         Kind.START_TIMED_OUT,
     }
 )
-"""Events that only a non-member logs."""
+"""Events that a node logs only while it is not a cluster member."""
 STOPPED: Final = frozenset({Kind.SERVICE_STOPPING, Kind.SERVICE_ENDED, Kind.QUORUM_LOST, Kind.REMOVED})
 MEMBER_ONLY: Final = frozenset({Kind.VIEW, Kind.ARBITRATED, Kind.QUORUM_REGAINED, Kind.GROUP_MOVED, Kind.ONLINE})
-"""Events that only a member logs. They show that a stopped node has rejoined."""
+"""Events that a node logs only while it is a cluster member. They show that a stopped node has rejoined."""
 INITIAL_STATE: Final = "state at the start of the logs"
 EPOCH: Final = datetime(1970, 1, 1, tzinfo=UTC)
 FIRST_LUN: Final = 2
-"""LUN 1 is the witness disk."""
+"""The first LUN for data disks. LUN 1 is the witness disk."""
 
 
 @dataclass(frozen=True, slots=True)
 class IncidentFacts:
-    """An incident as facts. `events` has the id() of each fact's source event, or 0 for the inferred initial state."""
+    """An incident converted to facts.
+
+    `events` holds the id() of each fact's source event, or 0 if the fact describes the inferred initial state.
+    """
 
     definition: ClusterDefinition
     facts: tuple[RecordedFact, ...]
@@ -106,7 +109,7 @@ class _FactWriter:
         )
 
     def _definition(self) -> ClusterDefinition:
-        """Build the cluster definition. Groups with no logged events are missing from it."""
+        """Build the cluster definition. It omits groups that have no logged events."""
         logs = [case.log for case in self._incident.cases]
         version = next((VERSIONS[log.version] for log in logs if log.version in VERSIONS), "ws2022")
         kind = witness_of(self._incident)
@@ -148,7 +151,7 @@ class _FactWriter:
         return self._named(case, event) if event.kind is Kind.JOINED else set()
 
     def _members(self, case: Case, event: Event) -> set[int]:
-        """Return the other nodes that, according to `event`, were members until that time."""
+        """Return the other nodes that, according to `event`, were members up to the time of that event."""
         if event.kind is Kind.VIEW:
             return {*event.numbers("downers"), *event.numbers("left")} or self._named(case, event)
         if event.kind is Kind.JOIN_TARGET:
@@ -193,12 +196,12 @@ class _FactWriter:
             self._add(event, here, kind, text, source, **about)
 
     def _is_minority(self, case: Case, view: Event) -> bool:
-        """Return True if this node loses quorum soon after `view`, in which case the nodes it dropped may be up."""
+        """Return True if this node loses quorum soon after `view`. If so, the nodes it dropped may still be up."""
         lost = case.of(Kind.QUORUM_LOST, Kind.REMOVED)
         return any(view.line.at <= event.line.at < view.line.at + CAUSE_WINDOW for event in lost)
 
     def _assign(self, event: Event, here: int, group: str, owner: str, text: str, source: int) -> None:
-        """Add the assignment and report the group as online, because a move is logged only when it completes."""
+        """Add facts that assign the group to `owner` and mark it online. A move is logged only when it completes."""
         generation = self._generations[group] = self._generations.get(group, 0) + 1
         about = {"group": group, "generation": str(generation)}
         self._add(event, here, FactKind.GROUP_ASSIGNED.name, text, source, owner=owner, **about)

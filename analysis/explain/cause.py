@@ -36,8 +36,8 @@ class Confidence(Enum):
 class Cause:
     """A root cause with its evidence.
 
-    `lost` lists the nodes that left the cluster because of it. `ask` names the logs that would give more information.
-    `since` is the earliest possible start, if the log has a gap before the evidence.
+    `lost` lists the nodes that left the cluster as a result. `ask` names the logs that would give more information. If
+    the log has a gap before the evidence, `since` is the earliest time at which the cause may have started.
     """
 
     name: str

@@ -41,7 +41,7 @@ NODE_WIDE: Final = frozenset(
 )
 """Causes that can affect any resource on a node."""
 VOLUME_SYMPTOMS: Final = frozenset({"volume-lost", "volume-stalled", "volume-paused"})
-"""Causes that a node sees when the volume's owner goes down."""
+"""Causes that appear in a node's log when the owner of a shared volume goes down."""
 _FAILURES: Final = frozenset({"resource-failed", "start-failed"})
 _DATABASE: Final = frozenset({"lease-expired", "database-silent", "database-unhealthy", "database-component"})
 _NODE_GONE: Final = (
@@ -84,7 +84,7 @@ EXPLAINS: Final[dict[str, frozenset[str]]] = {
     "database-silent": _FAILURES | {"database-unhealthy"},
     "database-unhealthy": _FAILURES,
 }
-"""For each cause, the causes that count as its consequences if they follow soon after."""
+"""For each cause, the other causes that count as its consequences if they occur soon after it."""
 
 
 def find(case: Case) -> Sequence[Cause]:
@@ -114,7 +114,7 @@ def bursts(case: Case) -> Iterator[Case]:
 
 
 def _related(cause: Cause, other: Cause) -> bool:
-    """Return True if a resource failure shares a subject with `other` or happened at the same time."""
+    """Return True if the resource failure `cause` concerns the same object as `other` or happened at the same time."""
     names = {*other.subjects, *other.groups}
     if any(one in another or another in one for one in cause.subjects for another in names):
         return True
@@ -124,7 +124,8 @@ def _related(cause: Cause, other: Cause) -> bool:
 def follows(cause: Cause, other: Cause, reporter: str) -> bool:
     """Return True if `cause`, found in the log of node `reporter`, is a consequence of `other`.
 
-    The loss of a node explains what that node logs and what others log about it, but nothing about other nodes.
+    The loss of a node explains the events that it logs and the events that its peers log about it. It does not explain
+    events that concern other nodes.
     """
     supersedes = cause.name in SUPERSEDES.get(other.name, ())
     if cause.name == other.name or not (supersedes or cause.name in EXPLAINS.get(other.name, ())):

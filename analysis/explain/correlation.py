@@ -1,6 +1,6 @@
 """Correlates the logs of several nodes into incidents.
 
-From a peer's log, a dead node and a partitioned node look the same: both stop responding. Only the lost node's own log
+In a peer's log, a dead node and a partitioned node look the same: both stop responding. Only the lost node's own log
 distinguishes them, so what a node logs about itself takes precedence over what its peers log about it.
 """
 
@@ -111,7 +111,7 @@ def _explain(cases: Sequence[Case]) -> list[Cause]:
 
 
 def _with_peer_evidence(own: _Finding, findings: Sequence[_Finding]) -> _Finding:
-    """Add the peers' evidence to the cause that a node logged itself. The peers know when it stopped responding."""
+    """Add the peers' evidence to a cause found in a node's own log. The peers know when the node stopped responding."""
     seen = [each.cause for each in findings if not each.is_own and own.case.here in each.cause.lost]
     seen = [cause for cause in seen if _same_loss(own.cause, cause)]
     newest = max((cause.at for cause in seen), default=own.cause.at)
@@ -126,12 +126,12 @@ def _with_peer_evidence(own: _Finding, findings: Sequence[_Finding]) -> _Finding
 
 
 def _same_loss(own: Cause, seen: Cause) -> bool:
-    """Return True if both causes describe the same loss. The node may have taken minutes to restart."""
+    """Return True if both causes describe the same node loss, allowing several minutes for the node to restart."""
     return seen.at - CAUSE_WINDOW < own.until and (own.since or own.until) < seen.at + CONSEQUENCE_WINDOW
 
 
 WAKE_DELAY: Final = timedelta(seconds=1)
-"""A stalled node learns of its removal within this time after it resumes."""
+"""After a stalled node resumes, it learns of its removal within this time."""
 
 
 def _was_awake(case: Case, cause: Cause) -> bool:
@@ -144,11 +144,11 @@ def _was_awake(case: Case, cause: Cause) -> bool:
 
 
 LATE: Final = timedelta(seconds=10)
-"""Both sides of a partition notice it within seconds. A node that takes longer than this was not running."""
+"""Both sides of a partition notice it within seconds. A node that takes longer than this must have been stalled."""
 
 
 def _was_late(own: _Finding, seen: Sequence[Event]) -> bool:
-    """Return True if a node noticed the loss long after its peers did, and logged no event in between."""
+    """Return True if a node noticed the lost contact long after its peers did, and logged no event in between."""
     given_up = [event.line.at for event in seen if event.kind is Kind.VIEW]
     noticed = [event.line.at for event in own.cause.evidence if event.kind in LOSSES]
     if own.cause.name != "cut-off" or not given_up or not noticed:
@@ -212,9 +212,10 @@ def _misses(case: Case, cause: Cause, node: str) -> bool:
 
 
 def _classify_silent_node(finding: _Finding, cases: Sequence[Case]) -> _Finding:
-    """Classify a lost node that logged no cause.
+    """Classify a lost node whose own log shows no cause.
 
-    The node is dead if its log ends first, and partitioned if it also lost contact with the peer.
+    The node counts as dead if its log ends before the peer's log reports the loss, and as partitioned if its log shows
+    that it also lost contact with the peer.
     """
     cause = finding.cause
     logs = [case for case in cases if case.here in cause.lost]
@@ -278,7 +279,7 @@ def _subject(cause: Cause) -> Collection[str]:
 
 
 def _died_together(first: Cause, others: Sequence[Cause], lost: tuple[str, ...]) -> Cause:
-    """Merge the deaths of nodes whose logs end at the same moment."""
+    """Merge the causes of nodes whose logs end at the same moment into one shared failure."""
     evidence = tuple(event for each in (first, *others) for event in each.evidence)
     text = f"{join_names(lost)} stopped unexpectedly at the same time: a power loss or another shared failure."
     advice = f"Check the power supply of the room or rack, and anything else that {join_names(lost)} share."

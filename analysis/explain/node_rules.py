@@ -60,7 +60,7 @@ def stopped_on_purpose(case: Case) -> Iterator[Cause]:
 
 
 HOUR: Final = timedelta(hours=1)
-"""The window in which QuarantineThreshold counts a node's departures."""
+"""The period over which a node's departures from the cluster count towards QuarantineThreshold."""
 
 
 def quarantined(case: Case) -> Iterator[Cause]:
@@ -248,7 +248,7 @@ STALL_ADVICE: Final = (
 
 
 def stalled(case: Case) -> Iterator[Cause]:
-    """Detect a stall: this node was removed from the cluster without having noticed any loss."""
+    """Detect a stall: this node was removed from the cluster without having noticed any loss of contact."""
     for found in case.of(Kind.REMOVED):
         if not just_before(case, found, *LOSSES):
             yield Cause(
@@ -301,7 +301,7 @@ def stopped_unexpectedly(case: Case) -> Iterator[Cause]:
 
 
 def _last_line_time(start: Event) -> str:
-    """Return " after HH:MM:SS" for the last line before a restart, or "" if the restart followed immediately."""
+    """Return " after HH:MM:SS", the time of the last line before a restart, or "" if the restart was immediate."""
     after = start.line.after
     return f" after {after:%H:%M:%S}" if after is not None and start.line.at - after > SIMULTANEOUS else ""
 

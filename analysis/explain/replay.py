@@ -1,8 +1,8 @@
 """Converts an incident to a scenario file, so that it can be replayed with a different configuration.
 
-The scenario has the same node count and version, and its nodes fail and return at the same intervals. Nodes are
-renamed HyperV-1, HyperV-2, ... in id order, and nothing else about the real cluster is included. Causes that cannot be
-simulated, such as a missing account, appear only in `why`.
+The scenario has the real cluster's node count and version, and its nodes fail and return at the same intervals.
+Nodes are renamed HyperV-1, HyperV-2, ... in id order, and nothing else about the real cluster is included. Causes that
+cannot be simulated, such as a missing account, appear only in the scenario's `why` text.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ FAULT_STEPS: Final[dict[str, Callable[[str], str]]] = {
     "stood-still": lambda node: f'do = "freeze"\ntarget = "{node}"',
     "stopped-on-purpose": lambda node: f'do = "stop"\ntarget = "{node}"',
 }
-"""The step that reproduces each cause on a lost node."""
+"""For each cause, the scenario step that reproduces it on the lost node."""
 CUT: Final = frozenset({"cut-off", "outrun"})
 """Causes that put all lost nodes on one side of a partition."""
 WITNESSES: Final = {"": "false", "disk": "true", "file-share": '"file-share"'}
@@ -44,7 +44,7 @@ ONLINE_WITHIN_S: Final = 300
 REPAIR_AFTER_S: Final = 120
 """The delay before all faults are repaired at the end."""
 LONGEST_WAIT_S: Final = 900.0
-"""Longer intervals are shortened to 15 minutes, by which time a lab has settled."""
+"""Longer intervals between steps are shortened to 15 minutes, by which time a lab has settled."""
 
 
 def scenario(incident: Incident) -> str:
@@ -135,7 +135,7 @@ def _witness_lost(incident: Incident) -> Iterator[_ReplayStep]:
 
 
 def _returns(incident: Incident, names: dict[str, str], losses: Sequence[_ReplayStep]) -> Iterator[_ReplayStep]:
-    """Yield a start or thaw step for each lost node that rejoined before the last loss."""
+    """Yield a start or thaw step for each lost node that rejoined before the last node loss of the incident."""
     seen = [
         (event.line.at, node) for case in incident.cases for event in case.events for node in _rejoined(case, event)
     ]

@@ -99,7 +99,7 @@ def _heading(incident: Incident) -> str:
 
 
 def _files(incident: Incident) -> dict[int, str]:
-    """Map the id() of each event to its file name, adding the node if several files share the name."""
+    """Map the id() of each event to its file name, adding the node's name if several files have the same name."""
     names = Counter(case.log.name for case in incident.cases)
     return {
         id(event): case.log.name if names[case.log.name] == 1 else f"{case.log.name} of {case.here}"
@@ -119,7 +119,10 @@ def _collapse_runs(steps: Iterable[tuple[Case, Event]]) -> Iterator[tuple[Case, 
 
 
 def _timeline(incident: Incident, *, near_causes: bool) -> Iterator[tuple[Case, Event]]:
-    """Yield the timeline in order. If `near_causes` is set and there are causes, keep only the events close to one."""
+    """Yield the timeline in order.
+
+    If `near_causes` is set and at least one cause was found, keep only the events that are close in time to a cause.
+    """
     spans = (
         [(cause.at - CAUSE_WINDOW, cause.evidence[-1].line.at + CAUSE_WINDOW) for cause in incident.causes]
         if near_causes

@@ -169,7 +169,7 @@ NETWORK_STATUSES: Final = ("BAD_NETWORK_PATH", "CONNECTION_DISCONNECTED", "c0000
 
 
 STORAGE_STATUSES: Final = ("c000000e", "c000009d", "c0000013", "NO_SUCH_DEVICE", "DEVICE_NOT_CONNECTED")
-"""Statuses of event 5120 that mean the volume lost its storage."""
+"""The statuses of event 5120 that mean that the volume lost its storage."""
 
 
 SNAPSHOT_STATUSES: Final = ("c0130021", "NO_SNAPSHOTS", "AUTO_PAUSE")
@@ -225,7 +225,7 @@ def _preceding_message(event: Event, name: str) -> str:
 
 
 def start_failed(case: Case) -> Iterator[Cause]:
-    """Detect a resource that failed to come online. Its preceding message is taken as the reason."""
+    """Detect a resource that failed to come online. The resource's previous log message is taken as the reason."""
     for name, found in _group_by("resource", case.of(Kind.START_FAILED)).items():
         reason, moved = (
             _preceding_message(found[0], name),
@@ -243,7 +243,7 @@ def start_failed(case: Case) -> Iterator[Cause]:
 
 
 def resource_failed(case: Case) -> Iterator[Cause]:
-    """Detect a resource failure. The resource's preceding message is taken as the reason."""
+    """Detect a resource failure. The resource's previous log message is taken as the reason."""
     for name, found in _group_by("resource", case.of(Kind.RESOURCE_FAILED)).items():
         reason = found[0].about["reason"] or _preceding_message(found[0], name)
         yield Cause(

@@ -1,7 +1,7 @@
 """Runs every fault on every topology and measures the service's downtime and data loss.
 
-Each combination runs the real cores in the simulator and is measured from the client's side. A record counts as lost if
-it was acknowledged and is missing after an operator has repaired the lab.
+Each combination runs the cluster's real I/O-free state machines (cores) in the simulator and is measured from the
+client's side. A record counts as lost if it was acknowledged but is missing after an operator has repaired the lab.
 """
 
 from __future__ import annotations
@@ -123,10 +123,10 @@ class Service:
         self.host_faults, self.service_faults = FaultInjector(self.hosts), FaultInjector(self.service_lab)
         self._seen, self._last_us = 0, 0
         self.min_records = 0
-        """The lowest record count seen on disk since this attribute was last assigned."""
+        """The lowest number of records seen on the disk since this attribute was last reset."""
 
     def _with_restart_policy(self, definition: ClusterDefinition) -> ClusterDefinition:
-        """Return `definition`, with VM monitoring and restarts disabled if the topology has no host cluster."""
+        """Return `definition`, disabling VM monitoring and VM restarts if the topology has no host cluster."""
         if self.topology.fails_over:
             return definition
         groups = tuple(

@@ -73,7 +73,7 @@ class ServiceModel(Simulation[FaultCase]):
         self._host_of = {vm: 1 + (vm - 1) % topology.hosts for vm in self._vms}
         self._serving = 1
         self._failover: object | None = None
-        """Identifies the failover in progress, so that an interrupted failover never completes."""
+        """Identifies the failover in progress, so that the completion event of an interrupted one is ignored."""
         for fault in FaultCase:
             for index in self._indexes(fault):
                 random = Random(f"{seed}/{fault.name}/{index}")
@@ -107,7 +107,7 @@ class ServiceModel(Simulation[FaultCase]):
             self._interrupt(part.kind, usable)
 
     def _repair_time(self, part: Part[FaultCase], scope: Scope) -> float:
-        """Return the measured recovery time if a cluster recovers from the fault, else a manual repair time."""
+        """Return the measured recovery time if the cluster recovers by itself, otherwise a manual repair time."""
         manual = part.rate.repair.draw(part.random)
         automatic = None
         if scope is Scope.APPLICATION:

@@ -1,7 +1,7 @@
 """Measures how long VMs are down after each kind of incident, by injecting faults into the simulator.
 
 Each seed injects the fault at a different point in the timers' cycles and yields one or more samples, in seconds.
-`ModelMismatch` is raised if the real cores do not behave as the vote model in `quorum` predicts.
+`ModelMismatch` is raised if the simulated cluster does not behave as the vote model in `quorum` predicts.
 """
 
 from __future__ import annotations
@@ -43,7 +43,7 @@ class IncidentKind(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Incident:
-    """A kind of incident in a given cluster state. `up` is the number of hosts up beforehand, or 0 if irrelevant."""
+    """A kind of incident in a given cluster state. `up` is how many hosts were up before it, or 0 if irrelevant."""
 
     kind: IncidentKind
     up: int = 0
@@ -69,11 +69,11 @@ Samples = Mapping[Incident, tuple[float, ...]]
 
 
 class ModelMismatch(Exception):
-    """The cores did not behave as the vote model predicted."""
+    """The simulated cluster did not behave as the vote model predicted."""
 
 
 def _after_losses(topology: Topology, up: int) -> Membership | None:
-    """Return the votes after followers fail one by one until `up` hosts remain, or None if quorum is lost."""
+    """Return the membership after followers fail one by one until `up` hosts remain, or None if quorum is lost."""
     votes = Membership(topology.hosts, topology.witness, topology.properties)
     for node in sorted(votes.up - {votes.leader}, reverse=True)[: topology.hosts - up]:
         votes.fail(node)
@@ -102,7 +102,7 @@ def _can_form_without_one_host(topology: Topology) -> bool:
 
 
 def incidents(topology: Topology) -> tuple[Incident, ...]:
-    """Return the incidents to measure, which are those that can occur with the topology's votes."""
+    """Return the incidents to measure: those that can occur under the topology's quorum configuration."""
     found = [Incident(IncidentKind.BACK), Incident(IncidentKind.STALL), Incident(IncidentKind.ACCESS)]
     for up in range(topology.hosts, 1, -1):
         for leader in (False, True):
@@ -192,7 +192,7 @@ class _Measurement:
         return [fact for fact in self.world.facts if fact.kind is kind and fact.at > at]
 
     def _seconds_until_online(self, groups: set[str], since: int, failure: str) -> list[float]:
-        """Wait for the groups to come online and return each one's delay in seconds from `since`."""
+        """Wait for the groups to come online, and return how many seconds after `since` each one did so."""
         online: dict[str, float] = {}
 
         def all_online() -> bool:

@@ -51,7 +51,7 @@ class Tally:
     incidents: dict[str, list[int]]
     longest_s: float = 0.0
     substituted: int = 0
-    """The number of recovery times drawn from a similar incident because the exact one was not measured."""
+    """The number of recovery times drawn from a similar incident because the actual incident was not measured."""
 
 
 class Simulation(ABC, Generic[K]):
@@ -68,7 +68,7 @@ class Simulation(ABC, Generic[K]):
         self.tally = Tally(self._horizon * vms, dict.fromkeys(causes, 0.0), histogram)
 
     def run(self) -> Tally:
-        """Process events up to the horizon and return the outages, including those still in progress."""
+        """Process events until the simulated period ends. Return the outages, including those still in progress."""
         events = self._events
         while events and events[0][0] < self._horizon:
             self._now, _, action, arguments = heappop(events)
@@ -112,7 +112,7 @@ class Interval:
 
     @staticmethod
     def of(values: Sequence[float]) -> Interval:
-        """Return the Student's t interval for one value per replication, clamped at zero."""
+        """Return the Student's t interval of `values` (one per replication). Its lower limit is never negative."""
         mean = fmean(values)
         half = STUDENT_39 * stdev(values) / math.sqrt(len(values))
         return Interval(mean, max(0.0, mean - half), mean + half)

@@ -1,8 +1,8 @@
 """A model of quorum as hosts fail and return, built on the vote rules in `model/cluster/votes.py`.
 
-Vote changes come from `next_vote_change`, and `Configuration.is_quorum` decides quorum. The model has no clock and no
-randomness: the caller decides when the leader detects a failure. A partition is treated as the failure of the losing
-side (see `cut`).
+Changes to the voter set come from `next_vote_change`, and `Configuration.is_quorum` decides quorum. The model has no
+clock and no randomness: the caller decides when the leader detects a failure. A partition is treated as the failure of
+the losing side (see `cut`).
 """
 
 from __future__ import annotations
@@ -22,13 +22,14 @@ def _voter(node: int) -> Voter:
 
 
 def _ignore(_: str) -> None:
-    """Discard the reason for a vote change."""
+    """Discard the reason for a change to the voter set."""
 
 
 class Membership:
     """The hosts, votes and leader of one cluster. `leader` is NO_NODE while there is no quorum.
 
-    `weightless` lists the hosts whose NodeWeight is 0. `on_change` is called with the reason for each vote change.
+    `weightless` lists the hosts whose NodeWeight is 0. Whenever the voter set changes, `on_change` is called with the
+    reason.
     """
 
     def __init__(
@@ -58,7 +59,7 @@ class Membership:
         self._settle()
 
     def clone(self, on_change: Callable[[str], None] = _ignore) -> Membership:
-        """Return an independent copy that reports vote changes to `on_change`."""
+        """Return an independent copy that reports changes to the voter set to `on_change`."""
         clone = copy.copy(self)
         clone.up, clone._reaching, clone._believed_up, clone._stale = map(
             set, (self.up, self._reaching, self._believed_up, self._stale)
@@ -72,7 +73,7 @@ class Membership:
         return hosts, self.leader, self.configuration
 
     def is_up(self, voter: Voter) -> bool:
-        """Return True if the voter's host is up. Stores are never wiped in a study."""
+        """Return True if the voter's host is up. In a study, a host never loses its stored state."""
         return voter.node in self.up
 
     def _is_quorum(self, configuration: Configuration) -> bool:
@@ -86,8 +87,8 @@ class Membership:
     def _candidate(self, waiting: set[NodeId]) -> NodeId:
         """Return the node that would win an election, or NO_NODE.
 
-        A node with a stale log can win only by acquiring the witness and reading it first. Nodes in `waiting` campaign
-        before nodes that have just started; ties go to the lowest id.
+        A node with a stale log can win only if it first acquires the witness and reads the witness's log. Nodes in
+        `waiting` campaign before nodes that have just started; ties go to the lowest id.
         """
         configuration = self.configuration
         if not self.has_quorum:
@@ -103,7 +104,7 @@ class Membership:
         self._update_leader(node)
 
     def reach(self, nodes: set[NodeId]) -> None:
-        """Set the hosts that can reach the array, and therefore the disk witness."""
+        """Set which hosts can reach the array, and can therefore reach the disk witness."""
         self._reaching = set(nodes)
         self._update_leader(NO_NODE)
 
@@ -132,7 +133,7 @@ class Membership:
         return set()
 
     def notice(self, *nodes: NodeId) -> None:
-        """Let the leader detect that these hosts have failed or returned, and adjust the votes."""
+        """Let the leader detect that these hosts have failed or returned, and adjust the voter set."""
         if self.leader == NO_NODE:
             return
         for node in nodes:
@@ -149,7 +150,7 @@ class Membership:
         self.up.add(node)
 
     def try_form(self, waiting: set[NodeId]) -> bool:
-        """Form the cluster if possible, and return True if it formed. `waiting` has the hosts that were already up."""
+        """Form the cluster if possible, and return True if it formed. `waiting` lists the hosts already up."""
         if self.leader != NO_NODE:
             return False
         self.leader = self._candidate(waiting)
@@ -161,7 +162,7 @@ class Membership:
         return True
 
     def settle(self) -> None:
-        """Apply every pending vote change that can be committed."""
+        """Apply every pending change to the voter set that can be committed."""
         if self.leader != NO_NODE:
             self._settle()
 

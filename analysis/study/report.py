@@ -109,7 +109,7 @@ def _measured_rows(results: Sequence[TopologyResult]) -> list[list[str]]:
 
 
 def text(study: Study, results: Sequence[TopologyResult], *, markdown: bool = False, measured: bool = True) -> str:
-    """Return the full report. `measured` adds the table of times measured in the simulator."""
+    """Return the full report. If `measured` is set, include the table of times measured in the simulator."""
     years = f"{study.years:g} simulated years per topology, seed {study.seed}"
     causes = [
         [result.topology.name, *(format_number(result.estimate.minutes_by_cause[cause]) for cause in CAUSES)]

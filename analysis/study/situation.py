@@ -61,7 +61,7 @@ class Seat:
 
     @property
     def reachable(self) -> bool:
-        """True if the node is running and not partitioned away."""
+        """True if the node is running and is not cut off by a partition."""
         return self.state not in ("down", "cut off")
 
 

@@ -13,17 +13,18 @@ from typing_extensions import TypedDict
 from .situation import Setup, Situation
 
 MAX_SITUATIONS: Final = 6_000
-"""Enough for every state of a four-node cluster. For five nodes, the states reachable in the fewest steps are kept."""
+"""Enough for every state of a four-node cluster. For five nodes, only the states closest to the start are kept."""
 MAX_TABLE_NODES: Final = 5
-"""A larger cluster has too many combinations of simultaneous failures."""
+"""A larger cluster has too many combinations of simultaneous failures to precompute."""
 
 
 class TableEntry(TypedDict):
     """One cluster state, in the compact form that the static page reads.
 
-    `seats` holds (state, votes, leads) for each node, and `witness` holds (reachable, votes). `texts` holds the text
-    indexes of the results of `verdict` and `smallest_loss`. `steps` maps each applicable step to the index of the next
-    state and the text indexes of the step's description and consequences. Steps that leave the table are omitted.
+    Sentences are stored as indexes into `Table.texts`. `seats` holds (state, votes, leads) for each node, and `witness`
+    holds (reachable, votes). `texts` holds the results of `verdict` and `smallest_loss`. `steps` maps each applicable
+    step to the index of the next state, the step's description and its consequences. Steps that lead to a state outside
+    the table are omitted.
     """
 
     seats: list[tuple[str, int, int]]

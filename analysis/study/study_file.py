@@ -23,7 +23,7 @@ R = TypeVar("R")
 
 SECONDS: Final = {"mttr_h": 3600.0, "mttr_min": 60.0, "mttr_s": 1.0}
 BUS_NAMES: Final = "ABCD"
-MAX_HOSTS: Final = 16  # every incident is simulated with the real cores; larger clusters would take hours
+MAX_HOSTS: Final = 16  # every incident is run in the simulator; larger clusters would take hours
 MAX_VMS: Final = 64
 MAX_YEARS: Final = 10_000_000.0
 MAX_BOOT_S: Final = 150.0  # bringing a VM online, including its disk, times out after 180 s (pending_timeout_ms)

@@ -11,7 +11,7 @@ P = TypeVar("P")
 R = TypeVar("R")
 
 MAX_DEATHS: Final = 3
-"""Give up after this many consecutive worker deaths without progress, because the work itself is probably at fault."""
+"""Stop retrying after this many worker deaths in a row without progress: the work itself is probably at fault."""
 
 
 class WorkersLost(Exception):

@@ -28,7 +28,7 @@ CAUSES: Final = (
 
 
 class VmPhase(Enum):
-    """A VM's state as the cluster sees it. The guest of a running VM may still be down."""
+    """A VM's state as the cluster sees it. The guest OS of a running VM may nevertheless be down."""
 
     RUNNING = "running on its owner"
     STARTING = "being brought online"
@@ -36,9 +36,9 @@ class VmPhase(Enum):
 
 
 class Vm:
-    """One VM. Scheduled events carry one of two counters and are ignored if the counter has since changed.
+    """One VM. Each scheduled event records one of two counters, and is ignored if that counter has since changed.
 
-    `epoch` increases on every phase change, and `boot` whenever the guest starts or stops.
+    The counter `epoch` increases on every phase change, and `boot` increases whenever the guest starts or stops.
     """
 
     def __init__(
@@ -141,7 +141,7 @@ class ClusterModel(Simulation[Component]):
                 self._access_changed()
 
     def _draw(self, kind: IncidentKind, up: int = 0, leader: bool = False) -> float:
-        """Draw a recovery time in seconds, from the most similar incident if this exact one was not measured."""
+        """Draw a recovery time in seconds. If this incident was not measured, use the most similar one that was."""
         wanted = Incident(kind, up, leader, buses=kind is not IncidentKind.FAILOVER or self._buses > 0)
         times = self._samples.get(wanted)
         if times is None:

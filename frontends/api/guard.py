@@ -1,4 +1,4 @@
-"""Blocks cross-site requests to the console, its WebSocket and the API, and restricts the metrics address."""
+"""Blocks cross-site requests to the console and the API, and serves only /metrics on the metrics address."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from runtime.process import connections
 
 
 def limited_protocol(max_connections: int) -> type[asyncio.Protocol]:
-    """Return a protocol class for one server. On its own, uvicorn never drops a client that sends no request."""
+    """Return a protocol class that limits one server's connections. uvicorn alone never drops a silent client."""
     limit = connections.ConnectionLimit(max_connections)
 
     class LimitedProtocol(H11Protocol):
@@ -33,7 +33,7 @@ def limited_protocol(max_connections: int) -> type[asyncio.Protocol]:
             limit.touch(self)
             super().data_received(data)
             if not self.transport.is_closing() and self.transport.get_protocol() is not self:
-                limit.release(self)  # now a websocket, whose pings detect a dead client
+                limit.release(self)  # the connection is now a WebSocket, whose pings detect a dead client
 
         def eof_received(self) -> bool:  # type: ignore[override]
             return self.busy  # the keep-alive timeout closes the connection after the reply

@@ -23,7 +23,7 @@ _STATUSES: Final = {
     Exit.LAB_INVALID: HTTPStatus.UNPROCESSABLE_ENTITY,
     Exit.UNREACHABLE: HTTPStatus.SERVICE_UNAVAILABLE,
 }
-"""The HTTP status for each exit status of `hvc`. All others map to 409 Conflict."""
+"""The HTTP status for each exit status of `hvc`. Exit statuses that are not listed map to 409 Conflict."""
 
 
 class ProblemDetails(BaseModel):

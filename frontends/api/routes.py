@@ -56,7 +56,7 @@ class OwnedResource(json_models.Resource):
 
 
 class Network(TypedDict):
-    """A heartbeat network: Up, Partitioned, Down or Unavailable."""
+    """A heartbeat network and its state: Up, Partitioned, Down or Unavailable."""
 
     name: str
     state: str

@@ -22,7 +22,7 @@ from orchestrator.errors import Failure
 from runtime.process.connections import raise_open_file_limit
 
 LOCAL: Final = ("localhost", "127.0.0.1", "[::1]")
-"""The accepted Host headers. Refusing others prevents DNS rebinding."""
+"""The accepted Host headers. Refusing all other values prevents DNS rebinding."""
 MAX_CONNECTIONS: Final = 1_024
 DESCRIPTION: Final = """Inspect an emulated Hyper-V failover cluster, inject faults and operate it.
 
@@ -80,7 +80,7 @@ def _listen(host: str, port: int) -> socket.socket:
 
 
 async def serve(app: FastAPI, host: str, port: int, ready: Callable[[str], None], metrics_host: str = "") -> None:
-    """Serve until cancelled, and call `ready` with the URL once started. Raises OSError if the port is taken.
+    """Serve until cancelled. Calls `ready` with the URL once the server is up. Raises OSError if the port is taken.
 
     `metrics_host` is a second address that uses the same port and serves only /metrics.
     """

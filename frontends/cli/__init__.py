@@ -134,8 +134,8 @@ def run(arguments: list[str]) -> int:
 def interrupted() -> int:
     """Report Ctrl-C and return exit status 130.
 
-    The interrupt may leave a half-closed event loop or a coroutine that never started. Suppress the warnings that
-    Python would print about them on exit.
+    The interrupt may leave a half-closed event loop or a coroutine that never started, so this function also suppresses
+    the warnings that Python would print about them on exit.
     """
     warnings.simplefilter("ignore", RuntimeWarning)
     sys.unraisablehook = lambda _: None

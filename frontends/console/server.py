@@ -24,9 +24,9 @@ ICON: Final = """<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 16 16"><pa
  d="M1 1h6v6H1zM9 1h6v6H9zM4 7h1v3h6V7h1v4H8.5v1H12v3H4v-3h3.5v-1H4z"/></svg>"""
 
 RECONNECT_TIMEOUT_S: Final = 20.0
-"""A page that reconnects within this time keeps its state. After that it reloads."""
+"""A page that reconnects within this time keeps its state. A page that takes longer is reloaded."""
 MAX_UNCONNECTED_PAGES: Final = 32
-"""NiceGUI keeps every served page for a minute while it waits for a websocket, which curl and wrk never open."""
+"""Limits the pages that NiceGUI keeps (for a minute each) while it waits for a WebSocket. curl never opens one."""
 
 
 class _LimitUnconnectedPages:

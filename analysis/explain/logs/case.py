@@ -103,7 +103,7 @@ def node_from_file_name(file: str) -> str:
 
 
 def _infer_lost_node_names(case: Case) -> None:
-    """Infer node names by pairing an event that names a node with a simultaneous view change that drops one node id."""
+    """Infer node names by matching an event that names a lost node to a simultaneous view that drops one id."""
     name, at = "", None
     number, gone = 0, None
     for event in case.events:

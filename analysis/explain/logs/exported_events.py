@@ -52,7 +52,7 @@ IDS: Final = {
 PROVIDERS: Final = {41: "Kernel-Power", 6008: "EventLog", 1074: "User32"}
 """The providers of events that do not come from FailoverClustering. Event ids are unique only within a provider."""
 CLUSTERING: Final = "FailoverClust"
-"""Only a prefix of the provider name, because some tools truncate it."""
+"""The start of the FailoverClustering provider's name. Only a prefix is matched, because some tools truncate it."""
 _QUOTED: Final = re.compile(r"""['"\u2018\u201e\u00ab](.+?)['"\u2019\u201c\u00bb](?!\w)""")
 DATE_FORMATS: Final = (
     "%m/%d/%Y %I:%M:%S %p",
@@ -107,7 +107,9 @@ def read(file: Path) -> Case:
 
 
 def _parse_csv(text: str) -> Iterator[Row]:
-    """Parse CSV. Columns are found by name for `Export-Csv`, and by position for Event Viewer's localised headers."""
+    """Parse CSV. Columns are found by name for `Export-Csv`, and by position for Event Viewer, which localises
+    headers.
+    """
     lines = [line for line in text.splitlines(keepends=True) if not line.startswith("#TYPE")]
     begin = lines[0] if lines else ""
     rows = csv.reader(lines, delimiter=";" if begin.count(";") > begin.count(",") else ",")

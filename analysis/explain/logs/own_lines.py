@@ -17,7 +17,10 @@ from .read_log import Line
 
 @dataclass(frozen=True, slots=True)
 class Meaning:
-    """Maps a fact to an event. `fields` maps event fields to fact attributes; `reason` is a required prefix."""
+    """Maps a fact to an event.
+
+    `fields` maps event fields to fact attributes. The mapping applies only if the fact's reason starts with `reason`.
+    """
 
     fact: FactKind
     kind: Kind
@@ -66,13 +69,13 @@ MEANINGS: Final = (
     _means(FactKind.VM_ONLINE, Kind.ONLINE, resource="group"),
     _means(FactKind.GROUP_MOVING, Kind.MOVE_REQUESTED, "an operator", group="group"),
 )
-"""The first match wins. Other facts are irrelevant to finding a cause."""
+"""The first matching entry is used. Facts that match no entry are irrelevant to finding a cause."""
 _ATTRIBUTES: Final = re.compile(r" \((\w+=.*)\)$")
 _PAIR: Final = re.compile(r"(\w+)=(.*?)(?= \w+=|$)")
 USE_KIND_DESCRIPTION: Final = frozenset({Kind.JOINED, Kind.ONLINE})
 """Kinds whose standard description is more specific than the recorded reason."""
 FALLBACK_ROUTE: Final = "direct"
-"""The fallback route that nodes use only while the buses are down."""
+"""The fallback route that nodes use only while the heartbeat networks are down."""
 
 
 def to_event(line: Line) -> Event | None:

@@ -18,7 +18,7 @@ from .read_log import Line
 class LinePattern:
     """A key phrase, a regular expression whose groups become event fields, and the matching System log event ids.
 
-    The phrase is plain text because every line of a log is searched for it.
+    The phrase is plain text for speed, because every line of a log is searched for it.
     """
 
     kind: Kind
@@ -194,7 +194,7 @@ PATTERNS: Final = (
         5142,
     ),
 )
-"""The first match wins."""
+"""The first matching pattern is used."""
 
 
 def to_event(line: Line) -> Event | None:

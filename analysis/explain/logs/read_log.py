@@ -1,7 +1,7 @@
 """Splits the output of `Get-ClusterLog`, from any Windows version, into lines with time, component and text.
 
-A log is accepted even if its ids were removed, a viewer added line numbers, or it was re-encoded as UTF-8. A log can
-have millions of lines, so it is scanned in blocks, and blocks without a known phrase are skipped.
+A log is accepted even if its process and thread ids were removed, a viewer added line numbers, or it was re-encoded as
+UTF-8. A log can have millions of lines, so it is scanned in blocks, and blocks without a known phrase are skipped.
 Sources: docs/how-to/explain.md.
 """
 
@@ -30,7 +30,7 @@ _OFFSET: Final = re.compile(r"time zone offset of this machine is (?P<minutes>-?
 _BUILD: Final = re.compile(r"^Build Number (?P<build>\d+)")
 _LOCAL: Final = "The logs were generated using local time"
 HEADER_PHRASES: Final = ("Current node:", "time zone offset", "Build Number", _LOCAL)
-"""Phrases of the header lines that give the node, time zone and version."""
+"""Phrases that identify the header lines with the node, time zone and version."""
 PROBLEM_LEVELS: Final = (" WARN ", " ERR ")
 _NUMBERS: Final = re.compile(r"[0-9a-fA-F]{8}(?:-[0-9a-fA-F]{4,12})+|0x[0-9a-fA-F]+|\d+")
 BUILDS: Final = {
@@ -74,8 +74,8 @@ class Line:
 class Log:
     """One node's log. `node` and `node_id` come from the header; adding `utc_minutes` to a local time gives UTC.
 
-    `lines` has the lines with a known phrase in time order, and `total` counts all lines. `unknown` counts unrecognised
-    warnings and errors, with numbers masked. `first` and `last` give the period covered.
+    `lines` holds, in time order, the lines that contain a known phrase, and `total` counts all lines. `unknown` counts
+    unrecognised warnings and errors, with numbers masked. `first` and `last` give the period that the log covers.
     """
 
     name: str

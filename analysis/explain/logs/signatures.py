@@ -227,7 +227,7 @@ SIGNATURES: Final = (
         1011,
     ),
 )  # fmt: skip
-"""The first match wins."""
+"""The first matching signature is used."""
 BY_PHRASE: Final = {signature.phrase: signature for signature in SIGNATURES}
 
 

@@ -15,7 +15,7 @@ _attached: dict[str, Lab] = {}
 
 
 def lab(configuration: Configuration) -> Lab:
-    """Return the configured lab, or the one that `control` started, or the one at the default address."""
+    """Return the configured lab, falling back to the lab that `control` started and then to the default address."""
     address = (configuration or {}).get(KEY)
     if address is None and started:
         return started[-1]

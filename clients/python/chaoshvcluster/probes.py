@@ -1,7 +1,7 @@
 """Steady-state probes. They raise `ActivityFailed` instead of returning False.
 
-If a probe returns False before the method runs, the Chaos Toolkit reports "completed" and exits with 0 (seen with
-1.19.0). A CI job would then pass even though the cluster never came up.
+If a probe returns False before the experiment's method runs, the Chaos Toolkit reports "completed" and exits with
+status 0 (seen in version 1.19.0). A CI job would then pass even though the cluster never came up.
 """
 
 from __future__ import annotations

@@ -39,7 +39,7 @@ def backup(address: str) -> list[dict[str, Any]]:
 
 @pytest.mark.cluster(nodes=2, vms=["files"])
 def test_backup_survives_migration_and_host_failure(cluster: Lab) -> None:
-    """No record is missing or duplicated."""
+    """The backup contains every record exactly once."""
     vm = cluster.vm("files")
     assert vm.address is not None
     written = [f"document {number}" for number in range(300)]

@@ -19,7 +19,7 @@ from .models import Fact
 T = TypeVar("T")
 
 REQUEST_TIMEOUT_S: Final = 120.0
-"""Long enough for a drain, which is the slowest request."""
+"""The request timeout. It is long enough for a drain, which is the slowest request."""
 _EVENT_DATA: Final = "data: "
 _field_types = functools.cache(typing.get_type_hints)
 

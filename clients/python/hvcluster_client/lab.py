@@ -1,4 +1,4 @@
-"""`Lab` and `AsyncLab`: the API calls, plus starting, waiting for and resetting a lab."""
+"""`Lab` and `AsyncLab`: the API calls, plus methods that start a lab, wait for it and reset it."""
 
 from __future__ import annotations
 
@@ -98,8 +98,9 @@ class Lab(Connection):
     def wait_until_online(self, name: str, *, not_on: str | None = None, timeout: float = WAIT_TIMEOUT_S) -> Group:
         """Wait until a VM or role is online and its owner confirms that it is running. Return the VM.
 
-        A killed or frozen owner cannot confirm that, so the call waits for the failover. An owner that was only cut off
-        keeps running the VM for a while; to wait for the failover in that case, pass the owner's name as `not_on`.
+        A killed or frozen owner cannot send this confirmation, so the call waits for the failover. An owner that was
+        only cut off keeps running the VM for a while; to wait for the failover in that case, pass the owner's name as
+        `not_on`.
         """
         return _find("VM", name, self.wait_until(*_is_online(name, not_on), timeout=timeout).groups)
 
@@ -121,7 +122,7 @@ class Lab(Connection):
                 return status
 
     def timeline(self, since_us: int = 0) -> str:
-        """Return a readable report of the lab's state and its facts after `since_us` (microseconds since 1970)."""
+        """Return a readable report of the lab's state and of its facts since `since_us` (microseconds since 1970)."""
         return format_timeline(self.status(), self.facts(since=since_us), since_us)
 
     def close(self) -> None:
@@ -260,7 +261,7 @@ def _find(kind: str, name: str, items: Sequence[Named]) -> Named:
 
 
 def _is_online(name: str, not_on: str | None) -> tuple[Condition, str]:
-    """Return the condition of `wait_until_online` and its description."""
+    """Return the condition that `wait_until_online` waits for, and a description of that condition."""
 
     def condition(status: ClusterStatus) -> bool:
         if status.quorum is None or not status.quorum.held:

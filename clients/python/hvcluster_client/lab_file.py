@@ -9,7 +9,7 @@ Witness = Literal["disk", "file-share", "cloud"]
 Vms = int | Sequence[str]
 WITNESS_SIZE: Final = "64 MiB"
 VM_SIZE: Final = "16 GiB"
-"""The disk is sparse, so only written blocks take up space. It can hold a week of writes at 50 per second."""
+"""The disk is sparse, so only written blocks take up space. It is large enough for a week at 50 writes per second."""
 BOOT_DELAY_MS: Final = 200
 """Like all durations, this is divided by ten under `timing = "lab"`."""
 

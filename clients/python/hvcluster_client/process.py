@@ -16,7 +16,7 @@ from . import lab_file
 from .errors import LabError, NotFoundError, from_exit_code
 
 STOP_TIMEOUT_S: Final = 30.0
-"""A lab that takes longer to stop is killed."""
+"""A lab that takes longer than this to stop is killed."""
 
 
 class LabProcess:
@@ -69,7 +69,7 @@ class LabProcess:
 
 
 def _find_hvc() -> str:
-    """Return the path of `hvc`, preferring this environment over PATH."""
+    """Return the path of `hvc`, looking in the current Python environment first and then on PATH."""
     local = Path(sys.executable).with_name("hvc")
     found = str(local) if local.exists() else shutil.which("hvc")
     if found is None:

@@ -16,7 +16,7 @@ from .lab import Lab
 from .models import ClusterStatus
 
 RESET_TIMEOUT_S: Final = 20.0
-"""A shared lab that takes longer to become healthy is replaced."""
+"""A shared lab that takes longer than this to become healthy after a reset is replaced."""
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -37,7 +37,7 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Lab]:
 def shared_cluster(request: pytest.FixtureRequest, _shared_labs: dict[str, _SharedLab]) -> Lab:
     """Provide a healthy lab that is reset between tests, or replaced if a test changed its settings.
 
-    Each distinct marker, and each pytest-xdist worker, has its own lab.
+    Tests with different marker arguments get different labs, and so do different pytest-xdist workers.
     """
     args, kwargs = _marker_arguments(request)
     key = repr((args, kwargs))

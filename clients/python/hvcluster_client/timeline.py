@@ -11,7 +11,10 @@ MAX_FACTS: Final = 80
 
 
 def format_timeline(status: ClusterStatus, facts: Sequence[Fact], since_us: int) -> str:
-    """Return the state and the newest facts. Times are seconds after `since_us`, or after the first fact if it is 0."""
+    """Return the lab's state and its newest facts as text.
+
+    Times are in seconds after `since_us`, or after the first fact if `since_us` is 0.
+    """
     lines = [f"{status.cluster} is healthy" if status.healthy else f"{status.cluster}: {'; '.join(status.problems)}"]
     lines += [f"  {group.name}: {group.state} on {group.owner or 'no node'}; {group.reason}" for group in status.groups]
     if len(facts) > MAX_FACTS:

@@ -64,7 +64,7 @@ class Action:
         return inspect.cleandoc(self.function.__doc__ or "")
 
     async def run(self, observer: Observer, body: BaseModel) -> Done:
-        """Call the function with a validated request body. Raises Failure."""
+        """Call the action's function with a validated request body. Raises Failure."""
         arguments = {name: getattr(body, name) for name in type(body).model_fields}
         for name, enum in self.enums.items():
             arguments[name] = next(each for each in enum if _enum_name(each) == arguments[name])

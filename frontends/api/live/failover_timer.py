@@ -37,7 +37,7 @@ class _Failover:
     owner: int
     generation: int
     instants: dict[str, int]
-    """The end time of each phase. `fault` is the start of the first phase."""
+    """The end time of each phase. The `fault` entry is the start time of the first phase."""
 
 
 @dataclass(slots=True)
@@ -49,7 +49,7 @@ class FailoverTimer:
     _groups: dict[str, _Failover] = field(default_factory=dict)
 
     def apply(self, fact: RecordedFact) -> None:
-        """Process a fact. A PROCESS fact may arrive after the facts that record the nodes' reaction."""
+        """Process a fact. A PROCESS fact may arrive after the facts that record how the nodes reacted to it."""
         match fact.kind:
             case "PROCESS" if fact.about.get("state") != "running":
                 self._failed(fact.number("node"), fact.wall_us)

@@ -1,8 +1,8 @@
 """Monitors a running lab on behalf of all API clients and console pages.
 
-`LiveLab` streams each node's facts, merges them in time order and applies them to a scene. When the stream is quiet it
-corrects the scene with a full snapshot. Monitoring never changes the cluster. `LabMonitor` waits for a lab to appear,
-and reconnects when the lab is restarted.
+`LiveLab` streams each node's facts, merges them in time order and applies them to a scene. When no facts are
+arriving, it corrects the scene with a full snapshot. Monitoring never changes the cluster. `LabMonitor` waits for a lab
+to appear, and reconnects when the lab is restarted.
 """
 
 from __future__ import annotations
@@ -38,12 +38,12 @@ RETRY_S: Final = 0.5
 REORDER_S: Final = 0.015
 """Facts are buffered this long, so that facts from different nodes can be sorted by time."""
 SNAPSHOT_INTERVAL_S: Final = 10.0
-"""The snapshot interval while no facts arrive."""
+"""The interval between snapshots while no facts arrive."""
 SNAPSHOT_BACKOFF: Final = 4.0
-"""After a snapshot, wait this many times as long as it took, so that monitoring does not overload a large lab."""
+"""The pause after a snapshot, as a multiple of the time the snapshot took. It avoids overloading a large lab."""
 QUIET_S: Final = 0.25
 MAX_QUIET_WAITS: Final = 8
-"""Before a snapshot, wait for QUIET_S without new facts, at most MAX_QUIET_WAITS times."""
+"""How many times the monitor waits for QUIET_S without new facts before it takes a snapshot anyway."""
 MAX_PROBES: Final = 4
 """The maximum number of groups that are probed concurrently after coming online."""
 PROBE_TIMEOUT_S: Final = 30.0
@@ -107,8 +107,8 @@ class LiveLab:
     async def _stream_facts(self, node: NodeId, newest: RecordedFact | None) -> None:
         """Stream a node's facts that are newer than `newest`, reconnecting as needed.
 
-        A broken stream is the first sign that the process died. The restarted process sends only its own facts, and its
-        sequence numbers start over if its disk was wiped.
+        A broken stream is the first sign that the node's process died. After a restart, the node sends only the facts
+        of its new process, and its sequence numbers start over if its disk was wiped.
         """
         seen, start = ((newest.wall_us, newest.sequence), newest.sequence + 1) if newest is not None else ((0, 0), 0)
         while True:
@@ -181,8 +181,8 @@ class LiveLab:
     async def _check_processes(self, at_us: int = 0) -> bool:
         """Record changes of process state. Return True if any process is alive.
 
-        `at_us` is the time of the change, if known. A change seen during a fault injection gets the time of the
-        injection.
+        `at_us` is the time of the change, if known. A change that is seen while a fault is being injected is stamped
+        with the time of the injection.
         """
         members = await self.driver.members()
         for member in members:
@@ -213,7 +213,7 @@ class LiveLab:
             await asyncio.sleep(max(0.1, SNAPSHOT_BACKOFF * (time.monotonic() - began)))
 
     async def _wait_for_quiet(self) -> None:
-        """Wait for a pause in the facts, so that nodes are not queried in the middle of a failover."""
+        """Wait until facts stop arriving, so that nodes are not queried in the middle of a failover."""
         for _ in range(MAX_QUIET_WAITS):
             seen = self._fact_count
             await asyncio.sleep(QUIET_S)
@@ -226,7 +226,7 @@ class LiveLab:
         task.add_done_callback(self._probes.discard)
 
     async def _probe(self, group: str, generation: int) -> None:
-        """Poll a group at its client address until it replies with this fencing token or a later one."""
+        """Poll a group at its client address until it replies with the fencing token `generation` or a later one."""
         address = (await self.driver.addresses()).vms.get(group)
         if address is None:
             return

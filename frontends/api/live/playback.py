@@ -1,7 +1,7 @@
 """Replays recorded facts to reconstruct the scene at any point in time.
 
-A fact changes only what it reports; nothing is inferred. For example, a killed node records nothing, so it appears as
-Down only when another node reports it as down.
+A fact changes only the part of the scene that it describes; nothing is inferred. For example, a killed node records
+nothing, so it appears as Down only when another node reports it as down.
 """
 
 from __future__ import annotations
@@ -18,13 +18,13 @@ from model.cluster.votes import majority
 from orchestrator.observe.records import RecordedFact
 
 KEYFRAME: Final = 2_000
-"""The number of facts between saved copies of the scene. A seek replays at most this many."""
+"""The number of facts between saved copies of the scene. Seeking to any point replays at most this many facts."""
 
 LIVE_FACTS: Final = 50_000
-"""The number of facts kept for a running lab: about 50 MB."""
+"""The number of facts kept for a running lab. They take about 50 MB."""
 
 MAX_GAP_US: Final = 1_500_000
-"""Longer gaps are shortened to this on the time axis, because a lab may be idle for days."""
+"""Longer gaps between facts are shortened to this length on the time axis, because a lab may be idle for days."""
 
 
 class Playback:
@@ -34,9 +34,9 @@ class Playback:
         self.scene: Scene = empty(definition)
         self._definition = definition
         self._routes_down: dict[str, set[tuple[str, int]]] = {name: set() for name in self.scene["nodes"]}
-        """Per node: the (route, peer) pairs that are down."""
+        """For each node, the (route, peer) pairs that are down."""
         self._links_down: dict[str, set[str]] = {name: set() for name in self.scene["nodes"]}
-        """Per node: the array paths and VM network links that are down."""
+        """For each node, the array paths and VM network links that are down."""
         self._paused: set[str] = set()
 
     def copy(self) -> Playback:
@@ -281,10 +281,10 @@ _HANDLERS: Final[dict[str, _Handler]] = {
 
 
 class FactLog:
-    """A cluster's facts in chronological order, with the scene after any of them.
+    """A cluster's facts in chronological order. The scene can be reconstructed as it was after any of them.
 
-    With a `limit`, the oldest facts are dropped, KEYFRAME at a time, as long as at least `limit` remain. Positions
-    count from the oldest fact that is kept; `dropped` is the number of facts that have been dropped.
+    If `limit` is set, the oldest facts are dropped in batches of KEYFRAME, as long as at least `limit` facts remain.
+    Positions count from the oldest fact that is kept; `dropped` is the number of facts that have been dropped.
     """
 
     def __init__(

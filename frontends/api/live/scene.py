@@ -17,11 +17,11 @@ from orchestrator.observe import json_models
 
 UNKNOWN = "unknown"
 GUEST_NODE = "guest node"
-"""The kind of a VM that is a node of a guest cluster."""
+"""The value of `kind` for a VM that is a node of a guest cluster."""
 
 
 class ClusterSummary(TypedDict):
-    """The cluster. `witness` is the kind of witness in use, or "". Quorum requires `needed` of `votes`."""
+    """The cluster. `witness` is the kind of witness in use, or "". Quorum takes `needed` out of `votes` votes."""
 
     name: str
     profile: str
@@ -208,7 +208,7 @@ def changes(before: Scene | None, after: Scene) -> dict[str, object]:
 
 
 def copy_scene(scene: Scene) -> Scene:
-    """Return a copy. The scene of a running lab is modified in place."""
+    """Return a copy of a scene. This is needed because the scene of a running lab is modified in place."""
     return {
         "cluster": {**scene["cluster"]},
         "nodes": {name: {**view} for name, view in scene["nodes"].items()},

@@ -82,7 +82,7 @@ _UNKNOWN: Final = -1
 
 
 def property_values(snapshot: Snapshot) -> dict[str, float]:
-    """Return the properties of the cluster's version, keyed by the name after `windows_mscluster_cluster_`."""
+    """Return the properties that the cluster's version has, keyed by the name after `windows_mscluster_cluster_`."""
     definition, properties = snapshot.definition, properties_of(snapshot)
     values = {**_DEFAULTS, **_version_defaults(properties), **_emulated(properties), **_runtime(snapshot, definition)}
     version = PROFILES.index(properties.profile)

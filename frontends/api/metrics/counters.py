@@ -1,7 +1,7 @@
 """Counts failovers, elections and failures in a lab's facts.
 
-A console that starts later first reads the nodes' stored facts, so its counters resume at roughly their previous
-values.
+When the console restarts, it first reads the facts that the nodes have stored, so its counters resume at roughly their
+previous values.
 """
 
 from __future__ import annotations
@@ -19,14 +19,14 @@ from orchestrator.observe.records import RecordedFact
 PHASES: Final = ("detection", "decision", "reservation", "start", "client")
 """The phases of a failover, as in the console."""
 BOUNDS_S: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 25.0, 60.0, 240.0)
-"""Histogram buckets, from one database commit to the four minutes that a node may stay isolated."""
+"""Bucket limits, ranging from the time of one database commit to the four minutes that a node may stay isolated."""
 SETTLED_US: Final = 45_000_000
 """A failover is considered complete this long after the cluster decides on it. The client probe gives up after 30 s."""
 
 
 @dataclass(slots=True)
 class Histogram:
-    """A histogram of durations. `counts` has one entry per bound, plus one for larger values."""
+    """A histogram of durations. `counts` has one entry per bucket limit, plus one for larger values."""
 
     counts: list[int] = field(default_factory=lambda: [0] * (len(BOUNDS_S) + 1))
     sum_s: float = 0.0
@@ -51,9 +51,9 @@ class FactCounters:
     def __init__(self, definition: ClusterDefinition) -> None:
         self.failovers: Counter[str] = Counter()
         self.disk_failures: Counter[tuple[str, int]] = Counter()
-        """Keyed by group and Windows event ID."""
+        """Failure counts, keyed by group and Windows event ID."""
         self.missed: Counter[tuple[int, str]] = Counter()
-        """Keyed by node and network: the consecutive missed heartbeats that caused a route to go down."""
+        """The number of consecutive missed heartbeats that caused a route to go down, keyed by node and network."""
         self.elections = 0
         self.phases: Mapping[str, Histogram] = {phase: Histogram() for phase in PHASES}
         self._threshold = definition.properties.same_subnet_threshold
@@ -70,7 +70,7 @@ class FactCounters:
         """Groups whose latest failover is not in the histograms yet, with the time of its decision."""
 
     def read(self, facts: Sequence[RecordedFact], now_us: int, dropped: int = 0) -> None:
-        """Count the facts that are new since the last call. `dropped` is the number of facts before `facts`."""
+        """Count the facts that are new since the last call. `dropped` is the number of older facts no longer kept."""
         self._count(facts[max(0, self._read - dropped) :])
         self._read = dropped + len(facts)
         for group, decided_us in tuple(self._open.items()):

@@ -22,7 +22,7 @@ DISK_EVENTS: Final = (FactKind.DISK_MISSING.event_id, FactKind.DISK_LOST.event_i
 
 
 def up(lab: bool) -> GaugeMetricFamily:
-    """Return `hvcluster_up`. All other series exist only while it is 1."""
+    """Return the `hvcluster_up` gauge. All other series exist only while its value is 1."""
     return GaugeMetricFamily(f"{PREFIX}_up", "1 if the console is connected to a lab.", value=int(lab))
 
 
@@ -97,7 +97,7 @@ def from_counters(counters: FactCounters, definition: ClusterDefinition) -> Iter
 
 
 def from_array(conflicts: Mapping[int, int], uses: Mapping[int, str]) -> Iterator[Metric]:
-    """Yield the array's reservation conflicts since it started. `uses` maps each LUN to its purpose."""
+    """Yield the number of reservation conflicts since the array started. `uses` maps each LUN to its purpose."""
     refused = CounterMetricFamily(
         f"{PREFIX}_reservation_conflicts", "Commands rejected with RESERVATION CONFLICT.", labels=("lun", "use")
     )

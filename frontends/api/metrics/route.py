@@ -1,4 +1,4 @@
-"""GET /metrics. A scrape uses the cached snapshot and one query to the array, so it puts no load on the nodes."""
+"""Serves /metrics. A scrape uses the cached snapshot and one query to the array, so it puts no load on the nodes."""
 
 from __future__ import annotations
 
@@ -28,7 +28,7 @@ class Scrape:
     counted: Sequence[Metric] = ()
 
     def collect(self) -> Iterator[Metric]:
-        """Yield all families. Call this in a thread: a large cluster has tens of thousands of series."""
+        """Yield all metric families. Call this in a thread: a large cluster has tens of thousands of series."""
         yield emulator.up(self.snapshot is not None)
         if self.snapshot is not None:
             yield from windows_exporter.families(self.snapshot)

@@ -59,7 +59,7 @@ NONE: Final = 0xFFFFFFFF
 """The Windows value for "not set"."""
 NETWORK_STATES: Final = {"Unavailable": 0, "Down": 1, "Partitioned": 2, "Up": 3}
 NETWORK_ROLE: Final = 1
-"""Cluster traffic only. Clients use the network of the virtual switch."""
+"""The role of a network that carries only cluster traffic. Clients use the network of the virtual switch."""
 VERSIONS: Final[Mapping[str, tuple[int, int, int]]] = {
     "ws2008r2": (6, 1, 7601),
     "ws2012": (6, 2, 9200),
@@ -81,7 +81,7 @@ GROUP_TYPES: Final = {
 UNKNOWN_TYPE: Final = 9999
 RESOURCE_CLASSES: Final = {PHYSICAL_DISK: 1, "IP Address": 2, "Network Name": 2}
 RECOVER: Final = 2
-"""EmbeddedFailureAction: a critical application in a VM counts as a failure of the VM."""
+"""The EmbeddedFailureAction that treats an application in a critical state as a failure of its VM."""
 
 
 def families(snapshot: Snapshot) -> Iterator[GaugeMetricFamily]:

@@ -40,8 +40,8 @@ def checkpoint_vm(vm: str, file: Path | None, force: bool, as_json: bool, select
     """Save a VM to a fixed VHD file (default: VM.vhd).
 
     The file can be restored in any lab, and other tools can open it. A running VM is taken offline (usually by saving
-    its state) during the copy and then brought back online. A failed VM is not brought online. On error, no file is
-    written and the VM returns to its previous state.
+    its state) during the copy and then brought back online. A VM in the Failed state is not brought online. If an
+    error occurs, no file is written and the VM returns to its previous state.
 
     \b
     hvc checkpoint vm D1 monday.vhd
@@ -135,8 +135,8 @@ def checkpoint_settings(file: Path, selector: LabSelector) -> None:
 def restore_settings(file: Path, dry_run: bool, selector: LabSelector) -> None:
     """Restore the cluster settings on every node (an authoritative restore).
 
-    Differences are applied one at a time. If the cluster refuses one, the command stops and lists those that remain. VM
-    placement and VM data do not change.
+    Differences are applied one at a time. If the cluster refuses a change, the command stops and lists the remaining
+    differences. VM placement and VM data do not change.
 
     \b
     hvc restore settings monday.json --dry-run
@@ -167,7 +167,7 @@ def _find_vm(vm: str, selector: LabSelector) -> tuple[Driver, str]:
 async def _until_stopped(work: Coroutine[Any, Any, Done]) -> Done:
     """Run `work`, cancelling it on a signal so that it can roll back.
 
-    Repeated signals are ignored: `timeout` sends two, and exiting on the second would leave the VM offline.
+    Repeated signals are ignored: the `timeout` command sends two, and exiting on the second would leave the VM offline.
     """
     stop = loop.Stop()
     for number in loop.HANDLED:

@@ -102,7 +102,7 @@ def _array_command(noun: str, summary: str) -> click.Command:
 
 
 class _NounGroup(SuggestingGroup):
-    """Accepts each noun in the singular or the plural, in any case."""
+    """A command group that accepts each noun in the singular or the plural, in upper or lower case."""
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
         name = cmd_name.lower()

@@ -122,7 +122,7 @@ def get_log(
 
 
 def _write(logs: dict[str, list[str]], folder: Path) -> None:
-    """Write the files, and list them as Get-ClusterLog does."""
+    """Write one file per node to `folder`, and list the files as Get-ClusterLog does."""
     folder.mkdir(parents=True, exist_ok=True)
     click.echo(f"{'Mode':<7} {'LastWriteTime':<19} {'Length':>10} Name")
     for name, lines in logs.items():
@@ -220,7 +220,7 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
     for kind in kinds:
         if kind.upper() not in FactKind.__members__:
             remedy = suggest(kind, FactKind.__members__) or "`hvc log --json` shows the kind of each entry"
-            raise Failure(Exit.NOT_FOUND, f"unknown kind of log entry {kind!r}", remedy)
+            raise Failure(Exit.NOT_FOUND, f"unknown log entry kind {kind!r}", remedy)
     wanted = {kind.upper() for kind in kinds}
 
     async def work(driver: Driver) -> None:

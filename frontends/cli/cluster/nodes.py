@@ -83,8 +83,9 @@ def stop(node: str, shutdown: bool, selector: LabSelector) -> None:
 def update(nodes: tuple[str, ...], dry_run: bool, selector: LabSelector) -> None:
     """Drain, restart and resume each node in turn.
 
-    This simulates a rolling update. Each node gets its VMs back before the next node is drained. Unless you name nodes,
-    those with the fewest VMs go first and the leader goes last. The update stops at the first failure.
+    This simulates a rolling update. Each node gets its VMs back before the next node is drained. Unless you list the
+    nodes yourself, those with the fewest VMs go first and the leader goes last. The update stops at the first
+    failure.
 
     \b
     hvc update --dry-run
@@ -187,8 +188,8 @@ def remove_reservation(disks: tuple[str, ...], node: str | None, selector: LabSe
     """Clear the keys and reservations that non-cluster hosts hold on a disk.
 
     This is the equivalent of Clear-ClusterDiskReservation. The cluster's own keys remain, and a running VM keeps its
-    disk. The other hosts lose write access, so make sure that they no longer use the disk. Name a disk as `2`, `LUN2`
-    or `Cluster Disk 2`.
+    disk. The other hosts lose write access, so make sure that they no longer use the disk. Specify a disk as `2`,
+    `LUN2` or `Cluster Disk 2`.
 
     \b
     hvc get reservations

@@ -1,4 +1,4 @@
-"""`hvc status` and `hvc wait`: show the health of a lab, or wait for it."""
+"""`hvc status` and `hvc wait`: show the health of a lab, or wait until it is healthy."""
 
 from __future__ import annotations
 
@@ -34,8 +34,8 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
 
     Exit status: 0 if any node responds, 8 if none does, 5 if --wait times out.
 
-    With --check, the exit status follows the monitoring convention: 0 healthy, 1 degraded, 2 down (no quorum), 3 no lab
-    found.
+    If you pass --check, the exit status follows the convention of monitoring plugins: 0 healthy, 1 degraded, 2 down
+    (no quorum), 3 no lab found.
     """
     if watch and (check or as_json or wait):
         raise Failure(Exit.USAGE, "--watch cannot be combined with --check, --wait or --json", "remove one of them")

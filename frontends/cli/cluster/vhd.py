@@ -69,9 +69,9 @@ def load(vm: str, file: Path, selector: LabSelector) -> None:
 
     FILE is a fixed or dynamic VHD. If qemu-img is installed, it may also be VHDX, VMDK, VDI, QCOW2 or raw.
 
-    The VM can boot only from a blank disk or from one written by an emulated VM, in which case it appends to the
-    existing journal. A guest cluster node rejoins as a new member, so the other guest nodes must have quorum without
-    it.
+    The VM can boot only from a blank disk or from one written by an emulated VM. In the second case, it appends to the
+    existing journal. If the VM is a guest cluster node, it rejoins as a new member, so the other guest nodes must have
+    quorum without it.
 
     \b
     hvc offline D1

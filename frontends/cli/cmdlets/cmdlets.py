@@ -1,7 +1,7 @@
 """The table of supported cmdlets. It drives the parser, each cmdlet's `--help` and the cmdlet reference.
 
 Every parameter that a cmdlet has in Windows Server is mapped, ignored or refused with a reason; a test checks this. A
-cmdlet waits for completion only if it does so in Windows Server.
+cmdlet waits for its operation to complete only if the Windows Server cmdlet does.
 
 To add a cmdlet, add it here and to tests/frontends/cli/windows_cmdlets.py, remove it from `unsupported.py`, and run
 `make cmdlets`.

@@ -1,4 +1,4 @@
-"""Execute a parsed cmdlet, including -WhatIf, confirmation and its return value.
+"""Execute a parsed cmdlet: handle -WhatIf and confirmation, run its commands, and print the object it returns.
 
 Only the returned object goes to standard output; messages from the underlying commands go to standard error. A failure
 to display that object does not change the exit status.

@@ -1,4 +1,4 @@
-"""The types of the cmdlet table, and parameters that many cmdlets share."""
+"""The types used in the cmdlet table, and the parameters that many cmdlets share."""
 
 from __future__ import annotations
 
@@ -11,9 +11,9 @@ SUBJECT: Final = "(subject)"
 ARGUMENT: Final = "(argument)"
 """An additional positional argument of the command."""
 IGNORED: Final = "(ignored)"
-"""Accepted, but not passed on; `why` gives the reason."""
+"""The parameter is accepted but not passed on; `why` gives the reason."""
 REFUSED: Final = "(refused)"
-"""Not emulated; `why` gives the reason."""
+"""The parameter is not emulated; `why` gives the reason."""
 WHAT_IF: Final = "(what if)"
 CONFIRM: Final = "(confirm)"
 PASS_THRU: Final = "(pass through)"
@@ -25,11 +25,11 @@ class Parameter:
 
     Attributes:
         to: An `hvc` option, a template with `{}` for the value, or one of the markers above.
-        many: The value is a comma-separated list.
+        many: Whether the value is a comma-separated list.
         values: The allowed values, mapped to their `hvc` equivalents.
-        if_absent: Arguments to add when the parameter is omitted, because the defaults differ.
+        if_absent: Arguments to add when the parameter is omitted, because `hvc` has a different default.
         requires: A switch that must be given with this parameter.
-        skips_prompt: The parameter suppresses the confirmation prompt.
+        skips_prompt: Whether the parameter suppresses the confirmation prompt.
         why: The reason the parameter is ignored or refused, or a note for the help.
     """
 
@@ -54,9 +54,9 @@ class Cmdlet:
         positional: The parameters that may be given without a name, in order.
         noun: The `hvc get` noun for the returned object, or "".
         output: A description of the output, if it is not an object.
-        silent: The cmdlet returns nothing without -PassThru.
-        confirm: The cmdlet prompts for confirmation by default.
-        until: What the cmdlet waits for, if it returns before completion.
+        silent: Whether the cmdlet returns nothing unless -PassThru is given.
+        confirm: Whether the cmdlet prompts for confirmation by default.
+        until: What the cmdlet waits for, if it returns before the operation is complete.
         always: Arguments that are always appended.
     """
 
@@ -116,7 +116,7 @@ NAME: Final = Parameter("Name")
 NAMES: Final = Parameter("Name", many=True)
 CLUSTER: Final = option("Cluster", "--lab")
 OF_OBJECT: Final = (Parameter("InputObject", many=True), CLUSTER)
-"""For cmdlets whose -InputObject is the target; a name stands in for the object."""
+"""The parameters of cmdlets whose target is -InputObject. The user passes a name instead of an object."""
 OF_CLUSTER: Final = (option("InputObject", "--lab"), CLUSTER)
 SHOULD_PROCESS: Final = (switch("WhatIf", WHAT_IF, "wi"), switch("Confirm", CONFIRM, "cf"))
 CIM: Final = (

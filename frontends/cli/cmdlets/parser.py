@@ -39,7 +39,7 @@ _HELP: Final = ("--help", "-h", "-?")
 
 
 Options = Callable[[Sequence[str]], Mapping[str, bool]]
-"""Maps the options of an `hvc` command to whether each takes a value."""
+"""Takes an `hvc` command and returns its options, each mapped to whether it takes a value."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -50,7 +50,7 @@ class Invocation:
         lines: The `hvc` command lines to run, in order.
         targets: The names of the objects that the cmdlet acts on.
         query: The `hvc get` command line that shows the targets.
-        returns: The output of `query` is the cmdlet's result.
+        returns: Whether the output of `query` is the cmdlet's result.
     """
 
     lines: tuple[tuple[str, ...], ...]

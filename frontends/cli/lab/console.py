@@ -80,8 +80,9 @@ def console(
 ) -> int:
     """Serve the web console and HTTP API.
 
-    The console shows the lab live and lets you inject faults. The API is documented at /docs. The console plays no part
-    in failover, so stopping it (Ctrl-C) does not affect the lab. If you start a lab later, it appears automatically.
+    The console shows the lab in real time and lets you inject faults. The API is documented at /docs. The console plays
+    no part in failover, so stopping it (Ctrl-C) does not affect the lab. A lab that you start later appears in the
+    console automatically.
 
     \b
     hvc console --open
@@ -153,14 +154,15 @@ def _serve(
         text = f"cannot listen on {host}:{port}: {error.strerror}"
         raise Failure(Exit.PORT_BUSY, text, "choose another with --port; 0 picks a free port") from None
     finally:
-        # Skip the final garbage collection. It takes half a second of CPU time, and ten times as long at low priority.
+        # Skip the final garbage collection: it takes 0.5 s of CPU time, and ten times as long at low priority.
         gc.freeze()
 
 
 def _lower_priority() -> None:
-    """Yield the CPU to the lab's processes.
+    """Lower this process's priority, so that the lab's processes get the CPU first.
 
-    Linux schedules by session (autogroup), so lower the session's priority too, unless it belongs to a user's terminal.
+    Linux schedules by session (autogroup), so the session's priority is lowered too, unless the session belongs to a
+    user's terminal.
     """
     with contextlib.suppress(OSError):
         os.nice(NICENESS)

@@ -25,7 +25,10 @@ PROGRESS_BAR_BYTES: Final = 10 << 20
 
 @contextmanager
 def _progress(files: Sequence[Path]) -> Iterator[Callable[[int], object]]:
-    """Yield a callback that advances a progress bar by a number of bytes. Only large logs on a terminal get a bar."""
+    """Yield a callback that advances a progress bar by a number of bytes.
+
+    The bar is shown only for large logs, and only on a terminal.
+    """
     size = sum(file.stat().st_size for file in files if file.is_file())
     if size < PROGRESS_BAR_BYTES or not sys.stderr.isatty():
         yield lambda _: None
@@ -46,7 +49,7 @@ def _logs_in(folder: Path) -> list[Path]:
 def _read(files: Sequence[Path], explicit: Sequence[Path], *, unknown: bool) -> Iterable[Case]:
     """Parse the logs, skipping duplicates and unreadable files found in folders.
 
-    Raises Failure if a file listed in `explicit` is unreadable, or if all files are.
+    Raises Failure if a file listed in `explicit` is unreadable, or if no file is readable.
     """
     from analysis.explain.logs import case, exported_events
 
@@ -101,7 +104,7 @@ def explain(
     machine.
 
     Include every node's log if you can. Logs that cover the same period are combined, and only a node's own log shows
-    whether it crashed or was cut off.
+    whether that node crashed or was cut off.
 
     \b
     Get-ClusterLog -Destination . -TimeSpan 60      in PowerShell, on a node

@@ -52,11 +52,11 @@ def start(
     """Restart a dead process.
 
     The command returns when the process accepts requests. A restarted array keeps its data, and keeps its reservations
-    if the last registration set APTPL.
+    if the last registration set APTPL (persist through power loss).
 
-    With --force-quorum, the node's database becomes authoritative: changes that other nodes committed in its absence
-    are lost, and other partitions must join this node's partition. If they do not join automatically, start their nodes
-    with --prevent-quorum.
+    If you pass --force-quorum, the node's database becomes authoritative: changes that other nodes committed in its
+    absence are lost, and all other nodes must join the cluster that this node forms. If they do not join automatically,
+    start them with --prevent-quorum.
 
     \b
     hvc start HyperV-1

@@ -74,8 +74,8 @@ def new_examples(directory: Path) -> None:
 def check(file: Path) -> None:
     """Check a lab or scenario file without starting it.
 
-    Reports each problem with its line number and a remedy. Also lists any commands, external paths and external
-    addresses in the file; `hvc up` and `hvc run` allow these only with --trust.
+    Each problem is reported with its line number and a remedy. The output also lists any commands, external paths and
+    external addresses in the file; `hvc up` and `hvc run` allow these only if you pass --trust.
     """
     lab = _read_scenario_lab(file) or read_lab(file, trusted=True)
     votes, witness = votes_at_start(lab)

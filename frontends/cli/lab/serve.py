@@ -71,7 +71,7 @@ async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
 
 
 def _import_api() -> None:
-    """Import the API while the lab's processes start, because the import is slow."""
+    """Import the API modules. This is slow, so it is done while the lab's processes are starting."""
     import frontends.api.service  # noqa: F401
 
 

@@ -100,7 +100,7 @@ async def bring_up(lab: Lab, path: Path, start: StartOptions, timeout_s: float, 
             await launcher.down(directory, progress=print_progress)
             raise
         except Failure as error:
-            if start.tied and error.status is Exit.REFUSED:  # the lab runs without a node
+            if start.tied and error.status is Exit.REFUSED:  # one node failed, but the rest of the lab is running
                 click.echo(f"hvc: {error.text}", err=True)
                 return True
             if start.tied or not directory.is_started:
@@ -132,7 +132,7 @@ async def wait_until_healthy(driver: Driver, timeout_s: float) -> Snapshot:
     """Wait until a lab is healthy, printing the remaining problems in the meantime.
 
     Raises Failure with TIMEOUT if time runs out, NOT_FOUND if another command stops the lab, or REFUSED if a process
-    has failed. REFUSED is raised once the remaining processes are running all groups.
+    has failed. REFUSED is raised only after the remaining nodes have brought all groups online.
     """
     from orchestrator.observe.observer import Observer
 
@@ -221,10 +221,10 @@ def down(purge: bool, keep_data: bool, selector: LabSelector) -> None:
 
 
 def _require_intended(directory: LabDir) -> None:
-    """Raise Failure USAGE unless it is clear that `--purge` without `--lab` means this lab.
+    """Raise Failure (USAGE) unless it is clear that `--purge` without `--lab` refers to this lab.
 
-    That is the case if ./lab.toml describes the lab, or if the lab is running and lab.toml describes no other stored
-    lab.
+    It is clear if ./lab.toml describes this lab, or if this lab is running and ./lab.toml does not describe another lab
+    that has stored data.
     """
     try:
         local_name = read_lab(Path(DEFAULT_LAB), trusted=True).name

@@ -72,7 +72,7 @@ def cluster(
 
 
 def _default_report_path(selector: LabSelector) -> Path | None:
-    """Return a path in the lab's directory, named as Windows Server names its reports, or None for Compose."""
+    """Return a report path in the lab's directory, with a Windows-style file name, or None for a Compose lab."""
     if selector.compose or os.environ.get("HVC_INSIDE"):
         return None
     stamp = time.strftime("%Y.%m.%d At %H.%M.%S", time.gmtime())

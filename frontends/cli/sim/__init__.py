@@ -17,7 +17,7 @@ workers_option = click.option(
     type=click.IntRange(1, 256),
     default=lambda: min(os.cpu_count() or 1, 256),
     metavar="N",
-    help="Number of worker processes. Default: one per core.",
+    help="Number of worker processes. Default: one per CPU core.",
 )
 
 

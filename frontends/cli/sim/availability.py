@@ -23,7 +23,7 @@ from orchestrator.errors import Exit, Failure
 
 from . import status_line, workers_option
 
-MAX_SAMPLES = 1000  # more would overlap with the simulator seeds of the next study seed
+MAX_SAMPLES = 1000  # with more samples, two consecutive study seeds would share simulator seeds
 MAX_LISTED = 5
 
 years_option = click.option(

@@ -28,13 +28,16 @@ UNTIL_REPAIRED: Final = "until repaired"
 
 
 def _measure(part: tuple[FaultCase, ServiceTopology]) -> Cell:
-    """Measure one cell. Defined at module level so that worker processes can run it."""
+    """Measure one fault on one topology. Defined at module level so that worker processes can run it."""
     fault, topology = part
     return measure_cell(topology, fault)
 
 
 def expectations(path: Path) -> dict[tuple[FaultCase, ServiceTopology], float | None]:
-    """Read the expected downtime of each cell in seconds; None means until repaired. Raises ValueError if invalid."""
+    """Read the expected downtime of each fault on each topology, in seconds. Raises ValueError if the file is invalid.
+
+    None means that the service is expected to stay down until it is repaired.
+    """
     try:
         _, document = parse_toml(path.read_bytes())
     except (OSError, TomlSyntaxError) as error:
@@ -54,7 +57,10 @@ def expectations(path: Path) -> dict[tuple[FaultCase, ServiceTopology], float | 
 
 
 def unmet(cell: Cell, within_s: float | None) -> str:
-    """Return why a cell fails its expectation, or "". Recovering in under half the expected time also fails."""
+    """Return why a result does not meet its expectation, or "".
+
+    Recovering in less than half the expected time also counts as not meeting it.
+    """
     if within_s is None:
         return "" if cell.downtime_s is None else f"the service recovered by itself after {cell.downtime_s:g} s"
     if cell.downtime_s is None:

@@ -21,7 +21,7 @@ from . import status_line, workers_option
 from .findings import print_nested_seed, print_seed, shrink, shrink_nested
 
 MAX_SHRUNK = 3
-"""How many failing seeds of a campaign are shrunk. They usually share one cause."""
+"""The maximum number of failing seeds to shrink per campaign. Failing seeds usually share one cause."""
 _DEFAULT = Plan()
 
 
@@ -166,7 +166,7 @@ class _Screen:
         self.count = 0
 
     def update(self, report: CampaignReport, warning: str) -> None:
-        """Report a finished seed or, if `warning` is set, a worker's death."""
+        """Report a finished seed or, if `warning` is set, that a worker process died."""
         self.count = len(report.done)
         if warning:
             self._clear()

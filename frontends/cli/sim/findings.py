@@ -94,7 +94,7 @@ def _timeline_entries(
 
 
 def print_nested_seed(assignment: Campaign, as_json: bool) -> int:
-    """Run one nested seed, print its faults and facts, and return the exit status."""
+    """Run one seed of a nested lab, print its faults and facts, and return the exit status."""
     plan = random_nested(assignment.first, assignment.plan.minutes)
     found = run_nested(plan, assignment.first)
     if as_json:
@@ -112,7 +112,7 @@ def print_nested_seed(assignment: Campaign, as_json: bool) -> int:
 
 
 def shrink_nested(assignment: Campaign, done: SeedResult, directory: Path, as_json: bool) -> None:
-    """Shrink a failing nested seed, and write and print its timeline."""
+    """Shrink a failing seed of a nested lab, then save its timeline to a file and print it."""
     plan = random_nested(done.seed, assignment.plan.minutes)
     try:
         shrinker = NestedShrinker(plan, run_nested(plan, done.seed))

@@ -21,7 +21,7 @@ def trace_path(file: Path) -> Path:
 
 
 def _compare(file: Path, lines: list[str]) -> str:
-    """Describe the first difference from the saved trace, or why the trace is unusable; "" if it matches."""
+    """Describe the first difference from the saved trace, or why the trace is unusable. Return "" if it matches."""
     saved = trace_path(file)
     remedy = f"write it with `hvc sim replay --write {file}`"
     if not saved.exists():

@@ -1,4 +1,4 @@
-"""Shell completion of the names in this machine's labs: callbacks for click's `shell_complete`."""
+"""Callbacks for click's `shell_complete` that complete the node, VM and process names of local labs."""
 
 from __future__ import annotations
 

@@ -8,7 +8,7 @@ from typing import Final
 from orchestrator.errors import Exit, Failure
 
 _MODULES: Final = {"api": "fastapi_offline", "console": "nicegui"}
-"""A module that each extra installs."""
+"""For each extra, a module whose presence shows that the extra is installed."""
 
 
 def require_extra(extra: str) -> None:

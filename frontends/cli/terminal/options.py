@@ -31,7 +31,7 @@ _COMMAND: Final = re.compile(
     "`(hvc (?:status|get|why|wait|test|log|kill|start|freeze|thaw|stop|drain|resume|wipe|cut|heal"
     "|move|online|offline|checkpoint|restore|probe|down)[^`]*)`"
 )
-"""Matches the commands in a remedy that act on one lab."""
+"""Matches the `hvc` commands that act on a single lab, so that they can be found in a remedy."""
 _LAB_OPTION: Final = re.compile(r" (?:-L|--lab) ")
 
 
@@ -46,7 +46,7 @@ class FiniteRange(click.FloatRange):
 
 
 SECONDS: Final = FiniteRange(min=0, min_open=True)
-"""A positive duration. The option defines the unit."""
+"""A positive duration. The unit depends on the option."""
 WAIT: Final = click.option(
     "--wait",
     "wait_s",
@@ -90,7 +90,7 @@ class LabSelector:
     def options(self, named: bool = False) -> str:
         """Return the options that select this lab in another command, with a leading space, or "".
 
-        Set `named` to omit `--lab` when that command already has it.
+        Set `named` if the other command already has `--lab`; that option is then omitted.
         """
         arguments = ["--compose"] if self.compose else []
         arguments += ["--project", self.project] if self.compose and self.project != PROJECT else []
@@ -99,7 +99,7 @@ class LabSelector:
         return f" {shlex.join(arguments)}" if arguments else ""
 
     def qualify(self, remedy: str, prefix: str = "") -> str:
-        """Add this lab's options to the commands in a remedy, so that they can be pasted.
+        """Add this lab's options to the commands in a remedy, so that they can be run as printed.
 
         `prefix` is prepended to each command; it is needed when `hvc` runs in a container.
         """

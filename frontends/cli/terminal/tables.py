@@ -78,7 +78,7 @@ def _is_online(snapshot: Snapshot, row: node_pb2.GroupRow) -> bool:
 
 
 def _problems(snapshot: Snapshot, limit: int | None) -> list[RenderableType]:
-    """List the problems, causes first. Each stopped process, and each group with a known cause, appears only once."""
+    """List the problems, starting with their causes. No stopped process or failed group is listed twice."""
     lab, failures = snapshot.lab_state(), snapshot.problems()
     seen = {failure.name for failure in failures}
     lines: list[str] = []

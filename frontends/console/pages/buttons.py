@@ -11,7 +11,7 @@ from frontends.api.live.scene import Scene
 
 @dataclass(frozen=True, slots=True)
 class ActionButton:
-    """A button. If `process_states` is not empty, it is enabled only while the process is in one of those states."""
+    """A button. If `process_states` is not empty, the button is enabled only while the process is in one of them."""
 
     heading: str
     label: str

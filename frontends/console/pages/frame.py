@@ -14,7 +14,7 @@ from frontends.api.live.monitor import LiveLab
 from frontends.console.state.viewable import S, Viewable, ViewSource
 
 MAX_PROBLEM_CHARS: Final = 32
-"""The header shows the start of the first health problem; `hvc status` lists all of them."""
+"""The header shows this many characters of the first health problem. `hvc status` lists all problems in full."""
 STYLE: Final = Path(__file__).with_name("style.css")
 PAGES: Final = {
     "/": "Live",
@@ -24,7 +24,7 @@ PAGES: Final = {
     "/quorum": "Quorum",
 }
 LIVE_ONLY: Final = frozenset({"/", "/lessons"})
-"""Pages that need running processes. They are hidden for a recording."""
+"""Pages that need running processes. They are hidden when the console shows a recording."""
 QUIET_S: Final = 0.04
 MAX_DELAY_S: Final = 0.15
 """Changes are batched: the page redraws after `QUIET_S` without a change, or `MAX_DELAY_S` after the first one. This

@@ -74,7 +74,7 @@ def start_label(lessons: LessonRunner, name: str) -> str:
 
 
 class LessonPage:
-    """One visitor's view of a lesson. `_shown` is the displayed step, which may be an earlier one."""
+    """One visitor's view of a lesson. `_shown` is the displayed step, which may precede the current step."""
 
     def __init__(self, lessons: LessonRunner, name: str) -> None:
         self._lessons, self._name = lessons, name
@@ -141,7 +141,7 @@ class LessonPage:
             self._make_steps()
         runs = lesson is not None and lesson.state is not LessonState.ENDED
         if lesson is not None and lesson.state is LessonState.RUNNING and lesson.at + 1 != self._played:
-            self._played, self._shown = lesson.at + 1, lesson.at  # all visitors jump to a step when it starts
+            self._played, self._shown = lesson.at + 1, lesson.at  # when a step starts, every visitor's page jumps to it
         self._state.set_content(status_html(lesson))
         self._start.set_visibility(not runs)
         self._start.set_text(start_label(self._lessons, self._name))

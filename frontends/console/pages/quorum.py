@@ -102,7 +102,7 @@ class Calculator:
         self._history.set_content(f"<ol>{history}</ol>" if history else "<p>Nothing yet. Click a node to fail it.</p>")
 
     def _draw_cards(self, situation: Situation) -> None:
-        """Update the voter cards. They are recreated only for a new cluster, to preserve the focus."""
+        """Update the voter cards. To preserve the keyboard focus, they are recreated only for a new cluster."""
         setup = situation.setup
         if self._drawn != setup:
             self._drawn = setup
@@ -147,7 +147,7 @@ class _VoterCard:
 
 
 def add(source: ViewSource[Viewable]) -> None:
-    """Register the page. Its `at` parameter is an encoded `Situation`."""
+    """Register the page. Its `at` parameter encodes the cluster and the steps applied so far."""
 
     @ui.page("/quorum", title="Quorum calculator")
     def quorum(at: str = "") -> None:

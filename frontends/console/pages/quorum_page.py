@@ -22,7 +22,7 @@ ADDRESS: Final = "/quorum.html"
 
 
 def page(setup: Setup) -> str:
-    """Return the HTML. For four nodes this is about 1.5 MB and takes a few seconds."""
+    """Return the HTML. For four nodes, it is about 1.5 MB in size and takes a few seconds to generate."""
     computed = table(setup)
     witness = "no witness" if setup.witness == "none" else f"a {setup.witness} witness"
     title = f"{setup.nodes} node{'s' if setup.nodes > 1 else ''} and {witness}, {VERSIONS[setup.version]}"

@@ -158,7 +158,7 @@ class Timeline:
     def _explain(self) -> None:
         """Explain the selected VM's placement at this time, with a button per step.
 
-        An unchanged explanation is not redrawn, because that could swallow a click.
+        An unchanged explanation is not redrawn, because a click made during the redraw could be lost.
         """
         lab, group = self._lab, self._group
         summary, steps = HINT, list[tuple[str, int]]()
@@ -206,7 +206,7 @@ class Timeline:
 
 
 def position(fact_log: FactLog, at: int) -> float:
-    """Return the axis position of the fact at the 1-based position `at`."""
+    """Return the x coordinate on the time axis of fact number `at`, counting from 1."""
     return WIDTH * fact_log.elapsed[max(at, 1) - 1] / max(1, fact_log.elapsed[-1]) if fact_log.elapsed else WIDTH
 
 

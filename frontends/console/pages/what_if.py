@@ -32,7 +32,7 @@ real lab.</li></ul>"""
 
 @dataclass(frozen=True, slots=True)
 class BranchEvent:
-    """An event that can start a branch. `title` has a placeholder for the host name if `host` is true."""
+    """An event that can start a branch. If `host` is true, `title` has a placeholder for the host name."""
 
     title: str
     fault: Callable[[str], Fault] | None
@@ -52,7 +52,7 @@ EVENTS: Final = {
 
 @dataclass(frozen=True, slots=True)
 class BranchChoice:
-    """The settings of a branch. An empty `witness` or `version` means unchanged."""
+    """The settings of a branch. An empty `witness` or `version` leaves that setting unchanged."""
 
     event: str
     host: str = ""
@@ -141,7 +141,7 @@ class WhatIf:
         follow(source, self._changed, self._show_no_lab)
 
     def _show_no_lab(self) -> None:
-        """Keep existing branches when the lab stops."""
+        """Report that no lab is running, but keep any existing branches."""
         if self._cluster is None:
             self._origin.set_text("No lab is running. Start one with `hvc up` to simulate branches.")
 

@@ -1,7 +1,7 @@
 """Lessons: the demos of `hvc demo`, each in its own lab, advanced one step at a time by the user.
 
-A lesson's lab stops with this process. It is stored where `hvc` does not search for labs, so that it cannot be confused
-with the user's own. One lesson runs at a time, and all visitors share it.
+A lesson's lab stops when this process exits. The lab is stored in a folder that `hvc` does not search, so that it
+cannot be confused with the user's own labs. One lesson runs at a time, and all visitors share it.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from orchestrator.observe.observer import NodeFact
 from orchestrator.observe.records import with_node_names
 
 FOLDER: Final = ".lessons"
-"""A subfolder of the labs directory. It is not a valid lab name."""
+"""The subfolder of the labs directory that holds lessons. No lab can have this name."""
 POLL_INTERVAL_S: Final = 1.0
 MAX_JOURNAL_ROWS: Final = 3
 """The number of rows shown from the array's journal."""
@@ -145,7 +145,7 @@ class Lesson:
         self._steps = self.entry.steps()
         self.parts = tuple(StepReport(step.title) for step in self._steps)
         self.start = StepReport("")
-        """The output while the lab starts."""
+        """The output that the demo produces while its lab is starting."""
         self._advance = asyncio.Event()
         self._levels: tuple[LiveLab, ...] = ()
 
@@ -186,11 +186,11 @@ class Lesson:
         finally:
             self.state = LessonState.ENDED
             launcher.remove_abandoned_demos(self._home)  # in case the lab failed to start
-            with contextlib.suppress(OSError):  # it may hold another console's lesson
+            with contextlib.suppress(OSError):  # the folder may hold another console's lesson
                 self._home.rmdir()
 
     async def _play(self, stage: Stage, step: DemoStep, part: StepReport) -> None:
-        """Wait for the user, then run a step. The probe is paused while waiting, or it would fill the disks."""
+        """Wait for the user, then run a step. The probe is paused meanwhile, so that it does not fill the disks."""
         await stage.probe.pause()
         part.plan = await step.plan(stage)
         if part.plan is not None:
@@ -253,7 +253,7 @@ class LessonRunner:
             self._task = None
 
     async def run(self) -> None:
-        """End abandoned lessons until cancelled. Cancelling also ends the current lesson."""
+        """Run until cancelled, ending any lesson that is abandoned. Cancelling also ends the current lesson."""
         launcher.remove_abandoned_demos(self._home / FOLDER)
         visited_s = time.monotonic()
         try:

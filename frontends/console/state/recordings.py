@@ -25,7 +25,7 @@ from sim.scenario.branches import BranchPoint
 
 
 class Recording:
-    """The complete facts of a cluster. `undisturbed` is the number of facts before the first fault."""
+    """All the recorded facts of a cluster. `undisturbed` is the number of facts before the first fault."""
 
     virtual = True
 

@@ -23,7 +23,10 @@ from sim.scenario.branches import Branch, Change, branch_point_after, play_all
 from sim.world.interface import InvariantViolation
 
 BRANCH_LENGTH_S: Final = 300.0
-"""The length of a branch before `time_scale` is applied. From ws2016 on, an isolated host keeps its VMs for 240 s."""
+"""The length of a branch before `time_scale` is applied.
+
+It must exceed the 240 s for which an isolated host keeps its VMs in Windows Server 2016 and later.
+"""
 _SERVING_STATES: Final = ("Online", "Unmonitored")
 
 
@@ -31,7 +34,7 @@ _SERVING_STATES: Final = ("Online", "Unmonitored")
 class GroupOutcome:
     """A group's state at the end of a branch, and its total downtime in seconds.
 
-    `state` is "Unavailable" if its host is down but the cluster has not recorded that yet.
+    `state` is "Unavailable" if the group's host is down but the cluster has not recorded that yet.
     """
 
     name: str
@@ -57,7 +60,10 @@ class BranchResult:
 
 
 def default_branch_point(cluster: Viewable) -> int:
-    """Return the default branch point, as a number of facts: now for a lab, before the first fault for a recording."""
+    """Return the default branch point, as a number of facts.
+
+    For a running lab, this is the present. For a recording, it is the point just before the first fault.
+    """
     return cluster.undisturbed if isinstance(cluster, Recording) else len(cluster.fact_log.facts)
 
 
