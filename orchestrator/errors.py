@@ -29,7 +29,7 @@ class Exit(IntEnum):
     LAB_INVALID = 6
     """The lab or scenario file is invalid; nothing was started."""
     PORT_BUSY = 7
-    """Another process uses a port that the lab needs; nothing is left running."""
+    """A port that the lab needs is in use by another process; none of the lab's processes is left running."""
     UNREACHABLE = 8
     """No process that could handle the request was reachable."""
 
@@ -55,6 +55,6 @@ def find(what: str, name: str, known: Iterable[str]) -> str:
 
 
 def unexpected(error: BaseException) -> str:
-    """Return the message for an action that raised an exception other than `Failure`, leaving its outcome unknown."""
+    """Return the message for an action whose outcome is unknown because it raised something other than `Failure`."""
     detail = f": {error}" if str(error) else ""
     return f"ended unexpectedly ({type(error).__name__}{detail}); see the console's log and `hvc status`"

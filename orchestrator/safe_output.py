@@ -53,7 +53,7 @@ def unfiltered(stream: TextIO | _EscapingStream) -> TextIO:
 
 
 class Styled(str):
-    """Text whose only control sequences are our own. Concatenating or formatting it gives an ordinary `str`."""
+    """Text whose only control sequences come from `styled`. Concatenating or formatting it gives a plain `str`."""
 
     __slots__ = ()
 

@@ -76,7 +76,7 @@ def _parser() -> argparse.ArgumentParser:
         "--target", type=_target, action="append", default=[], metavar="NAME=ID,...",
         help="add an iSCSI target that exposes only these LUNs",
     )  # fmt: skip
-    parser.add_argument("--keep-sizes", action="store_true", help="do not grow existing LUNs (protects VHD footers)")
+    parser.add_argument("--keep-sizes", action="store_true", help="never grow existing LUNs (protects VHD footers)")
     parser.add_argument(
         "--removable", type=int, action="append", default=[], metavar="ID", help="give this LUN a removable medium"
     )
@@ -110,7 +110,7 @@ def _add_durability_options(parser: argparse.ArgumentParser) -> None:
         "--write-cache",
         choices=("on", "off"),
         default="off",
-        help="if on, writes without FUA stay in memory until flushed and are lost if the array is killed",
+        help="if enabled, writes without FUA stay in memory until flushed and are lost if the array is killed",
     )
     parser.add_argument(
         "--aptpl",

@@ -1,7 +1,7 @@
 """The array's gRPC services: initiator paths, administration and fault injection.
 
-They translate between protobuf messages and the target. An invalid login is refused with a reason, counted, and logged
-once per sender.
+The services translate between protobuf messages and calls to `Target`. Every invalid login is refused with a reason and
+counted, and logging is rate-limited per sender.
 """
 
 from __future__ import annotations
@@ -64,7 +64,7 @@ Context = grpc.aio.ServicerContext[Any, Any]
 
 SERVICES: Final = ("hvcluster.v1.San", "hvcluster.v1.SanAdmin")
 CHAOS_SERVICES: Final = ("hvcluster.v1.SanChaos",)
-JOURNAL_CHUNK_ROWS: Final = 512  # about 64 KiB per message, so each blocks the event loop for under 2 ms
+JOURNAL_CHUNK_ROWS: Final = 512  # about 64 KiB per message, which blocks the event loop for under 2 ms
 
 
 class Paths(san_pb2_grpc.SanServicer):
@@ -78,7 +78,7 @@ class Paths(san_pb2_grpc.SanServicer):
     async def Path(
         self, request_iterator: AsyncIterator[san_pb2.PathRequest], context: Context
     ) -> AsyncIterator[san_pb2.PathResponse]:
-        """Handle the login, then serve commands until either side closes. A reinstated session ends with ABORTED."""
+        """Handle the login, then serve commands until either side closes. A replaced session ends with ABORTED."""
         first = await anext(request_iterator, None)
         if first is None:
             return

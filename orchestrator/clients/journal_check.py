@@ -27,10 +27,10 @@ class RecordJson(TypedDict):
 
 @dataclass(frozen=True, slots=True)
 class JournalVerdict:
-    """The result of a verification. `problems` is empty if it passed.
+    """The result of verifying a journal. `problems` is empty if the journal passed.
 
-    `records`: the number of records checked. `lost`: the acknowledged writes that the last pass did not find.
-    `complete`: False if the data could not be read, which is a problem but not evidence of loss.
+    `records`: the number of records checked. `lost`: the acknowledged writes that the latest check did not find.
+    `complete`: False if the data could not be read, which is a problem but not evidence of data loss.
     """
 
     vm: str
@@ -92,7 +92,7 @@ class JournalCheck:
             self._report(f"the fencing token decreases from {before['generation']} to {generation} at record {at}")
 
     def finish(self) -> JournalVerdict:
-        """Return the result, combined with that of the earlier check. Call this once, after the last record."""
+        """Return the result, merged with that of any earlier check. Call this once, after the last record."""
         if self._anchor is not None:
             self._report(f"record {self._anchor['sequence']} was verified earlier and is now lost")
         for payload, sequence in self._acknowledged.items():

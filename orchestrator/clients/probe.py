@@ -31,11 +31,11 @@ STALL_S: Final = 0.5
 """`hvc probe` counts a request that takes this long as a gap in service. Requests normally take milliseconds."""
 PAGE: Final = 128
 HISTORY: Final = 10_000
-"""How many records before the first acknowledged write are also verified. A full journal can be too long to read."""
+"""How many records before the first acknowledged write are also verified. The whole journal may be too long to read."""
 WINDOW: Final = 10_000
 """How many acknowledged writes `Probe.run` keeps in memory before it verifies and discards them."""
 MAX_GAPS: Final = 10_000
-"""The maximum number of gaps listed. The newest are kept, and the longest is tracked separately."""
+"""The maximum number of gaps listed. The newest are kept, and the longest gap is tracked separately."""
 NO_REPLY: Final = (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError)
 
 
@@ -78,7 +78,7 @@ class ClientStats:
     _longest: Gap | None = None
 
     def started(self, now_s: float) -> None:
-        """Record that the client has started or resumed. A pause does not count as a gap and does not end one."""
+        """Record that the client has started or resumed. A pause in the client neither starts nor ends a gap."""
         self.open_gap = None
         if not self.failed_since:
             self._served_s = now_s
@@ -179,7 +179,7 @@ class Probe:
         return await self._until(lambda: (self.stats[vm].last_s or 0.0) > after_s, deadline_s)
 
     async def until_failure(self, vm: str, deadline_s: float) -> bool:
-        """Wait for a request to fail, after which no earlier request is in flight. Return False on timeout."""
+        """Wait until a request fails, which means that no earlier request is in flight. Return False on timeout."""
         return await self._until(lambda: bool(self.stats[vm].failed_since), deadline_s)
 
     async def _until(self, condition: Callable[[], bool], deadline_s: float) -> bool:
@@ -261,7 +261,7 @@ class Probe:
         return (await self._check(vm, dict(self.stats[vm].acknowledged)))[0]
 
     async def _check(self, vm: str, acknowledged: Mapping[str, int]) -> tuple[JournalVerdict, RecordJson | None]:
-        """Return the result for the records since the last pass, and the last record read."""
+        """Check the records added since the previous check. Return the result and the last record read."""
         earlier, last = self._verified[vm]
         check = JournalCheck(acknowledged, earlier, last)
         # Use a new connection for each request: the clients' pooled connections may lead to a dead host.

@@ -218,7 +218,7 @@ class RoleProbe:
         return True
 
     async def verify(self) -> JournalVerdict:
-        """Read everything back and compare it with what was acknowledged."""
+        """Read all stored values back and compare them with the acknowledged writes."""
         acknowledged = self.stats.acknowledged
         try:
             found = await self._client.read(self._session, self._url)

@@ -1,7 +1,7 @@
 """Clients that stay connected to the VMs of a frozen host, and queue more writes before the host is thawed.
 
-Both its own lease and the array fence a thawed host, and the host may notice the expired lease before it issues any
-write. A scenario that tests the array's fencing uses these clients to ensure that writes are pending. The clients
+A thawed host is fenced both by its expired lease and by the array, and it may notice the expired lease before it issues
+any write. A scenario that tests the array's fencing uses these clients to ensure that writes are pending. The clients
 connect directly to the guest, bypassing the switch.
 """
 
@@ -19,7 +19,7 @@ from orchestrator.switch.routes import split_address
 
 CLIENTS: Final = 4
 LATE: Final = 8
-"""How many requests each client queues at the frozen owner, so that it reads at least one before it stops its VM."""
+"""How many requests each client queues, so that the thawed host reads at least one before it stops the VM."""
 TIMEOUT_S: Final = 2.0
 
 
@@ -44,7 +44,7 @@ class LateWriter:
             writer.close()
 
     async def warm(self) -> None:
-        """Complete one write on each connection, to ensure that the guest has accepted all of them."""
+        """Complete one write on each connection, to ensure that the guest has accepted every connection."""
         for number, (reader, writer) in enumerate(self._streams):
             writer.write(_request(f"old-client-{number}"))
             with contextlib.suppress(OSError, TimeoutError, asyncio.IncompleteReadError):
@@ -74,7 +74,7 @@ def _request(payload: str) -> bytes:
 
 
 class StaleClients:
-    """Manages the late writers of all frozen hosts. Does nothing unless `enabled` is set."""
+    """Manages a `LateWriter` for each VM of every frozen host. Does nothing unless `enabled` is set."""
 
     def __init__(self, driver: Driver, observer: Observer) -> None:
         self.enabled = False

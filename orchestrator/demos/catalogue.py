@@ -18,7 +18,7 @@ DEFAULT: Final = "host-cluster"
 
 @dataclass(frozen=True, slots=True)
 class Demo:
-    """A demo. `module.function` returns its steps, `lab` names its lab file in `lab_files`, and `shows` sums it up."""
+    """A demo. `module.function` returns its steps, `lab` names its file in `lab_files`, and `shows` is a summary."""
 
     module: str
     function: str

@@ -18,7 +18,7 @@ from .steps import DemoStep, Plan, detection_phrase, verify_data
 
 ROLE: Final = "Orders"
 OUTAGE_S: Final = 4.0
-"""How long to wait before concluding that the role is down: several times the duration of a failover."""
+"""How long to wait before concluding that the role is down. This is several times as long as a failover."""
 
 
 def guest_cluster() -> tuple[DemoStep, ...]:
@@ -56,7 +56,7 @@ def both() -> tuple[DemoStep, ...]:
 
 
 async def inspect(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """Describe both clusters and check that the role's client is served."""
+    """Describe both clusters and check that the role responds to its client."""
     assert stage.guests is not None, "this demo needs a guest cluster"
     hosts, guests = stage.hosts.driver.definition, stage.guests.driver.definition
     names = " and ".join(node.name for node in guests.nodes)
@@ -214,7 +214,7 @@ async def restart_host(stage: Stage) -> AsyncGenerator[Plan, None]:
 
 
 class OnlyHost:
-    """The steps that kill and restart the only host."""
+    """The steps that kill and restart the single host on which both guest nodes run."""
 
     def __init__(self) -> None:
         self._died_us = 0
@@ -246,7 +246,7 @@ class OnlyHost:
         )
 
     async def start(self, stage: Stage) -> AsyncGenerator[Plan, None]:
-        """Start the host, and wait for the role to return."""
+        """Start the host, and wait for the role to come back online."""
         host = self._host(stage).name
         if await _dead_host(stage) is None:
             return

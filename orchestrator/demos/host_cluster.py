@@ -52,7 +52,7 @@ def _show_holder(stage: Stage, snapshot: Snapshot) -> None:
 
 
 async def inspect(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """Describe the cluster and check that the client is served."""
+    """Describe the cluster and check that the VM responds to its client."""
     narrator, definition = stage.narrator, stage.hosts.driver.definition
     yield Plan(
         "Inspect the cluster",
@@ -82,7 +82,7 @@ async def inspect(stage: Stage) -> AsyncGenerator[Plan, None]:
 
 
 async def kill_host(stage: Stage) -> AsyncGenerator[Plan, None]:
-    """Kill the owner's process and follow the VM to its next host."""
+    """Kill the host that owns the VM, and show how the VM fails over to another host."""
     narrator = stage.narrator
     snapshot = await stage.hosts.snapshot()
     lost = owner_in(snapshot, VM)
@@ -202,7 +202,7 @@ async def freeze_host(stage: Stage) -> AsyncGenerator[Plan, None]:
 
 
 async def _freeze_once(stage: Stage) -> int | None:
-    """Freeze and thaw the owner once. Return the number of rejected writes, or None if no failover happened."""
+    """Freeze and thaw the VM's owner once. Return the number of rejected writes, or None if there was no failover."""
     narrator, driver = stage.narrator, stage.hosts.driver
     snapshot = await stage.hosts.snapshot()
     lost = owner_in(snapshot, VM)

@@ -78,7 +78,7 @@ class BrokenVm:
         return stage.directory.path / f"{self._vm}.vhd"
 
     async def save(self, stage: Stage) -> AsyncGenerator[Plan, None]:
-        """Checkpoint the VM, and let its client write more."""
+        """Take a checkpoint of the VM, then let its client write more records."""
         vm = self._vm
         yield Plan(
             f"Checkpoint {vm}",
@@ -122,7 +122,7 @@ class BrokenVm:
         )
 
     async def restore(self, stage: Stage) -> AsyncGenerator[Plan, None]:
-        """Restore the VM from its checkpoint. Later writes are lost."""
+        """Restore the VM from its checkpoint. Writes made after the checkpoint are lost."""
         narrator, vm = stage.narrator, self._vm
         if not self._fault_us:
             return

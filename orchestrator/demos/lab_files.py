@@ -135,7 +135,7 @@ RECOVERY: Final = _HOST_1 + _HOST_2 + _D1
 
 
 def read(text: str, connection_loss: bool = False) -> Lab:
-    """Parse a lab file, and set connection loss detection for the host cluster and its guest clusters."""
+    """Parse a lab file, and turn connection loss detection on or off in all of its clusters."""
 
     def configure(lab: Lab) -> Lab:
         properties = replace(lab.properties, connection_loss_detection=connection_loss)

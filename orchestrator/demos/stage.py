@@ -121,7 +121,7 @@ class Stage:
             await asyncio.gather(task, return_exceptions=True)
 
     async def inject(self, group: str, fault: Callable[[], Awaitable[Done]]) -> Recovery | None:
-        """Inject a fault, show the failover, and return the result of `await_recovery`."""
+        """Inject a fault, narrate the failover, and return the result of `await_recovery`."""
         before = await self.owner(group)
         async with self.narrating() as fault_us:
             self.narrator.action((await fault()).text)

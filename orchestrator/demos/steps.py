@@ -25,12 +25,12 @@ class Plan:
 
 
 Act: TypeAlias = Callable[[Stage], AsyncGenerator[Plan, None]]
-"""A step's action. It yields one plan and executes it when resumed, or yields nothing if there is nothing to do."""
+"""A step's action: a generator that yields one plan and executes it when resumed, or yields nothing to skip."""
 
 
 @dataclass(frozen=True, slots=True)
 class DemoStep:
-    """A step of a demo. `act` changes nothing before it yields its plan, so it can be started repeatedly."""
+    """A step of a demo. `act` changes nothing until it has yielded its plan, so `plan` can be called repeatedly."""
 
     title: str
     act: Act

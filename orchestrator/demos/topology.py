@@ -37,7 +37,7 @@ class Mark(Enum):
 
 @dataclass(frozen=True, slots=True)
 class Row:
-    """A VM or role that runs or could run on a host. `inside` marks a role in the VM of the preceding row."""
+    """A VM or role that runs or could run on a host. `inside` marks a role that is in the VM listed above it."""
 
     mark: Mark
     name: str

@@ -31,9 +31,9 @@ from .vhd_file import Image, new, opened
 FIRST_REPLY_S: Final = 1.0
 """How long to wait for the VM's first reply. If there is none, no downtime is measured."""
 RESTARTED_S: Final = 2.0
-"""The cluster has given up on a VM that stays failed for this long, because RestartDelay is only 500 ms."""
+"""If a VM stays failed for this long, the cluster has given up restarting it, because RestartDelay is only 500 ms."""
 LAST_REPLY_S: Final = 15.0
-"""How long to wait for a reply once the VM is online. The switch needs one heartbeat, or longer on a busy machine."""
+"""How long to wait for a reply once the VM is online. The switch takes at least one heartbeat to find the VM."""
 
 Percent = Callable[[int], None]
 
@@ -117,7 +117,7 @@ async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> 
 
 
 def _start_problem(image: Image, vm: str) -> str | None:
-    """Return why a VM could not boot from `image`, or None if it could. Uses the same checks as the VM."""
+    """Return why a VM could not boot from `image`, or None if it could. The VM runs the same checks when it boots."""
     records = capacity(image.blocks + 1)  # the footer follows the image
     if not records:
         return None  # the journal starts beyond the image, where the disk is blank

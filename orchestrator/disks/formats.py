@@ -62,7 +62,7 @@ def detect(file: BinaryIO) -> Format:
 
 
 def _at(file: BinaryIO, at: int, count: int) -> bytes:
-    """Read up to `count` bytes at an untrusted offset, which may be beyond the end of the file."""
+    """Read up to `count` bytes at an offset that may be invalid, for example beyond the end of the file."""
     if at >= 1 << 62:
         return b""
     file.seek(at)

@@ -88,9 +88,7 @@ async def _copy(session: Session, disk: VmDisk, descriptor: int, report: Callabl
 
 
 class _Progress:
-    """Reports progress through a disk of `blocks` blocks as a percentage: 0 at the start, and then whenever it
-    changes.
-    """
+    """Reports what percentage of a disk's `blocks` blocks is done: 0 at the start, and then each new percentage."""
 
     def __init__(self, blocks: int, report: Callable[[int], None]) -> None:
         self._blocks = blocks
@@ -132,10 +130,10 @@ async def read(session: Session, disk: VmDisk, at: int, count: int) -> bytes:
 
 
 UNFINISHED: Final = b"hvcluster: a VHD was being imported here, and not all of it came".ljust(BLOCK_BYTES, b"\0")
-"""A placeholder for the footer during an import. If that block were blank, a node would create a new disk."""
+"""A placeholder for the footer during an import. If the footer block were blank, a node would create a new disk."""
 MIB: Final = 1 << 20
 UNMAP_BLOCKS: Final = 32 * MIB // BLOCK_BYTES
-"""Blocks per UNMAP. The array serves no other command while it frees blocks, so each UNMAP must finish quickly."""
+"""Blocks per UNMAP command. The array serves no other command while it frees blocks, so each UNMAP must be quick."""
 
 
 async def load(observer: Observer, vm: str, file: Path, report: Callable[[int], None]) -> int:
@@ -156,7 +154,7 @@ async def load(observer: Observer, vm: str, file: Path, report: Callable[[int], 
 
 
 def fit(disk: VmDisk, image: Image, file: Path) -> None:
-    """Raise Failure if `image` does not fit on `disk`. It may be up to 1 MiB too large if the excess is all zeros."""
+    """Raise Failure if `image` does not fit on `disk`. An excess of up to 1 MiB is allowed if it is all zeros."""
     capacity = disk.blocks - 1
     more = image.blocks - capacity
     if more > MIB // BLOCK_BYTES or (more > 0 and image.read(capacity, more).strip(b"\0")):
@@ -180,11 +178,11 @@ async def registered(session: Session, disk: VmDisk) -> AsyncIterator[None]:
 
 
 async def fence(observer: Observer, session: Session, disk: VmDisk) -> None:
-    """Remove from the disk's LUN the keys of all hosts that are down. Raises Failure.
+    """Remove the keys of all hosts that are down from the disk's LUN. Raises Failure.
 
     The keys are read before the cluster is queried, so a host that joins in between keeps its new key. On a shared
-    volume, an isolated host keeps its key because its other VMs still run there. It loses the key if one of its VMs has
-    been reassigned since it registered.
+    volume, an isolated host keeps its key because its other VMs still run there. However, the key is removed if any of
+    that host's VMs has been reassigned since the key was registered.
     """
     found = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_KEYS))).payload
     best = (await observer.snapshot()).best

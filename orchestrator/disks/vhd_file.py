@@ -51,7 +51,7 @@ class Image:
     block_bytes: int = 0
     table: tuple[int, ...] = ()
     copied: vhd.Footer | None = None
-    """The footer of a source VHD that was copied to the end of this disk. It is not part of the disk's data."""
+    """The footer of the source VHD, if a raw conversion left it at the end of this disk. It is not disk data."""
 
     @property
     def blocks(self) -> int:
@@ -88,7 +88,8 @@ class Image:
                 data = os.lseek(self.descriptor, stop * BLOCK_BYTES, os.SEEK_DATA)
                 first, stop = data // BLOCK_BYTES, -(-os.lseek(self.descriptor, data, os.SEEK_HOLE) // BLOCK_BYTES)
             except OSError as error:
-                if error.errno == errno.ENXIO:  # the footer is data, so the file was truncated
+                # a complete file has data at its end (the footer), so this one was truncated
+                if error.errno == errno.ENXIO:
                     raise OSError(0, "the file was truncated while it was being read") from None
                 first, stop = stop, end  # the file system cannot find holes
             if first < end:
@@ -191,7 +192,7 @@ def create(file: Path, size: int) -> None:
 
 @contextlib.contextmanager
 def new(file: Path) -> Iterator[int]:
-    """Create a file and yield its descriptor. Remove it if the block raises. Raises Failure if the file exists."""
+    """Create a file and yield its descriptor, removing the file on error. Raises Failure if it already exists."""
     try:
         descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
     except FileExistsError:

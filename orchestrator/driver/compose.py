@@ -84,7 +84,7 @@ def processes_of(definition: ClusterDefinition) -> tuple[tuple[str, Role, int], 
 
 
 def networks_of(wire: LinkKind, name: str) -> tuple[str, ...]:
-    """Return the Docker networks that carry a link, or () for a link without its own network, such as a single path."""
+    """Return the Docker networks that carry a link, or () if it has none of its own, as with a single array path."""
     if wire is LinkKind.BUS:
         return (f"heartbeat-{name.lower()}",) if name else ("heartbeat-a", "heartbeat-b")
     if name or wire in (LinkKind.WITNESS, LinkKind.NETWORK):
@@ -105,7 +105,7 @@ class Compose:
     def __init__(
         self, project: str, definition: ClusterDefinition | None = None, proxy: ContainerEngine | None = None
     ) -> None:
-        """Create the driver. If given, `definition` replaces the lab file and `proxy` is used to reach the engine."""
+        """Create the driver. `definition` overrides the lab file, and `proxy` is used to reach the Docker engine."""
         self.project = project
         self._definition = definition
         self._engine = proxy or Engine()
@@ -150,7 +150,7 @@ class Compose:
         )
 
     async def addresses(self) -> Addresses:
-        """Return each container's address on any network that it is still connected to."""
+        """Return the address of each container, taken from any network that the container is still connected to."""
         definition = self.definition
         known = await self._engine.containers(self.project)
 
@@ -176,7 +176,7 @@ class Compose:
         return None
 
     async def kill(self, name: str) -> None:
-        """Run `docker kill`. The engine requires a paused container to be unpaused first."""
+        """Run `docker kill`. A paused container is unpaused first, as the Docker engine requires."""
         found = await self._container(name)
         if found.state is ProcessState.FROZEN:
             await self._engine.control(found.id, "unpause")
@@ -239,7 +239,7 @@ class Compose:
         await self._engine.wipe(self.project, found)
 
     async def cut(self, name: str, cut: Cut) -> None:
-        """Disconnect the link's Docker networks. The node's chaos service handles one-way and partial cuts."""
+        """Disconnect the link's Docker networks, or use the node's chaos service for a one-way or partial cut."""
         networks = networks_of(cut.link, cut.name) if cut.direction is CutDirection.BOTH else ()
         found = await self._container(name)
         async with self._network_lock:

@@ -157,7 +157,7 @@ class Driver(Protocol):
         ...
 
     async def end(self, name: str, pid: int = 0) -> None:
-        """Terminate a process (SIGTERM) and wait for it to exit. If `pid` is given, skip a process with another pid."""
+        """Send SIGTERM and wait for the process to exit. If `pid` is given, act only if the process has that pid."""
         ...
 
     async def wipe(self, name: str) -> None:
@@ -173,7 +173,7 @@ class Driver(Protocol):
         ...
 
     async def degrade(self, name: str, quality: LinkQuality) -> None:
-        """Apply `quality` to a node's links. It lasts until the next call or until the node's process exits."""
+        """Apply `quality` to a node's links until the next call, or until the node's process exits."""
         ...
 
 

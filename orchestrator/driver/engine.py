@@ -162,7 +162,7 @@ class Engine:
 
     @contextlib.asynccontextmanager
     async def _network(self, name: str) -> AsyncIterator[DockerNetwork]:
-        """Yield a network without inspecting it: the engine can leak an endpoint that changes during inspection."""
+        """Yield a network without inspecting it, because Docker can leak an endpoint that changes during inspection."""
         from aiodocker.networks import DockerNetwork
 
         async with self._client() as client:

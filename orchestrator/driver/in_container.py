@@ -35,7 +35,7 @@ REMEDY: Final = "use the `console` service (see DOCKER_SOCKET in compose.yaml), 
 
 
 def driver(definition: Path, project: str) -> Driver:
-    """Return the driver for a container of `project`, with or without the engine proxy. Raises Failure."""
+    """Return the driver for use inside a container of `project`, with the engine proxy if available. Raises Failure."""
     from .engine_proxy import ProxiedEngine  # imports aiohttp, which most commands do not need
 
     inside = InContainer(definition)
@@ -45,7 +45,7 @@ def driver(definition: Path, project: str) -> Driver:
 
 
 def node_address(name: str) -> Address:
-    """Return a node's address, which resolves on any network that the node shares with the caller."""
+    """Return a node's address. Its host name resolves on any network that the node shares with the caller."""
     return Address(name.lower(), NODE_PORT)
 
 

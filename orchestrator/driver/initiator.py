@@ -24,7 +24,7 @@ TARGET: Final = "iqn.2026-01.lab.hvcluster:array"
 """The array's target name, which is the same in every lab."""
 TIMEOUT_S: Final = 5.0
 ATTENTIONS: Final = 8
-"""The maximum number of attempts per command. Each attempt clears one pending unit attention."""
+"""The maximum number of attempts per command. Each failed attempt clears one pending unit attention."""
 
 
 class Session:

@@ -36,7 +36,7 @@ class Local:
         self._children: dict[str, Child] = dict(children or {})
         inner = [guest.load() for guest in directory.guests()]
         self.guest_nodes = frozenset(p.spec.name for each in inner if each is not None for p in each.processes)
-        """VMs that are guest cluster nodes. They do not serve a journal to clients."""
+        """The VMs that are guest cluster nodes. Unlike other VMs, they do not serve a journal to clients."""
 
     @property
     def definition(self) -> ClusterDefinition:
@@ -135,7 +135,7 @@ class Local:
             self._children |= started
 
     def _tie(self, runtime: Runtime) -> tuple[Tie, int]:
-        """Return the `Tie` that makes a restarted process exit with the lab's owner, and an fd to close (or -1)."""
+        """Return a `Tie` that makes a restarted process exit with the lab's owner, and a descriptor to close or -1."""
         if not runtime.tied_to:
             return NO_TIE, -1
         if runtime.tied_to == os.getpid() and runtime.tied_started == start_time(os.getpid()):

@@ -23,7 +23,7 @@ from runtime.process.fork_server import Forked, ForkServer
 from .state import MARK, LabDir, ProcessRecord, ProcessSpec, ProcessState, Role, marked, process_state, start_time
 
 READY_S: Final = 20.0
-"""Startup timeout. Python with grpc takes half a second to start on an idle core, and many nodes start together."""
+"""The startup timeout. Python takes half a second to load grpc on an idle CPU, and many nodes start together."""
 READY_PER_PROCESS_S: Final = 1.0
 """Added to the startup timeout for each additional process that starts at the same time."""
 STOP_S: Final = 5.0
@@ -35,7 +35,7 @@ _EXIT_PORT_BUSY: Final = 3
 
 
 class Child:
-    """A child process that may outlive this one. Unlike an asyncio subprocess, dropping the handle does not kill it."""
+    """A child process that may outlive its parent. Unlike an asyncio subprocess, it is not killed with its handle."""
 
     def __init__(self, popen: subprocess.Popen[bytes] | Forked) -> None:
         self._popen = popen
@@ -46,7 +46,7 @@ class Child:
         return self._popen.pid
 
     async def wait(self) -> int:
-        """Wait for the child to exit and return its status, which is negative for a signal."""
+        """Wait for the child to exit and return its exit status, which is negative if a signal killed it."""
         try:
             fd = os.pidfd_open(self.pid)
         except (OSError, AttributeError):
@@ -75,7 +75,7 @@ def _wake(future: asyncio.Future[None]) -> None:
 
 @dataclass(frozen=True, slots=True)
 class Tie:
-    """Makes a child exit when the lab's owner exits.
+    """Makes a child process exit when the lab's owner (the command that runs the lab) exits.
 
     `own` is True if this process is the owner. Otherwise, `fd` is the read end of a pipe that the owner keeps open.
     """
@@ -241,7 +241,7 @@ async def wait_for_exit(record: ProcessRecord, boot: str, deadline_s: float) -> 
 
 
 async def end(records: Sequence[ProcessRecord], boot: str, grace_s: float = STOP_S) -> None:
-    """Send SIGTERM, then SIGKILL after `grace_s`, and wait for all to exit. Frozen processes are killed at once."""
+    """Stop processes with SIGTERM, then SIGKILL after `grace_s`, and wait for them. Frozen ones get SIGKILL at once."""
     loop = asyncio.get_running_loop()
     last = loop.time() + grace_s
     for record in records:

@@ -33,7 +33,7 @@ MARK: Final = "HVCLUSTER_STATE"
 
 
 class Unreadable(Failure):
-    """A file of a lab is missing, damaged or from another version. Nothing was changed."""
+    """One of a lab's files is missing, damaged or from another version of hvcluster. Nothing was changed."""
 
     def __init__(self, path: Path, problem: str, remedy: str) -> None:
         super().__init__(Exit.REFUSED, f"{path} cannot be used: {problem}", remedy)
@@ -156,7 +156,7 @@ class LabDir:
 
     @property
     def is_lab(self) -> bool:
-        """Whether hvcluster created this directory. It did if `genesis` or `luns.json` exists."""
+        """Whether hvcluster created this directory, as shown by the presence of `genesis` or `luns.json`."""
         return os.path.isdir(self.path / "genesis") or os.path.isfile(self.lun_sizes)
 
     @property
@@ -183,7 +183,7 @@ class LabDir:
 
     @property
     def title(self) -> str:
-        """A name that is unique among all labs: HOST/GUEST for a guest cluster."""
+        """A name that is unique among all labs. For a guest cluster, it has the form HOST/GUEST."""
         return self.name if self.hosts is None else f"{self.hosts.name}/{self.name}"
 
     @property
@@ -193,7 +193,7 @@ class LabDir:
 
     @property
     def tie(self) -> Path:
-        """The named pipe that the lab's owner keeps open for writing, so that other processes can detect its exit."""
+        """The named pipe that the lab's owner keeps open for writing, so that others can tell when the owner exits."""
         return self.path / "tie"
 
     def data(self, name: str) -> Path:
@@ -201,7 +201,7 @@ class LabDir:
         return self.path / "data" / name
 
     def marker(self, name: str) -> Path:
-        """Return the marker file that shows that a node has saved state before. `hvc wipe` does not remove it."""
+        """Return the marker file that records that a node has saved state before. `hvc wipe` keeps this file."""
         return self.path / "genesis" / name
 
     @property
@@ -234,7 +234,7 @@ class LabDir:
                 fcntl.flock(fd, fcntl.LOCK_EX | fcntl.LOCK_NB)
             except BlockingIOError:
                 return None
-            # The previous holder may have purged the lab, and a third command may have created it again.
+            # The previous lock holder may have purged the lab, and a third command may have recreated it.
             return stack.pop_all() if os.path.samestat(os.fstat(fd), self.path.stat()) else None
 
     async def lock(self, *, create: bool = False) -> contextlib.ExitStack:
@@ -257,7 +257,7 @@ class LabDir:
         raise Failure(Exit.TIMEOUT, text, "stop that command, then try again")
 
     def load(self) -> Runtime | None:
-        """Return the record, or None if there is none. Raises Unreadable."""
+        """Return the lab's record of its processes, or None if there is none. Raises Unreadable."""
         path = self.path / RECORD
         try:
             data = path.read_bytes()
@@ -284,7 +284,7 @@ class LabDir:
         _cache(data, runtime)
 
     def update(self, *records: ProcessRecord) -> None:
-        """Replace processes in the record. The caller must hold the lock."""
+        """Replace the entries of these processes in the lab's record. The caller must hold the lock."""
         runtime = self.load()
         assert runtime is not None, "the lab's record must exist before a process is recorded"
         for record in records:
@@ -363,7 +363,7 @@ def process_state(record: ProcessRecord, boot: str) -> ProcessState:
 
 
 def _read_proc(pid: int, name: str) -> bytes:
-    """Read a file in /proc/PID. This avoids `Path`, which takes longer to construct than the file takes to read."""
+    """Read a file in /proc/PID without using `Path`, because creating a `Path` takes longer than reading the file."""
     with open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
         return file.read()
 

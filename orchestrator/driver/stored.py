@@ -43,7 +43,7 @@ class LunSizes:
 
 
 def check_location(directory: LabDir) -> None:
-    """Raise Failure REFUSED if a new lab's directory holds other files, or its name matches another's ignoring case."""
+    """Raise Failure REFUSED if a new lab's directory holds other files, or two lab names would differ only by case."""
     if directory.is_lab:
         return
     if directory.path.exists() and any(directory.path.iterdir()):
@@ -83,7 +83,7 @@ def check(lab: Lab, directory: LabDir) -> None:
 
 
 def check_array(directory: LabDir) -> None:
-    """Raise Unreadable if nodes have run but the array's database is missing. The array would serve blank LUNs."""
+    """Raise Unreadable if nodes have run but the array's database is missing, since the LUNs would then be blank."""
     database = directory.data("array") / "array.sqlite"
     if not database.exists() and any((directory.path / "genesis").glob("*")):
         raise Unreadable(database, "the file is missing, but the lab has data", _RESTORE)
@@ -103,7 +103,7 @@ def _check_witness(path: Path) -> None:
         elif path.parent.exists():
             raise Unreadable(path, "the file is missing, but the lab has data", remedy)
     except OSError:
-        return  # a share that is unreachable is a fault that the cluster handles
+        return  # the cluster itself handles an unreachable share
     except (witness_file.NotAWitness, ValueError):
         raise Unreadable(path, "it is not a witness file", remedy) from None
 

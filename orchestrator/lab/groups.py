@@ -18,7 +18,7 @@ from .storage import NO_LUN, check_lun_exists, check_unique, vm_noun
 
 
 def read_vms(top: Table, nodes: Sequence[LabNode]) -> list[LabVm]:
-    """Read [[vm]]. A VM on a volume has NO_LUN until `storage.allocate_extents` places it."""
+    """Read the [[vm]] tables. A VM on a volume has NO_LUN until `storage.allocate_extents` allocates its disk."""
     tables = top.tables("vm")
     check_unique(tables, "name", f"{vm_noun(top)} name")
     vms: list[LabVm] = []
@@ -40,7 +40,7 @@ def read_roles(
     vms: Sequence[LabVm],
     witness: LunId | None,
 ) -> tuple[GroupDefinition, ...]:
-    """Read [[group]]. `luns` are all LUNs, and `volumes` the LUNs of Cluster Shared Volumes."""
+    """Read the [[group]] tables. `luns` lists all LUNs, and `volumes` lists the LUNs of Cluster Shared Volumes."""
     users = {vm.lun: f"{vm_noun(top)} {vm.name!r}" for vm in vms} | dict.fromkeys(volumes, "a shared volume")
     if witness is not None:
         users[witness] = "the witness"

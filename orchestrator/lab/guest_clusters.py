@@ -1,8 +1,8 @@
 """Reads the [[guest_cluster]] tables of a lab file.
 
 Each table is read as a lab that has no array or buses of its own. Each guest node is read twice: as a VM of the hosts
-and as a node of the guest cluster. This module then checks what the two levels share: names, LUNs, transports and
-ports.
+and as a node of the guest cluster. This module then checks the names, LUNs, transports and ports of the host and
+guest clusters against each other.
 """
 
 from __future__ import annotations
@@ -49,7 +49,7 @@ class GuestTable(Table):
         self._hosts = hosts
 
     def table(self, name: str, keys: Schema | None = None) -> Table:
-        """Return a table. [cluster] is made of this table's own keys, and [san] describes the hosts' array."""
+        """Return a table. [cluster] consists of the [[guest_cluster]] keys, and [san] describes the hosts' array."""
         if name in self.keys:
             return super().table(name, keys)
         values: dict[str, object] = {}
@@ -61,7 +61,7 @@ class GuestTable(Table):
         return Table(self.report, self.path, values, LAB_KEYS[name].keys or {})
 
     def tables(self, name: str) -> list[Table]:
-        """Return an array of tables. Roles appear as VMs, and nodes have only their membership keys."""
+        """Return an array of tables. Roles appear as VMs, and nodes have only their cluster membership keys."""
         if name == "vm":
             roles = super().tables("role")
             for index, role in enumerate(roles):
@@ -83,7 +83,7 @@ def _as_member(node: Table) -> Table:
 
 
 def read_levels(top: HostTable, read: Callable[[Table], Lab]) -> Lab:
-    """Read the hosts and each guest cluster with `read`, check them against each other, and combine them."""
+    """Read the host cluster and each guest cluster with `read`, check them against each other, and combine them."""
     hosts = read(top)
     tables = [GuestTable(table, hosts) for table in top.tables("guest_cluster")]
     guests = [read(table) for table in tables]
@@ -98,7 +98,7 @@ def read_levels(top: HostTable, read: Callable[[Table], Lab]) -> Lab:
 
 
 def combine_labs(hosts: Lab, guests: Sequence[Lab]) -> Lab:
-    """Return the hosts' lab with its guest clusters. The nodes of each guest cluster share an anti-affinity class."""
+    """Add the guest clusters to the host lab. The nodes of each guest cluster share an anti-affinity class."""
     cluster_of = {node.name: guest.name for guest in guests for node in guest.nodes}
     properties = hosts.properties
     if guests and properties.pending_timeout_ms == Properties().pending_timeout_ms:
@@ -117,7 +117,7 @@ def _with_class(vm: LabVm, name: str) -> LabVm:
 
 
 def _check_ports(top: Table, lab: Lab, users: dict[int, str]) -> None:
-    """Report the lab's ports that are already in `users`, and add its other ports to `users`."""
+    """Report each of the lab's ports that is already taken in `users`, and add the remaining ports to `users`."""
     ports: list[tuple[KeyPath, int, str]] = [
         *((("buses", "ports", at), port, f"bus {BUS_NAMES[at]}") for at, port in enumerate(lab.bus_ports)),
         *((("san", "ports", at), port, "the array") for at, port in enumerate(lab.san_ports)),

@@ -1,6 +1,6 @@
 """Lists the external commands, paths and addresses that a lab uses on this machine.
 
-A lab or scenario file may come from anyone, so starting such a file requires `--trust` unless this list is empty.
+A lab or scenario file may come from an untrusted source, so running it requires `--trust` unless this list is empty.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from runtime.witness import blob_account
 from .lab import Lab
 
 _HARMLESS_PROPERTIES: Final = frozenset({"memory_mb", "name", "port"})
-"""All other resource properties are reported, so a new property requires `--trust` until it is added here."""
+"""Resource properties that are safe without `--trust`. Any other property, including a new one, requires it."""
 _ACTIONS: Final = {
     "command_line": "runs the command",
     "script_file": "runs the script",
@@ -43,7 +43,7 @@ class HostAccess:
 
 
 def host_access(lab: Lab) -> list[HostAccess]:
-    """Return the commands, external paths and non-loopback addresses that a lab and its guest clusters use."""
+    """Return the commands, paths outside the lab, and non-loopback addresses used by a lab and its guest clusters."""
     found = [] if _is_loopback(lab.bind) else [HostAccess("[network]", "listens at the address", lab.bind)]
     for cluster in (lab, *lab.guests):
         found += _of_storage(cluster)
@@ -54,7 +54,7 @@ def host_access(lab: Lab) -> list[HostAccess]:
 
 
 def require_trust(file: object, lab: Lab, *, trusted: bool) -> None:
-    """Raise Failure (REFUSED) with the list of `host_access`, unless it is empty or the user trusts `file`."""
+    """Raise Failure (REFUSED) listing the results of `host_access`, unless there are none or `file` is trusted."""
     if not trusted and (found := host_access(lab)):
         text = "\n".join([f"{file} reaches outside its lab; nothing was started", *map(str, found)])
         raise Failure(Exit.REFUSED, text, "if you accept all of this, add --trust")

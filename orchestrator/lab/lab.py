@@ -32,14 +32,14 @@ TIMINGS: Final = ("windows", "lab")
 LAB_TIME_SCALE: Final = 0.1
 
 MIN_LUN_BYTES: Final = 1 << 20
-"""The smallest LUN that can hold a witness's log and snapshot, or a VHD's footer and journal."""
+"""The minimum size of a LUN: enough for a witness's log and snapshot, or for a VHD's footer and journal."""
 MAX_LUN_BYTES: Final = 2040 << 30
-"""The largest fixed VHD."""
+"""The maximum size of a LUN, which equals that of a fixed VHD."""
 
 NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,14}")
 """Cluster and node names are NetBIOS names."""
 RESERVED_NODE_NAMES: Final = ("array", "san", "witness", "switch", "console", "bus-a", "bus-b")
-"""The lab's other processes use these names for their process records, logs and data directories."""
+"""Names that nodes cannot have, because the lab's other processes use them for records, logs and data directories."""
 VM_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,63}")
 """VM names exclude characters that are special in MQTT topics or on command lines."""
 
@@ -95,7 +95,7 @@ class LabPortal:
 
 @dataclass(frozen=True, slots=True)
 class LabVm:
-    """A VM. `port` is its client port on the switch (0 picks a free one). `extent` is set if it is on a volume."""
+    """A VM. `port` is its client port on the switch (0 picks a free one). `extent` is set if the VM is on a volume."""
 
     name: str
     lun: LunId
@@ -135,7 +135,7 @@ class Lab:
     bind: str = "127.0.0.1"
     file_witness: FileWitnessKind | None = None
     roles: tuple[GroupDefinition, ...] = ()
-    """The groups made of resources. VMs are in `vms`."""
+    """The roles that consist of resources. VMs are listed separately, in `vms`."""
     witness_port: int = 0
     """The port of the file share or cloud witness; 0 picks a free one."""
     witness_account: Path | None = None
@@ -145,7 +145,7 @@ class Lab:
     aptpl: bool = True
     """Whether the array supports persisting reservations through power loss."""
     write_cache: bool = False
-    """Whether the array has a volatile cache, so that killing it acts as a power loss. Only scenarios set this."""
+    """Whether the array has a volatile cache, so that killing the array simulates power loss. Only scenarios use it."""
     volumes: tuple[VolumeDefinition, ...] = ()
     portal: LabPortal | None = None
     guests: tuple[Lab, ...] = ()

@@ -60,7 +60,7 @@ NODE_KEYS: Final[Schema] = {
     "processors": Key(
         int,
         0,
-        "The number of logical processors, used for balancing. If it is 0, processor load is ignored.",
+        "The number of logical processors, used for load balancing. If set to 0, processor load is ignored.",
         (0, MAX_PROCESSORS),
     ),
     "site": Key(str, "", "The node's site (ws2016 and later). VMs fail over within their site if possible."),
@@ -89,7 +89,7 @@ _LUN_KEYS: Final[Schema] = {
 }
 _VOLUME_KEYS: Final[Schema] = {
     "name": Key(str, "", "The volume name, which must be unique.", pattern=_VOLUME_NAME, required=True),
-    "lun": Key(int, None, "The LUN that holds the volume. It cannot be used for anything else.", _LUNS, required=True),
+    "lun": Key(int, None, "The LUN that holds the volume. Nothing else may use this LUN.", _LUNS, required=True),
 }
 _WITNESS_KEYS: Final[Schema] = {
     "kind": Key(
@@ -98,7 +98,7 @@ _WITNESS_KEYS: Final[Schema] = {
         "The witness type. A cloud witness requires ws2016 or later.",
         choices=("disk", *enum_choices(FileWitnessKind)),
     ),
-    "lun": Key(int, None, "The LUN of a disk witness. It cannot be used for anything else.", _LUNS),
+    "lun": Key(int, None, "The LUN of a disk witness. Nothing else may use this LUN.", _LUNS),
     "port": Key(int, 0, "The port of the lab's own file share or cloud witness; 0 picks a free port.", _PORTS),
     "account": Key(
         str,
@@ -123,13 +123,13 @@ _VM_KEYS: Final[Schema] = {
     "name": _GROUP_NAME,
     "lun": Key(int, None, "The VM's own LUN. Required unless `volume` is set.", _LUNS),
     "volume": Key(str, None, "The Cluster Shared Volume that stores the VM's VHD."),
-    "size": Key(str, "1 MiB", "The size of the VHD if it is on a volume, from 128 KiB to 1 TiB."),
+    "size": Key(str, "1 MiB", "For a VM on a volume, the size of its VHD, from 128 KiB to 1 TiB."),
     **_OWNER_KEYS,
     "port": Key(int, 0, "The port on the virtual switch that clients connect to; 0 picks a free port.", _PORTS),
     "resiliency_period_ms": Key(
         int,
         None,
-        "How long the VM stays on an isolated node. If it is 0, the VM fails over immediately.",
+        "How long the VM stays on an isolated node. If set to 0, the VM fails over immediately.",
         (0, 86_400_000),
         default_text="`resiliency_default_period_ms`",
     ),
@@ -252,7 +252,7 @@ LAB_KEYS: Final[Schema] = {
     "volume": Key(
         dict,
         (),
-        "A Cluster Shared Volume. Its space is allocated to VMs in the order in which they appear in the file.",
+        "A Cluster Shared Volume. Its space is allocated to VMs in the order in which the lab file lists them.",
         many=True,
         keys=_VOLUME_KEYS,
     ),

@@ -20,7 +20,7 @@ from .schema import ANY_INITIATOR
 NO_LUN: Final = LunId(-1)
 MIN_VHD_BYTES: Final = 128 << 10
 MAX_VHD_BYTES: Final = 1 << 40
-FIRST_BLOCK: Final = 1  # block 0 stays unused, so that it is never mistaken for a claim
+FIRST_BLOCK: Final = 1  # block 0 stays unused, so that it is never mistaken for an ownership claim
 
 
 def vm_noun(top: Table) -> str:
@@ -29,7 +29,7 @@ def vm_noun(top: Table) -> str:
 
 
 def check_unique(tables: Iterable[Table], key: str, what: str) -> None:
-    """Report each table whose value of `key` was already used, ignoring case."""
+    """Report each table that repeats an earlier table's value for `key`, ignoring case."""
     seen: dict[str, Table] = {}
     for table in tables:
         value = table.get(key)
@@ -101,7 +101,7 @@ def read_volumes(top: Table, luns: Collection[LunId], witness: LunId | None) -> 
 def allocate_extents(
     top: Table, vms: list[LabVm], volumes: Mapping[str, VolumeDefinition], luns: list[LabLun]
 ) -> list[LabVm]:
-    """Return the VMs after allocating consecutive extents, in file order, to those that are on a volume."""
+    """Allocate consecutive extents to the VMs that are on a volume, in lab file order, and return all VMs."""
     capacity = {lun.id: lun.blocks for lun in luns}
     next_block: dict[LunId, int] = {}
     allocated = list(vms)
@@ -144,7 +144,7 @@ def check_vm_disks(top: Table, luns: Collection[LunId], vms: list[LabVm], volume
 
 
 def check_transports(top: Table, nodes: list[LabNode], paths: int, roles: Sequence[GroupDefinition]) -> None:
-    """Check the number of transports, and that every possible owner of a disk-backed resource has an iSCSI path."""
+    """Check each node's transport count, and that every possible owner of a disk-backed resource has an iSCSI path."""
     for table in top.tables("node"):
         listed = table.values.get("transport")
         if isinstance(listed, list) and len(listed) not in (1, paths):

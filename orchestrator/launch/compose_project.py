@@ -38,7 +38,7 @@ UP_S: Final = 300.0
 STARTED_S: Final = 60.0
 POLL_S: Final = 0.2
 PREFIX: Final = "hvc-"
-"""Prefix of generated project names, so that leftovers are easy to find with `docker compose ls -a`."""
+"""The prefix of generated project names. It makes leftover projects easy to find with `docker compose ls -a`."""
 KEPT: Final = "Docker could not remove network "
 DEFINITION: Final = "/definition/cluster.json"
 BROKER_CONFIG: Final = """\

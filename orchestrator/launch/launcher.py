@@ -76,7 +76,7 @@ def alive(runtime: Runtime | None) -> tuple[ProcessRecord, ...]:
 
 
 async def up(lab: Lab, directory: LabDir, options: StartOptions, progress: Progress = silent) -> Local:
-    """Start every process of a lab and wait until each is ready. This does not wait for a healthy cluster.
+    """Start every process of a lab and wait until each is ready, but not until the cluster is healthy.
 
     Raises Failure, after stopping any processes that were started.
     """
@@ -122,7 +122,7 @@ def _fork_server(directory: LabDir, stack: contextlib.ExitStack) -> ForkServer |
 
 
 def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
-    """Check the stored lab, then write the files that its processes need. The caller must hold the lock."""
+    """Check the lab's stored data, then write the files that its processes need. The caller must hold the lock."""
     _require_stopped(directory, fresh=options.fresh)
     try:
         stored.check_location(directory)
@@ -184,7 +184,7 @@ def _make_share(share: Path, cluster_id: str) -> None:
 
 
 def _record(directory: LabDir) -> Runtime | None:
-    """Return the record if its pids can be trusted. Otherwise return None; processes are then found by MARK."""
+    """Return the lab's record, or None if its pids cannot be trusted and processes must be found by MARK instead."""
     try:
         runtime = directory.load()
     except Unreadable:
@@ -197,7 +197,7 @@ def _record(directory: LabDir) -> Runtime | None:
 
 
 def _open_tie(directory: LabDir) -> int:
-    """Create the lab's tie pipe and return its write end. Readers see end of file when this process exits."""
+    """Create the pipe that signals this process's exit (its readers see end of file), and return the write end."""
     directory.tie.unlink(missing_ok=True)
     os.mkfifo(directory.tie, 0o600)
     reading = os.open(directory.tie, os.O_RDONLY | os.O_NONBLOCK)
@@ -263,7 +263,7 @@ def demo_directory(home: Path) -> LabDir:
 
 
 def remove_abandoned_demos(home: Path) -> None:
-    """Remove the directories of demos whose command was killed, or that never started."""
+    """Remove the directories of demos that were killed or never started."""
     for entry in home.glob(f"{_DEMO_PREFIX}*"):
         directory = LabDir(entry)
         if not entry.name.removeprefix(_DEMO_PREFIX).isdecimal() or not directory.is_lab:

@@ -29,15 +29,15 @@ from runtime.process.durable_files import boot_id
 NO_FSYNC: Final = "--no-power-loss-safe"
 """The option that stops a lab's nodes, array and witness from flushing their files to the device.
 
-Flushing gains little, because a power loss stops all processes of a lab anyway. It is also risky: a flush can take
-seconds while the machine copies a large file. Nodes send no heartbeats while they wait for it, so the whole cluster
+Flushing is of little use, because a power loss stops all processes of a lab anyway. It is also risky: a flush can
+take seconds while the machine copies a large file. Nodes send no heartbeats during a flush, so the whole cluster
 would lose quorum.
 """
 
 
 @dataclass(frozen=True, slots=True)
 class HostLabPorts:
-    """The addresses in a host lab that its guest clusters use. `machines` maps each VM to its switch port."""
+    """The host lab's addresses that its guest clusters use. `machines` maps each VM to its switch port."""
 
     host: str
     buses: tuple[int, ...]
@@ -62,9 +62,9 @@ def named(names: Sequence[str], host: str, numbers: Sequence[int]) -> list[str]:
 def guest_runtime(
     guest: Lab, directory: LabDir, definition: ClusterDefinition, hosts: HostLabPorts, ports: Sequence[int]
 ) -> Runtime:
-    """Write the program files of a guest cluster's VMs, and return its record.
+    """Write the program files of a guest cluster's VMs, and return the cluster's record.
 
-    `ports` are its roles' client ports. The record has no pids, because guest nodes start and stop with their VMs.
+    `ports` are the roles' client ports. The record has no pids, because guest nodes start and stop with their VMs.
     """
     directory.make()
     stored.save_cluster(directory, definition)
@@ -177,7 +177,7 @@ def _cluster_id(directory: LabDir, name: str) -> str:
 
 
 def ports_of_other_labs(directory: LabDir) -> set[int]:
-    """Return the ports recorded by other labs, including those of dead processes, which need them to restart."""
+    """Return the ports recorded by other labs. A dead process's port is included, since it is needed for a restart."""
     taken: set[int] = set()
     beside = [other for other in labs(directory.path.parent) if other.path != directory.path]
     for other in [each for lab in beside for each in (lab, *lab.guests())]:

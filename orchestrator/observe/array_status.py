@@ -1,6 +1,6 @@
 """Query the array and format its targets, LUNs, sessions, reservations, counters and command journal.
 
-Checks for illegal writes use the array's journal, because a node's own report cannot be trusted for that.
+Checks for illegal writes use the array's journal, because a node cannot be trusted to report its own violations.
 """
 
 from __future__ import annotations
@@ -228,7 +228,7 @@ def _type(number: int) -> str:
 
 @dataclass(frozen=True, slots=True)
 class Listing:
-    """An array table of `hvc get`: its row function, its default columns, and the extra columns of the wide format."""
+    """An `hvc get` table about the array: its row function, default columns, and extra columns for the wide format."""
 
     rows: Callable[[ArrayStatus], list[Row]]
     columns: tuple[str, ...]

@@ -95,7 +95,7 @@ _ENDED_BY: Final = {
     "NODE_UNREACHABLE": ("ROUTE_UP", "peer"),
     "CONNECTION_LOST": ("ROUTE_UP", "peer"),
 }
-"""Maps each kind of cause to the fact that ends it on the same node, and to the attribute that must match in both."""
+"""For each kind of cause: the fact that marks its end on the same node, and the attribute that both must share."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -209,7 +209,7 @@ class _Analysis:
         return fact.about.get("group") == self._group and fact.number("generation") == generation
 
     def _reason(self, trigger: Trigger, cause: RecordedFact | None, decision: str) -> str:
-        """Return the leader's reason, followed by the reason for the failure or preemption if that adds detail."""
+        """Return the leader's reason for the assignment, plus any further detail on the failure or preemption."""
         has_detail = trigger in (Trigger.FAILURE, Trigger.PREEMPTED)
         detail = cause.reason if has_detail and cause is not None and cause.reason not in decision else ""
         return with_node_names("; ".join(text for text in (decision, detail) if text), self._definition)
@@ -257,7 +257,7 @@ class _Analysis:
         return [fact for fact in roots if fact is cause or not self._has_ended(fact, window)]
 
     def _has_ended(self, cause: RecordedFact, window: Sequence[RecordedFact]) -> bool:
-        """Return True if a cause ended before the assignment, for example because a path came back."""
+        """Return True if a cause ended before the assignment, for example because a storage path was restored."""
         later = [fact for fact in window if fact.wall_us > cause.wall_us]
         if cause.kind in _ENDED_BY:
             end, about = _ENDED_BY[cause.kind]
@@ -282,7 +282,7 @@ class _Analysis:
         return self._is_failure(fact, assignment.number("generation") - 1, assignment)
 
     def _detection(self, window: list[RecordedFact], lost: NodeId, down: RecordedFact) -> list[RecordedFact]:
-        """Return the latest fact in which each peer detected the failure, and the failed node's own facts."""
+        """Return each peer's latest fact about detecting the failure, and the failed node's own facts."""
         noticed: dict[tuple[NodeId, str], RecordedFact] = {}
         for fact in window:
             if _PHASES.get(fact.kind) is Phase.DETECTION and fact.number("peer") == lost:

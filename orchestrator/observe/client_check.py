@@ -18,9 +18,7 @@ TIMEOUT_S: Final = 2.0
 CONCURRENCY: Final = 64
 MAX_REPLY_BYTES: Final = 4096
 EMPTY_PAGE: Final = f"/records?from={1 << 62}&limit=1"
-"""A request that the guest itself answers, with `[]`. A request for `/` is answered by the host, even for a hung
-guest.
-"""
+"""A request that the guest itself must answer, with `[]`. The host answers `/` even if the guest is hung."""
 
 
 async def client_errors(addresses: Addresses, groups: Iterable[str]) -> dict[str, str]:
@@ -53,7 +51,7 @@ async def client_errors(addresses: Addresses, groups: Iterable[str]) -> dict[str
 async def _get(address: Address, path: str) -> tuple[int, bytes]:
     """Return the status and body of an HTTP/1.0 GET. Raises OSError, or ValueError if the reply is not HTTP.
 
-    Importing aiohttp for this would slow down every `hvc status`.
+    This avoids aiohttp, because importing it would slow down every `hvc status`.
     """
     reader, writer = await asyncio.open_connection(address.host, address.port)
     try:

@@ -26,7 +26,7 @@ def describe(snapshot: Snapshot, name: str) -> str:
 
 
 def _without_quorum(snapshot: Snapshot, name: str) -> str:
-    """Infer the state from the groups that each node runs. Without quorum, the database may be out of date."""
+    """Infer a group's state from what each node is running, because the database may be stale without quorum."""
     for node, reply in sorted(snapshot.replies.items()):
         if any(run.group == name for run in reply.vms):
             return f"unmonitored on {snapshot.node_name(node)}"

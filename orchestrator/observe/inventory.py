@@ -73,13 +73,13 @@ def _nodes(snapshot: Snapshot, _: Addresses) -> list[Row]:
 
 
 def _transport_name(path: node_pb2.PathRow) -> str:
-    """Return the name of a path's transport, or the path's own name if it is redirected through another node."""
+    """Return the name of a path's transport, or the path's own name if its I/O is redirected through another node."""
     known = {each.value: each.title for each in Transport}
     return known.get(path.transport, path.name)
 
 
 def policy_of(row: node_pb2.GroupRow) -> Policy | None:
-    """Return a group's policy, or None if it is in the format of another version."""
+    """Return a group's policy, or None if another version of hvcluster wrote it in a different format."""
     try:
         return canonical_json.load(Policy, row.policy.encode())
     except canonical_json.Malformed:
@@ -192,7 +192,7 @@ def interface_state(snapshot: Snapshot, node: NodeId, bus: str) -> str:
 
 
 def _broker(snapshot: Snapshot, bus: str) -> ProcessState:
-    """Return the process state of a bus's broker. A broker that the driver does not list counts as running."""
+    """Return the process state of a bus's broker. If the driver does not list the broker, assume that it is running."""
     return next((m.state for m in snapshot.members if m.name == f"bus-{bus}"), ProcessState.RUNNING)
 
 

@@ -23,7 +23,7 @@ class Waiting(TypedDict):
 
 
 class Quorum(TypedDict):
-    """The votes and the witness. Unless quorum is `forced`, it requires `votes_needed` out of `votes` votes."""
+    """The votes and the witness. Unless quorum is `forced`, the cluster needs `votes_needed` out of `votes` votes."""
 
     held: bool
     mode: str
@@ -113,7 +113,7 @@ class Lun(TypedDict):
 
 
 class Process(TypedDict):
-    """A process of the lab: running, frozen or dead. `reason` says why it exited, if it recorded a reason."""
+    """A process of the lab: running, frozen or dead. `reason` says why the process exited, if that is known."""
 
     name: str
     role: str
@@ -123,7 +123,7 @@ class Process(TypedDict):
 
 
 class Status(TypedDict):
-    """A snapshot of a lab. `problems` lists why it is not healthy. `luns` is null if the array did not reply."""
+    """A snapshot of a lab. `problems` is empty if the lab is healthy. `luns` is null if the array did not reply."""
 
     cluster: str
     cluster_id: str
@@ -184,7 +184,7 @@ class ExplanationStep(TypedDict):
 
 
 class Explanation(TypedDict):
-    """Why a group is on its node, starting from the first recorded cause. `unknown` lists the gaps in the evidence."""
+    """The chain of events that placed a group on its current node. `unknown` lists the gaps in the evidence."""
 
     group: str
     current_state: str

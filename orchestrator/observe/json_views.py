@@ -99,7 +99,7 @@ def members(snapshot: Snapshot) -> list[NodeDefinition]:
 
 
 def node_state(snapshot: Snapshot, row: node_pb2.NodeRow) -> str:
-    """Return the node state to display. Without quorum the database is stale, so use the node's own report."""
+    """Return the node state to display. Without quorum, the database is stale, so the node's own report is used."""
     if row.status in _STATUSES:
         return row.status
     answer = snapshot.replies.get(NodeId(row.id))
@@ -110,7 +110,7 @@ def node_state(snapshot: Snapshot, row: node_pb2.NodeRow) -> str:
 
 
 def group_state(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
-    """Return the group state to display. Without quorum, use the owner's report, or UNKNOWN if it did not reply."""
+    """Return the group state to display. Without quorum, this is the owner's report, or UNKNOWN if there is none."""
     if snapshot.quorum or row.state in ("OFFLINE", "FAILED"):
         return "UNMONITORED" if row.unmonitored else row.state
     owner = snapshot.replies.get(NodeId(row.owner))
@@ -120,7 +120,7 @@ def group_state(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
 
 
 def resource_state(snapshot: Snapshot, row: node_pb2.GroupRow, resource: node_pb2.ResourceRow) -> str:
-    """Return the resource state to display. If the group's recorded state is stale, an online resource's is too."""
+    """Return the resource state to display. An online state is treated as stale if the group's state is stale."""
     state = group_state(snapshot, row)
     return state if resource.state == "ONLINE" and state != row.state else resource.state
 
@@ -218,7 +218,7 @@ def lun_use(snapshot: Snapshot, number: int) -> str:
 
 
 def lun_for(snapshot: Snapshot, row: san_pb2.LunRow) -> str:
-    """Return `lun_use`. For a LUN that only other hosts use, list those hosts instead: `others: G1, G2`."""
+    """Return `lun_use`, or `others: G1, G2` for a LUN that is used only by hosts outside this cluster."""
     use = lun_use(snapshot, row.lun)
     ours = {initiator_name(node.name) for node in snapshot.definition.nodes}
     others = [machine(snapshot, initiator) for initiator in row.initiators if initiator not in ours]

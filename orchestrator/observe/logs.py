@@ -25,7 +25,7 @@ from .json_views import fact_attributes
 from .records import RecordedFact, with_node_names
 
 WITH_SECTIONS: Final = frozenset(PROFILES[PROFILES.index("ws2016") :])
-"""Profiles whose log starts with summary sections and prefixes verbose lines."""
+"""The profiles whose cluster log starts with summary sections and marks verbose lines with a prefix."""
 VERBOSE: Final = "[Verbose] "
 
 

@@ -109,7 +109,7 @@ class Narrator(ABC):
         return time.monotonic_ns() // 1000
 
     def reset_clock(self) -> int:
-        """Make the current time the origin for later facts, and return it in microseconds."""
+        """Measure the times of later facts from now, and return the current time in microseconds."""
         self._zero_us = self.now_us()
         return self._zero_us
 

@@ -26,19 +26,19 @@ from .client_check import client_errors
 from .snapshot import Snapshot
 
 STATUS_TIMEOUT_S: Final = 1.0
-"""The status timeout. A healthy process replies in milliseconds, and a frozen one must not hold up the snapshot."""
+"""The status query timeout. A healthy process replies in milliseconds, and a frozen one must not delay the snapshot."""
 BUSY_TIMEOUT_S: Final = 4.0
-"""The timeout for a large lab, or for a retry when the machine is so busy that no node replied in time."""
+"""The status query timeout for a large lab, and for the retry after no node has replied in time."""
 POLL_S: Final = 0.05
 """The initial polling interval."""
 SLOW_POLL_S: Final = 0.2
-"""Long waits slow down to this polling interval, because each poll takes CPU time away from the lab."""
+"""The polling interval during long waits. It is longer because each poll takes CPU time away from the lab."""
 POLL_PER_ROUTE_S: Final = 0.0005
 """The minimum polling interval per pair of nodes. The total size of the replies grows with the number of pairs."""
 MAX_GROUP_ROWS: Final = 500
-"""If the replies would hold more group rows than this in total, only the most authoritative node reports all groups."""
+"""If all replies together would exceed this many group rows, only the most authoritative node reports every group."""
 REQUEST_S: Final = 60.0
-"""The request timeout, long enough for a move that boots a VM. Windows Server's 180 s is too long for a command."""
+"""The operator request timeout, enough for a move that boots a VM. Windows Server's 180 s is too long for a CLI."""
 RESTARTED: Final = "restarted"
 """Reply code: the cluster service restarted before the request completed."""
 LEADERLESS: Final = "no-leader"
@@ -47,9 +47,9 @@ ELECTION_S: Final = 5.0
 """How long to wait for a leader. With lab timing, this is enough for failure detection and an election."""
 READ_S: Final = 10.0
 MAX_PARALLEL_READS: Final = 4
-"""How many nodes are read at once. If dozens were read in parallel, every read would time out."""
+"""How many nodes' facts are read at once. If dozens of nodes were read in parallel, every read would time out."""
 MAX_FACTS: Final = 200_000
-"""The maximum number of facts read per node, enough for a long campaign. The rest are dropped to limit memory use."""
+"""The maximum number of facts read per node, enough for a long test run. The rest are dropped to limit memory use."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -135,7 +135,7 @@ class Observer:
     async def _query_nodes(
         self, targets: Mapping[NodeId, Address], deadline_s: float, *, brief: bool
     ) -> dict[NodeId, node_pb2.StatusReply]:
-        """Return the status replies that arrive in time, ignoring any from another cluster or node."""
+        """Return the status replies that arrive in time, ignoring any that come from the wrong cluster or node."""
         request, cluster = node_pb2.StatusRequest(brief=brief), self.driver.definition.id
         calls = (channels.unary(self.node_stub(address).Status, request, deadline_s) for address in targets.values())
         replies = zip(targets, (result.reply for result in await asyncio.gather(*calls)), strict=True)
@@ -168,7 +168,7 @@ class Observer:
         *,
         clients: bool = False,
     ) -> Snapshot:
-        """Poll until `condition` is true, and return that snapshot.
+        """Poll until `condition` is true, and return the snapshot that satisfied it.
 
         If `clients` is set, the condition must also hold after the client check that `snapshot` performs. Raises
         Failure TIMEOUT; its message reads "timed out ... waiting for `description`" and lists the lab's problems.

@@ -1,7 +1,7 @@
 """Read the facts recorded by all nodes of a lab, including dead nodes.
 
-A node's fact log outlives its process, so it is read from disk if it is on this machine. Running nodes are queried too,
-and duplicates are removed.
+A node's fact log outlives the node's process, so logs on this machine are read from disk. Running nodes are queried
+too, and duplicates are removed.
 """
 
 from __future__ import annotations
@@ -172,7 +172,7 @@ def from_folder(node: NodeId, folder: Path | None) -> list[RecordedFact] | None:
 
 
 def from_lines(node: NodeId, lines: Iterable[str]) -> Iterator[RecordedFact]:
-    """Parse the lines of a fact log. Skip invalid lines, such as one truncated by a kill."""
+    """Parse the lines of a fact log. Skip invalid lines, such as a line that was cut short when the node was killed."""
     for line in lines:
         try:
             row = json.loads(line)

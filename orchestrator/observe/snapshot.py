@@ -58,7 +58,7 @@ class Snapshot:
 
     @property
     def quorum(self) -> bool:
-        """Whether any node has evidence of quorum. This stays true while a failed leader is being replaced."""
+        """Whether any node reports that the cluster has quorum. This stays true while a failed leader is replaced."""
         return any(reply.quorum for reply in self.replies.values())
 
     @property
@@ -126,7 +126,7 @@ class Snapshot:
         return frozenset(vm.group for vm in self.replies[node].vms if vm.phase == "RUNNING")
 
     def lab_state(self) -> health.LabState:
-        """Return the input of the health check."""
+        """Return the lab's state in the form that the health check takes."""
         best = self.best
         return health.LabState(
             self.definition,
@@ -174,7 +174,7 @@ def _rank(reply: node_pb2.StatusReply) -> tuple[bool, int, bool, int]:
 
 
 def key_text(key: int, shared: bool = False) -> str:
-    """Format a reservation key in hexadecimal, with its fields if it is an hvcluster key."""
+    """Format a reservation key in hexadecimal, followed by its decoded fields if it is an hvcluster key."""
     parts = ReservationKey.decode(key)
     if parts is None:
         return f"{key:016x}"

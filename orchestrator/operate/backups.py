@@ -1,4 +1,4 @@
-"""Back up and restore cluster settings: properties, policies, owner lists, rules, votes and desired states.
+"""Back up and restore cluster settings: properties, policies, owner lists, rules, node votes and desired states.
 
 A restore sends one operator request for each difference, and the cluster may refuse any of them. The current owners
 and fencing tokens of groups are not settings, and are never restored.
@@ -200,7 +200,7 @@ def _groups(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
 
 
 def _votes(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
-    """Yield the steps that restore the votes. To protect quorum, votes are added before any are removed."""
+    """Yield the steps that restore node weights and the witness. To protect quorum, votes are added first."""
     added, removed = set(backup.voters) - set(now.voters), set(now.voters) - set(backup.voters)
     if backup.disk_only != now.disk_only or (backup.witness and not now.witness):
         text = "switch to Disk Only quorum" if backup.disk_only else "use the witness"

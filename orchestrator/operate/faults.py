@@ -96,7 +96,7 @@ async def thaw(driver: Driver, name: Process) -> Done:
 
 
 async def wipe(driver: Driver, name: Node) -> Done:
-    """Erase the store of a dead node. It rejoins as a new node when it is started."""
+    """Erase the saved state of a dead node. The node rejoins as a new node when it is started."""
     found = await member(driver, name, Role.NODE)
     await driver.wipe(found.name)
     return Done(f"{found.name} has an empty disk", "start it", f"hvc start {found.name}")
@@ -186,7 +186,7 @@ async def break_vm(observer: Observer, vm: Vm, fault: Fault = "crash") -> Done:
 
 
 async def break_on(driver: Driver, name: str, vm: str, how: str) -> Member:
-    """Inject a fault into a VM on node `name`. If `vm` is "", target the service that its VMs share. Raises Failure."""
+    """Inject a fault into a VM on node `name`, or into the service shared by its VMs if `vm` is "". Raises Failure."""
     from orchestrator.driver import chaos  # imports gRPC, which would slow down `hvc --help`
 
     found = await member(driver, name, Role.NODE)

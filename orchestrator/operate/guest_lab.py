@@ -1,7 +1,7 @@
 """The driver for a guest cluster, whose nodes are programs in the VMs of another lab on this machine.
 
-The hosts start those programs, so this driver finds them by their environment variables. To start a guest node, it
-brings the node's VM online in the host cluster. Operations on the buses, the array and the switch go to the host lab.
+The hosts start those programs, so this driver finds them by their environment variables. The driver starts a guest
+node by bringing its VM online. Operations on the buses, the array and the switch are passed to the host lab.
 """
 
 from __future__ import annotations
@@ -63,7 +63,7 @@ class GuestLab:
         return Addresses(nodes, host_lab.san, vms, services)
 
     def data_directory(self, name: str) -> Path | None:
-        """Return the folder of a node's fact log. The node's store is not there, but on its VM's disk."""
+        """Return the folder that holds a node's fact log. The node's saved state is on its VM's disk instead."""
         record = self._runtime.process(name)
         return None if record is None else Path(record.spec.data)
 
@@ -113,7 +113,7 @@ class GuestLab:
             await processes.end([self._program(name)], self._runtime.boot)
 
     async def wipe(self, name: str) -> None:
-        """Raise Failure: a guest node's store cannot be wiped separately from its VM's disk."""
+        """Raise Failure: a guest node's saved state cannot be wiped separately from its VM's disk."""
         raise Failure(
             Exit.REFUSED, f"cannot wipe {name}: its store is on its VM's disk", "start over with `hvc up --fresh`"
         )
@@ -131,7 +131,7 @@ class GuestLab:
         await chaos.degrade(self._address(name), name, quality)
 
     def _host_lab_name(self, name: str) -> str:
-        """Return the name of a process in the host lab, or "" for a guest node."""
+        """Return the name that a process has in the host lab, or "" for a guest node."""
         if self._runtime.process(name) is not None:
             return ""
         return f"{SWITCH}-{self.directory.name}" if name == SWITCH else name

@@ -1,7 +1,7 @@
 """Check that a guest cluster survives the replacement of one node's disk.
 
 A node with a restored disk has forgotten its votes and log entries, and joins as a new node. The other nodes must
-therefore hold the cluster database and have quorum without it.
+therefore hold the cluster database and have quorum without that node.
 """
 
 from __future__ import annotations
@@ -21,8 +21,7 @@ from orchestrator.observe.snapshot import Snapshot
 from .guest_lab import GuestLab
 
 REJOIN_S: Final = 20.0
-"""How long to wait for quorum: enough for a restored node to rejoin, or for the only survivor to acquire the witness.
-"""
+"""How long to wait for quorum: enough for a restored node to rejoin, or for the last node to acquire the witness."""
 
 
 async def require_quorum_without(hosts: Observer, vm: str) -> None:
@@ -64,7 +63,7 @@ def has_quorum_without(snapshot: Snapshot, vm: str) -> bool:
     best = replace(snapshot, replies=up).best
     if best is None or not best.quorum:
         return False
-    # Status replies carry no store ids. A node that is UP has been admitted with its current store.
+    # Status replies carry no store ids, but a node that is UP must have been admitted with its current store.
     voters = tuple(Voter(NodeId(row.id), StoreId(0)) for row in best.nodes if row.dynamic_weight)
     configuration = Configuration(voters, witness=bool(best.quorum_row.witness_dynamic_weight))
     return configuration.is_quorum(lambda voter: voter.node in up, witness=witness_holder(snapshot) is not None)

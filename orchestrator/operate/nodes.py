@@ -27,7 +27,7 @@ async def pause(
     to: Annotated[str | None, "The preferred target node for the drain."] = None,
     wait_s: Wait = None,
 ) -> Done:
-    """Pause a node so that no VMs are placed on it. The node keeps its vote, and keeps its VMs unless it is drained."""
+    """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs."""
     driver = observer.driver
     found = await member(driver, name, Role.NODE)
     if not drain:
@@ -119,7 +119,7 @@ async def evict(
 async def clear(
     observer: Observer,
     name: Node,
-    force: Annotated[bool, "Clear the node even if no node with quorum can confirm its eviction."] = False,
+    force: Annotated[bool, "Clear the node even if the cluster cannot confirm that it was evicted."] = False,
 ) -> Done:
     """Erase the cluster configuration of an evicted node, and restart it so that it can be added again."""
     driver = observer.driver

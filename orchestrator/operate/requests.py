@@ -112,7 +112,7 @@ async def failback(observer: Observer, node: NodeId, drained: Collection[str], w
         return changing and (row.name in drained or node in (row.owner, row.moving_to))
 
     def settled(snapshot: Snapshot) -> bool:
-        # Trust only the leader's view, and only if it has no uncommitted entries, which might start a move.
+        # Trust only the leader's view, and only if its log has no uncommitted entries, since one might start a move.
         best = snapshot.best
         if best is None or not best.quorum or best.leader != best.node or best.commit != best.last_index:
             return False

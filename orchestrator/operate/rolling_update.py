@@ -23,13 +23,13 @@ from .nodes import resume
 from .requests import drain
 
 REJOIN_S: Final = 120.0
-"""How long to wait for a node to rejoin. This normally takes seconds, but longer on a slow machine with many VMs."""
+"""How long to wait for a node to rejoin. It normally takes seconds, but can take longer on a slow machine."""
 
 
 def order(snapshot: Snapshot) -> list[NodeDefinition]:
-    """Return the members in update order: fewest VMs first, and the leader last.
+    """Return the members in update order: nodes with the fewest VMs first, and the leader last.
 
-    A drained leader transfers leadership, so updating it last means that leadership moves only once.
+    Draining the leader transfers leadership, so updating the leader last means that leadership moves only once.
     """
     best = snapshot.best
     vms = {node.id: 0 for node in snapshot.definition.nodes}

@@ -40,7 +40,7 @@ async def set_group(
     name: Group,
     settings: Annotated[
         dict[str, Any],
-        "Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. Use `default` to reset one.",
+        "Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default` resets a setting.",
     ],
 ) -> Done:
     """Change a VM's policy, preferred owners or possible owners. Other settings keep their values."""
@@ -106,8 +106,8 @@ async def set_quorum(
 ) -> Done:
     """Stop using the witness defined in the lab file (`none`), or start using it again.
 
-    The votes are then adjusted one at a time. In `disk-only` mode, the disk has the only vote, so the cluster has
-    quorum if and only if a node holds the disk.
+    The voter set then changes by one voter at a time. In `disk-only` mode, the disk has the only vote, so the cluster
+    has quorum if and only if a node holds the disk.
     """
     definition = observer.driver.definition
     if witness != "none":

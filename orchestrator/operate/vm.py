@@ -17,7 +17,7 @@ Condition = Callable[[node_pb2.GroupRow], bool]
 
 
 async def state(observer: Observer, vm: str) -> node_pb2.GroupRow:
-    """Return a VM's row. Raises Failure if no node responds."""
+    """Return a VM's row from the cluster status. Raises Failure if no node responds."""
     row = (await observer.snapshot()).group(vm)
     if row is None:
         raise Failure(Exit.UNREACHABLE, "no node is responding", "see `hvc status`")
@@ -64,7 +64,7 @@ async def _set_online(observer: Observer, vm: str, online: bool, condition: Cond
 
 
 async def _request(observer: Observer, vm: str, online: bool) -> str:
-    """Resend the request until the cluster has recorded it. Return the reply text, or "" after a timeout.
+    """Send the online or offline request until the cluster records it. Return the reply text, or "" on timeout.
 
     Each request restarts a failed VM, so a request that was recorded must not be repeated.
     """

@@ -29,7 +29,7 @@ TIMEOUT_S: Final = 5.0
 
 @dataclass(frozen=True, slots=True)
 class VmDisk:
-    """The location of a VM's VHD on a LUN. It starts at block `first` and is `blocks` long, including the footer."""
+    """The location of a VM's VHD on a LUN: its first block, and its length in blocks including the footer."""
 
     vm: str
     lun: LunId
@@ -71,7 +71,7 @@ async def locate_disk(observer: Observer, group: GroupDefinition) -> VmDisk:
 
 @contextlib.asynccontextmanager
 async def session(observer: Observer, lun: LunId) -> AsyncIterator[Session]:
-    """Open a session with a unique initiator name that can access only `lun`. Raises Failure."""
+    """Open a session under a unique initiator name, with access only to `lun`. Raises Failure."""
     address = await observer.san_address()
     admin = observer.san_stub(address)
     name = f"{PREFIX}{secrets.token_hex(4)}"

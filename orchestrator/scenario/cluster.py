@@ -41,7 +41,7 @@ class ClusterUnderTest:
         self.injector = FaultInjector(driver, observer, progress, orchestrator)
 
     async def observe(self, expect: Expectation | None = None) -> Observation:
-        """Observe the cluster. Client probes and the array's journal are used only if `expect` needs them."""
+        """Observe the cluster. Send client requests and read the array's journal only if `expect` requires it."""
         probed = () if expect is None else (*expect.served, *expect.unserved)
         health_needed = expect is not None and expect.healthy
         snapshot = await (self.observer.snapshot() if health_needed else poll_all(self.observer))

@@ -69,7 +69,7 @@ async def started(
         stdin=asyncio.subprocess.PIPE,
         stdout=asyncio.subprocess.PIPE,
         stderr=asyncio.subprocess.PIPE,
-        start_new_session=True,  # keep Ctrl-C from reaching it
+        start_new_session=True,  # keep Ctrl-C from reaching the new process
     )
     other = Detached(process)
     up = False
@@ -78,13 +78,13 @@ async def started(
         up = True
         yield Local(directory), other
     finally:
-        refused = not up and (process.returncode or 0) > 0  # if the start was refused, any running lab here is not ours
+        refused = not up and (process.returncode or 0) > 0  # if the start was refused, a lab running here is not ours
         if not refused:
             await asyncio.shield(_clean_up(other, directory))
 
 
 async def _clean_up(other: Detached, directory: LabDir) -> None:
-    await other.end()  # stop it first, so that it starts no more processes
+    await other.end()  # stop the orchestrator first, so that it starts no more processes
     await launcher.down(directory, purge=True)
 
 

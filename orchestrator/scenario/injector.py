@@ -1,8 +1,8 @@
 """Injects a scenario's faults into a lab of processes or containers.
 
 Injecting a fault either takes effect immediately or raises Failure. Operator actions are sent as requests without
-waiting for the reply; the scenario's expectations check their result. The rules that are shared with the simulator are
-in `model.scenario.injection`.
+waiting for the reply; the scenario's expectations check their result. This module and the simulator both follow the
+rules in `model.scenario.injection`.
 """
 
 from __future__ import annotations
@@ -40,7 +40,7 @@ MESSAGE_US: Final = 1_100
 """The average latency of a peer message in the simulator. A slowdown is expressed as a multiple of this latency."""
 RETRY_S: Final = 0.2
 ROLE_TIMEOUT_S: Final = 5.0
-"""How long a step that targets a role, such as the leader, waits for a node to have that role."""
+"""How long a step that targets a node by its role, such as the leader, waits for some node to take that role."""
 
 _WAYS: Final = {Direction.BOTH: CutDirection.BOTH, Direction.OUT: CutDirection.OUT, Direction.IN: CutDirection.IN}
 _CUTS: Final = {
@@ -246,9 +246,9 @@ class FaultInjector:
         await self._links.cut(name, [Cut(wire, each, way) for each in names])
 
     async def _partition(self, targets: Iterable[str]) -> None:
-        """Cut all links between two sets of nodes, but not their links to the array.
+        """Cut all links between two sets of nodes. Their links to the array stay up.
 
-        A bus cannot be split in two, so the nodes on both sides may be disconnected from it.
+        A bus cannot be split in two, so the nodes on both sides may be disconnected from the bus.
         """
         side: list[str] = []
         for target in targets:

@@ -18,7 +18,7 @@ from orchestrator.lab.lab import LAB_TIME_SCALE, Lab, LabLun, LabNode, LabVm
 
 LUN_BYTES: Final = 16 << 20
 SYSTEM_BYTES: Final = 64 << 20
-"""The size of a guest node's disk. The node appends to it every time it saves its state."""
+"""The size of a guest node's disk. The node appends to the disk every time it saves its state."""
 
 
 def lab_of(definition: ClusterDefinition, write_cache: bool = False, transports: Sequence[Transport] = ()) -> Lab:

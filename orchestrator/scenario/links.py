@@ -70,9 +70,7 @@ class Links:
             await self._apply(name, forgotten=False)
 
     async def _apply(self, name: str, *, forgotten: bool) -> None:
-        """Make a node's cuts match the desired ones. If `forgotten` is set, also resend the cuts that were sent
-        before.
-        """
+        """Make a node's cuts match the desired ones. If `forgotten` is set, resend all of them, not just new ones."""
         wanted, applied = list(self._wanted.get(name, [])), self._applied.get(name, [])
         if any(cut not in wanted for cut in applied):
             await self._call(name, self._driver.heal(name, None))
@@ -83,7 +81,7 @@ class Links:
         self._applied[name] = wanted
 
     async def _call(self, name: str, call: Coroutine[None, None, None]) -> None:
-        """Await a call to a node, ignoring its failure if the node is no longer running."""
+        """Await a call to a node. Ignore a failed call if the node is no longer running."""
         try:
             await call
         except Failure:

@@ -65,7 +65,7 @@ in the simulator.
 
 
 STALL_S: Final = 0.5
-"""The shortest pause of this machine that counts as a stall: half the time that a lab takes to declare a node dead."""
+"""How long this machine must pause to count as stalled: half the time that a lab takes to declare a node dead."""
 _TICK_S: Final = 0.05
 
 
@@ -77,7 +77,7 @@ class ScenarioResult:
     broken: str
     seconds: float
     stalled_s: float = 0.0
-    """The longest stall of this machine, in seconds, if that alone may explain an unmet expectation.
+    """The longest stall of this machine in seconds, if the stall could explain why an expectation was not met.
 
     Nodes that get no CPU time declare each other dead. The value is 0 after an invariant violation or a failure to
     recover, because a stall cannot explain those.
@@ -266,7 +266,7 @@ class ScenarioRunner:
             self._progress(f"{(at_us - facts[-1][0]) / US_PER_S:+8.3f} s  {line}")
 
     async def _inject(self, fault: Fault) -> None:
-        """Inject a fault into the cluster that it targets, or into both."""
+        """Inject a fault into the host cluster, the guest cluster or both, depending on its target."""
         hosts, guests = self._levels[0], self._scenario.guests
         if guests is None:
             await hosts.injector.inject(fault)

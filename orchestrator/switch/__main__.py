@@ -1,7 +1,7 @@
 """The virtual switch process (`hvc --module orchestrator.switch`).
 
-It forwards each VM's port to the owner with the highest fencing token. It learns of owners from announcements on the
-buses, and by polling the nodes. Because it outlives the orchestrator, it also rotates the logs of a local lab.
+The switch forwards each VM's port to the owner with the highest fencing token. It finds owners through announcements on
+the buses and by polling the nodes. Because the switch outlives the orchestrator, it also rotates a local lab's logs.
 """
 
 from __future__ import annotations
@@ -29,11 +29,9 @@ from .routes import RouteChange, Routes, split_address
 
 BUSY_EXIT_STATUS: Final = 3
 RECONNECT_S: Final = 0.25
-"""The delay between attempts to connect to a bus. The switch reconnects to a restarted broker in about one heartbeat.
-"""
+"""The delay between attempts to connect to a bus, so that reconnecting takes about one heartbeat interval."""
 POLL_S: Final = 2.0
-"""The poll interval while both buses are up. Polling finds nodes that still serve VMs but are cut off from the buses.
-"""
+"""The poll interval while both buses are up. Polling finds nodes that serve VMs but are cut off from the buses."""
 FAST_POLL_S: Final = 0.2
 """Poll interval while a bus is down."""
 MIN_POLL_GAP_S: Final = 0.05
@@ -206,7 +204,7 @@ def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
         prog="hvc --module orchestrator.switch",
         description="The lab's virtual switch. Forwards one port per VM to the VM's current owner.",
     )
-    parser.add_argument("--cluster-id", required=True, help="announcements of other clusters are ignored")
+    parser.add_argument("--cluster-id", required=True, help="ignore announcements from any other cluster")
     parser.add_argument("--bus", action="append", type=named_address, default=[], metavar="NAME=HOST:PORT")
     parser.add_argument("--node", action="append", type=named_address, default=[], metavar="ID=HOST:PORT")
     parser.add_argument(

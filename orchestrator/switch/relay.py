@@ -18,7 +18,7 @@ from runtime.process.connections import ConnectionLimit, enable_keepalive, raise
 from .routes import Owner
 
 BUFFER_BYTES: Final = 256 * 1024
-"""Buffer size per direction. When a slow reader fills it, TCP flow control pauses the sender."""
+"""The buffer size per direction. If a slow reader lets the buffer fill up, TCP flow control pauses the sender."""
 CONNECT_S: Final = 1.0
 """Connection timeout. An owner on the local network accepts immediately or not at all."""
 MAX_CONNECTIONS: Final = 4096
@@ -75,7 +75,7 @@ class _Half(asyncio.Protocol):
         return True
 
     def join(self, peer: _Half) -> None:
-        """Start relaying to `peer`, beginning with any data that arrived before it was connected."""
+        """Start relaying to `peer`, beginning with any data that arrived before `peer` was connected."""
         assert self.transport is not None
         assert peer.transport is not None
         self.peer, peer.peer = peer, self
@@ -115,7 +115,7 @@ class _Half(asyncio.Protocol):
 class _Link:
     """A relayed connection. It counts towards the limit until both of its sockets are closed."""
 
-    busy = False  # the switch cannot tell, because it does not parse the data
+    busy = False  # unknown to the switch, which does not parse the data
 
     def __init__(self, port: Port) -> None:
         self._port = port
@@ -130,7 +130,7 @@ class _Link:
         self._port.limit.touch(self, self._port)
 
     def check_ends(self) -> None:
-        """Close both sockets if both sides have sent a FIN. If only one side has, start the timeout for the other."""
+        """Close both sockets if both sides have sent a FIN. If only one has, start a timer for the other's FIN."""
         if self.client.peer is None:
             return  # not connected to the owner yet
         if self.client.ended and self.far.ended:

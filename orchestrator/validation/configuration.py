@@ -89,7 +89,7 @@ def resources(snapshot: Snapshot) -> list[ReportLine]:
 
 
 def quorum(snapshot: Snapshot) -> list[ReportLine]:
-    """Check that the cluster has quorum. Warn about a missing witness, a single vote, or an even number of votes."""
+    """Check that the cluster has quorum. Warn if it has no witness, only one vote, or an even number of votes."""
     best = snapshot.best
     if best is None:
         return [failed("no node is responding")]

@@ -26,7 +26,7 @@ OnDisks = Callable[[Scratch], Awaitable[list[ReportLine]]]
 
 @dataclass(frozen=True, slots=True)
 class Test:
-    """A validation test. Exactly one of `snapshot`, `disks` and `reason` (why it is not applicable) is set."""
+    """A validation test. Exactly one of `snapshot`, `disks` and `reason` (why the test does not apply) is set."""
 
     __test__ = False  # keep pytest from collecting this class
 
@@ -83,7 +83,7 @@ def names() -> list[str]:
 
 
 async def validate(driver: Driver, tests: Iterable[Test], on_result: Callable[[Finding], None]) -> Report:
-    """Run tests on a lab and call `on_result` for each result. A problem in the lab fails a test instead of raising."""
+    """Run tests on a lab and call `on_result` for each result. A problem in the lab fails a test but never raises."""
     chosen = tuple(tests)
     findings: list[Finding] = []
     when = time.strftime("%Y-%m-%d %H:%M:%S", time.gmtime())

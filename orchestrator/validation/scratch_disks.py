@@ -1,7 +1,7 @@
 """Create temporary LUNs for the storage tests, with one session for each node and path.
 
-Validation uses its own initiator names, so it does not affect the cluster's sessions or disks. If a validation is
-interrupted, the next one removes the LUNs that it left behind.
+Validation uses its own initiator names, so it does not affect the cluster's sessions or disks. If a validation run is
+interrupted, the next run removes the leftover LUNs.
 """
 
 from __future__ import annotations
@@ -106,7 +106,7 @@ async def scratch(
 
 
 def is_left_over(row: san_pb2.LunRow) -> bool:
-    """Return True if a LUN was left by an interrupted validation: only validation initiators can access it."""
+    """Return True if only validation initiators can access a LUN, meaning that an interrupted run left it behind."""
     return bool(row.initiators) and all(name.startswith(PREFIX) for name in row.initiators)
 
 

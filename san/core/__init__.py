@@ -1,1 +1,1 @@
-"""The array's core: command execution, registrations and reservations, without I/O or clocks."""
+"""The array's I/O-free state machine (core), which executes commands and manages registrations and reservations."""

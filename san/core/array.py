@@ -1,10 +1,10 @@
-"""The core of the SAN array: handles logins, SCSI commands and administrative requests.
+"""The array's I/O-free state machine (core), which handles logins, SCSI commands and administrative requests.
 
-`Array.handle` takes an event and returns effects in the order in which they must be performed. No input from an
-initiator or administrator makes it raise; an AssertionError is a bug in the core or the driver.
+`Array.handle` takes an event and returns effects in the order in which they must be performed. It never raises because
+of input from an initiator or administrator; an AssertionError indicates a bug in the core or the driver.
 
 Commands run to completion one at a time, so each is atomic. This includes COMPARE AND WRITE, because the driver
-completes its read before delivering any other event.
+completes the command's read before delivering any other event.
 """
 
 from __future__ import annotations

@@ -37,7 +37,7 @@ MAX_LUN_BLOCKS: Final = 1 << 32  # 2 TiB, the limit of READ CAPACITY (10)
 MAX_WRITE_SAME_BLOCKS: Final = 32_768  # 16 MiB per command
 MAX_UNMAP_EXTENTS: Final = 256  # per command
 MAX_OUTSTANDING_COMMANDS: Final = 1_024  # per session, enough for 20 VMs on a node; further commands get BUSY
-MAX_NEXUSES: Final = 1_024  # 64 nodes with 16 ports each; bounds the memory that foreign initiators can use
+MAX_NEXUSES: Final = 1_024  # 64 nodes with 16 ports each; limits the memory that other initiators can use
 MAX_INITIATORS: Final = 256  # per LUN: 64 nodes, each renamed a few times
 
 _NAMES: Final[dict[type[DeviceCommand], str]] = {
@@ -102,7 +102,7 @@ def extent_of(command: DeviceCommand) -> tuple[int, int]:
 
 
 def check_extent(lba: int, blocks: int, size: int, limit: int = MAX_TRANSFER_BLOCKS) -> Result | None:
-    """Return the error for an invalid extent on a LUN of `size` blocks, or None. A length of zero is valid."""
+    """Return the error for an extent on a LUN of `size` blocks, or None if it is valid. A length of zero is valid."""
     if blocks < 0 or blocks > limit or lba < 0:
         return INVALID_FIELD
     if lba + blocks > size:

@@ -1,4 +1,4 @@
-"""The events that the array's core consumes and the effects that it produces.
+"""The events that the array's I/O-free state machine (core) consumes, and the effects that it produces.
 
 The driver passes events to `Array.handle` one at a time, and performs the returned effects in order. `SaveImage` is a
 barrier: the image must be durable before any later effect is visible outside the process.
@@ -71,7 +71,7 @@ class ResetUnit:
 
 @value
 class CreateLun:
-    """Create a LUN of `blocks` zeroed blocks. It is initially masked from all initiators."""
+    """Create a LUN of `blocks` zeroed blocks. The LUN is initially masked from all initiators."""
 
     request: int
     lun: LunId
@@ -171,7 +171,7 @@ class SaveImage:
 
 @value
 class AllocateBlocks:
-    """Size a LUN's backing store to `blocks` blocks. New blocks read as zeros; `fresh` creates the store."""
+    """Size a LUN's backing store to `blocks` blocks, creating it if `fresh` is set. New blocks read as zeros."""
 
     lun: LunId
     blocks: int
@@ -233,7 +233,7 @@ class FlushBlocks:
 
 @value
 class Respond:
-    """Send the response to a command. It is dropped if the session has ended by then."""
+    """Send the response to a command. The response is dropped if the session has already ended."""
 
     session: int
     tag: int
@@ -253,7 +253,7 @@ class LoginReply:
 
 @value
 class EndSession:
-    """Close a session that a newer login of the same nexus replaced, without sending further responses."""
+    """Close a session that was replaced by a newer login of the same nexus. No further responses are sent on it."""
 
     session: int
 

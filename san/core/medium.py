@@ -1,6 +1,6 @@
 """Validates and executes the commands that read or write blocks.
 
-Commands run one at a time. A command that reads before it writes receives its data before any other event.
+Commands run one at a time. A command that reads before it writes gets the result of its read before any other event.
 """
 
 from __future__ import annotations
@@ -108,7 +108,7 @@ class Medium:
             malformed = len(extents) > MAX_UNMAP_EXTENTS or not lun.thin
         else:
             unmap = command.unmap and lun.thin
-            blocks = command.blocks or max(0, lun.blocks - command.lba)  # 0 means up to the last block
+            blocks = command.blocks or max(0, lun.blocks - command.lba)  # a count of 0 means up to the last block
             extents, block, max_blocks = (
                 ((command.lba, blocks),),
                 None if unmap else command.block,

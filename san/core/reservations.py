@@ -2,7 +2,7 @@
 
 A persistent reservation always has at least one registered holder, and only this module changes it. The APTPL bit of
 the most recent REGISTER determines whether the registrations and the reservation survive a power loss (SPC-4 5.13.5).
-PRgeneration never survives one: it restarts from zero at each power on.
+PRgeneration never survives a power loss: it restarts from zero at each power on.
 
 The access rules follow SPC-4 tables 65 and 66, and SBC-3 table 13. Each command has an access class and each nexus has
 a rank. The reservation type determines the rank that each access class requires.
@@ -71,7 +71,7 @@ class Access(IntEnum):
     ALWAYS = 0
     """Queries the unit rather than its data, and is allowed under any reservation."""
     READS = 1
-    """Reads the medium. Exclusive access denies this to other nexuses; write exclusive does not."""
+    """Reads the medium. Exclusive Access reservations deny this to other nexuses; Write Exclusive ones allow it."""
     WRITES = 2
     """Writes or flushes the medium. Every reservation type restricts this."""
     REGISTRANTS = 3
@@ -97,7 +97,7 @@ COMMAND_ACCESS: Final[dict[type[DeviceCommand], Access]] = {
     ReserveUnit: Access.ALWAYS,
     ReleaseUnit: Access.ALWAYS,
 }
-"""Commands whose type determines their access class. For other commands, a service action or field determines it."""
+"""The access class of each command type. For commands not listed here, it depends on a service action or field."""
 
 ASKING: Final[dict[Topic, Access]] = {
     Topic.INQUIRY: Access.ALWAYS,
@@ -124,7 +124,7 @@ ACTION_ACCESS: Final[dict[ReserveOut, Access]] = {
 }
 
 UNRESERVED: Final = (Rank.UNREGISTERED,) * len(Access)
-"""The row for a logical unit without a persistent reservation: nothing conflicts."""
+"""The required ranks when a logical unit has no persistent reservation, so that no command conflicts."""
 
 _ANY, _REG, _HOLD = Rank.UNREGISTERED, Rank.REGISTERED, Rank.HOLDER
 
@@ -204,7 +204,7 @@ class Reservations:
         self._capable = capable
         self._generation = 0
         self.persists = bool(self._keys)
-        """PTPL_A: whether the registrations and reservation survive a power loss. True if any existed at power on."""
+        """PTPL_A: whether registrations and the reservation survive power loss. Set if any were loaded at power on."""
         self._holder: Nexus | None = None
         self._type: ReservationType | None = None
         self._needed: tuple[Rank, ...] = UNRESERVED
@@ -323,7 +323,7 @@ class Reservations:
         return ()
 
     def _take(self, nexus: Nexus, type: ReservationType) -> ReserveOutcome:
-        """Execute RESERVE (SPC-4 5.13.9). The holder may repeat its reservation but may not change the type."""
+        """Execute RESERVE (SPC-4 5.13.9). The holder may reserve again, but only with the same reservation type."""
         if self._type is None:
             self._reserve(nexus, type)
             return ReserveOutcome(GOOD, True)

@@ -35,7 +35,7 @@ def refuse(now: Instant, session: Session, event: CommandReceived, key: int | No
 def journal_extent(
     now: Instant, session: Session, event: CommandReceived, key: int | None, lba: int, blocks: int
 ) -> JournalEntry:
-    """Return the journal entry for one extent of a command that may change several."""
+    """Return the journal entry for one extent of a command that may change several extents."""
     return JournalEntry(now, session.nexus, event.lun, name_of(event.command), Status.GOOD, None, key, lba, blocks)
 
 

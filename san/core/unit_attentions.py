@@ -1,4 +1,4 @@
-"""Pending unit attentions per I_T nexus (SAM-4 5.14). Each is reported once, by the command that `array` selects."""
+"""Pending unit attentions per I_T nexus (SAM-4 5.14). Each is reported once; `array` decides by which command."""
 
 from __future__ import annotations
 
@@ -46,7 +46,7 @@ class UnitAttentions:
         return queues
 
     def add(self, nexus: Nexus, lun: LunId, condition: Sense) -> None:
-        """Establish a unit attention for a nexus. A nexus that never logged in gets POWER ON instead."""
+        """Establish a unit attention for a nexus. A nexus that has never logged in gets POWER ON at login instead."""
         queues = self._queues.get(nexus)
         if queues is not None:
             queue = queues.setdefault(lun, [])
@@ -65,7 +65,7 @@ class UnitAttentions:
 
 
 def take(queues: Queues, lun: LunId) -> Sense:
-    """Remove and return the first pending unit attention of a LUN. There must be one."""
+    """Remove and return the first pending unit attention of a LUN. At least one must be pending."""
     queue = queues[lun]
     first = queue.pop(0)
     if not queue:

@@ -94,7 +94,10 @@ class Connection:
         }
 
     def receive(self, chunk: bytes) -> None:
-        """Process incoming bytes. If any remain in `unread`, send `out` and call this again, with b"" if needed."""
+        """Process incoming bytes.
+
+        If some remain in `unread`, the caller must send `out` and call again, passing b"" if it has no new data.
+        """
         if self.closing:
             return
         self._read = 0
@@ -171,7 +174,7 @@ class Connection:
         if opcode != Opcode.DATA_OUT and not pdu.header[0] & 0x40:
             cmd_sn = int.from_bytes(pdu.header[24:28], "big")
             if cmd_sn != self._order.exp_cmd_sn:
-                return  # outside the window, or a gap, which is impossible on one connection (RFC 7143 4.2.2.1)
+                return  # CmdSN is outside the window, or leaves a gap that can never be filled (RFC 7143 4.2.2.1)
             self._order.exp_cmd_sn = (cmd_sn + 1) & MASK
         handler(pdu)
 
@@ -282,7 +285,7 @@ class Connection:
         )
 
     def _respond(self, tag: int, response: ScsiResponse, expected: int, wanted: int | None) -> None:
-        """Send data and status. `wanted` is the CDB's Data-Out length in bytes, or None for a command without one."""
+        """Send data and status. `wanted` is the CDB's Data-Out length in bytes, or None if there is no Data-Out."""
         status, sense, data = response
         self._read += len(data)
         actual = len(data) if wanted is None else wanted

@@ -1,7 +1,7 @@
 """A fast path for plain READ and WRITE (10) and (16) commands that arrive complete and in order.
 
-This is only an optimization. It stops at anything unusual and `connection` continues from there. Both produce identical
-bytes, which `tests/san/iscsi/test_fast_path.py` verifies.
+The fast path is only an optimization. It stops at any unusual command, and `connection` takes over from there. Both
+produce identical output, which `tests/san/iscsi/test_fast_path.py` verifies.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ _LONG: Final = struct.Struct(">BQIBB")
 _DATA_IN: Final = struct.Struct(">BBxxI8xIIIII12x")
 _RESPONSE: Final = struct.Struct(">BBxxI8xI4xIII12x")
 _BATCH_BYTES: Final = 256 * 1024
-"""The number of bytes to read before pausing to send, so that the initiator receives while the array is reading."""
+"""How many bytes to read before pausing to send them, so that the initiator can receive while the array reads on."""
 _SMALL: Final = 16 * 1024
 """The largest data segment that the fast path waits for. Partial data is copied again each time more arrives."""
 _COMMAND: Final = 0x01
@@ -35,7 +35,7 @@ _WRITES: Final = 0xA0  # final, write
 
 
 class Core(Protocol):
-    """The array's core. A change of `revision` invalidates every fast path."""
+    """The array's I/O-free state machine (core). A change of `revision` invalidates every fast path."""
 
     revision: int
 

@@ -33,7 +33,7 @@ from .fast_path import FastPath
 from .interface import LoginStatus, Opened
 
 MAX_PORTALS: Final = 255
-"""A portal group tag has 16 bits: 8 for the portal and 8 for the target."""
+"""The maximum number of portals, and of targets. A 16-bit portal group tag has 8 bits for each of the two."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -63,17 +63,17 @@ class IscsiTarget:
 LOGIN_TIMEOUT_S: Final = 15.0
 """A connection is closed if it has not logged in within this time."""
 MAX_CONNECTIONS: Final = 4_096
-"""The limit is also capped at half of the file descriptors; the array needs the rest for its LUNs and journal."""
+"""The connection limit. At most half of the file descriptors are used; the LUNs and the journal need the rest."""
 _NAME_PREFIXES: Final = ("iqn.", "eui.", "naa.")
 """The prefixes of initiator names (RFC 7143 4.2.7)."""
 CLOSE_TIMEOUT_S: Final = 5.0
 """How long a closing connection may take to send its remaining data."""
 MAX_UNREAD: Final = 64 * 1024
-"""Reading pauses while more bytes than this await processing. A full command window is 6 KiB."""
+"""Reading pauses while more than this many bytes await processing. A full command window takes 6 KiB."""
 SINGLE_RESPONSE_BUFFERS: Final = 2
 """A single response consists of two buffers: header and data."""
 MAX_UNSENT: Final = 16 * 1024 * 1024
-"""Reading pauses while more bytes than this are waiting to be sent."""
+"""Reading pauses while more than this many bytes are waiting to be sent."""
 
 
 def address_text(host: str, port: int) -> str:
@@ -281,7 +281,7 @@ class TcpConnection(asyncio.Protocol):
 
     @property
     def busy(self) -> bool:
-        """True for a normal session. Discovery sessions and unfinished logins may be closed to make room."""
+        """True for a normal session. Only discovery sessions and unfinished logins may be closed to make room."""
         return isinstance(self.connection.session, Session)
 
     def evict(self) -> None:
@@ -317,7 +317,7 @@ class TcpConnection(asyncio.Protocol):
             self._apply_flow_control()
 
     def _write_directly(self, out: list[bytes | memoryview], transport: asyncio.Transport) -> bool:
-        """Write a response directly to the socket. Return False if it has to go through the transport's buffer."""
+        """Write a response directly to the socket. Return False if the response must use the transport's buffer."""
         if transport.get_write_buffer_size():
             return False
         try:

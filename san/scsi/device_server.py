@@ -185,7 +185,7 @@ class DeviceServer:
 
 
 _SELECTOR_BYTE: Final = 2
-"""The CDB byte that selects the page or report. Sense data points to it when the selection is not supported."""
+"""The CDB byte that selects the page or report. Sense data points to this byte if the selection is unsupported."""
 
 
 def _failed(result: Result, field: int = 0) -> ScsiResponse:

@@ -17,7 +17,7 @@ from san.core import sense
 MAX_UNITS: Final = 4
 MAX_SEGMENTS: Final = 8
 MAX_SEGMENT_BLOCKS: Final = 8_192
-"""4 MiB per segment, so one command moves up to 32 MiB and delays other commands by tens of milliseconds."""
+"""4 MiB per segment, so one command copies up to 32 MiB and delays other commands by tens of milliseconds."""
 OPCODE, RESULTS = 0x83, 0x84
 ACTIONS: Final = {OPCODE: (0x00,), RESULTS: (0x00, 0x03)}
 """The opcodes and service actions listed in the Third-party Copy VPD page."""
@@ -59,7 +59,7 @@ class Copier:
         self._done: dict[int, tuple[int, int]] = {}
 
     def copy(self, data: bytes, units: Mapping[bytes, LunId]) -> Result | None:
-        """Execute a parameter list. Return None on success. `units` maps NAA identifiers to the visible LUNs."""
+        """Run the copy described by `data`. Return None on success. `units` maps NAA identifiers to visible LUNs."""
         if not data:
             return None
         if len(data) < _HEAD.size:
@@ -95,7 +95,7 @@ class Copier:
         return None if wrote.status is Status.GOOD else _copy_failure(wrote)
 
     def _execute(self, lun: LunId, command: DeviceCommand) -> Result:
-        """Execute a command, retrying once after the unit attention that a new session gets on first use of a unit."""
+        """Execute a command. Retry once after a unit attention, which a new session gets when it first uses a unit."""
         result = self._perform(lun, command)
         return self._perform(lun, command) if result.sense in _NEW_SESSION else result
 

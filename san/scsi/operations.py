@@ -1,7 +1,7 @@
 """Decodes every supported CDB (SPC-4, SBC-3) into a typed command for `san/core`.
 
 One table drives dispatch, the check of reserved bits and REPORT SUPPORTED OPERATION CODES. Invalid input never raises
-an exception; it is returned as a `Result` with sense data.
+an exception; the error is returned as a `Result` with sense data.
 """
 
 from __future__ import annotations
@@ -52,7 +52,7 @@ _WITH_ISID: Final = 0x40
 
 
 def port_of(isid: bytes, group: int) -> PathName:
-    """Return the port name for an ISID and target portal group. With the initiator name, it identifies a nexus."""
+    """Return the port name for an ISID and target portal group. This name and the initiator name identify a nexus."""
     return PathName(f"{isid.hex()},{group}")
 
 
@@ -288,7 +288,7 @@ def _write_atomic(cdb: bytes, data: Data) -> Decoded:
 
 
 def _write_verify(unpack: struct.Struct) -> Decode:
-    """Return a decoder for WRITE AND VERIFY. It runs as a write with FUA, as there is no second copy to compare."""
+    """Return a decoder for WRITE AND VERIFY, which runs as a FUA write because there is no second copy to compare."""
 
     def decode(cdb: bytes, data: Data) -> Decoded:
         lba, blocks = _extent(unpack, cdb)

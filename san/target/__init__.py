@@ -1,1 +1,1 @@
-"""The shell around the array's core: driver, backing store, command journal, counters and injected faults."""
+"""The I/O layer around the array's state machine: driver, backing store, command journal, counters and faults."""

@@ -1,7 +1,7 @@
 """The array's data directory: one sparse file per LUN, and reservations in a SQLite database.
 
 Operations are applied in the order in which the core issued them. `commit` makes them durable, and `driver` sends no
-response before that. The array refuses to open a damaged or inconsistent directory.
+response until then. The array refuses to open a damaged or inconsistent directory.
 
     <directory>/array.sqlite    one row per LUN: its `LunImage` with a checksum (WAL, one connection)
     <directory>/lun-<n>.blocks  the 512-byte blocks of LUN n; never shorter than the size in its image
@@ -250,7 +250,7 @@ class Media:
         end = self.images[lun].blocks * BLOCK_BYTES
         try:
             data = os.lseek(file, at, os.SEEK_DATA)
-        except OSError as error:  # ENXIO: only a hole follows. After any other error, assume data.
+        except OSError as error:  # ENXIO: the rest is a hole. After any other error, assume data.
             return (end - at) // BLOCK_BYTES, error.errno != errno.ENXIO
         if data > at:
             return max(1, (min(data, end) - at) // BLOCK_BYTES), False
@@ -318,7 +318,7 @@ class Media:
 
 
 def _has_data(path: Path) -> bool:
-    """Return False only if no block of a sparse file was ever written."""
+    """Return True unless it is certain that no block of a sparse file was ever written."""
     with path.open("rb") as file:
         try:
             os.lseek(file.fileno(), 0, os.SEEK_DATA)

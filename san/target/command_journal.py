@@ -1,8 +1,8 @@
 """The array's command journal: the sender, registered key and status of each command.
 
 The journal is append-only. Rows reach the kernel before the matching responses are sent, so killing the array loses no
-row for a command that an initiator saw complete. Rows are not flushed to the device, so a machine crash can lose the
-newest rows, and not necessarily in order. After a reboot the journal is therefore truncated at the first damaged row.
+row for a command that an initiator saw complete. Rows are not flushed to the device, so a machine crash can lose any
+of the newest rows, leaving gaps. After a reboot, the journal is therefore truncated at the first damaged row.
 If there was no reboot, a damaged row is an error.
 
     <directory>/journal.0  the current file: records of length, checksum, row
@@ -44,7 +44,7 @@ _SUM: Final = 0xFFFF_FFFF
 
 
 class RowTemplate:
-    """The serialized part shared by similar rows, and a packer that writes such a row in place."""
+    """The serialized fields that similar rows share, and a function that writes such a row directly into the file."""
 
     def __init__(self, common: bytes) -> None:
         row = _ROW.size + len(common)
@@ -151,7 +151,7 @@ class Journal:
                 self._waiting.remove(waiter)
 
     def read(self, sequence: int, limit: int) -> list[san_pb2.SanJournalRow]:
-        """Return up to `limit` rows, starting at `sequence` or, if that row was rotated out, at the oldest one."""
+        """Return up to `limit` rows, starting at row `sequence`, or at the oldest row if that one was rotated out."""
         rows: list[san_pb2.SanJournalRow] = []
         for file in (self._older, self._current):
             if len(rows) < limit and sequence < file.first + file.records:

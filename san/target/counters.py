@@ -1,7 +1,7 @@
 """Monotonic command counters per session and LUN.
 
 A LUN's totals include sessions that have ended. Over iSCSI only one batch in `TIMING_INTERVAL` is timed, and its
-duration is applied to all commands since the previous timed batch. This saves clock reads while the histogram still
+duration is applied to all commands since the previous timed batch. This reduces clock reads, and the histogram still
 counts every command.
 """
 

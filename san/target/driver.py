@@ -1,10 +1,10 @@
-"""The array's driver: passes events to the core one at a time and performs the effects in order.
+"""The array's driver: passes events to the I/O-free state machine (core) one at a time, and performs its effects.
 
-Events are queued in one inbox, which is drained once per turn of the event loop. The turn's changes are committed
-together at its end, and only then are its responses sent. As a result, `SaveImage` acts as a barrier. iSCSI sessions
+Events are queued in one inbox, which is drained once per turn of the event loop. All changes are committed at
+the end of the turn, and only then are the responses sent. As a result, `SaveImage` acts as a barrier. iSCSI sessions
 bypass the inbox: they call `execute` and must call `commit` before responding.
 
-A backing store failure ends the process, because after a failed flush acknowledged data may have been lost.
+A backing store failure ends the process, because a failed flush may have lost acknowledged data.
 """
 
 from __future__ import annotations
@@ -78,7 +78,7 @@ class Session:
         self._drained.set()
 
     def take_command(self) -> bool:
-        """Count a new command. Return False if too many are outstanding."""
+        """Count a new command as outstanding. Return False if too many commands are already outstanding."""
         self._outstanding += 1
         return self._outstanding <= MAX_OUTSTANDING_COMMANDS
 
@@ -120,7 +120,7 @@ class Session:
         return batch
 
     def end(self, reason: str) -> None:
-        """Stop sending. Only the first reason is kept."""
+        """End the session and stop sending responses. If this is called again, the first reason is kept."""
         if self.ended is None:
             self.ended = reason
             self._outbox.clear()
@@ -218,7 +218,7 @@ class Target:
             self._core.handle(self._now(), Logout(number))
 
     def execute(self, number: int, lun: LunId, command: DeviceCommand) -> Result:
-        """Execute a command for a `log_in` session. The result must not leave the process before `commit`."""
+        """Execute a command for a session started by `log_in`. Call `commit` before sending the result."""
         now = self._now()
         self._result = _BUSY
         try:
@@ -236,14 +236,14 @@ class Target:
         return self._media.direct
 
     def fast_path(self, number: int, lun: LunId) -> FastPath | None:
-        """Return the fast path for a `log_in` session, or None if every command must go through `execute`."""
+        """Return the fast path for a session started by `log_in`, or None if every command must use `execute`."""
         permit = self._core.permit(number, lun) if self._media.direct else None
         if permit is None:
             return None
         return FastPath(self._core, permit, lun, self._media, self._journal, self.counters.of(number, lun))
 
     def reset(self, number: int, lun: LunId | None) -> None:
-        """Reset one LUN, or all LUNs visible to a `log_in` session."""
+        """Reset one LUN, or all LUNs that are visible to a session started by `log_in`."""
         self._core.handle(self._now(), ResetUnit(number, lun))
 
     def commit(self) -> bool:

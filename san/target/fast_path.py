@@ -1,4 +1,4 @@
-"""Executes plain reads and writes directly, under a permit from the core.
+"""Executes plain reads and writes directly, under a permit from the array's state machine (core).
 
 A fast path is invalid once its `revision` differs from the core's, and the caller must then request a new one. As on
 the normal path, writes are durable after the target's next `commit`.

@@ -34,14 +34,14 @@ class Faults:
         return bool(self._faults)
 
     def put(self, initiator: str, port: str, fault: Fault) -> bool:
-        """Set or replace the fault for these names. Return False if too many faults are active."""
+        """Set or replace the fault for an initiator and port. Return False if too many faults are active."""
         if (initiator, port) not in self._faults and len(self._faults) >= MAX_FAULTS:
             return False
         self._faults[initiator, port] = fault
         return True
 
     def clear(self, initiator: str, port: str) -> None:
-        """Remove the fault set for exactly these names, or all faults if both are empty."""
+        """Remove the fault for exactly this initiator and port, or all faults if both names are empty."""
         if not initiator and not port:
             self._faults.clear()
         self._faults.pop((initiator, port), None)
