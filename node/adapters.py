@@ -1,7 +1,7 @@
 """Connects the driver to the buses, peers, array, VMs and resources.
 
-Executes the core's effects and turns I/O into events, without making decisions. Events that may be dropped go to the
-driver through `offer`, all others through `post`.
+The adapters execute the core's effects and turn I/O into events, without making decisions. Events that may be dropped
+go to the driver through `offer`; all others go through `post`.
 """
 
 from __future__ import annotations
@@ -232,7 +232,7 @@ class Adapters:
             self.vms.use_path(effect.group, effect.generation, effect.path)
 
     def stop_vm(self, effect: fx.StopVm) -> None:
-        """Save a VM, shut it down or power it off."""
+        """Save, shut down or power off a VM."""
         if effect.saving_us:
             self.vms.save(effect.group, effect.generation, effect.reason, effect.saving_us)
         else:

@@ -259,7 +259,7 @@ def _reason(problem: ProblemView | None) -> str:
 
 
 def _retry_ms(problem: ProblemView | None) -> int | None:
-    """Return the time until the next retry, rounded up. 0 means as soon as the problem clears."""
+    """Return the time until the next retry, rounded up, or 0 if the retry happens as soon as the problem clears."""
     return None if problem is None or problem.retry_us is None else -(-problem.retry_us // US_PER_MS)
 
 

@@ -1,4 +1,4 @@
-"""Drives a node's core: feeds it events one at a time and executes its effects in order.
+"""Drives a node's I/O-free state machine (core): feeds it events one at a time and executes its effects in order.
 
 - A Save is durable before any later effect is executed.
 - Each turn handles a bounded number of queued events and commits all their saves together, at the position of the first
@@ -37,12 +37,12 @@ from .timers import Timer, Timers
 MAX_INBOX: Final = 20_000
 """The inbox size above which heartbeats and peer messages are dropped: about a minute of traffic from 16 nodes."""
 EVENTS_PER_TURN: Final = 64
-"""Limits a turn so that sockets are served and saves are committed regularly."""
+"""Limits the events handled in one turn, so that sockets are served and saves are committed regularly."""
 STALL_US: Final = 200_000
 """A timer this late, or a gap this long within a turn, indicates a stalled process (SIGSTOP, machine suspend)."""
 WAKE_TURNS: Final = 20
 WAKE_S: Final = 0.001
-"""After a stall, the driver yields this many times, for this long, so that other tasks run first.
+"""After a stall, the driver sleeps WAKE_TURNS times for WAKE_S seconds, so that other tasks run first.
 
 A real VM is a separate process and does not wait for the cluster service to check its lease. Only the array's
 reservation keeps the VM's late writes off the disk.

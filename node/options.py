@@ -135,7 +135,7 @@ def build_parser() -> argparse.ArgumentParser:
     add("--advertise", metavar="HOST", help="host at which others reach this node and its VMs (default: --guest-bind)")
     text = "program to run in a VM (repeatable); use the same file on every node"
     add("--program", type=parse_program, action="append", default=[], metavar="VM=FILE", help=text)
-    text = "run as a guest node and save state to the VM's journal service at URL (default: $HVC_DISK)"
+    text = "run as a guest node and save its state to the VM's journal service at URL (default: $HVC_DISK)"
     add("--system-disk", nargs="?", const="", metavar="URL", help=text)
     add("--allow-chaos", action="store_true", help="enable the fault injection service")
     add(

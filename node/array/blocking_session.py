@@ -18,7 +18,7 @@ from node.iscsi.login import LoginOptions
 from .path import COMMAND_TIMEOUT_S
 
 LOGIN_S: Final = 10.0
-"""Longer than a node's login timeout: a program has only one path, so giving up early gains nothing."""
+"""Longer than a node's login timeout, because a program has no other path to fall back on."""
 
 LOGOUT_S: Final = 0.5
 """If the logout times out, the array ends the session when the connection closes."""
@@ -97,7 +97,7 @@ class DiskSession:
             self._socket.shutdown(socket.SHUT_RDWR)
 
     def _exchange(self) -> None:
-        """Send pending output and receive once. Raises OSError."""
+        """Send pending output, then read from the socket once. Raises OSError."""
         out, self._connection.out = self._connection.out, []
         if out:
             self._socket.sendall(b"".join(out))

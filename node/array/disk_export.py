@@ -47,7 +47,7 @@ class OwnedDisk:
 
 
 def admit(session: DiskSession, claim: OwnedDisk) -> bool:
-    """Register the session's nexus. Return False if the node no longer holds the disk. Blocks.
+    """Register the session's nexus. Return False if the node no longer holds the disk. This call blocks.
 
     If the disk is preempted at any point during the call, no registration is left behind.
     """
@@ -58,13 +58,13 @@ def admit(session: DiskSession, claim: OwnedDisk) -> bool:
 
 
 def register_port(config: PathConfig, isid: bytes, claim: OwnedDisk) -> bool:
-    """Register the initiator port `isid` for a program. Blocks; raises CannotLogIn."""
+    """Register the initiator port `isid` for a program. This call blocks and may raise CannotLogIn."""
     with contextlib.closing(_open_session(config, isid)) as session:
         return admit(session, claim)
 
 
 def unregister_port(config: PathConfig, isid: bytes, claim: OwnedDisk) -> None:
-    """Unregister a program's port. Blocks. If this fails, the next owner removes the registration."""
+    """Unregister a program's port (blocking). If this fails, the disk's next owner removes the registration."""
     with contextlib.suppress(CannotLogIn), contextlib.closing(_open_session(config, isid)) as session:
         _run_steps(_unregister(claim), session)
 
@@ -153,7 +153,7 @@ class _Export:
         self._listening = asyncio.get_running_loop().create_task(self._listen(), name=f"disk {claim.lun} for programs")
 
     def end(self) -> None:
-        """Drop all connections. Their registrations are removed along with the key."""
+        """Drop all connections. Their registrations remain until the node's key is removed from the disk."""
         self._ended = True
         self._listening.cancel()
         self._socket.close()
@@ -234,7 +234,7 @@ async def _read_login(reader: asyncio.StreamReader, name: str) -> RewrittenLogin
 
 
 async def _forward(reader: asyncio.StreamReader, writer: asyncio.StreamWriter, lost: Callable[[], bool]) -> None:
-    """Forward bytes until EOF or until the path is cut: a session cannot continue after lost bytes."""
+    """Forward bytes until EOF or until the path is cut, because a session cannot continue once bytes are lost."""
     with contextlib.suppress(OSError):
         while (data := await reader.read(CHUNK)) and not lost():
             writer.write(data)

@@ -38,7 +38,7 @@ class GrpcPath(Path):
                 port=port_name(name, config.vm_run),
             )
         )
-        self._queue: deque[tuple[int, LunId, Command, float]] = deque()  # the float is the send time; 0.0: now
+        self._queue: deque[tuple[int, LunId, Command, float]] = deque()  # the float is the send time (0.0 means now)
         self._queued = asyncio.Event()
 
     def _enqueue(self, tag: int, lun: LunId, command: Command, send_at: float) -> None:

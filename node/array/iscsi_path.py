@@ -164,7 +164,7 @@ class _Stream(asyncio.Protocol):
         self._mark_ended()
 
     def flush_soon(self) -> None:
-        """Flush on the next loop iteration. The array syncs only once for commands that arrive together."""
+        """Flush on the next loop iteration, so that commands arrive together and the array syncs only once for them."""
         if not self._receiving and not self._flushing:
             self._flushing = True
             asyncio.get_running_loop().call_soon(self.flush)

@@ -139,7 +139,7 @@ class Path(ABC):
         return replace(row, nexus=Nexus(row.nexus.initiator, path))
 
     def _check_deadlines(self) -> None:
-        """Check the oldest command. All commands have the same timeout, so one timer is enough."""
+        """Check the oldest command for a timeout. All commands have the same timeout, so one timer is enough."""
         self._watch = None
         oldest = next(iter(self._outstanding.values()), None)
         if oldest is None:
@@ -166,7 +166,7 @@ class Path(ABC):
             self._on_path(self._name, up)
 
     def _log_refusal(self, reason: str) -> None:
-        """Log each new reason for a refused login once. An empty reason means that the login succeeded."""
+        """Log why a login was refused, unless the reason is unchanged. An empty reason means a successful login."""
         if reason != self._last_refusal:
             self._last_refusal = reason
             if reason:

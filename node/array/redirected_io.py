@@ -1,7 +1,7 @@
 """The serving side of redirected I/O: forwards peers' SCSI traffic over one of this node's paths.
 
-Only nodes of this cluster are accepted, under their own initiator name, and only while a local path is up. The array
-enforces reservations. When either side of a stream ends, the other is closed.
+A peer must belong to this cluster and use its own initiator name, and is accepted only while a local path is up. The
+array enforces reservations. When either side of a stream ends, the other is closed.
 
 Over gRPC, messages are forwarded unparsed. If the local path is iSCSI, each peer stream becomes an iSCSI session with
 the peer's name and this node's relay port (`relay_over_iscsi`). Commands that are outstanding when the session ends get
@@ -85,7 +85,7 @@ async def _pump(
             respond = _responder(encoded.tag, responses)
             if isinstance(command, Result):
                 respond(command)
-            # nodes never send these, and not all transports support them
+            # nodes never send these commands, and not all transports support them
             elif isinstance(command, GetLbaStatus | Unmap):
                 respond(scsi_codec.INVALID_OPCODE)
             else:

@@ -44,7 +44,7 @@ class Isolation:
         return resiliency_us(self._properties, own_ms) - (now - since)
 
     def longest_us(self, now: Instant) -> int:
-        """Return the longest time that any running VM may continue without quorum; 0 or less if none may."""
+        """Return how much longer any VM may run without quorum. The result is 0 or less if no VM has time left."""
         since = self.since if self.since is not None else now
         runs = [run for run in self._groups.runs.values() if run.phase not in (Phase.WAITING, Phase.ARBITRATING)]
         return max((self._remaining_us(now, since, run) for run in runs), default=0)

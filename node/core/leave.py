@@ -63,7 +63,7 @@ class Leaving:
         self._stuck_since: Instant | None = None
         self.ticket: int | None = None  # the ticket of the pending stop request
         self.ended = False
-        self.host = False  # the host is shutting down, so the node leaves whatever happens to its VMs
+        self.host = False  # the host is shutting down, so the node leaves regardless of what happens to its VMs
         self.alone = False  # the node leaves without the cluster's agreement
         self.rules: Callable[[], str] = lambda: ""  # describes the affinity rules that pin its groups here
         self.can_leave: Callable[[], bool] = lambda: True  # whether another node could take any of its groups
@@ -105,7 +105,7 @@ class Leaving:
         self._out.fact(FactKind.NODE_LEAVING, "an operator is stopping it; its groups move first", node=self._me)
 
     def shut_down(self, now: Instant, ticket: int, limit_us: int) -> None:
-        """Start leaving for a host shutdown. If the cluster needs this node's vote, just take its VMs offline."""
+        """Start leaving for a host shutdown. If the cluster needs this node's vote, only take the VMs offline."""
         refusal = self.refusal(self._me)
         self.host = True
         self.ticket = ticket
@@ -244,7 +244,7 @@ class Leaving:
         return self._settings.now.dynamic_quorum and state.votes and not kept
 
     def _yield(self) -> None:
-        """Restart because a partition with a higher force epoch exists and overrides this node's state."""
+        """Restart the service because another partition has a higher force epoch, which overrides this node's state."""
         epoch = format_epoch(epoch_of(self._state.term))
         kind = FactKind.QUORUM_YIELDED if self._replica.member else FactKind.TERM_SEEN
         reason = (

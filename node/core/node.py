@@ -1,7 +1,7 @@
 """`NodeCore`, the cluster service of one node.
 
-It dispatches each event to a component, which makes the decisions. It then commits, applies, plans and replicates until
-nothing changes, and finally leaves the cluster if it has to.
+Each event is dispatched to a component, which makes the decisions. `NodeCore` then commits, applies, plans
+and replicates until nothing changes, and finally leaves the cluster if it has to.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class NodeCore(Parts):
         was_frozen = now - self.out.now > STALL_DELAYS * self.timing.delay
         self.out.now = now
         if was_frozen and self.quorum.held:
-            self._check_quorum(now)  # check first, so that we do not act on stale quorum, such as by resuming a VM
+            self._check_quorum(now)  # check first, so that we never resume a VM after quorum has been lost
             self._settle(now)
             if self.leaving.ended:
                 return self.out.take()
@@ -125,7 +125,7 @@ class NodeCore(Parts):
         return self.start.after(self.joined)
 
     def view(self, now: Instant, *, brief: bool = False) -> View:
-        """Return a snapshot of this node's state. If `brief` is set, include only the groups that it owns."""
+        """Return a snapshot of this node's state. If `brief` is set, include only the groups that this node owns."""
         return view_of(self, now, brief=brief)
 
     # Events
@@ -183,7 +183,7 @@ class NodeCore(Parts):
     def _steps_down(self, term: int, sender: NodeId) -> bool:
         """Yield to a peer in a higher force epoch, which ends this incarnation. Return False if the peer is ignored.
 
-        Early Windows Server versions lack force quorum resiliency: there, a member keeps running until it is restarted.
+        In early Windows Server versions, which lack force quorum resiliency, a member runs on until it is restarted.
         """
         bound = self.replica.member and self.start is not Start.PREVENTED
         if bound and not self.definition.properties.force_quorum_resiliency:
@@ -265,7 +265,7 @@ class NodeCore(Parts):
     def _path(self, now: Instant, event: ev.PathChanged) -> None:
         redirected = is_redirected(event.path)
         if redirected and not self.redirection.changed(event.path, event.up):
-            return  # the path has been closed since
+            return  # the path was closed in the meantime
         had = bool(self.paths())
         if not redirected:
             self.up_paths[event.path] = event.up
@@ -365,7 +365,8 @@ class NodeCore(Parts):
                 self._campaign_again(now)
             limit = self.timing.detection
             stalled = self.replication.stalled(now, limit) and not self.replication.quorum_replied_within(now, limit)
-            if stalled and self.election.needs_no_witness():  # otherwise no other leader could do better
+            # if the witness is needed, no other leader could do better
+            if stalled and self.election.needs_no_witness():
                 state.resign(f"followers send heartbeats but have not acknowledged the entries after {state.commit}")
         if self.leaving.give_up(now):
             self.node_status.leaving = False
@@ -487,7 +488,7 @@ class NodeCore(Parts):
             self._give_back_witness(now)
 
     def _give_back_witness(self, now: Instant) -> None:
-        """Release the witness, because the leader needs it and cannot acquire it while we defend it."""
+        """Release the witness, because the leader needs it and cannot acquire it while this node defends it."""
         if self.witness is not None and self.witness.hold is HoldState.HELD:
             self.witness.release(now)
 
@@ -604,8 +605,8 @@ class NodeCore(Parts):
 def _gave_up(old: msg.Heartbeat | None, beat: msg.Heartbeat, term: int) -> bool:
     """Return True if `beat` shows that its sender is no longer the leader of `term`.
 
-    The heartbeats that it sent as a candidate look the same and may arrive late. Within the same term, the result is
-    therefore True only if its previous heartbeat claimed leadership.
+    The heartbeats that the sender sent as a candidate look the same and may arrive late. Within the same term, the
+    result is therefore True only if the sender's previous heartbeat claimed leadership.
     """
     led = old is not None and old.leader == old.node and old.term == term
     return beat.term > term or (beat.term == term and led)

@@ -180,9 +180,9 @@ class Parts:
 
     def may_campaign(self) -> bool:
         """Return True if this node is currently allowed to campaign.
-        A stopping node defers to any successor that can win. A node started with prevented quorum must join the cluster
+        A stopping node defers to any successor that can win. A node started with -PreventQuorum must join the cluster
         first. An evicted node campaigns only while it may still have a vote, because the other nodes may need its log.
-        In Disk Only mode they never need it.
+        In Disk Only mode they never need that log.
         """
         state, log = self.state, self.state.log
         may_vote = bool(log.configuration.voters) and log.configuration_at(state.commit).has(self.me, state.store)
@@ -193,7 +193,7 @@ class Parts:
         return self.may_vote()
 
     def is_evicted(self) -> bool:
-        """Return True if the whole log shows this node as evicted.
+        """Return True if this node is evicted according to the whole log, including entries not yet applied.
 
         The applied database is not enough, because after a restart it reflects only the snapshot.
         """
@@ -203,5 +203,5 @@ class Parts:
         return evicted(self.me, log.snapshot.database, log.entries_from(log.snapshot_index + 1, log.length))
 
     def may_vote(self) -> bool:
-        """Return False if this node was started with prevented quorum and has not joined yet."""
+        """Return False if this node was started with -PreventQuorum and has not joined yet."""
         return self.start is not Start.PREVENTED or self.joined

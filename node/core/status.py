@@ -76,7 +76,7 @@ def service_of(core: Parts, now: Instant) -> ServiceState:
 
 
 def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
-    """Return a snapshot of the node's state. If `brief` is set, include only the groups that it owns."""
+    """Return a snapshot of the node's state. If `brief` is set, include only the groups that the node owns."""
     state = core.state
     configuration = state.log.configuration
     voting = {voter.node for voter in configuration.voters}

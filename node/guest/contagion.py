@@ -52,7 +52,7 @@ class Contagion:
         await asyncio.gather(*(self._infect_on(vm, address) for address in self._peers.values()))
 
     async def _infect_on(self, vm: str, address: tuple[str, int]) -> None:
-        """Ask one peer to infect the VM. It refuses unless it runs the VM and has the Chaos service enabled."""
+        """Ask one peer to infect the VM. The peer refuses unless it runs the VM and has the Chaos service enabled."""
         channel = channels.channel(*address)
         try:
             call = chaos_pb2_grpc.ChaosStub(channel).BreakVm

@@ -34,7 +34,7 @@ from runtime.process.http_server import HttpConnection
 from .forwarder import Forwarder
 
 MAX_CONNECTIONS: Final = 256
-"""The connection limit per VM. All VMs of a node together may use at most half of the node's file descriptors."""
+"""The connection limit per VM. Together, a node's VMs may use at most half of its file descriptors."""
 
 BACKLOG: Final = 128  # connections that the kernel queues while the loop is busy with a failover
 BODY_TIMEOUT_S: Final = 10.0  # a client that takes longer to send 400 bytes is stuck

@@ -1,18 +1,19 @@
 """Runs a VM's program: one process, with its descendants, that runs alongside the VM's journal.
 
 The program starts once the VM's boot record is on disk, and is killed when the VM stops. If it exits by itself, the VM
-has crashed. The program stays in the node's session, so faults that hit the host also hit the program. A marker in the
-environment identifies all its descendants.
+has crashed. The program stays in the node's Unix session, so faults that hit the host also hit the program. A marker in
+the environment identifies all its descendants.
 
 The program's environment contains:
 
 - HVC_VM and HVC_GENERATION: the VM's name and fencing token.
 - HVC_DISK: the URL of the VM's journal service.
 - HVC_LUN: the `iscsi://` URL of its LUN, or "" on a shared volume.
-- HVC_READY_FD: the descriptor for its ready line (`runtime/process/ready.py`). Clients are sent to the first port.
+- HVC_READY_FD: the descriptor for its ready line (`runtime/process/ready.py`). Clients use the first port listed.
 
-A guest node survives a live migration; `MigratableProgram` is the host's side of its `worker` process. The source host
-releases the frozen program. The destination host adopts it, or starts a new one if it no longer exists.
+A guest node survives a live migration because it runs under a `worker` process, which the host controls through
+`MigratableProgram`. The source host releases the frozen program. The destination host adopts that program, or starts a
+new one if it no longer exists.
 """
 
 from __future__ import annotations
@@ -38,12 +39,12 @@ from runtime.process import parent, python_child, ready
 READY_TIMEOUT_S: Final = 60.0
 """Startup timeout. A guest node needs a second; a real operating system under software emulation needs far longer."""
 KILL_TIMEOUT_S: Final = 5.0
-"""Time to wait after SIGKILL. It normally takes milliseconds, but longer in an uninterruptible system call."""
+"""Time to wait after SIGKILL. A process normally exits in milliseconds, unless it is in an uninterruptible call."""
 SHUTDOWN_TIMEOUT_S: Final = 30.0
 """Time to wait after SIGTERM, long enough for a guest node to leave its cluster."""
 MARKER_VARIABLE: Final = "HVC_LIFE"
 OFFER: Final = b"\n"
-"""A worker sends this to the next host once the previous host has released it. The next host then identifies itself."""
+"""A worker sends this to the next host once the program has been released. That host then identifies itself."""
 DRIVERS: Final = ("node", "process", "qemu")
 
 
@@ -92,7 +93,10 @@ def load(path: Path) -> ProgramFile:
 
 
 class Program:
-    """The program of one VM instance. `started` gets its port and `ended` its exit reason; `end` disables both."""
+    """The program of one VM instance.
+
+    The `started` callback receives the program's port, and `ended` receives its exit reason. `end` disables both.
+    """
 
     def __init__(
         self,
@@ -253,7 +257,7 @@ class WatchedProcess:
 
 
 RELEASE_TIMEOUT_S: Final = 5.0
-"""Time to wait for the source host to release a program. It takes milliseconds, unless that host is frozen."""
+"""Time to wait for the source host to release a program. Releasing takes milliseconds, unless that host is frozen."""
 
 
 class MigratableProgram(Program):

@@ -1,15 +1,15 @@
 """`hvc --module node.guest.worker`: the worker process of a VM whose program can migrate between hosts.
 
 The program belongs to one host at a time. It is frozen while that host is stopped, and killed with its descendants when
-that host dies. It outlives a host only if the host releases it and another adopts it within ADOPTION_TIMEOUT_S. It then
-keeps its memory, its port and its disk URL, which now leads to the new host.
+that host dies. It outlives a host only if the host releases it and another host adopts it within ADOPTION_TIMEOUT_S. An
+adopted program keeps its memory, its port and its disk URL. Requests to that URL then go to the new host.
 
-Host and worker exchange JSON lines:
+The host and the worker exchange JSON lines:
 
 - The host sends {"host": PID, "disk": "HOST:PORT", "name": ...}, and later {"do": "leave"} to stop the program or
   {"do": "free"} to release it.
-- The worker sends {"port": N, "mark": ...} when the program is ready, and {"ended": ...} when it exits.
-- Every host except the first must wait for OFFER before sending. A host that has given up sends nothing.
+- The worker sends {"port": N, "mark": ...} when the program is ready, and {"ended": ...} when the program exits.
+- Every host except the first must wait for OFFER before sending. A host that times out waiting for it sends nothing.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ from .program import MARKER_VARIABLE, OFFER, READY_TIMEOUT_S, ProgramFile, Watch
 ADOPTION_TIMEOUT_S: Final = 30.0
 """How long to wait for adoption. A destination host either adopts the program within milliseconds or never does."""
 POLL_INTERVAL_S: Final = 0.02
-"""Interval for polling the host, because a process is not notified when another is stopped.
+"""How often to poll the host. Polling is needed because a process is not notified when another is stopped.
 
 Writes that the VM makes in the meantime are late, and are fenced like any other late write.
 """
@@ -101,12 +101,12 @@ class Worker:
         return self._program
 
     async def _serve_host(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
-        """Serve one host until it releases the program. The next host waits on the lock."""
+        """Serve one host until that host releases the program. Meanwhile, the next host waits on the lock."""
         async with self._host_lock:
             if self._owned.is_set():
                 writer.write(OFFER)
             hello = await _read_message(reader)
-            if not hello:  # the host gave up waiting
+            if not hello:  # the host stopped waiting for OFFER
                 writer.close()
                 return
             if self._free is not None:

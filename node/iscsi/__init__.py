@@ -1,1 +1,1 @@
-"""The node's iSCSI initiator: login, connections and CDB encoding. No sockets."""
+"""The node's iSCSI initiator: login, connections and CDB encoding. This package does no I/O."""

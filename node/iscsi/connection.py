@@ -100,7 +100,7 @@ class Connection:
         self._send(self._short(Opcode.LOGOUT, _IMMEDIATE, _NO_LUN, 0, 0), b"")
 
     def receive(self, chunk: bytes, *, lost: bool = False) -> None:
-        """Process incoming bytes. If `lost` is set, responses after login update sequence numbers but are discarded."""
+        """Process incoming bytes. If `lost` is set, discard responses after login, but update the sequence numbers."""
         if self.closing:
             return
         try:
@@ -224,7 +224,7 @@ class Connection:
 
     @staticmethod
     def _gathered(task: PendingCommand, header: bytes) -> bytes:
-        """Return the Data-In of a command whose status came separately, or b"" if it contradicts the residual count."""
+        """Return the Data-In of a command whose status came separately, or b"" if the residual count disagrees."""
         assert task.received is not None, "the caller checked that data was received"
         missing = int.from_bytes(header[44:48], "big") if header[1] & 0x02 else 0
         return bytes(task.received) if len(task.received) + missing == task.request.returns else b""
@@ -242,7 +242,7 @@ class Connection:
             self._send(self._short(Opcode.NOP_OUT, _IMMEDIATE, pdu.header[8:16], NO_TAG, ttt, len(pdu.data)), pdu.data)
 
     def _async_message(self, pdu: Pdu) -> None:
-        """End the session on any event except a SCSI event, which recurs as a unit attention (RFC 7143 11.9.1)."""
+        """End the session on any event except a SCSI event, which is repeated as a unit attention (RFC 7143 11.9.1)."""
         event = pdu.header[36]
         if event == 1:
             self.log_out()
@@ -250,7 +250,7 @@ class Connection:
             self.closing = f"the array is ending the session (async event {event})"
 
     def _reject(self, pdu: Pdu) -> None:
-        """End the session, unless the reason is a data digest error: that command still gets a SCSI response."""
+        """End the session, except after a data digest error, in which case the command still gets a SCSI response."""
         if pdu.header[2] != _BAD_DIGEST:
             self.closing = f"the array rejected a PDU (reason 0x{pdu.header[2]:02x})"
 

@@ -36,7 +36,10 @@ def text_bytes(header: bytes) -> int:
 
 
 def rewrite_login(header: bytes, text: bytes, name: str) -> RewrittenLogin | None:
-    """Replace the InitiatorName in a first login request with `name`. Return None unless it opens a normal session."""
+    """Replace the InitiatorName in a first login request with `name`.
+
+    Return None if the request is malformed or is not for a normal session.
+    """
     assert len(header) == BHS, "the caller must pass exactly one header"
     size = int.from_bytes(header[5:8], "big")
     try:

@@ -1,6 +1,6 @@
 """Publishes a node's state and its VMs' addresses as retained messages.
 
-They are for observers and the virtual switch; nodes never act on them.
+These messages are for observers and the virtual switch; nodes never act on them.
 """
 
 from __future__ import annotations

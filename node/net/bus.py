@@ -31,19 +31,19 @@ from .link_faults import PERFECT, Cuts, Direction, Link
 
 FIRST_BACKOFF_S: Final = 0.05
 MAX_BACKOFF_S: Final = 1.0
-"""The longest retry delay, before `time_scale`. A restarted broker is found within a second."""
+"""The longest retry delay, before `time_scale` is applied. A node reconnects to a restarted broker within a second."""
 MIN_BACKOFF_S: Final = 0.02
 CONNECT_S: Final = 1.0
 """TCP connect timeout. It is short so that a broker that drops packets does not delay the next attempt."""
 RESPONSE_TIMEOUT_S: Final = 2.0
-"""Timeout for CONNACK, SUBACK and the final write. A local broker needs 1 ms, or a few hundred on a busy machine."""
+"""Timeout for CONNACK, SUBACK and the final write. A local broker needs 1 ms, or a few hundred ms when busy."""
 MAX_UNWRITTEN: Final = 128
-"""Limit on messages not yet written to the socket. It exceeds one turn's output but prevents a stale backlog."""
+"""Limit on messages not yet written to the socket: more than one turn produces, but too few to become stale."""
 RECEIVE_BYTES: Final = 64 * 1024
 MAX_READ: Final = 64
 """Limit on additional messages read in one loop iteration."""
 MAX_RETAINED: Final = 2_048
-"""Limit on a node's announcements, for itself and its VMs. A lab has a few hundred at most."""
+"""Limit on a node's announcements, for itself and its VMs. A lab has at most a few hundred of them."""
 
 
 _LIBRARY_LOG: Final = logging.getLogger("hvcluster.bus.library")
@@ -87,7 +87,7 @@ class HeartbeatBus(Protocol):
 
 
 class MqttBus:
-    """A HeartbeatBus on aiomqtt. `scale` is time_scale; `keepalive_s` bounds the time to detect a silent broker."""
+    """A HeartbeatBus on aiomqtt. `scale` is time_scale; `keepalive_s` limits the time to detect a silent broker."""
 
     def __init__(
         self,

@@ -223,7 +223,7 @@ def text(value: str, limit: int = MAX_TEXT) -> str:
 
 
 MAX_ENVELOPE_BYTES: Final = channels.MAX_MESSAGE_BYTES - 64 * 1024
-"""The gRPC message size limit, less space for framing."""
+"""The gRPC message size limit, minus space for framing."""
 MAX_ENTRIES: Final = 8_192
 """Limit on entries per AppendEntries. The smallest entry takes about 30 bytes encoded and 300 in memory."""
 MAX_NAME: Final = 256
@@ -429,7 +429,7 @@ def _migration_from_bytes(data: bytes) -> m.MigrationMessage:
 
 @lru_cache(maxsize=4 * MAX_ENTRIES)
 def _entry_to_proto(entry: m.Entry) -> consensus_pb2.Entry:
-    """Encode an entry. It is cached because the leader sends it to every follower; protobuf copies the result."""
+    """Encode an entry. The result is cached because the leader sends it to every follower; protobuf copies it."""
     return consensus_pb2.Entry(index=entry.index, term=entry.term, command=canonical_json.dump_tagged(entry.command))
 
 

@@ -1,6 +1,6 @@
 """The live migration network: streams VM memory to peers in bounded chunks.
 
-The bytes are filler; only their complete arrival matters. Each stream serves one SendMemory effect, and ends with a
+The bytes are filler; only their complete arrival matters. Each stream serves one SendMemory effect and ends with a
 response, a timeout or a cancellation by the core.
 """
 

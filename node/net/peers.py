@@ -2,7 +2,7 @@
 
 Messages to a peer are sent in order, with one call in flight. Delivery is best effort: a message is dropped if its call
 fails or it waits longer than the call timeout. Replies are separate messages. Messages queued during a call are batched
-into the next one, because a call costs about 0.35 ms of CPU and concurrent calls were no faster.
+into the next one, because a call costs about 0.35 ms of CPU and concurrent calls are no faster.
 
 From the first failed call until one succeeds, messages are also sent over the buses. A node that is reachable only over
 the buses can therefore still lead, follow and own VMs. Heartbeats are not resent, as they already use the buses.
@@ -36,7 +36,7 @@ from .link_faults import PERFECT, Cuts, Direction, Link, Quality
 MIN_DEADLINE_S: Final = 0.1
 """Minimum call timeout, so that a call survives a scheduling delay on a busy machine."""
 MAX_QUEUED: Final = 512
-"""Limit on messages queued per peer. A responsive peer never has more than a burst of one report per group."""
+"""Limit on messages queued per peer. The queue of a responsive peer never exceeds about one report per group."""
 MAX_BATCH_BYTES: Final = MAX_ENVELOPE_BYTES - 1024
 MAX_BATCH: Final = 256
 """Limit on messages per call, so that one peer cannot occupy the receiver for too long."""
@@ -220,7 +220,7 @@ class _PeerQueue:
         return batch
 
     def _log_outcome(self, outcome: CallOutcome, detail: str) -> None:
-        """Log only changes of outcome, because every call to a dead peer fails."""
+        """Log a call's outcome only if it has changed, because every call to a dead peer fails."""
         if outcome is not self._last:
             self._last = outcome
             self._log.debug("messages to peer", peer=self._node, outcome=outcome.value, detail=detail[:200])

@@ -156,7 +156,7 @@ class DirectoryBackend:
         self._pending: asyncio.Future[ShareReply] | None = None
 
     async def call(self, request: ShareRequest, deadline_s: float) -> ShareReply:
-        """Execute a request. Return UNKNOWN if the share is missing or hung, and unreadable data for a foreign file."""
+        """Execute a request. Return UNKNOWN if the share is missing or hung. A foreign file yields unreadable data."""
         loop = asyncio.get_running_loop()
         end = loop.time() + deadline_s
         while self._pending is not None and not self._pending.done():
@@ -246,7 +246,7 @@ class BlobBackend:
             return response.status, response.headers.get("ETag", "")
 
     async def _create_container(self) -> bool:
-        """Create the container in a new account, as Set-ClusterQuorum does. An existing one counts as success."""
+        """Create the container in a new account, as Set-ClusterQuorum does. Succeed if it already exists."""
         async with self._send("PUT", f"{self._container}?restype=container", {}) as response:
             return response.status in (201, 409)
 

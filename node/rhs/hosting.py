@@ -1,6 +1,6 @@
 """Hosts resources inside the monitor. Each has its own thread, so a hung resource does not block the others.
 
-Calls to one resource run in order. TERMINATE runs immediately and cancels the calls before it. Every call gets one
+Calls to one resource run in order. TERMINATE runs immediately and cancels all earlier calls. Every call gets one
 reply, unless its entry point never returns, which the node detects with DeadlockTimeout.
 
 `TYPES` maps Windows Server's resource type names to implementations. Role services are imported when first brought

@@ -1,7 +1,7 @@
 """Block access to a role's disk, through the `iscsi://` URL that the node exports.
 
-Calls block. A command is retried for up to DISK_TIMEOUT_S until the array responds. If another node takes the disk,
-calls fail immediately and permanently.
+All calls are blocking. A command is retried for up to DISK_TIMEOUT_S until the array responds. If another node takes
+the disk, calls fail immediately and permanently.
 """
 
 from __future__ import annotations

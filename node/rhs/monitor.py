@@ -1,7 +1,7 @@
 """The node's side of the resource monitor (RHS): starts the process, sends it calls, and kills it.
 
 There is one monitor at a time. It has its own process group, so killing it also kills everything its resources started.
-Its death is reported once, after it has exited. The next call starts a new monitor.
+The monitor's exit is reported exactly once. The next call starts a new monitor.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ Died = Callable[[str], None]
 
 FAULTS: Final = {"crash-monitor": signal.SIGKILL, "hang-monitor": signal.SIGSTOP}
 _KILL_TIMEOUT_S: Final = 5.0
-"""Time to wait after SIGKILL. It normally takes milliseconds, but longer in an uninterruptible system call."""
+"""Time to wait after SIGKILL. A process normally exits in milliseconds, unless it is in an uninterruptible call."""
 
 
 class Monitor:

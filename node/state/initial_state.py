@@ -1,4 +1,4 @@
-"""Chooses the state that a node starts from: its saved state, a founding state on a new disk, or an empty state.
+"""Chooses the state that a node starts from: its saved state, the state of a new cluster, or an empty state.
 
 A marker file outside the disk is written durably before the first state. A node whose disk was wiped therefore never
 mistakes itself for a new node, and never votes again after forgetting its earlier votes.

@@ -1,7 +1,7 @@
 """Stores a node's saved state in one SQLite file, which a crash or power failure cannot leave half written.
 
-Once `save` returns, the data survives a process crash, and with `power_loss_safe` also a machine crash. A damaged file
-is rejected, never repaired. `node/core` defines what the state means.
+Once `save` returns, the data survives a process crash, and also a machine crash if `power_loss_safe` is set. A damaged
+file is rejected, never repaired. `node/core` defines what the state means.
 """
 
 from __future__ import annotations
@@ -107,7 +107,7 @@ class Store:
     def open(cls, folder: Path, power_loss_safe: bool = True) -> Store:
         """Open an existing store. Raises CorruptState if the file is damaged or has another format.
 
-        With `power_loss_safe`, every save waits for fsync, which also delays the node's heartbeats.
+        If `power_loss_safe` is set, every save waits for fsync, which also delays the node's heartbeats.
         """
         path = folder / FILE_NAME
         if (damage := sqlite_files.find_damage(path, FORMAT)) is not None:

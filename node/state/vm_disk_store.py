@@ -34,7 +34,7 @@ from runtime.process import logs
 from .store import CannotSave, CorruptState
 
 REQUEST_TIMEOUT_S: Final = 3_600.0
-"""Effectively unlimited: an unresponsive disk stops the VM, and this process with it."""
+"""Effectively unlimited, because an unresponsive disk stops the VM, which also ends this process."""
 CONCURRENCY: Final = 8
 """The number of concurrent appends. The guest batches queued records into one write."""
 PAGE: Final = 128  # records per read; the journal service's limit

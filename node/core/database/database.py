@@ -130,7 +130,7 @@ class Database:
 
     @staticmethod
     def created(definition: ClusterDefinition) -> Database:
-        """Return a new cluster's database. Groups go to their first preferred owner, or else round-robin."""
+        """Return a new cluster's database. Each group goes to its first preferred owner, or is placed round-robin."""
         members = tuple(
             Member(
                 n.id, n.name, n.weight, initial_store_id(definition.id, n.id), Incarnation(0), False, False,
@@ -198,7 +198,7 @@ class Database:
         return self._named(self.group_index.pending.get(node))
 
     def needing_attention(self, able: Container[NodeId]) -> list[Group]:
-        """Return the groups that may need a decision, sorted by name. Stable groups on `able` nodes are omitted."""
+        """Return the groups that may need a decision, by name. Stable groups on the nodes in `able` are omitted."""
         names = self.group_index.watched
         for node, owned in self.group_index.owned.items():
             if owned and node not in able:
@@ -459,7 +459,7 @@ class Database:
                     return False
                 changed = group.cancelled(command)
             case ReportGroup():
-                # Ignore late reports about an instance of the group that has already ended.
+                # Ignore late reports about a group instance that has already ended.
                 if group.generation != command.seen or not group.runs or not group.is_new_report(command):
                     return False
                 changed = group.reported(command)

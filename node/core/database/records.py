@@ -53,10 +53,10 @@ class Member:
     Attributes:
         up: The node is an active member with `incarnation`.
         force: The current drain turns off groups that cannot move.
-        drains: The number of drains started.
+        drains: The number of times a drain of this node has been started.
         isolated: The node is unreachable, but the cluster is waiting for it to return.
         quarantined: The node is not allowed to join.
-        losses: The number of recent ungraceful exits.
+        losses: The number of times the node has recently left the cluster unexpectedly.
         admission: The number in the node's key on Cluster Shared Volumes. It increases when the node joins and whenever
             one of its VMs on a volume is reassigned, so a key never outlives a VM instance that used it.
         outside: The node was evicted or has not been added yet.
@@ -152,8 +152,8 @@ class Group:
         served: The group has been online at least once.
         home: The node from which the group was drained.
         restarts, failovers: The numbers of restarts and failovers within the current policy periods.
-        preempted: The group is making room for one with a higher priority.
-        moves: The number of its latest move.
+        preempted: The group is making room for a higher-priority group.
+        moves: The sequence number of the group's latest move.
         resumes: The number of the move from whose memory image the VM resumes, or 0 if it boots.
         holder: The incarnation of the owner that received the memory image.
         revision: The revision of the latest resource report for the current assignment.
@@ -293,7 +293,7 @@ class Group:
         return found
 
     def outranking(self, minimum: Generation) -> Group:
-        """Return a copy whose fencing token is at least `minimum`, above any that another partition can issue."""
+        """Return a copy whose fencing token is at least `minimum`, a value that no other partition can reach."""
         return replace(self, generation=max(self.generation, minimum))
 
     def taken_offline(self, cause: str, reason: str, *, waiting: bool) -> Group:
@@ -307,7 +307,7 @@ class Group:
         )  # fmt: skip
 
     def wanted(self, online: bool) -> Group:
-        """Return a copy with a new desired state. A failed group becomes offline; `online` resets failure counts."""
+        """Return a copy with a new desired state. A failed group goes offline; going online resets failure counts."""
         state = GroupState.OFFLINE if self.state is GroupState.FAILED else self.state
         cause = "" if self.lacks_memory and not online else self.cause
         restarts, failovers = (0, 0) if online else (self.restarts, self.failovers)

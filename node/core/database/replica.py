@@ -1,6 +1,6 @@
 """This node's replica of the cluster database, which applies committed entries in order.
 
-The leader records each applied decision as a fact, once. Followers record only the loss of a node.
+The leader records one fact for each decision that it applies. Followers record a fact only when a node is lost.
 """
 
 from __future__ import annotations

@@ -1,6 +1,6 @@
 """The current cluster properties: the initial values plus operators' changes from the database.
 
-Only properties that are read on each use can change. Those that leases, timers or elections depend on are fixed.
+Only properties that are read on each use can change. Properties that affect leases, timers or elections are fixed.
 """
 
 from __future__ import annotations

@@ -10,9 +10,9 @@ key encodes the token and the node, so the keys on a LUN show which owner is the
 5. Preempt all other keys, then verify the result with READ FULL STATUS.
 6. The caller starts the VM, but only after `DiskOutcome.ONLINE`.
 
-Registering before reading means that of two competing nodes, at least one sees the other. PREEMPT names its victim's
-key, so it fails if that key has gone, and the procedure returns to step 3. After step 5, every write from an older
-owner fails with RESERVATION CONFLICT.
+Each node registers before it reads, so if two nodes compete, at least one sees the other's key. PREEMPT names the key
+to remove, so it fails if that key is gone, and the procedure then returns to step 3. After step 5, every write from an
+older owner fails with RESERVATION CONFLICT.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from node.core.interface.procedure import Paths, Steps, Wait
 
 from .reservation import KeyState, is_absent, preempt, proof, read_keys, register, reserve, unregister
 
-ROUNDS = 12  # each lost race means that another initiator made progress; losing more in a row is reported as a fault
+ROUNDS = 12  # each lost race means that another initiator made progress; more losses in a row count as a fault
 PAUSE_US = 50_000
 SPARE = Generation(0)
 """The fencing token of a placeholder key, which holds a cleared disk for its next owner (`clear_reservation`)."""
@@ -123,7 +123,7 @@ def bring_online(
 
 
 def join_path(path: PathName, lun: LunId, key: ReservationKey) -> Steps[bool]:
-    """Register on an additional path of a disk that we hold. Return True if the VM may use the path.
+    """Register our key on an additional path to a disk that we hold. Return True if the VM may use the path.
 
     A delayed command can register us on a path long after a newer owner has read the keys. A VM therefore uses a path
     only if the keys were checked after the registration.
@@ -144,7 +144,7 @@ def join_path(path: PathName, lun: LunId, key: ReservationKey) -> Steps[bool]:
 def check_reservation(
     out: Outbox, paths: Paths, usable: Paths, group: str, lun: LunId, key: ReservationKey
 ) -> Steps[KeyState | None]:
-    """Check that we still hold an online disk and remove stale keys. Return the keys, or None if unanswered.
+    """Check that we still hold an online disk and remove stale keys. Return the keys, or None on no response.
 
     A node that stalled just before registering may register after a newer owner has read the keys, and may never
     withdraw that key. The holder therefore removes keys with older fencing tokens, which are always obsolete. PREEMPT

@@ -58,10 +58,10 @@ def read_keys(paths: Paths, lun: LunId) -> Steps[KeyState | None]:
 def register_on_path(
     path: PathName, lun: LunId, key: int, *more: Command, old: int | None = None
 ) -> Steps[ScsiResults]:
-    """Register `key` on one path (0 unregisters), then send the commands in `more`. Return all results.
+    """Register `key` on one path (a key of 0 unregisters), then send the commands in `more`. Return all results.
 
-    The default command is REGISTER AND IGNORE EXISTING KEY. If `old` is given, it is REGISTER, which fails unless `old`
-    is our current key. If the array rejects APTPL, the command is repeated without it.
+    The default command is REGISTER AND IGNORE EXISTING KEY. If `old` is given, REGISTER is sent instead, which fails
+    unless `old` is our current key. If the array rejects APTPL, the command is repeated without that flag.
     """
     answers, _ = yield from _register_on_path(path, lun, key, more, old)
     return answers
@@ -140,9 +140,9 @@ def give_up(paths: Paths, lun: LunId, key: int) -> Steps[None]:
 
 
 def unregister(paths: Paths, lun: LunId, key: int) -> Steps[None]:
-    """Remove our registration from every path on which it still has `key`.
+    """Remove our registration from every path that is still registered with `key`.
 
-    The holder must not call this, because it would release the reservation.
+    The reservation holder must not call this, because doing so would release the reservation.
     """
     for path in paths():
         yield from register_on_path(path, lun, 0, old=key)

@@ -112,7 +112,7 @@ class Adopted(Enum):
 
 
 def classify_key(database: Database, me: NodeId, key: int) -> KeyKind:
-    """Classify a key. Another node's key counts as current if its admission number exceeds that in our database."""
+    """Classify a key. Another node's key counts as current if its admission number is higher than the one we know."""
     parts = ReservationKey.decode(key)
     if parts is None:
         return KeyKind.FOREIGN
@@ -152,7 +152,7 @@ def adopt(
         if (yield from _key_on(path, known, rows, initiator, lun, mine)):
             done.append(path)
     if len(done) == len(up):
-        for key in sorted(left):  # these paths are unused, and a node taking over a VM would wait for their keys
+        for key in sorted(left):  # these paths are unused, and their keys would delay a node that takes over a VM
             yield from preempt(done[0], lun, mine, key)
     if done and not (yield from _held(done, lun, mine)):
         return Adopted.PARTLY, ()
@@ -166,7 +166,7 @@ def _key_on(
         if rows[path] == mine:
             known[path] = (mine,)
             return True
-        known[path] = (rows[path], mine)  # without a response it could be either; the next read shows which
+        known[path] = (rows[path], mine)  # without a response, the path may have either key; the next read shows which
         answers = yield from register_on_path(path, lun, mine, old=rows[path])
         if answers[0].status is not Status.GOOD:
             return False
@@ -188,7 +188,7 @@ def _key_on(
 
 
 def _held(paths: Iterable[PathName], lun: LunId, mine: int) -> Steps[bool]:
-    """Reserve the volume unless it has a holder. Return True if it is now reserved; until then, any host can write."""
+    """Reserve the volume unless it has a holder, and return True if it is reserved. Until then, any host can write."""
     for path in paths:
         status = yield from full_status(path, lun)
         if status is None:
@@ -211,7 +211,7 @@ def _is_unbroken(known: KnownPaths, rows: dict[PathName, int]) -> bool:
 
 GRACE_ROUNDS = 40
 GRACE_PAUSE_US = 25_000
-"""A member that loses ownership of a VM has one second to change its key, as preemption fences its other VMs too."""
+"""A member that loses a VM has one second to change its key, because preempting it would fence its other VMs too."""
 
 INCARNATION_ENDED = "the incarnation that registered it has ended"
 _LATE = "the node lost a VM on the volume and did not change its key in time"
@@ -281,7 +281,7 @@ def bring_extent_online(
             continue
         left = len(_to_remove(kinds))
         if fewest is None or left < fewest:
-            # progress, even by other owners removing the same keys, is not contention
+            # a round in which keys were removed, even by other owners, does not count as contention
             rounds, fewest = ROUNDS - 1, left
         if (yield from _clear(out, wanted, path, at.key, state, kinds)):
             status, caveat = yield from proof(path, wanted.lun)

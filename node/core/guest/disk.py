@@ -22,7 +22,7 @@ from .interface import Frozen, GuestEffect, Thawed
 FIRST_BACKOFF_US: Final = 5 * US_PER_MS
 MAX_BACKOFF_US: Final = 250 * US_PER_MS  # short enough that guests resume promptly after the array restarts
 MAX_IMMEDIATE_RETRIES: Final = 4
-"""The maximum number of immediate retries after unit attentions. A path reports only a few, and each only once."""
+"""The maximum number of immediate retries after unit attentions. A path reports only a few of them, once each."""
 
 PERMANENT_ERRORS: Final = frozenset({SenseKey.ILLEGAL_REQUEST, SenseKey.DATA_PROTECT, SenseKey.MISCOMPARE})
 """Sense keys that a retry cannot fix: the LUN is deleted, masked, too small or write-protected."""

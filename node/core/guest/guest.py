@@ -61,7 +61,7 @@ from .interface import (
 )
 
 FIRST_GENERATION: Final = Generation(1)
-"""Only a VM's first instance formats a blank LUN. Later, a blank LUN may mean that the disk was replaced."""
+"""Only a VM's first instance formats a blank LUN. For later instances, it may mean that the disk was replaced."""
 
 
 CONTACTS: Final = 6
@@ -234,7 +234,7 @@ class Guest:
     # Power
 
     def _boot(self, now: Instant, out: list[GuestEffect]) -> None:
-        """Start reading the disk during the boot delay. The boot record is written once both have finished."""
+        """Start the boot delay and read the disk meanwhile. The boot record is written once both have finished."""
         if self._state is not GuestState.OFF:
             return
         if self._image is not None:
@@ -583,7 +583,7 @@ class Guest:
         out.append(Stopped(cause, reason))
 
     # Disk damage. Permanent damage is stored as a journal record. A fenced VM cannot be damaged, because the array
-    # rejects that record like any other.
+    # rejects all its writes, including that record.
 
     def _break(self, now: Instant, damage: int, out: list[GuestEffect]) -> None:
         room = self._next_tail.sequence + len(self._waiting) < capacity(self._lun_blocks)

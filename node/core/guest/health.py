@@ -25,7 +25,7 @@ class InjectedFaults:
     """The health of one VM. The host passes every event through `filter_event` before the guest sees it."""
 
     def __init__(self, *, program: bool = False) -> None:
-        """Set `program` if requests come from a program in the VM. A virus does not affect that program's disk I/O."""
+        """Create the filter. Set `program` if requests come from a program in the VM, whose I/O no virus affects."""
         self._program = program
         self._hangs = False
         self._failed: set[str] = set()

@@ -23,7 +23,7 @@ class Boot:
 
 @value
 class Append:
-    """A client's request to append a record. Gets exactly one Acknowledge or Refuse with the same ticket."""
+    """A client's request to append a record. The guest sends exactly one Acknowledge or Refuse with its ticket."""
 
     ticket: int
     payload: bytes
@@ -31,7 +31,7 @@ class Append:
 
 @value
 class Fetch:
-    """A request for up to `limit` records (at most MAX_FETCH), starting at `first`. Gets one Fetched or Refuse."""
+    """A request for up to `limit` records (at most MAX_FETCH) from `first` on. The reply is Fetched or Refuse."""
 
     ticket: int
     first: int
@@ -67,7 +67,7 @@ class PowerOff:
 
 @value
 class Pause:
-    """Queue new requests, and report Paused with the same `move` once the outstanding write has finished."""
+    """Hold new requests, and report Paused with the same `move` number once the outstanding write has finished."""
 
     move: int
 

@@ -49,7 +49,7 @@ class Configure:
 
 @dataclass(frozen=True, slots=True)
 class FormCluster:
-    """Start the cluster from cold: mark all members down and let each group wait for its last owner.
+    """Cold-start the cluster: mark all members down and let each group wait for its last owner.
 
     If `offline` is set, all groups stay offline until an operator starts them.
     """
@@ -80,7 +80,7 @@ class NodeDown:
 
 @dataclass(frozen=True, slots=True)
 class NodeIsolated:
-    """Mark an unreachable member that hosts VMs as isolated. It stays a member; this counts towards quarantine."""
+    """Mark an unreachable member that hosts VMs as isolated. It stays a member. Isolation counts towards quarantine."""
 
     node: NodeId
     incarnation: Incarnation
@@ -281,7 +281,7 @@ class EndDrain:
 
 @dataclass(frozen=True, slots=True)
 class SetWeight:
-    """Set a node's NodeWeight to 0 or 1. A later Configure changes its vote."""
+    """Set a node's NodeWeight to 0 or 1. A later Configure command updates the voter set."""
 
     node: NodeId
     weight: int
@@ -289,7 +289,7 @@ class SetWeight:
 
 @dataclass(frozen=True, slots=True)
 class EvictMember:
-    """Evict a node. A later Configure and NodeDown remove its vote and its membership."""
+    """Evict a node. Later Configure and NodeDown commands remove its vote and its membership."""
 
     node: NodeId
 
@@ -311,7 +311,7 @@ class SetProperty:
 
 @dataclass(frozen=True, slots=True)
 class UseWitness:
-    """Add the witness to the quorum or remove it. A later Configure changes its vote.
+    """Add the witness to the quorum or remove it. A later Configure command updates the voter set.
 
     If `only` is set, the witness has the only vote (Disk Only).
     """
@@ -350,7 +350,7 @@ class AssignVolume:
 
 @dataclass(frozen=True, slots=True)
 class ForceQuorum:
-    """Begin a force epoch: mark all members down and raise all fencing tokens to the epoch's range."""
+    """Begin a forced-quorum epoch: mark all members down and raise all fencing tokens into that epoch's range."""
 
     epoch: int
     reason: str

@@ -1,7 +1,7 @@
 """Effects: the actions that a node core asks its driver to perform, in order.
 
-`Save` is a barrier: it must be durable before any later effect leaves the process. `saved_after` defines the result of
-a Save for stores that are not backed by their own database.
+`Save` is a barrier: it must be durable before any later effect leaves the process. Stores without a database of
+their own use `saved_after` to apply a Save.
 """
 
 from __future__ import annotations
@@ -131,7 +131,7 @@ class StartVm:
 
 @value
 class UsePath:
-    """Let a running VM use another path, on which its key was verified as the newest during this `login`."""
+    """Let a running VM use another path. Its key was verified as the newest during the path's login number `login`."""
 
     group: str
     generation: Generation

@@ -41,7 +41,7 @@ def is_sane(image: GuestImage) -> bool:
 
 
 def tail_range(image: GuestImage) -> tuple[int, int]:
-    """Return the (lba, blocks) to read before resuming. Both blocks exist, as the VHD footer follows the journal."""
+    """Return the (lba, blocks) to read before resuming. Both blocks exist, since the VHD footer follows the journal."""
     return lba_of(image.tail.sequence), TAIL_BLOCKS
 
 
@@ -187,7 +187,7 @@ class PreVoteReply:
     """The reply to a PreVote for `term`.
 
     `own_term` lets a stale candidate catch up. `abstains` means that the voter cannot vote for any candidate yet, for
-    example because it was started with prevented quorum. `last_index` and `last_term` describe the voter's log.
+    example because it was started with -PreventQuorum. `last_index` and `last_term` describe the voter's log.
     """
 
     term: int

@@ -11,7 +11,7 @@ from model.cluster.vocabulary import NO_NODE, Failback, LunId, MoveKind, NodeId
 
 @dataclass(frozen=True, slots=True)
 class MoveGroup:
-    """Move a group to `target`, or to the best node (NO_NODE). `ignore_locked` overrides a lock in its policy."""
+    """Move a group to `target`, or to the best node if it is NO_NODE. `ignore_locked` overrides the group's lock."""
 
     group: str
     target: NodeId
@@ -21,7 +21,7 @@ class MoveGroup:
 
 @dataclass(frozen=True, slots=True)
 class MoveVolume:
-    """Make `target`, or the best node (NO_NODE), the coordinator of a Cluster Shared Volume."""
+    """Make `target` the coordinator of a Cluster Shared Volume. If `target` is NO_NODE, the best node is chosen."""
 
     volume: str
     target: NodeId

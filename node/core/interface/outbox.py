@@ -53,7 +53,7 @@ class Outbox:
         self._effects.append(CancelTimer(name))
 
     def fact(self, kind: FactKind, reason: str, **about: Value) -> None:
-        """Record a fact with its reason. The attributes keep their order."""
+        """Record a fact with its reason. The attributes are recorded in the order given."""
         self._effects.append(Record(Fact(kind, self.now, self._node, reason, tuple(about.items()))))
 
     def save_identity(self, store: StoreId, incarnation: Incarnation) -> None:

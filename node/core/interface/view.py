@@ -43,7 +43,7 @@ class NodeView:
 
 @dataclass(frozen=True, slots=True)
 class ProblemView:
-    """The reason why a group or resource that should be online is not online.
+    """The reason why a group or resource is not online although it should be.
 
     `retry_us` is the time until the next automatic retry. It is 0 if the retry follows as soon as the problem clears,
     and None if an operator must intervene.

@@ -1,1 +1,1 @@
-"""The leader's planning of membership, votes and groups. `placement` chooses the node for each group."""
+"""The leader's planning of membership, the voter set and groups. `placement` chooses the node for each group."""

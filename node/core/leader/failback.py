@@ -48,7 +48,7 @@ class Failbacks:
                 self._pending.add(group.name)
 
     def target(self, now: Instant, group: Group, nodes: Candidates, home: Member | None) -> tuple[NodeId, str] | None:
-        """Return the node to fail back to now and the reason, or None. `home` is the group's drained node."""
+        """Return the failback target and the reason, or None. `home` is the node that the group was drained from."""
         policy, able = group.definition.policy, nodes.groups
         if home is not None and home.recalls and home.id != group.owner and home.id in able:
             return home.id, f"failback: {home.name} was resumed"

@@ -1,7 +1,7 @@
 """Decide whether a failed group restarts on the same node, fails over, or stays Failed.
 The failure counts are stored in the database, but only the leader knows when the failures occurred. A new leader treats
 existing failures as having occurred at its election, so a change of leader can lengthen a period but never shorten it.
-A failure while no node can reach the array is not counted, and the group is retried when the array returns.
+A failure that occurs while no node can reach the array is not counted, and the group is retried when the array returns.
 """
 
 from __future__ import annotations
@@ -22,7 +22,7 @@ ARRAY_CAUSES: Final = frozenset({"disk", "pending", "resource"})
 """Failure causes, as reported by owners, that an array outage can explain."""
 
 Without: TypeAlias = Callable[[Instant], Mapping[NodeId, Instant | None]]
-"""`NodeStatus.without_array`, bound to one group."""
+"""`NodeStatus.without_array`, with the group argument already supplied."""
 
 
 class FailureAction(Enum):
@@ -63,7 +63,7 @@ class Failures:
         self._assigned_at = {}
 
     def assigned(self, now: Instant, name: str) -> None:
-        """Note that a group is being assigned. An earlier array outage cannot explain later failures."""
+        """Note that a group is being assigned, so that an earlier array outage does not excuse its later failures."""
         self._assigned_at[name] = now
 
     def next(

@@ -133,7 +133,7 @@ class GroupPlanner:
         self._tried = {}
 
     def candidates(self, database: Database | None = None) -> Candidates:
-        """Return the nodes that may take a group, and the group locations in `database` (default: the applied one)."""
+        """Return the nodes that may take a group, and where groups run in `database` (default: the applied state)."""
         return self._build_candidates(database or self._database(), set())
 
     def _build_candidates(self, database: Database, without: set[NodeId]) -> Candidates:
@@ -400,7 +400,7 @@ class GroupPlanner:
         return None
 
     def _why_unplaced(self, group: Group, cause: str, full: Sequence[NodeId]) -> Unplaced:
-        """Explain why a group that no rule blocks has no node. `full` lists the nodes that lack only memory."""
+        """Explain why a group has no node although no rule blocks it. `full` lists the nodes that lack only memory."""
         definition, nodes, database = group.definition, self._candidates, self._database()
         details = describe_obstacles(definition, nodes, group.owner if group.runs else NO_NODE, TO_START)
         if not full:
@@ -460,7 +460,7 @@ def _awaits_memory(group: Group, cause: str) -> Unplaced:
 
 
 def offline_moves(database: Database, member: Member, planned: Sequence[Command], nodes: Candidates) -> list[Command]:
-    """Return the moves of offline and failed groups off a drained or evicted node. Groups with no other owner stay."""
+    """Return commands that move offline and failed groups off a drained or evicted node, if another can own them."""
     assigned = {command.group for command in planned if isinstance(command, AssignGroup)}
     cause = f"{member.name} {'is not in the cluster' if member.outside else 'is being drained'}"
     counts = dict(nodes.groups)

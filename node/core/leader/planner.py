@@ -1,6 +1,6 @@
-"""The leader's planner: proposes changes to membership and votes, then adds the plan for groups.
+"""The leader's planner: proposes changes to membership and the voter set, then adds the plan for groups.
 
-It reads the applied database and the heartbeats, and returns commands that take effect only when committed. It runs
+The planner reads the applied database and the heartbeats, and returns commands that take effect once committed. It runs
 only when all earlier proposals are committed, so each plan is based on the latest state.
 """
 
@@ -208,7 +208,7 @@ class Planner:
             if peer.incarnation > member.incarnation and self._resiliency.refuses(member, peer.incarnation):
                 continue
             if epoch_of(peer.beat.term) != epoch_of(self._state.term):
-                continue  # this incarnation is in another epoch; any match with our log is from an earlier one
+                continue  # this incarnation is in another epoch, so any match with our log dates from an earlier epoch
             if (
                 peer.incarnation > member.incarnation
                 and self._receives_our_heartbeats(now, peer)
@@ -217,7 +217,7 @@ class Planner:
                 commands.append(NodeUp(peer.id, peer.incarnation, peer.store))
         return commands
 
-    # Votes
+    # Voter set
 
     def _votes(self, now: Instant, database: Database) -> list[Command]:
         if len(self._state.log.quorums) > 1:
@@ -229,7 +229,7 @@ class Planner:
             if ended is not None:
                 return [ended]
             if not self._node_status.leaving:
-                return []  # under forced quorum, the only vote stays with the forced node
+                return []  # under forced quorum, the node on which quorum was forced keeps the only vote
         mine = database.members.get(self._me)
         hands_over = mine is not None and not mine.has_vote
         witness = self.witness if database.has_witness else None
@@ -271,24 +271,23 @@ class Planner:
         return [Configure(step.configuration, step.reason, provisional=True)]
 
     def _conclude(self, now: Instant) -> list[Command]:
-        """Finalize a provisional vote change once a quorum of the new configuration has stored it.
+        """Finalize a provisional change to the voter set once a quorum of the new configuration has stored it.
 
         If no such quorum responds, propose the old configuration, which is then finalized in the same way.
         """
         new, old = self._state.log.quorums
         if self._replication.held_by_quorum(new) >= self._state.log.configured_at:
             command = self._state.log.entry(self._state.log.configured_at).command
-            assert isinstance(command, Configure), "a provisional vote change is never compacted into a snapshot"
+            assert isinstance(command, Configure), "a provisional voter set is never compacted into a snapshot"
             return [Configure(new, command.reason)]
         if self._quorum.would_keep_quorum(now, new) or not self._quorum.would_keep_quorum(now, old):
             return []
         return [Configure(old, "too few of the new voters respond; reverting to the previous votes", provisional=True)]
 
     def _lower_priority(self, entitled: tuple[Voter, ...]) -> NodeId:
-        """Return the node that loses its vote in a tie: the configured node, or else a node outside the preferred
-        site.
+        """Return the node that loses its vote in a tie: the configured node, or else one outside the preferred site.
 
-        Windows Server 2012 has neither setting, and picks the lower id of the last two nodes.
+        Windows Server 2012 has neither setting, and picks whichever of the last two nodes has the lower id.
         """
         named = NodeId(self._settings.now.lower_quorum_priority_node_id)
         site = self._definition.preferred_site
@@ -302,7 +301,7 @@ class Planner:
         return (without or away)[-1].node if away else NO_NODE
 
     def _forced_ended(self, now: Instant, members: list[Member], database: Database) -> EndForced | None:
-        """End forced quorum once a majority of the configured votes is present. `members` all have NodeWeight 1."""
+        """End forced quorum once a majority of the configured voters is present. All `members` have NodeWeight 1."""
         voters = () if database.disk_only else tuple(Voter(m.id, m.store) for m in members)
         configured, witness = Configuration(voters, database.has_witness), self._witness_is_usable(now)
 
@@ -330,7 +329,7 @@ class Planner:
         return configuration.is_quorum(lambda voter: voter in answered, witness=self._witness_is_usable(now))
 
     def _is_ready(self, now: Instant, voter: Voter) -> bool:
-        """Return True if a voter has caught up and was seen recently. A vote for a dead node could cost quorum."""
+        """Return True if a voter has caught up and was seen recently. Giving a dead node a vote could break quorum."""
         if voter.node == self._me:
             return True
         peer = self._beats.peers.get(voter.node)
@@ -346,7 +345,7 @@ class Planner:
         return member.id == self._me or not self._drained_and_leaving(database, member)
 
     def keeps_vote(self, voter: Voter) -> bool:
-        """Return True if a voter keeps its vote when it leaves, so that three votes remain with the witness.
+        """Return True if a voter keeps its vote when it leaves, so that three votes remain, counting the witness.
 
         This applies whether the node stops, fails, is isolated or is quarantined. The last node then has quorum only
         with the witness, so the witness knows of every commit. A disk witness stores the whole log, so either node can

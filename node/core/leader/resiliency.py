@@ -196,5 +196,5 @@ class Resiliency:
         return member.quarantined
 
     def votes(self, member: Member) -> bool:
-        """Return True if a member may have a vote. Isolated and quarantined nodes, except the leader, may not."""
+        """Return True if a member may have a vote. An isolated or quarantined node may not, unless it is the leader."""
         return member.id == self._me or not (member.isolated or member.quarantined)

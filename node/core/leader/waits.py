@@ -37,7 +37,7 @@ class Waits:
         self._reasons: dict[str, tuple[Generation, str, Instant | None]] = {}
         self._due: Instant | None = None  # when to plan again
         self.blocked: dict[str, str] = {}
-        """The groups that the latest plan could not place and does not expect to, each with the reason."""
+        """The groups that the latest plan could not place and that are unlikely to be placed soon, with the reasons."""
 
     def start(self) -> None:
         """Reset for a new term."""

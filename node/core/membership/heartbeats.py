@@ -22,8 +22,8 @@ PEER_TIMER = "peer:"
 PROBE_TIMER = "probe:"
 PROBE_PAUSE_US = 10_000  # doubles with each probe; a killed process closes its port within a few of these
 MAX_PROBES = 5
-QUIET_DELAYS = 2.5  # heartbeat intervals of bus silence after which we also send directly to a peer
-WANTED_DELAYS = 3  # how many heartbeat intervals to send directly to a peer that misses our bus heartbeats
+QUIET_DELAYS = 2.5  # after this many heartbeat intervals of bus silence, we also send directly to the peer
+WANTED_DELAYS = 3  # for how many intervals we send directly to a peer that misses our bus heartbeats
 
 
 class Peer:
@@ -239,7 +239,7 @@ class Heartbeats:
             self._out.add(ProbePeer(node))
 
     def probed(self, now: Instant, node: NodeId, refused: bool) -> None:
-        """Handle a probe result. Retry unless it was refused, because a dying process may still have its port open."""
+        """Handle a probe result. Probe again unless refused, because a dying process may still have its port open."""
         peer = self.peers.get(node)
         if peer is None:
             return

@@ -133,7 +133,7 @@ class NodeStatus:
         return None if peer is None else peer.unlinked.get(network)
 
     def storage_of(self, node: NodeId) -> tuple[bool, Instant]:
-        """Return whether the node can reach the array, and when that last changed."""
+        """Return whether the node can reach the array, and when its access last changed."""
         if node == self._me:
             return self.storage
         peer = self._beats.peers[node]

@@ -22,7 +22,7 @@ MIN_THRESHOLD = 5
 LEADER_LATE_FRACTION = 0.4
 """Followers broadcast again once the leader has been silent for this fraction of the detection time."""
 MIN_BROADCASTS = 2
-"""The minimum number of such broadcasts per detection period."""
+"""The minimum number of broadcasts per detection period while the leader is silent."""
 MAX_BROADCAST_GAP = 4
 MAX_UNICASTS = 3
 """The maximum number of peers that get an individual reply, or an unsolicited direct heartbeat, per interval."""
@@ -72,7 +72,7 @@ class RelayedHeartbeats(Heartbeats):
         self._missing_us: set[NodeId] = set()  # peers found to be missing our heartbeats since we last sent one
 
     def audience(self, now: Instant, leader: NodeId) -> NodeId:
-        """Return the leader while it is in contact. Followers also broadcast in turn, in case a broadcast was lost."""
+        """Return the leader if it is in contact. Followers also take turns to broadcast, as broadcasts can be lost."""
         peer, late = self.peers.get(leader), int(LEADER_LATE_FRACTION * self._detection)
         if peer is None or peer.unreachable or now - peer.last_beat >= late:
             return NO_NODE
@@ -82,7 +82,7 @@ class RelayedHeartbeats(Heartbeats):
         return NO_NODE if our_turn or self._broadcasts_due or self._misses else leader
 
     def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
-        """Send every heartbeat to the leader and to peers that are missing ours, and rate-limit broadcasts."""
+        """Send every heartbeat to the leader and to peers that miss our heartbeats, but rate-limit broadcasts."""
         previous, self._last_sent, self._audience = self._last_sent, beat, audience
         missing_us, self._missing_us = self._missing_us, set()
         if previous is not None and (
@@ -106,7 +106,7 @@ class RelayedHeartbeats(Heartbeats):
     def _direct_recipients(
         self, now: Instant, leader: NodeId, audience: NodeId, missing_us: set[NodeId]
     ) -> list[NodeId]:
-        """Return the peers to send this heartbeat to directly. Silent peers, such as at startup, are tried in turn."""
+        """Return the peers that get this heartbeat directly. Silent peers (as at startup) are tried in turn."""
         wanted = self.wants_direct(now)
         if audience != NO_NODE:
             return [node for node in wanted if node == audience or node in missing_us]
@@ -148,7 +148,7 @@ class RelayedHeartbeats(Heartbeats):
         )
 
     def _relayed(self, now: Instant, leader: Peer, beat: Heartbeat) -> None:
-        """Refresh the peers from which the leader has received newer heartbeats."""
+        """Update the last-seen time of the peers from which the leader has received newer heartbeats."""
         self._misses = False
         buses = {route: at for route, at in leader.routes.items() if route != DIRECT}
         for heard in beat.hears:

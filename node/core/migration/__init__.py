@@ -14,7 +14,7 @@ it. The source node then drives the migration:
 Only the committed database determines the owner. Before step 4 the source may abort and resume the VM at any time.
 After step 4, the source stays paused until the database shows the result, and the target never starts a VM just because
 it has received the memory. The VM therefore never runs on both nodes. If the memory is lost or does not match the disk,
-the VM boots.
+the VM boots instead of resuming.
 
 A quick migration (`offline`) saves the VM to its disk and restores it on the target.
 """

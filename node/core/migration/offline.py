@@ -42,7 +42,7 @@ def saving_us(definition: GroupDefinition, time_scale: float) -> int:
 
 
 def leaving_by(policy: Policy, properties: Properties, *, drained: bool = True) -> MoveKind:
-    """Return the move type for a VM on a node that is drained or stopped: from its policy, or else MoveTypeThreshold.
+    """Return how to move a VM off a drained or stopping node, based on its policy or else on MoveTypeThreshold.
     `drained` is False when the node is being stopped. In that case the VM is saved unless DrainOnShutdown is set.
     """
     if not drained and not properties.drain_on_shutdown:
@@ -71,7 +71,7 @@ def downgrade_live_moves(commands: Sequence[Command], properties: Properties) ->
 
 
 def ending_of(group: Group | None, time_scale: float, *, moves: bool = True) -> Ending:
-    """Return how to stop a group's VM. Its planned move decides (unless `moves` is False), or else OfflineAction."""
+    """Return how to stop a group's VM: as its planned move requires (if `moves` is set), or else by OfflineAction."""
     if group is None:
         return Ending(True)
     action = group.definition.policy.offline_action

@@ -34,12 +34,12 @@ from .handover import admitted
 TIMER = "migration"
 MIB = 1 << 20
 SMALL = MIB
-"""The VM is paused once at most this many bytes remain. Copying them takes milliseconds on any network."""
+"""The VM is paused when no more than this many bytes remain. Copying them takes milliseconds on any network."""
 COMPRESSED = 2
 """The compression ratio of memory. The CPU cost is not modeled."""
 MAX_ROUNDS = 10
 """After this many rounds, a VM that changes memory faster than it can be copied is paused anyway, as in Hyper-V."""
-TIMEOUT_DELAYS = 10  # timeout for the target's reply and for the outstanding write, in SameSubnetDelays
+TIMEOUT_DELAYS = 10  # timeout for the target's reply and for the outstanding write, in heartbeat intervals
 REDIRECT_DELAYS = 30  # how long requests are held for redirection to the new owner
 
 

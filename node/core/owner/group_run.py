@@ -1,5 +1,5 @@
 """The state of a `Run`: one instance of a group, from its assignment to this node until it stops.
-`groups` drives the state transitions.
+The `groups` module drives the state transitions.
 """
 
 from __future__ import annotations
@@ -13,7 +13,7 @@ from node.core.interface.messages import GuestImage
 
 
 class Phase(Enum):
-    """The phase of a run."""
+    """The phase of a group instance."""
 
     WAITING = "waiting for a start slot or a path"
     ARBITRATING = "bringing the disk online"
@@ -36,20 +36,20 @@ class Run:
         self.format_blank = not group.served
         self.phase = Phase.WAITING
         self.priority = group.definition.policy.priority
-        self.since: Instant | None = None  # when PendingTimeout started; None while it is not running
+        self.since: Instant | None = None  # when the PendingTimeout clock started; None while it is stopped
         self.paths: set[PathName] = set()  # the paths that the VM may write to
         self.dropped: set[PathName] = set()  # paths that failed while the disk was coming online
         self.paused = False  # the VM is Paused-Critical because its disk does not respond
         self.disk_full = False  # the VM refuses writes for lack of space
-        self.planned = False  # the run is ending for a move or at an operator's request
+        self.planned = False  # the instance is ending for a move or at an operator's request
         self.image: GuestImage | None = None  # memory to resume from, migrated from node `source`
         self.source = NO_NODE
         self.restore_us = 0  # the time needed to read a saved state
         self.saving_us = 0  # the time needed for the save in progress, or 0
-        self.unreserved = False  # the disk was found to have no reservation at all, so the run must stop
+        self.unreserved = False  # the disk was found to have no reservation at all, so the instance must stop
 
     def lost_to(self, holder: int | None) -> str:
-        """Note the loss of the disk and return a description. `holder` is the reservation's key, or None."""
+        """Note that the disk was lost and describe who holds it. `holder` is the reservation's key, or None."""
         self.unreserved = holder is None
         return describe_holder(holder, self.lun)
 
@@ -60,7 +60,7 @@ class Run:
         return "reservation" if off == "fenced" else off
 
     def usable(self) -> tuple[PathName, ...]:
-        """Return the paths on which this run's key was verified."""
+        """Return the paths on which this instance's key was verified."""
         return tuple(sorted(self.paths))
 
     @property
@@ -70,5 +70,5 @@ class Run:
 
 
 def joining(run: Run, path: PathName) -> str:
-    """Return the name of the procedure that registers a run's key on a path."""
+    """Return the name of the procedure that registers a group instance's key on a path."""
     return f"join:{run.group}:{path}"

@@ -1,6 +1,6 @@
 """Start and stop groups until this node runs exactly what the committed database assigns to it.
-Each instance of a group is a `Run`. Only an assignment in the database starts a run, and a fencing token is never used
-for two runs. Placement and all other decisions about other nodes are made in the `leader` package.
+Each instance of a group is a `Run`. Only an assignment in the database starts an instance, and no two instances share a
+fencing token. Placement and all other decisions about other nodes are made in the `leader` package.
 """
 
 from __future__ import annotations
@@ -80,9 +80,9 @@ class Groups:
         self.fresh = migrations.fresh
         """The reports that have not been sent yet, including those of migrations."""
         self.needs_reconcile = False
-        """Set when a run ends, because the database may require a new run to replace it."""
+        """Set when a group instance ends, because the database may require a new one to replace it."""
         self.isolated = False
-        """Set while existing runs continue without quorum. No run starts during that time."""
+        """Set while existing group instances continue without quorum. No new instance starts during that time."""
         self._ran: dict[str, Generation] = {}
 
     # Changes in the database
@@ -171,7 +171,7 @@ class Groups:
         self._run_paths.offer(now)
 
     def path_down(self, path: PathName) -> None:
-        """Handle the loss of a path. It must be verified again after the next login."""
+        """Handle the loss of a path. The path must be verified again after its next login."""
         self._run_paths.down(path)
 
     def _volumes_changed(self, now: Instant) -> None:
@@ -234,7 +234,7 @@ class Groups:
         self._report(name, generation, "ONLINE" if online else "PENDING", "", "")
 
     def vm_stopped(self, now: Instant, name: str, generation: Generation, cause: str, reason: str) -> None:
-        """End a run whose VM or resources have stopped, and report the result."""
+        """End a group instance whose VM or resources have stopped, and report the result."""
         self._volumes.stopped(name, generation)
         run = self.runs.get(name)
         if run is None or not run.has_resources:
@@ -271,7 +271,7 @@ class Groups:
             reason = describe_damage(event.damage)
             self._out.fact(FactKind.VM_HARMED, reason, group=event.group, generation=event.generation)
 
-    # Ending a run
+    # Ending a group instance
 
     def _supersede(self, now: Instant, run: Run, group: Group | None) -> None:
         """Power off a group that is no longer assigned to this node. The new owner will preempt the reservation."""

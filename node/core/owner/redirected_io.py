@@ -1,7 +1,7 @@
 """Redirected I/O: reach the Cluster Shared Volumes through another node, the carrier, when all direct paths are down.
 
-This module chooses the carrier. Elsewhere a redirected path is treated like any other: this node registers its own key
-on it, so it is fenced in the same way (decision 0019).
+This module chooses the carrier. Other modules treat a redirected path like any other: this node registers its own key
+on the path, so the node is fenced in the same way (decision 0019).
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from node.core.interface.outbox import Outbox
 from node.core.membership.node_status import NodeStatus
 
 TIMEOUT_DELAYS: Final = 3
-"""How long to wait for a direct path after startup, and for a carrier to open a path, in SameSubnetDelays."""
+"""How many heartbeat intervals to wait for a direct path after startup, and for a carrier to open a path."""
 REGISTRATION_FACTOR: Final = 10
 """The factor by which the timeout grows once the carrier's path is up, to allow time for registering our key."""
 CARRIERS_TRIED: Final = 2
@@ -140,7 +140,7 @@ class Redirection:
         return able[(able.index(kept) + late) % len(able)]
 
     def _carriers(self, database: Database) -> list[NodeId]:
-        """Return the members that can reach the array: volume coordinators first, then by id, starting after ours."""
+        """Return the members that can reach the array: coordinators first, then by id, starting after this node."""
         reachable = [
             m.id
             for m in database.members.values()

@@ -73,7 +73,7 @@ class ResourceControl:
             for each in group.definition.resources
         }
         self.going = True
-        """Whether the role should be online. False once it is stopped or has failed."""
+        """Whether the role should be online. False once the role has been stopped or has failed."""
         self.online = False
         """Whether the role has settled at least once, with every resource online that can be brought online."""
         self.reason = ""
@@ -88,7 +88,7 @@ class ResourceControl:
         return tuple((held.name, held.state) for held in self._held.values())
 
     def problems(self) -> dict[str, tuple[str, Instant | None]]:
-        """Return each failed resource's reason and its next automatic retry time (None for never)."""
+        """Return why each failed resource failed, and the time of its next automatic retry (None for never)."""
         return {
             held.name: (held.why, held.restart_at)
             for held in self._held.values()
@@ -106,7 +106,7 @@ class ResourceControl:
         return not any(h.working or (h.restart_at is not None and not h.retries) for h in self._held.values())
 
     def due(self, now: Instant) -> Instant | None:
-        """Return when to call `poll` next. An overdue restart is omitted: it runs when its dependents have stopped."""
+        """Return when to call `poll` next. Overdue restarts are ignored: they wait for dependent resources to stop."""
         moments = [
             self._due(held)
             for held in self._held.values()
@@ -184,10 +184,10 @@ class ResourceControl:
         self.advance(now)
 
     def array_back(self, now: Instant, since: Instant) -> None:
-        """Retry the resources that failed during the array outage that began at `since`. These failures do not count.
+        """Retry the resources that failed during the array outage that began at `since`.
 
-        An online resource may notice the outage only later. Its next failure is therefore not counted either, unless it
-        passes IsAlive first.
+        These failures do not count towards the restart limit. An online resource may notice the outage only later, so
+        its next failure does not count either, unless the resource passes IsAlive first.
         """
         for held in self._held.values():
             held.unconfirmed = True
@@ -197,7 +197,7 @@ class ResourceControl:
         self.advance(now)
 
     def stop(self, now: Instant, *, graceful: bool) -> None:
-        """Take all resources offline in order or, if not `graceful`, terminate them immediately."""
+        """Take all resources offline in order if `graceful` is set. Otherwise terminate them immediately."""
         self.going = False
         for held in self._held.values() if not graceful else ():
             if held.up and held.call is not EntryPoint.TERMINATE:
@@ -254,7 +254,7 @@ class ResourceControl:
                 del kept[name]
 
     def _lasting(self) -> set[str]:
-        """Return the providers that are online and will stay online. Only these can satisfy a starting resource."""
+        """Return the providers that are online and will stay online. A starting resource may depend only on these."""
         kept = self._kept()
         return {self._disk, *(name for name in kept if self._held[name].state is ResourceState.ONLINE)}
 

@@ -1,7 +1,7 @@
 """Track which paths to the array each VM may use: those on which its key was verified since the path came up.
 
 A failed path is removed from all VMs and must be verified again after its next login. `disk_online` verifies paths to
-dedicated disks, and `volumes` those to Cluster Shared Volumes.
+dedicated disks, and `volumes` verifies paths to Cluster Shared Volumes.
 """
 
 from __future__ import annotations
@@ -19,7 +19,7 @@ from .workloads import Workloads
 
 
 def _uses_paths(run: Run) -> bool:
-    """Return True if the VM may still write, which includes being saved or shut down."""
+    """Return True if the VM may still write. A VM that is being saved or shut down still writes."""
     return run.phase in (Phase.BOOTING, Phase.RUNNING) or (run.phase is Phase.STOPPING and run.planned)
 
 
@@ -79,7 +79,7 @@ class RunPaths:
             self.refused(now, run)
 
     def verified(self, run: Run, paths: tuple[PathName, ...]) -> tuple[tuple[PathName, int], ...]:
-        """Give a VM those `paths` that have stayed up, and return them with their login numbers."""
+        """Give a VM the `paths` that have stayed up, and return them with their login numbers."""
         if run.extent is None:
             run.paths = set(paths) & set(self._paths()) - run.dropped
         else:  # `volumes` verifies each login separately

@@ -1,7 +1,7 @@
 """Keep this node's key registered on every Cluster Shared Volume while the node is a member.
 
 The key contains the node's admission number from the database. The node switches to a new number only after it has
-stopped all the VMs on the volume that were reassigned (decision 0016). The SCSI steps are in `volume_extents`.
+stopped all its reassigned VMs on the volume (decision 0016). The SCSI steps are in `volume_extents`.
 """
 
 from __future__ import annotations
@@ -99,7 +99,7 @@ class Volumes:
         self.runs: dict[str, Run] = {}
         """The group instances on this node."""
         self.ending: set[tuple[str, int, LunId]] = set()
-        """VMs that are still stopping after their run was removed, as (group, fencing token, LUN)."""
+        """VMs that are still stopping after their `Run` was removed, as (group, fencing token, LUN)."""
         self.changed: Callable[[Instant], None] = lambda _: None
         """Called after our key has been registered on more paths."""
 
@@ -231,7 +231,7 @@ class Volumes:
         self.changed(now)
 
     def stops(self, run: Run) -> None:
-        """Track a stopping VM whose run is about to be removed."""
+        """Track a stopping VM whose `Run` is about to be removed."""
         if run.extent is not None:
             self.ending.add((run.group, run.generation, run.lun))
 
@@ -279,7 +279,7 @@ class Volumes:
     def _left_behind(self, key: int, lun: LunId, keys: tuple[int, ...]) -> bool:
         """Return True if a member has both an old and a current key on a volume where it runs no VMs.
 
-        A member with VMs there removes the old key itself, because only it knows whether a VM still writes with it.
+        A member with VMs there removes the old key itself, because only that member knows if a VM still uses it.
         """
         parts, database = ReservationKey.decode(key), self._database()
         assert parts is not None, "the key belongs to a member"

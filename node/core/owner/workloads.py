@@ -83,7 +83,7 @@ class Workloads:
             self._out.add(CheckVm(run.group, run.generation))
 
     def checked(self, run: Run, group: Group, result: VmChecked, *, watches: bool) -> None:
-        """Power off a VM that failed its health check. Monitored services count only if `watches` is set."""
+        """Power off a VM that failed its health check. A failed guest service is ignored unless `watches` is set."""
         if result.health is VmHealth.WELL:
             return
         policy = group.definition.policy

@@ -2,7 +2,7 @@
 
 `placement` handles each group that can be placed on its own. If hard rules or possible owners leave a group without a
 node, `search` places several groups together: it first considers groups from the same plan, and then also running
-groups that rules link to the unplaced group. As few running groups as possible are moved.
+groups that share a rule with the unplaced group. As few running groups as possible are moved.
 """
 
 from __future__ import annotations
@@ -32,7 +32,7 @@ from .placement import (
 )
 from .search import MAX_CHECKS, PlacementSearch, Seeker
 
-MAX_GROUPS_NAMED: Final = 5  # groups listed in one reason; each also has its own fact
+MAX_GROUPS_NAMED: Final = 5  # the maximum number of groups listed in one reason; each also has its own fact
 
 
 @value
@@ -49,7 +49,7 @@ class Arrangement:
     """The placements in one plan. `nodes` is updated as if each placement had already happened."""
 
     def __init__(self, nodes: Candidates, groups: Mapping[str, Group], search: PlacementSearch | None = None) -> None:
-        """Pass the same `search` to successive plans, so that it remembers unsolvable problems."""
+        """Create a plan. Pass the same `search` to successive plans, so that unsolvable problems are remembered."""
         self.nodes = nodes
         self._groups = groups
         self._search = search or PlacementSearch()
@@ -69,7 +69,7 @@ class Arrangement:
     # Bookkeeping
 
     def take(self, group: Group, node: NodeId) -> None:
-        """Count a placement, so that the groups planned after it see its effect."""
+        """Record a placement, so that the groups planned after it take it into account."""
         if group.name not in self._moves:
             self._count(group.definition, node)
         if self._last_choice is not None and self._last_choice.group.name == group.name:
@@ -113,7 +113,7 @@ class Arrangement:
         return self._remember(group, why, leave, choice)
 
     def displace(self, group: Group, why: PlacementCause, *, leave: bool) -> Choice | None:
-        """Choose a node for a group by moving running groups that are linked to it by rules. Return None on failure."""
+        """Choose a node for a group by moving running groups that share a rule with it. Return None on failure."""
         running = self._movable(group)
         choice = self._together(group, why, leave, running) if running else None
         return self._remember(group, why, leave, choice)
@@ -133,7 +133,7 @@ class Arrangement:
         return found[group.name]
 
     def rejoin(self, group: Group) -> BeginMove | None:
-        """Return the move that satisfies a group's rules again after a failed live migration left it behind."""
+        """Return the move that reunites a group with its affinity partners after its live migration failed."""
         if group.migration is not MigrationState.FAILURE or group.definition.policy.locked_from_moving:
             return None
         rule = conflict(group.name, group.owner, self.nodes)
@@ -170,7 +170,7 @@ class Arrangement:
         ]
 
     def _together(self, group: Group, why: PlacementCause, leave: bool, running: Sequence[Group]) -> Choice | None:
-        """Place a group by rearranging others: first those linked to it by rules, then all groups in this plan."""
+        """Place a group by rearranging others: first those that share a rule with it, then all in this plan."""
         for placed_names in self._blockers(group):
             seekers, nodes = self._problem(group, why, leave, running, placed_names)
             if not seekers[0].nodes:
@@ -181,7 +181,7 @@ class Arrangement:
         return None
 
     def _blockers(self, group: Group) -> Iterator[list[str]]:
-        """Yield the sets of placed groups that may be blocking `group`: first through rules, then through memory."""
+        """Yield the sets of placed groups that may block `group`: first because of rules, then because of memory."""
         hard, mine = self._hard(group.name), group.definition
         linked = set(bound(group.name, self.nodes.bonds)) if hard else set()
         if hard:

@@ -14,7 +14,10 @@ from node.core.interface.commands import AssignVolume
 
 
 def coordinators(database: Database, able: Iterable[NodeId], balances: bool) -> list[AssignVolume]:
-    """Assign a coordinator to each volume that lacks one. Otherwise, if `balances` is set, move at most one volume."""
+    """Assign a coordinator to each volume that lacks one.
+
+    If every volume already has a coordinator and `balances` is set, move at most one volume to balance the nodes.
+    """
     counts = dict.fromkeys(sorted(able), 0)
     for volume in database.volumes.values():
         if volume.coordinator in counts:

@@ -28,7 +28,7 @@ from .search import PlacementSearch, Seeker
 
 
 def bound(name: str, bonds: Bonds, *, together: bool = False) -> list[str]:
-    """Return the groups linked to `name` by hard rules, even indirectly. `together` considers only affinity rules."""
+    """Return the groups linked to `name` by hard rules, even indirectly. If `together` is set, ignore anti-affinity."""
     found, ahead = {name: None}, [name]
     while ahead:
         for bond in bonds.get(ahead.pop(), ()):
@@ -63,7 +63,7 @@ def seeker(group: Group, nodes: Candidates) -> Seeker:
 
 
 def moves(group: Group, move: BeginMove, nodes: Candidates, groups: Mapping[str, Group]) -> tuple[BeginMove, ...]:
-    """Return `move`, followed by the moves of the groups that must accompany it; empty if no node can take them all.
+    """Return `move`, followed by the moves of the groups that must accompany it, or () if no node can take them all.
 
     If `move` has no target, the best node is chosen. Soft affinity rules also keep groups together where possible.
     """

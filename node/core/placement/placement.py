@@ -2,7 +2,8 @@
 
 `obstacle` decides whether a node can take a group, for all callers: moves, drains, failback, balancing and failover.
 Each choice lists its candidates and describes the rule that selected the owner. Anti-affinity narrows the candidates;
-then preferred owners, fewest groups or next id decides. See docs/explanation/divergence.md for the sources.
+the owner is then chosen by the preferred owners list, the fewest groups or the next node id. See
+docs/explanation/divergence.md for the sources.
 """
 
 from __future__ import annotations
@@ -76,7 +77,7 @@ class PlacementCause(Enum):
 
 @value
 class Bond:
-    """A rule as it applies to one group: share, or avoid, a node or fault domain with `others`.
+    """A rule as it applies to one group, which must or must not share a node or fault domain with `others`.
 
     A `soft` bond is ignored if it cannot be satisfied.
     """
@@ -101,7 +102,7 @@ class Candidates:
     """The node of each group that is running or about to run."""
     bonds: Bonds
     places: Mapping[NodeId, tuple[str, ...]]
-    """The site, rack and chassis of each node that has any."""
+    """The site, rack and chassis of each node that is in a fault domain."""
     room: Mapping[NodeId, int]
     """The free memory in MB of each node that has a configured memory size."""
     unavailable: Mapping[NodeId, str] = field(default_factory=dict)
@@ -130,7 +131,7 @@ class Choice:
 
 
 def bonds_of(groups: Iterable[GroupDefinition], rules: Iterable[AffinityRule], enforced: bool) -> Bonds:
-    """Return each group's bonds from affinity rules and AntiAffinityClassNames. `enforced` makes the latter hard."""
+    """Return each group's bonds from affinity rules and AntiAffinityClassNames (hard only if `enforced` is set)."""
     found: dict[str, list[Bond]] = {}
     classes: dict[str, list[str]] = {}
     for group in groups:
@@ -174,13 +175,13 @@ def blocked(group: GroupDefinition, current: NodeId, nodes: Candidates, leave: b
 
 
 def _fitting(bond: Bond, able: tuple[NodeId, ...], nodes: Candidates) -> tuple[NodeId, ...]:
-    """Return the nodes in `able` that satisfy a bond: all of them if none of its other groups is running."""
+    """Return the nodes in `able` that satisfy a bond. All do if none of the bond's other groups is running."""
     taken = {place_of(node, bond, nodes) for node in (nodes.where[o] for o in bond.others if o in nodes.where)}
     return tuple(node for node in able if (place_of(node, bond, nodes) in taken) is bond.together) if taken else able
 
 
 def place_of(node: NodeId, bond: Bond, nodes: Candidates) -> tuple[str, ...] | NodeId:
-    """Return what a bond compares: the node's fault domain, or the node itself if there is none."""
+    """Return a node's location for a bond: its fault domain, or the node itself if it has none."""
     return node if bond.level is None else bond.level.of(nodes.places.get(node, ())) or node
 
 
@@ -220,7 +221,7 @@ def obstacle(
 ) -> Obstacle | None:
     """Return the first reason why `node` cannot take `group`, or None if it can.
 
-    `ignore` may name any of RUNTIME_NEEDS. An unavailable node or one that is not a possible owner never takes a group.
+    `ignore` may name any of RUNTIME_NEEDS. A node that is unavailable or is not a possible owner never takes a group.
     """
     if node not in nodes.groups:
         return Obstacle.UNAVAILABLE
@@ -269,7 +270,7 @@ def describe_obstacle(found: Obstacle, group: GroupDefinition, node: NodeId, nod
 def describe_obstacles(
     group: GroupDefinition, nodes: Candidates, skip: NodeId = NO_NODE, ignore: tuple[Obstacle, ...] = ()
 ) -> str:
-    """Describe why each node except `skip` cannot take `group`. List up to MAX_NODES_NAMED, available ones first."""
+    """Describe why each node except `skip` cannot take `group`. Name up to MAX_NODES_NAMED, available nodes first."""
     order = [node for node in (*sorted(nodes.groups), *sorted(nodes.unavailable)) if node != skip]
     found = [(node, each) for node in order if (each := obstacle(group, node, nodes, ignore)) is not None]
     clauses = [describe_obstacle(each, group, node, nodes) for node, each in found[:MAX_NODES_NAMED]]
@@ -374,7 +375,7 @@ def _by_list(
     clauses: str,
     nodes: Candidates,
 ) -> Choice:
-    """Choose the first available preferred owner or, after a failure, the one after the current owner (cyclically)."""
+    """Choose the first available preferred owner. After a failure, search cyclically from the current owner."""
     order = _listed(group, able)
     if why in (PlacementCause.MOVE, PlacementCause.START) or current not in order:
         owner = next(node for node in order if node in able)

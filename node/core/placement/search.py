@@ -1,8 +1,8 @@
-"""Place several groups together when placing them one at a time leaves no node for the last.
+"""Place several groups together when placing them one at a time leaves no node for the last group.
 
-This is a deterministic backtracking search. It picks the group with the fewest remaining nodes and tries them in the
-group's order of preference. If a placement exists that satisfies all hard rules, possible owners and memory limits, the
-search finds it, unless it reaches MAX_CHECKS first. It then sets `exhausted`, and the result is inconclusive.
+This is a deterministic backtracking search. It picks the group with the fewest remaining nodes and tries those nodes in
+the group's order of preference. If a placement satisfies all hard rules, possible owners and memory limits, the search
+finds it, unless it reaches MAX_CHECKS first. In that case it sets `exhausted`, and the result is inconclusive.
 """
 
 from __future__ import annotations
@@ -18,7 +18,7 @@ from model.values import value
 from .placement import Bond, Candidates, has_memory, place_of
 
 MAX_CHECKS: Final = 100_000
-"""The number of checks allowed per plan. They take tens of milliseconds, so no heartbeat is missed."""
+"""The number of constraint checks allowed per plan. That many take tens of milliseconds, so no heartbeat is missed."""
 
 Domains: TypeAlias = Mapping[str, tuple[NodeId, ...]]
 """The remaining nodes for each group, best first."""

@@ -1,1 +1,1 @@
-"""Quorum: the leader's lease, the disk and file witnesses, and forced or prevented quorum."""
+"""Quorum: the leader's lease, the disk and file witnesses, and starting with -ForceQuorum or -PreventQuorum."""

@@ -28,7 +28,7 @@ from .disk_witness_layout import (
 )
 from .witness import ArbitrationResult
 
-RELEASED = Generation(0)  # the key generation of an owner that released the witness; any node may preempt it
+RELEASED = Generation(0)  # the key generation that marks a released witness, which any node may preempt
 ROUNDS = 8
 IO_BLOCKS = 128  # 64 KiB per command, like a typical disk driver
 
@@ -88,7 +88,7 @@ def hold(
             yield Wait(challenge_us)
             if not needed():
                 return ArbitrationResult.NEEDLESS, registered
-            yield from preempt(path, lun, mine, challenged)  # fails if the owner defended or released; reread
+            yield from preempt(path, lun, mine, challenged)  # fails if the owner defended or released the witness
         elif challenged != reservation.holder:
             return ArbitrationResult.NO, registered  # another challenger won and will remove our key
         else:
@@ -105,7 +105,7 @@ def _may_be_taken(holder: int, key: ReservationKey) -> bool:
 
 def _was_held(path: PathName, lun: LunId) -> Steps[bool]:
     """Return True if the witness has been, or may have been, written to.
-    Owners never release the reservation. If a witness has data but no holder, the array has lost the reservation.
+    Owners never release the reservation, so if a witness has data but no holder, the array has lost the reservation.
     """
     (answer,) = yield from send_scsi(path, lun, Read(0, 1))
     return not isinstance(answer.payload, bytes) or any(answer.payload)

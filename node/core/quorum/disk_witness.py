@@ -34,7 +34,7 @@ from .disk_witness_layout import (
 )
 from .witness import TIMER, ArbitrationResult, HoldState, Witness
 
-LAG_DELAYS = 3  # heartbeat intervals that the witness may lag behind the commit index without losing its vote
+LAG_DELAYS = 3  # for how many heartbeat intervals the witness may lag behind the commit index and keep its vote
 KEYS_PER_INCARNATION = 4096  # spaces out key generations so that every acquisition in every incarnation has its own key
 
 

@@ -23,7 +23,7 @@ _HEADER = struct.Struct(">8sQQIIQQI")  # magic, epoch, term, vote, area, snapsho
 _RECORD = struct.Struct(">IQQQII")  # magic, epoch, index, term, payload bytes, payload checksum
 MAX_RECORD_BYTES = 1 << 20
 IMAGE_BITS = 16
-"""An image's epoch is the writer's term followed by this many bits, which count the images within the term."""
+"""An image's epoch is the writer's term followed by a counter of this many bits, which numbers the term's images."""
 MAX_EPOCH = 1 << 63
 CACHE_SIZE = 512
 """The size of the command encoding caches. A node that wins the witness reads and rewrites its whole log."""
@@ -90,7 +90,7 @@ def blocks_of(size: int) -> int:
 
 
 def pad(data: bytes) -> bytes:
-    """Pad with zeros to a whole number of blocks."""
+    """Pad the data with zeros to a whole number of blocks."""
     return data.ljust(blocks_of(len(data)) * BLOCK_BYTES, b"\0")
 
 

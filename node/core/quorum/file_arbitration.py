@@ -1,10 +1,11 @@
 """The record in a witness file, and the procedures that acquire, defend and update it.
 
-Every write is a compare-and-swap on the file's version. A challenger writes its name, waits ArbitrationDelay, and takes
-the file only if the version is unchanged; a live owner removes the name before then. After a timeout the file is reread
-rather than assumed written. Retrying is safe, because only one write per version can succeed.
+Every write is a compare-and-swap on the file's version. A challenger writes its name, waits for ArbitrationDelay, and
+takes the file only if the version is unchanged; a live owner removes the name before then. If a write times out, the
+node rereads the file to find out whether it succeeded. Retrying is safe, because only one write per version can
+succeed.
 
-The record holds the owner, the witness's term and vote, and its tag, which never decreases.
+The record holds the owner, the witness's term and vote, and the witness's tag (a log position that never decreases).
 """
 
 from __future__ import annotations
@@ -194,7 +195,7 @@ def hold(
                 continue
             challenged = reply.version
         else:
-            challenged = found.version  # join the existing challenge; the first to finish waiting wins
+            challenged = found.version  # join the existing challenge; the first node to finish waiting wins
         yield Wait(delay_us)
     return ArbitrationResult.NO_PATH, None, out.now
 

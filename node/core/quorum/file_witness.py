@@ -4,7 +4,7 @@ This witness stores no log. It stores a tag instead: the term and index of the n
 commit. It never votes for a node whose log is older than the tag, and it counts as a replica of an entry once the tag
 covers that entry.
 
-The leader raises the tag at the start of a term, after a change of voters, and when the nodes alone cannot commit an
+The leader raises the tag at the start of a term, after the voter set changes, and when the nodes alone cannot commit an
 entry. See `file_arbitration` for how a node acquires the file.
 """
 
@@ -29,7 +29,7 @@ from .file_arbitration import Owner, Tag, TagRecord, VersionedRecord, change, de
 from .witness import TIMER, ArbitrationResult, HoldState, Witness
 
 COMMIT_WAIT_DELAYS = 3  # heartbeat intervals to wait for reachable followers before using the witness to commit
-RETRIES_PER_INTERVAL = 4  # retry a failed check this much faster, so that one lost message does not fail the witness
+RETRIES_PER_INTERVAL = 4  # retry a failed check this many times per interval, so one lost message is tolerated
 
 
 def _cloud_failure_kind(held: ArbitrationResult) -> FactKind:
@@ -70,7 +70,7 @@ class FileWitness(Witness):
         self._pause_until = NEVER  # back off after a failed write
 
     def usable(self, now: Instant) -> bool:
-        """Return True if the witness is held, recently verified, and written in this term. It cannot lag."""
+        """Return True if the witness is held, recently verified, and written in this term. This witness never lags."""
         return self._counts(now)
 
     def ready(self, now: Instant) -> bool:
@@ -163,7 +163,7 @@ class FileWitness(Witness):
         self._procedures.start(now, "witness-write", change(self._out, self._seen, voted), done)
 
     def replicate(self, now: Instant) -> None:
-        """Raise the tag at the start of a term, after a change of voters, or when that is needed to commit an entry."""
+        """Raise the tag at the start of a term, after the voter set changes, or when needed to commit an entry."""
         state, seen = self._state, self._seen
         if (
             not state.leads
@@ -197,7 +197,7 @@ class FileWitness(Witness):
     def _target_tag(self, now: Instant) -> Tag:
         """Return the tag that the witness should have.
 
-        This is the commit index after a change of term or voters. It is higher only if that would commit an entry.
+        After the term or voter set changes, this is the commit index. It is higher only if that would commit an entry.
         """
         state = self._state
         index = 0
@@ -213,7 +213,7 @@ class FileWitness(Witness):
     def _needed_to_commit(self, now: Instant) -> bool:
         """Return True if the nodes cannot commit without the witness, because too few are reachable or they are slow.
 
-        Once they have been slow, the witness keeps helping until they hold every committed entry.
+        Once the nodes have been slow, the witness keeps helping until they hold every committed entry.
         """
         quorums, replication = self._state.log.quorums, self._replication
         if not any(configuration.witness for configuration in quorums):

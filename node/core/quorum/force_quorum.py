@@ -29,7 +29,7 @@ class Start(Enum):
     IGNORING = "join the cluster, or form it with all groups offline"
 
     def after(self, joined: bool) -> Start:
-        """Return the mode for the next incarnation. FORCED applies once, and the other modes until the node joins."""
+        """Return the next incarnation's mode. FORCED applies once; the other modes apply until the node joins."""
         lasts = self in (Start.PREVENTED, Start.IGNORING) and not joined
         return self if lasts else Start.NORMAL
 

@@ -3,16 +3,16 @@
 Theory of operation:
 
 A node's *evidence* is the latest time at which it is known to have been part of a quorum. For the leader, that is when
-it sent the latest heartbeat that a quorum of voters has echoed. The witness counts as of its last successful defence. A
-follower gets evidence from leader heartbeats that have the `quorum` flag set.
+it sent the latest heartbeat that a quorum of voters has echoed (acknowledged). For the witness's vote, the time of its
+last successful defence is used. A follower gets evidence from leader heartbeats that have the `quorum` flag set.
 
 Two deadlines follow:
 
 - The *lease* is strict. Voters reject other candidates for `Timing.sticky` after hearing from the leader, so no other
-  leader can exist for that time, less clock drift.
+  leader can exist for that time, minus an allowance for clock drift.
 - The *quorum deadline* is generous. When it passes, the node stops its VMs or becomes isolated. It allows for failure
   detection and one election, and is extended during witness arbitration or a slow election. Disk safety does not depend
-  on it, because reservations fence the disks.
+  on this deadline, because reservations fence the disks.
 """
 
 from __future__ import annotations
@@ -88,7 +88,7 @@ class Quorum:
         return self._beats.sent_at(peer.echo) or NEVER
 
     def has_lease(self, now: Instant) -> bool:
-        """Return True if this node is the leader and no other leader can have been elected, allowing for drift."""
+        """Return True if this node is the leader and, allowing for clock drift, no other can have been elected."""
         if self.handed_over or not self._state.leads:
             return False
         witness = self.witness is not None and self.witness.hold is HoldState.HELD and now < self.witness.lease_until()
@@ -148,7 +148,7 @@ class Quorum:
     def on_leader_heartbeat(self, now: Instant, leader: NodeId) -> None:
         """Take evidence from a leader heartbeat that has the `quorum` flag set.
 
-        The evidence takes its time from the last of our heartbeats that the leader had echoed, because a node that was
+        The evidence is dated by the last of our heartbeats that the leader had echoed, because a node that was
         frozen receives a backlog of old heartbeats. A leader that has not heard from us yet is trusted.
         """
         echo = self._beats.peers[leader].echo

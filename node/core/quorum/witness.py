@@ -6,10 +6,10 @@ A witness is storage that has a vote but runs no code. At most one node holds it
 the witness's behalf. A node arbitrates for the witness when it needs the vote to be elected, and whenever it is the
 leader (NONE -> ARBITRATING -> HELD).
 
-A challenger must wait `challenge` microseconds before it takes a witness that has an owner. A live owner checks more
-often than that and removes challengers. Each successful check therefore gives the owner a lease, and the witness's vote
-counts only during that lease. A node that is neither leader nor candidate releases the witness (RELEASING -> NONE), so
-that the next leader need not wait.
+A challenger must wait `challenge` microseconds before it takes a witness that has an owner. A live owner checks the
+witness more often than that and removes challengers. Each successful check therefore gives the owner a lease, and the
+witness's vote counts only during that lease. A node that is neither leader nor candidate releases the witness
+(RELEASING -> NONE), so that the next leader need not wait.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ class WitnessHealth:
 class Witness(ABC):
     """One node's access to the witness.
 
-    `challenge_us` is how long an owner has to defend the witness, and `interval_us` is how often it checks.
+    `challenge_us` is how long an owner has to defend the witness, and `interval_us` is the time between its checks.
     """
 
     def __init__(
@@ -117,7 +117,7 @@ class Witness(ABC):
         self.hold = HoldState.NONE
         self.defended_at = NEVER
         self._on_released: Callable[[], None] | None = None  # called once the witness is released
-        self._handover_term = 0  # the term in which we released it to a successor
+        self._handover_term = 0  # the term in which we released the witness to a successor
         self._candidate = False
         self._written_term = 0
         self._verifying = False  # arbitration or the first write was so slow that ownership is being verified again
@@ -189,7 +189,7 @@ class Witness(ABC):
         """Verify on behalf of a candidate that this node still holds the witness."""
 
     def _needed(self, began: Instant) -> bool:
-        """Return True if we are the leader, or have not heard from a leader since arbitration `began`."""
+        """Return True if we are the leader, or have not heard from a leader since arbitration started at `began`."""
         return self._state.leads or self._state.leader_contact_at <= began
 
     def _not_held(self, now: Instant, why: ArbitrationResult, candidate: bool, retry_us: int) -> None:
@@ -259,7 +259,7 @@ class Witness(ABC):
         return self._state.leads and not self.wanted
 
     def give_to_successor(self, now: Instant, then: Callable[[], None]) -> None:
-        """Release the witness for a leadership transfer, and call `then` once it is free."""
+        """Release the witness for a leadership transfer, and call `then` once the witness is free."""
         if self.hold is HoldState.HELD:
             self._on_released, self._handover_term = then, self._state.term
             self.release(now)

@@ -147,7 +147,7 @@ class Election:
         """Handle a peer that became unreachable or restarted."""
         backed, incarnation, since = self._pre_voted_for
         if backed not in (NO_NODE, node) and since > self.state.leader_contact_at:
-            self._pre_voted_for = backed, incarnation, now  # the candidate may only now find that it needs the witness
+            self._pre_voted_for = backed, incarnation, now  # the candidate may only now learn that it needs the witness
         self.leader_lost(now, node)
 
     def leader_lost(self, now: Instant, node: NodeId) -> None:
@@ -217,8 +217,8 @@ class Election:
     def _should_delay_pre_vote(self, now: Instant) -> bool:
         """In a large cluster, wait while no quorum is reachable or a voter with a lower id is campaigning.
 
-        This prevents a flood of pre-votes, none of which would be answered in time. The other voter gets at most two
-        detection periods, because its PreVote may get through while its RequestVote does not.
+        This prevents a flood of pre-votes, none of which would be answered in time. We wait at most two
+        detection periods for the other voter, because its PreVote may get through while its RequestVote does not.
         """
         if timeout_factor(len(self._context.peer_ids())) == 1 or self.state.role is Role.CANDIDATE:
             return False
@@ -301,7 +301,7 @@ class Election:
             self._campaign(now)
 
     def on_nominate(self, now: Instant, sender: NodeId, message: Nominate) -> None:
-        """Adopt the sender's log and campaign in its place, because it cannot win the witness.
+        """Adopt the sender's log and campaign in the sender's place, because the sender cannot win the witness.
 
         This node need not be a voter: the votes of the sender and the witness may be a quorum.
         """
@@ -330,7 +330,7 @@ class Election:
     def backs_a_challenger(self, now: Instant) -> bool:
         """Return True if the candidate we pre-voted for may be arbitrating for the witness and would then have quorum.
 
-        Local VMs must keep running meanwhile. The extension covers one arbitration, however many candidates try.
+        Local VMs must keep running meanwhile. The quorum deadline is extended to cover only one arbitration.
         """
         node, incarnation, since = self._pre_voted_for
         if node == NO_NODE or self.state.leads or self.state.leader_contact_at > since or self.witness is None:
@@ -348,7 +348,7 @@ class Election:
     def _refusal(self, now: Instant, sender: NodeId, transfer: bool, *, campaigning: bool = False) -> str | None:
         """Return why this node cannot vote for `sender` now, or None.
 
-        A sender that is already `campaigning` has won the witness if it needed it, so our own arbitration is moot.
+        A sender that is already `campaigning` holds the witness if it needs it, so our own arbitration is irrelevant.
         """
         state = self.state
         if self._waits_for_witness() and not campaigning:
@@ -481,7 +481,7 @@ class Election:
         if state.leads:
             return
         if held and state.role is Role.CANDIDATE and self.witness is not None:
-            self.witness.cast(now, state.term)  # already a candidate, thanks to voters that returned
+            self.witness.cast(now, state.term)  # already a candidate, because enough voters have returned
         elif held and state.leader == NO_NODE and fit and self._lease_holder(now, state.me) == NO_NODE:
             self._campaign(now)
         elif held or not parallel:
@@ -524,7 +524,7 @@ class Election:
                 self._out.send(node, RequestVote(state.term, log.last_index, log.last_term, transfer))
 
     def _back_off(self, now: Instant) -> None:
-        """Set this campaign's time limit to twice that of the previous campaign or the duration of the pre-vote.
+        """Set this campaign's time limit by doubling the previous campaign's limit or the pre-vote's duration.
 
         The limit is capped at the detection time and resets once there is a leader. Without this backoff, no candidate
         could win on a network whose round trip exceeds the limit (Raft 5.6).

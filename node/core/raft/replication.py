@@ -1,8 +1,8 @@
 """Log replication and commitment (Raft sections 5.3 and 7).
 
-A replica counts only if its store is a voter, and the leader commits only entries of its own term (5.4.2). While there
-is no leader, a node may adopt a newer log from the witness or from a node that nominates it. Only this module advances
-the commit index.
+A replica counts towards commitment only if its store is a voter, and the leader commits only entries of its own term
+(5.4.2). While there is no leader, a node may adopt a newer log from the witness or from a node that asks it to campaign
+(Nominate). Only this module advances the commit index.
 """
 
 from __future__ import annotations
@@ -168,9 +168,9 @@ class Replication:
         return progress is not None and progress.store == voter.store and progress.last_reply_at > since
 
     def held_by_quorum(self, configuration: Configuration, witness_match: int | None = None) -> int:
-        """Return the index up to which a majority of these votes is known to hold our log.
+        """Return the index up to which a majority of the voters in `configuration` is known to hold our log.
 
-        `witness_match` replaces the index that the witness is known to hold.
+        If given, `witness_match` overrides the index that the witness is known to hold.
         """
         witness = self.witness_match if witness_match is None else witness_match
         return configuration.quorum_value(lambda voter: self.match(voter.node, voter.store), witness=witness)
@@ -329,7 +329,7 @@ class Replication:
         """Adopt another log if it is newer than ours, in which case it contains every committed entry.
 
         `entries` follow `snapshot`, or an entry that both logs have. `source` names the log's origin. `verified` is
-        reset because the leader of our term may return, and our log may no longer match its log.
+        reset because the leader of our term may return, and our log may no longer match that leader's.
         """
         state, log = self.state, self.state.log
         last = entries[-1] if entries else snapshot
@@ -374,7 +374,7 @@ class Replication:
         if len(log.quorums_at(index)) > 1:
             return  # a snapshot holds only one configuration; wait for the change to finish
         if self._out.is_unsaved(index):
-            return  # a sole voter commits before saving; let the entry reach the store so that it can be verified
+            return  # a sole voter commits before saving; wait until the entry is stored and can be verified
         term = log.term_at(index)
         assert term is not None, "the committed entry must be in the log"
         log.compact(Snapshot(index, term, log.configuration_at(index), database()))

@@ -41,13 +41,13 @@ class RaftState:
         self.leader = NO_NODE
         self.leader_contact_at = Instant(0)
         self.followed: tuple[NodeId, int] = (NO_NODE, 0)
-        """The leader whose lease depends on our rejecting other candidates, and its term. Survives term changes."""
+        """The leader whose lease depends on our rejecting other candidates, and its term. Kept across term changes."""
         self.nominated = False
         """Whether a voter that cannot acquire the witness has asked this node to campaign."""
         self.commit = self.log.snapshot_index
         self.verified = 0  # our log is known to match the current leader's up to this index
         self.superseded = ""
-        """If not empty, why this incarnation must end: a partition with a higher force epoch exists."""
+        """Why this incarnation must end because a partition has a higher force epoch; empty otherwise."""
         self._timeout_us = timeout_us  # how long a former leader waits for a new one before it campaigns
         self._out = out
 
@@ -69,8 +69,8 @@ class RaftState:
         """Whether Raft allows this node to campaign.
 
         Voters and nominated nodes may campaign, and so may any node if the witness has the only vote. A node whose
-        removal is not known to be committed may too, because it may have the only up-to-date log (Ongaro's dissertation
-        4.2.2); its own vote counts only in a configuration that includes it.
+        removal is not known to be committed may also campaign, because it may have the only up-to-date log (Ongaro's
+        dissertation 4.2.2); its own vote counts only in a configuration that includes it.
 
         No node may campaign in a force epoch from which it has no entry, as it does not know that epoch's voters.
         """

@@ -83,7 +83,7 @@ def clear(
     `idle` returns True if no group on this node is using or acquiring the disk. The node does not register again until
     the disk is idle, because that would let a fenced VM write before it is powered off.
 
-    `shared` is True for a Cluster Shared Volume, where this node's key stays no matter who the holder is. On other
+    `shared` is True for a Cluster Shared Volume, where this node keeps its key whoever the holder is. On other
     disks only the holder's key is safe to use: any other key may be withdrawn by the procedure that registered it,
     which would release a reservation that the key had acquired.
     """

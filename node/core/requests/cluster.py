@@ -1,8 +1,8 @@
 """Requests that concern the whole cluster: its properties, NodeWeight and the witness.
 
 The leader decides whether a change may begin; `model.cluster.properties` validates combinations of values. A quorum
-change is stored as a setting. The votes then change one at a time, in the order given by `model.cluster.votes`, so that
-each majority overlaps the previous one.
+change is stored as a setting. The voter set then changes one voter at a time, in the order given by
+`model.cluster.votes`, so that each majority overlaps the previous one.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ _WEIGHTS = (0, 1)
 
 
 class QuorumRequests:
-    """The leader's handling of requests that change votes."""
+    """The leader's handling of requests that change the voter set."""
 
     def __init__(self, state: RaftState, nodes: NodeStatus, database: Callable[[], Database]) -> None:
         self._state = state

@@ -111,7 +111,7 @@ def _has_failed(was: ResourceStatus, before: Group, now: Group) -> bool:
     return is_new or now.revision >= before.revision + RETRY_STEPS
 
 
-MAX_RULES = 1000  # far more than an operator can manage
+MAX_RULES = 1000  # far more rules than an operator can manage
 
 
 def set_rule(database: Database, request: SetAffinityRule) -> Decision:

@@ -27,7 +27,7 @@ from node.core.placement.placement import (
 from .decision import Decision, RequestOutcome, Watch, failed, name_of, refuse_unmonitored, refused, state_of, succeeded
 
 NO_MEMORY = "no-memory"
-"""The code of a move that is refused because the target has too little memory."""
+"""The error code for a move that is refused because the target has too little memory."""
 BY_OPERATOR = "an operator requested it"
 
 
@@ -39,7 +39,7 @@ def move(database: Database, nodes: Candidates, request: MoveGroup) -> Decision:
     no = _cannot_move(database, group, request)
     if no is not None:
         return no
-    # A running group may take along the groups that a rule keeps with it, so `moves` applies the rules.
+    # `moves` applies the rules, because a running group may take its affinity partners along.
     ignore = (Obstacle.RULE,) if group.runs else RUNTIME_NEEDS
     found = None if target == NO_NODE else obstacle(group.definition, target, nodes, ignore)
     if found is not None:

@@ -97,7 +97,7 @@ def pause(
 ) -> Decision:
     """Pause, drain or resume a node.
 
-    `candidates` returns the nodes as they will be after the commands that are passed to it.
+    `candidates(*commands)` returns the state of the nodes as it will be after those commands are applied.
     """
     member = database.members.get(request.node)
     if member is None:

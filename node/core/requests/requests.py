@@ -238,7 +238,7 @@ class Requests:
         Requests that arrive together must not be granted the same memory, so each sees the effect of the earlier ones.
         """
         log = self._state.log
-        first = self._state.commit + 1  # a leader applies what is committed before it handles the next event
+        first = self._state.commit + 1  # a leader applies all committed entries before it handles the next event
         pending = [*(log.entry(index).command for index in range(first, log.last_index + 1)), *after]
         if not pending:
             return self._database()
@@ -248,7 +248,7 @@ class Requests:
         return database
 
     def check_watches(self) -> None:
-        """Reply to the requests whose result the database or the latest plan now shows."""
+        """Reply to each request whose result is now visible in the database or in the latest plan."""
         if not self._watched:
             return
         database = self._database()

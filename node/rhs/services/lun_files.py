@@ -31,7 +31,7 @@ class Disk(Protocol):
 
 
 class ForeignData(OSError):
-    """The LUN contains other data."""
+    """The LUN contains data that is not a role's database."""
 
 
 class LunFiles:

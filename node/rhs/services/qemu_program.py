@@ -1,7 +1,7 @@
 """`hvc --module node.rhs.services.qemu_program`: run a QEMU guest as a VM's program (driver "qemu").
 
 Exits with status 1 if the guest stops by itself, for example after a refused write. The disk is $HVC_LUN; the VM's
-journal is stored on it after the boot image.
+journal is stored on that disk, behind the boot image.
 """
 
 from __future__ import annotations

@@ -28,7 +28,7 @@ BACKLOG: Final = 64
 IDLE_S: Final = 5
 """Idle connections are closed after this time, because each occupies a thread."""
 MAX_BODY: Final = 8 << 20
-"""Limit on a request body in bytes. It is held in memory and written in one transaction."""
+"""Limit on a request body in bytes. The body is held in memory and written in one transaction."""
 
 Environ: TypeAlias = dict[str, Any]
 StartResponse: TypeAlias = Callable[..., Any]

@@ -28,7 +28,7 @@ MAX_RESULT_BYTES: Final = 32 << 20
 ROW_OVERHEAD: Final = 128
 """Estimated bytes per row, excluding strings and blobs."""
 STATEMENT_TIMEOUT_S: Final = 5.0
-"""Time limit for a client's statement, which blocks all other requests and IsAlive."""
+"""Time limit for a client's statement. While a statement runs, it blocks all other requests and IsAlive."""
 PROGRESS_STEPS: Final = 100_000
 """SQLite VM instructions between deadline checks; about a millisecond."""
 DISK_ERRORS: Final = (apsw.IOError, apsw.CorruptError, apsw.NotADBError)
@@ -123,7 +123,8 @@ class SqliteStore:
         try:
             self._connection = apsw.Connection("role", vfs=self._name)
             self._connection.limit(apsw.SQLITE_LIMIT_LENGTH, MAX_RESULT_BYTES)
-            # The first page is written before a log exists. It becomes valid atomically, when the size is recorded.
+            # The first page is written before a log exists. The page becomes valid atomically, when the file size is
+            # recorded.
             first = ("journal_mode=memory",) if not files.database.size else ()
             for pragma in (
                 "locking_mode=exclusive", *first, "journal_mode=wal", "synchronous=full", "temp_store=memory",
