@@ -98,7 +98,7 @@ def shutdown(name: str, configuration: Configuration = None) -> dict[str, str]:
 
 
 def wipe(name: str, configuration: Configuration = None) -> dict[str, str]:
-    """Erase the store of a dead node. It rejoins as a new node when it is started.
+    """Erase the saved state of a dead node. The node rejoins as a new node when it is started.
 
     `name`: A node's name (case-insensitive) or id.
     """
@@ -151,8 +151,7 @@ def pause(
     wait_s: float | None = None,
     configuration: Configuration = None,
 ) -> dict[str, str]:
-    """Pause a node so that no VMs are placed on it. The node keeps its vote, and keeps its VMs unless it is
-    drained.
+    """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
 
     `name`: A node's name (case-insensitive) or id.
     `drain`: Move the node's VMs to other nodes.
@@ -218,7 +217,7 @@ def clear_node(name: str, *, force: bool = False, configuration: Configuration =
     """Erase the cluster configuration of an evicted node, and restart it so that it can be added again.
 
     `name`: A node's name (case-insensitive) or id.
-    `force`: Clear the node even if no node with quorum can confirm its eviction.
+    `force`: Clear the node even if the cluster cannot confirm that it was evicted.
     """
     return asdict(lab(configuration).clear_node(name=name, force=force))
 
@@ -307,8 +306,8 @@ def set_group(name: str, *, settings: Mapping[str, Any], configuration: Configur
     """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
 
     `name`: The name of a VM or another group (case-insensitive).
-    `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. Use
-    `default` to reset one.
+    `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default`
+    resets a setting.
     """
     return asdict(lab(configuration).set_group(name=name, settings=settings))
 
@@ -341,8 +340,8 @@ def set_quorum(
 ) -> dict[str, str]:
     """Stop using the witness defined in the lab file (`none`), or start using it again.
 
-    The votes are then adjusted one at a time. In `disk-only` mode, the disk has the only vote, so the
-    cluster has quorum if and only if a node holds the disk.
+    The voter set then changes by one voter at a time. In `disk-only` mode, the disk has the only vote, so
+    the cluster has quorum if and only if a node holds the disk.
 
     `disk`: The LUN of the disk witness. Default: the one in the lab file.
     """

@@ -147,7 +147,7 @@ class Calls(ABC):
         return self._send(ActionResult, "POST", "/shutdown", body={"name": name})
 
     def wipe(self, name: str) -> ActionResult:
-        """Erase the store of a dead node. It rejoins as a new node when it is started.
+        """Erase the saved state of a dead node. The node rejoins as a new node when it is started.
 
         `name`: A node's name (case-insensitive) or id.
         """
@@ -184,8 +184,7 @@ class Calls(ABC):
     def pause(
         self, name: str, *, drain: bool = False, force: bool = False, to: str | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """Pause a node so that no VMs are placed on it. The node keeps its vote, and keeps its VMs unless it is
-        drained.
+        """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
 
         `name`: A node's name (case-insensitive) or id.
         `drain`: Move the node's VMs to other nodes.
@@ -247,7 +246,7 @@ class Calls(ABC):
         """Erase the cluster configuration of an evicted node, and restart it so that it can be added again.
 
         `name`: A node's name (case-insensitive) or id.
-        `force`: Clear the node even if no node with quorum can confirm its eviction.
+        `force`: Clear the node even if the cluster cannot confirm that it was evicted.
         """
         return self._send(ActionResult, "POST", "/clear-node", body={"name": name, "force": force})
 
@@ -327,8 +326,8 @@ class Calls(ABC):
         """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
 
         `name`: The name of a VM or another group (case-insensitive).
-        `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. Use
-        `default` to reset one.
+        `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default`
+        resets a setting.
         """
         return self._send(ActionResult, "POST", "/set-group", body={"name": name, "settings": settings})
 
@@ -354,8 +353,8 @@ class Calls(ABC):
     ) -> ActionResult:
         """Stop using the witness defined in the lab file (`none`), or start using it again.
 
-        The votes are then adjusted one at a time. In `disk-only` mode, the disk has the only vote, so the
-        cluster has quorum if and only if a node holds the disk.
+        The voter set then changes by one voter at a time. In `disk-only` mode, the disk has the only vote, so
+        the cluster has quorum if and only if a node holds the disk.
 
         `disk`: The LUN of the disk witness. Default: the one in the lab file.
         """
@@ -536,7 +535,7 @@ class AsyncCalls(ABC):
         return await self._send(ActionResult, "POST", "/shutdown", body={"name": name})
 
     async def wipe(self, name: str) -> ActionResult:
-        """Erase the store of a dead node. It rejoins as a new node when it is started.
+        """Erase the saved state of a dead node. The node rejoins as a new node when it is started.
 
         `name`: A node's name (case-insensitive) or id.
         """
@@ -577,8 +576,7 @@ class AsyncCalls(ABC):
     async def pause(
         self, name: str, *, drain: bool = False, force: bool = False, to: str | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """Pause a node so that no VMs are placed on it. The node keeps its vote, and keeps its VMs unless it is
-        drained.
+        """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
 
         `name`: A node's name (case-insensitive) or id.
         `drain`: Move the node's VMs to other nodes.
@@ -642,7 +640,7 @@ class AsyncCalls(ABC):
         """Erase the cluster configuration of an evicted node, and restart it so that it can be added again.
 
         `name`: A node's name (case-insensitive) or id.
-        `force`: Clear the node even if no node with quorum can confirm its eviction.
+        `force`: Clear the node even if the cluster cannot confirm that it was evicted.
         """
         return await self._send(ActionResult, "POST", "/clear-node", body={"name": name, "force": force})
 
@@ -722,8 +720,8 @@ class AsyncCalls(ABC):
         """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
 
         `name`: The name of a VM or another group (case-insensitive).
-        `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. Use
-        `default` to reset one.
+        `settings`: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default`
+        resets a setting.
         """
         return await self._send(ActionResult, "POST", "/set-group", body={"name": name, "settings": settings})
 
@@ -749,8 +747,8 @@ class AsyncCalls(ABC):
     ) -> ActionResult:
         """Stop using the witness defined in the lab file (`none`), or start using it again.
 
-        The votes are then adjusted one at a time. In `disk-only` mode, the disk has the only vote, so the
-        cluster has quorum if and only if a node holds the disk.
+        The voter set then changes by one voter at a time. In `disk-only` mode, the disk has the only vote, so
+        the cluster has quorum if and only if a node holds the disk.
 
         `disk`: The LUN of the disk witness. Default: the one in the lab file.
         """

@@ -21,7 +21,9 @@ class Waiting:
 
 @dataclass(frozen=True, slots=True)
 class Quorum:
-    """The votes and the witness. Unless quorum is `forced`, it requires `votes_needed` out of `votes` votes."""
+    """The votes and the witness. Unless quorum is `forced`, the cluster needs `votes_needed` out of `votes`
+    votes.
+    """
 
     held: bool
     mode: str
@@ -121,7 +123,7 @@ class Lun:
 
 @dataclass(frozen=True, slots=True)
 class Process:
-    """A process of the lab: running, frozen or dead. `reason` says why it exited, if it recorded a reason."""
+    """A process of the lab: running, frozen or dead. `reason` says why the process exited, if that is known."""
 
     name: str
     role: str
@@ -167,7 +169,7 @@ class OwnedResource:
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """A heartbeat network: Up, Partitioned, Down or Unavailable."""
+    """A heartbeat network and its state: Up, Partitioned, Down or Unavailable."""
 
     name: str
     state: str
@@ -188,9 +190,7 @@ class ExplanationStep:
 
 @dataclass(frozen=True, slots=True)
 class Explanation:
-    """Why a group is on its node, starting from the first recorded cause. `unknown` lists the gaps in the
-    evidence.
-    """
+    """The chain of events that placed a group on its current node. `unknown` lists the gaps in the evidence."""
 
     group: str
     current_state: str
