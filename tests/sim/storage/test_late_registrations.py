@@ -179,7 +179,7 @@ def test_late_key_of_rejoined_node_is_removed(has_vm: bool) -> None:
 def keep_without_cleanup(
     _out: Outbox, paths: Paths, _usable: Paths, _group: str, lun: LunId, _key: ReservationKey
 ) -> Steps[KeyState | None]:
-    """Replace `disk_online.keep` with an owner that reads the keys but removes none."""
+    """Replace `disk_online.check_reservation` with an owner that reads the keys but removes none."""
     return (yield from read_keys(paths, lun))
 
 
@@ -188,5 +188,5 @@ def test_owner_removes_late_registration_of_reset_host(seed: int, monkeypatch: p
     """The checker must detect an owner that does not. Such a key affects no VM, and random faults rarely leave one."""
     scenario = parse("registered-too-late", SCENARIO)
     assert run(scenario, seed).problem == ""
-    monkeypatch.setattr(groups, "keep", keep_without_cleanup)
+    monkeypatch.setattr(groups, "check_reservation", keep_without_cleanup)
     assert "is still registered on LUN 2 of D1" in run(scenario, seed).problem
