@@ -138,7 +138,7 @@ def test_role_restarts_fails_over_and_survives_kills(shop: Shop) -> None:
     home, _, generation = shop.group()
     others = [node for node in NODES if node != home]
     assert shop.online(home)()
-    rows = json.loads(shop.ok("get", "dependency", "-o", "json"))
+    rows = json.loads(shop.ok("get", "resourcedependency", "-o", "json"))
     assert {"Resource": "Shop service", "DependencyExpression": "[Shop script] AND [Shop name]"} in rows
     before = shop.journal()
     shop.ok("break", "resource", "shop name")
