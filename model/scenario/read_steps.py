@@ -53,6 +53,7 @@ _APPLIES_TO: Final[dict[str, Collection[FaultKind]]] = {
 """The kinds of fault that accept each key."""
 _VM_LISTS: Final = ("online", "stayed", "moved", "restarted", "down", "served", "unserved")
 _NODE_LISTS: Final = ("not_on", "off", "refused")
+_CONDITIONS: Final = (*_VM_LISTS, *_NODE_LISTS, "node", "state", "healthy")
 _EXPECT_KEYS: Final[Schema] = {
     "within_s": Key(float, 0.0, limits=_SECONDS, required=True),
     "hold": Key(bool, False),
@@ -219,6 +220,6 @@ def _read_expectation(table: Table, hosts: LabNames, guests: LabNames | None) ->
             "healthy = false checks nothing",
             "describe the failure with either `down`, or both `node` and `state`",
         )
-    elif not any(key in table for key in (*_VM_LISTS, *_NODE_LISTS, "node", "state", "healthy")):
+    elif all(table.values.get(key, []) == [] for key in _CONDITIONS):
         table.error(None, "there is nothing to check", "add a condition, such as healthy = true")
     return Expectation(node=table.get("node", choices=nodes), **values)

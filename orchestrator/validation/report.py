@@ -84,7 +84,7 @@ def warning(text: str) -> ReportLine:
 
 
 def failed(text: str) -> ReportLine:
-    """Return a line that fails its test."""
+    """Return a report line that marks the test as failed."""
     return ReportLine(text, CheckStatus.FAILED)
 
 

@@ -107,7 +107,7 @@ def _led_by_owner(world: Lab) -> bool:
 
 
 def _after_failure(bound: Bound, seed: int) -> Lab:
-    """Return the lab just after the owner was killed, or frozen with a client's write queued."""
+    """Return a lab whose owner node has just been killed, or has just been frozen with a client write pending."""
     world = _healthy(bound, seed)
     owner = world.machines[world.clients.serving["D1"][1]]
     if bound.frozen:

@@ -151,7 +151,7 @@ class Election:
         self.leader_lost(now, node)
 
     def leader_lost(self, now: Instant, node: NodeId) -> None:
-        """Note that `node` is not the leader. If we followed it, campaign without waiting for the election timeout."""
+        """Record that `node` no longer leads. If we followed it, campaign without waiting for the election timeout."""
         state = self.state
         if state.followed[0] == node:
             state.followed = (NO_NODE, 0)

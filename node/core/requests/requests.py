@@ -263,7 +263,7 @@ class Requests:
         self._watched = still
 
     def resigned(self) -> None:
-        """Fail all watched requests after losing leadership. They may still take effect under the next leader."""
+        """Fail all pending requests after losing leadership. They may still take effect under the next leader."""
         for watched in self._watched:
             self._reply(watched.requester, watched.ticket, CHANGED)
         self._watched = []

@@ -120,6 +120,7 @@ BAD = {
         "must be used together",
     ),
     "no condition": (LAB + "[[step]]\nexpect = { within_s = 1 }\n", "nothing to check"),
+    "empty list": (LAB + "[[step]]\nexpect = { within_s = 1, online = [] }\n", "nothing to check"),
     "healthy = false": (LAB + "[[step]]\nexpect = { within_s = 1, healthy = false }\n", "checks nothing"),
     "a boolean as text": (LAB + '[[step]]\nremember = "yes"\n', "use true or false"),
 }
