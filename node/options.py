@@ -107,6 +107,33 @@ def build_parser() -> argparse.ArgumentParser:
         ),
     )
     _add_start_modes(parser)
+    _add_network_options(parser)
+    _add_storage_options(parser)
+    add("--guest-bind", default=ports.LOOPBACK, metavar="HOST", help="host on which VMs listen (%(default)s)")
+    add("--advertise", metavar="HOST", help="host at which others reach this node and its VMs (default: --guest-bind)")
+    text = "program to run in a VM (repeatable); use the same file on every node"
+    add("--program", type=parse_program, action="append", default=[], metavar="VM=FILE", help=text)
+    text = "run as a guest node and save its state to the VM's journal service at URL (default: $HVC_DISK)"
+    add("--system-disk", nargs="?", const="", metavar="URL", help=text)
+    add("--allow-chaos", action="store_true", help="enable the fault injection service")
+    add(
+        "--stop-timeout",
+        type=float,
+        default=STOP_TIMEOUT_S,
+        metavar="S",
+        help="time limit for a graceful stop, in seconds (%(default)g)",
+    )
+    add("--log", type=Path, metavar="FILE", help="log file (default: standard error)")
+    add("--log-level", choices=logs.LEVELS, default="info")
+    ready.add_arguments(parser)
+    parent.add_arguments(parser)
+    termination.add_argument(parser)
+    loop.add_argument(parser)
+    return parser
+
+
+def _add_network_options(parser: argparse.ArgumentParser) -> None:
+    add = parser.add_argument
     add(
         "--bind",
         type=parse_address,
@@ -130,28 +157,6 @@ def build_parser() -> argparse.ArgumentParser:
         metavar="NAME=HOST:PORT",
         help="MQTT broker (repeatable)",
     )
-    _add_storage_options(parser)
-    add("--guest-bind", default=ports.LOOPBACK, metavar="HOST", help="host on which VMs listen (%(default)s)")
-    add("--advertise", metavar="HOST", help="host at which others reach this node and its VMs (default: --guest-bind)")
-    text = "program to run in a VM (repeatable); use the same file on every node"
-    add("--program", type=parse_program, action="append", default=[], metavar="VM=FILE", help=text)
-    text = "run as a guest node and save its state to the VM's journal service at URL (default: $HVC_DISK)"
-    add("--system-disk", nargs="?", const="", metavar="URL", help=text)
-    add("--allow-chaos", action="store_true", help="enable the fault injection service")
-    add(
-        "--stop-timeout",
-        type=float,
-        default=STOP_TIMEOUT_S,
-        metavar="S",
-        help="time limit for a graceful stop, in seconds (%(default)g)",
-    )
-    add("--log", type=Path, metavar="FILE", help="log file (default: standard error)")
-    add("--log-level", choices=logs.LEVELS, default="info")
-    ready.add_arguments(parser)
-    parent.add_arguments(parser)
-    termination.add_argument(parser)
-    loop.add_argument(parser)
-    return parser
 
 
 def _add_storage_options(parser: argparse.ArgumentParser) -> None:
