@@ -1,7 +1,7 @@
 """Runs the example scenarios on real processes.
 
 By default, a subset covers every fault, expectation and witness kind, plus one scenario chosen at random. `make
-stories` runs them all.
+scenarios` runs them all.
 """
 
 from __future__ import annotations
