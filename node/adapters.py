@@ -12,7 +12,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition, WitnessResource, initiator_name
 from model.cluster.properties import Timing, timeout_factor
-from model.cluster.vocabulary import US_PER_S, Generation, Incarnation, LunId, NodeId, PathName, StoreId
+from model.cluster.vocabulary import US_PER_S, FencingToken, Incarnation, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact, FactKind
 from model.storage.damage import CAUGHT
 from model.storage.scsi import UNKNOWN, Command, Result
@@ -232,21 +232,23 @@ class Adapters:
     def start_vm(self, effect: fx.StartVm) -> None:
         paths = tuple(path for path, login in effect.paths if self._paths.get(path) == login)
         self.vms.start(
-            effect.group, effect.generation, effect.lun, effect.boot_delay_us, paths, effect.format_blank,
+            effect.group, effect.fencing_token, effect.lun, effect.boot_delay_us, paths, effect.format_blank,
             effect.image, effect.restore_us, effect.extent, effect.revert, effect.identity,
         )  # fmt: skip
 
     def use_path(self, effect: fx.UsePath) -> None:
         """Allow a VM to use a path, unless the path has logged in again since the effect was issued."""
         if self._paths.get(effect.path) == effect.login:
-            self.vms.use_path(effect.group, effect.generation, effect.path)
+            self.vms.use_path(effect.group, effect.fencing_token, effect.path)
 
     def stop_vm(self, effect: fx.StopVm) -> None:
         """Save, shut down or power off a VM."""
         if effect.saving_us:
-            self.vms.save(effect.group, effect.generation, effect.reason, effect.saving_us)
+            self.vms.save(effect.group, effect.fencing_token, effect.reason, effect.saving_us)
         else:
-            self.vms.stop(effect.group, effect.generation, effect.graceful, effect.reason, effect.moved, effect.forced)
+            self.vms.stop(
+                effect.group, effect.fencing_token, effect.graceful, effect.reason, effect.moved, effect.forced
+            )
 
     def call_resource(self, effect: fx.CallResource) -> None:
         """Call a resource entry point through the resource monitor."""
@@ -259,17 +261,17 @@ class Adapters:
     def migrate_vm(self, effect: fx.PauseVm | fx.ContinueVm | fx.SuspendVm | fx.RelocateVm | fx.RedirectVm) -> None:
         """Pause or resume a VM, or forward the pending requests of a migrated VM to its new owner."""
         match effect:
-            case fx.PauseVm(group, generation, move):
-                self.vms.pause(group, generation, move)
-            case fx.ContinueVm(group, generation):
-                self.vms.resume(group, generation)
-            case fx.SuspendVm(group, generation, suspended):
-                self.vms.suspend(group, generation, suspended=suspended)
-            case fx.RelocateVm(group, generation, location, blocks, logins):
+            case fx.PauseVm(group, fencing_token, move):
+                self.vms.pause(group, fencing_token, move)
+            case fx.ContinueVm(group, fencing_token):
+                self.vms.resume(group, fencing_token)
+            case fx.SuspendVm(group, fencing_token, suspended):
+                self.vms.suspend(group, fencing_token, suspended=suspended)
+            case fx.RelocateVm(group, fencing_token, location, blocks, logins):
                 paths = tuple(path for path, login in logins if self._paths.get(path) == login)
-                self.vms.relocate(group, generation, Relocate(location, blocks, paths))
-            case fx.RedirectVm(group, generation, address):
-                self.vms.redirect(group, generation, address)
+                self.vms.relocate(group, fencing_token, Relocate(location, blocks, paths))
+            case fx.RedirectVm(group, fencing_token, address):
+                self.vms.redirect(group, fencing_token, address)
 
     def send_memory(self, effect: fx.SendMemory, callback: Callable[[bool, str], None]) -> None:
         """Send a VM's memory over the migration network."""
@@ -280,10 +282,12 @@ class Adapters:
 
     def check_vm(self, effect: fx.CheckVm) -> None:
         """Report a VM's health to the core, if the VM is running."""
-        injected = self.vms.injected(effect.group, effect.generation)
+        injected = self.vms.injected(effect.group, effect.fencing_token)
         if injected is not None:
-            records = self.vms.records(effect.group, effect.generation)
-            self.service.post(ev.VmChecked(effect.group, effect.generation, injected.health, injected.failed, records))
+            records = self.vms.records(effect.group, effect.fencing_token)
+            self.service.post(
+                ev.VmChecked(effect.group, effect.fencing_token, injected.health, injected.failed, records)
+            )
 
     def break_vm(self, group: str, fault: str) -> bool:
         """Inject a fault into a VM or the resource monitor. Return False if the target is not running."""
@@ -296,12 +300,12 @@ class Adapters:
         self.vms.kill_all(reason)
         self.roles.end()
 
-    def announce(self, group: str, generation: Generation) -> None:
+    def announce(self, group: str, fencing_token: FencingToken) -> None:
         """Publish a VM's address as a retained message on every bus, unless the VM has stopped."""
-        address = self.vms.address(group, generation)
+        address = self.vms.address(group, fencing_token)
         if address is None:
             return
-        self._announcer.vm(group, generation, address, self.vms.resumed(group, generation))
+        self._announcer.vm(group, fencing_token, address, self.vms.resumed(group, fencing_token))
 
     def paths(self) -> Mapping[PathName, int]:
         """Return each path's current login number, or 0 if the path is down."""
@@ -348,25 +352,25 @@ class Adapters:
         if not up:
             self.vms.path_lost(path)
 
-    def _vm_started(self, group: str, generation: Generation, address: str) -> None:
-        resumed, restored = self.vms.resumed(group, generation), self.vms.restored(group, generation)
-        self.service.post(ev.VmStarted(group, generation, resumed, address, restored))
+    def _vm_started(self, group: str, fencing_token: FencingToken, address: str) -> None:
+        resumed, restored = self.vms.resumed(group, fencing_token), self.vms.restored(group, fencing_token)
+        self.service.post(ev.VmStarted(group, fencing_token, resumed, address, restored))
 
-    def _vm_paused(self, group: str, generation: Generation, move: int, image: GuestImage) -> None:
-        self.service.post(ev.VmPaused(group, generation, move, image))
+    def _vm_paused(self, group: str, fencing_token: FencingToken, move: int, image: GuestImage) -> None:
+        self.service.post(ev.VmPaused(group, fencing_token, move, image))
 
-    def _vm_frozen(self, group: str, generation: Generation, reason: str | None) -> None:
-        thawed = ev.VmThawed(group, generation)
-        self.service.post(thawed if reason is None else ev.VmFrozen(group, generation, reason))
+    def _vm_frozen(self, group: str, fencing_token: FencingToken, reason: str | None) -> None:
+        thawed = ev.VmThawed(group, fencing_token)
+        self.service.post(thawed if reason is None else ev.VmFrozen(group, fencing_token, reason))
 
-    def _vm_damaged(self, group: str, generation: Generation, effect: Damaged | Infects) -> None:
+    def _vm_damaged(self, group: str, fencing_token: FencingToken, effect: Damaged | Infects) -> None:
         if isinstance(effect, Damaged):
-            self.service.post(ev.VmDamaged(group, generation, effect.damage))
+            self.service.post(ev.VmDamaged(group, fencing_token, effect.damage))
         elif group not in self.vms.unplugged:
             self.contagion.spread(group, effect.number, self.definition.groups)
 
-    def _vm_stopped(self, group: str, generation: Generation, cause: str, reason: str) -> None:
-        self.service.post(ev.VmStopped(group, generation, cause, reason))
+    def _vm_stopped(self, group: str, fencing_token: FencingToken, cause: str, reason: str) -> None:
+        self.service.post(ev.VmStopped(group, fencing_token, cause, reason))
 
     def _resource_replied(self, token: int, ok: bool, reason: str) -> None:
         self.service.post(ev.ResourceReplied(token, ok, reason))

@@ -19,7 +19,7 @@ from model.cluster.definition import ClusterDefinition, FileWitnessKind
 from model.cluster.policy import AffinityRule
 from model.cluster.vocabulary import (
     US_PER_MS,
-    Generation,
+    FencingToken,
     NodeId,
     PathName,
 )
@@ -61,11 +61,11 @@ class Driver(Protocol):
 class Vms(Protocol):
     """The part of `guest.host.VmHost` that knows the VMs' addresses."""
 
-    def running(self) -> tuple[tuple[str, Generation], ...]: ...
+    def running(self) -> tuple[tuple[str, FencingToken], ...]: ...
 
-    def address(self, group: str, generation: Generation) -> str | None: ...
+    def address(self, group: str, fencing_token: FencingToken) -> str | None: ...
 
-    def resumed(self, group: str, generation: Generation) -> bool: ...
+    def resumed(self, group: str, fencing_token: FencingToken) -> bool: ...
 
 
 class Admin(node_pb2_grpc.NodeAdminServicer):
@@ -80,7 +80,7 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         facts: FactLog,
         ignored: Callable[[], Mapping[tuple[str, str], int]],
         transports: Mapping[PathName, Transport],
-        services: Mapping[str, tuple[Generation, str]],
+        services: Mapping[str, tuple[FencingToken, str]],
     ) -> None:
         """Create the service.
 
@@ -192,14 +192,14 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         return node_pb2.ServingReply(
             vms=[
                 node_pb2.Serving(
-                    vm=vm, generation=generation, address=address, resumed=self._vms.resumed(vm, generation)
+                    vm=vm, fencing_token=fencing_token, address=address, resumed=self._vms.resumed(vm, fencing_token)
                 )
-                for vm, generation in self._vms.running()
-                if (address := self._vms.address(vm, generation)) is not None
+                for vm, fencing_token in self._vms.running()
+                if (address := self._vms.address(vm, fencing_token)) is not None
             ]
             + [
-                node_pb2.Serving(vm=group, generation=generation, address=address)
-                for group, (generation, address) in sorted(self._services.items())
+                node_pb2.Serving(vm=group, fencing_token=fencing_token, address=address)
+                for group, (fencing_token, address) in sorted(self._services.items())
             ]
         )
 
@@ -207,11 +207,11 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         return [
             node_pb2.VmRow(
                 group=run.group,
-                generation=run.generation,
+                fencing_token=run.fencing_token,
                 phase=run.phase,
                 disk_full=run.disk_full,
                 out_of_space=run.out_of_space,
-                address=self._vms.address(run.group, run.generation) or "",
+                address=self._vms.address(run.group, run.fencing_token) or "",
             )
             for run in view.runs
         ]
@@ -242,7 +242,7 @@ def _group(row: GroupView) -> node_pb2.GroupRow:
         name=row.name,
         state=row.state.name,
         owner=row.owner,
-        generation=row.generation,
+        fencing_token=row.fencing_token,
         lun=row.lun,
         preferred=row.preferred,
         possible=row.possible,

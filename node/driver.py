@@ -20,7 +20,7 @@ from pathlib import Path
 from typing import Final, Protocol, TypeAlias
 
 from model.cluster.definition import ClusterDefinition, WitnessResource
-from model.cluster.vocabulary import Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
+from model.cluster.vocabulary import FencingToken, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import UNKNOWN, Command, Result
 from model.storage.witness_file import ShareReply, ShareRequest
@@ -113,7 +113,7 @@ class EffectHandler(Protocol):
     def end_vms(self, reason: str) -> None:
         """Power off all VMs and kill the resource monitor. All have stopped when this returns."""
 
-    def announce(self, group: str, generation: Generation) -> None: ...
+    def announce(self, group: str, fencing_token: FencingToken) -> None: ...
 
     def use_path(self, effect: fx.UsePath) -> None: ...
 
@@ -312,8 +312,8 @@ class ClusterService:
                     handler.send_memory(effect, self._memory_callback(epoch, effect.token))
                 case fx.CancelMemory(token):
                     handler.cancel_memory(token)
-                case fx.Announce(group, generation):
-                    handler.announce(group, generation)
+                case fx.Announce(group, fencing_token):
+                    handler.announce(group, fencing_token)
                 case fx.Reply():
                     self._reply(effect)
                 case fx.RestartService(reason):

@@ -282,7 +282,7 @@ def validate(arguments: argparse.Namespace) -> Options:
         raise BadOptions("\n".join(problems))
     advertise = arguments.advertise or arguments.guest_bind
     hosts = (arguments.guest_bind, advertise)
-    vm_run = int(os.environ.get("HVC_GENERATION", "0")) if system_disk else 0
+    vm_run = int(os.environ.get("HVC_FENCING_TOKEN", "0")) if system_disk else 0
     by_path = {PathName(name): where for name, (_, where) in paths.items()}
     kinds = {PathName(name): transport for name, (transport, _) in paths.items()}
     return Options(

@@ -207,7 +207,7 @@ def _add_infrastructure_routes(api: APIRouter, monitor: LabMonitor) -> None:
     @api.get("/why/{group}", tags=["read"])
     async def why(
         group: Annotated[str, Path(description="The name of a VM or another group (case-insensitive).")],
-        generation: Annotated[int, Query(ge=0, description="The fencing token to explain; 0 for the latest.")] = 0,
+        fencing_token: Annotated[int, Query(ge=0, description="The fencing token to explain; 0 for the latest.")] = 0,
     ) -> json_models.Explanation:
         """Explain why a group is on its node, tracing events from the root cause until the group came online.
 
@@ -220,7 +220,7 @@ def _add_infrastructure_routes(api: APIRouter, monitor: LabMonitor) -> None:
             FAILED: The group has never started, or no log shows that assignment.
         """
         lab = monitor.require_lab()
-        result = await explanation.why(lab.observer, group, generation)
+        result = await explanation.why(lab.observer, group, fencing_token)
         return explanation.as_document(result, lab.definition)
 
 

@@ -9,11 +9,11 @@ from __future__ import annotations
 
 from typing import Final
 
-from .vocabulary import Generation, NodeId
+from .vocabulary import FencingToken, NodeId
 
 NODE_BITS: Final = 6  # holds MAX_NODES - 1
 TERM_BITS: Final = 32
-GENERATION_BITS: Final = 18  # enough for one failover per hour for thirty years
+FENCING_TOKEN_BITS: Final = 18  # enough for one failover per hour for thirty years
 MAX_ROUND: Final = 255
 """A 32-bit fencing token leaves 8 bits for the round. Real clusters are forced only a few times, if ever."""
 
@@ -43,14 +43,14 @@ def next_epoch(epoch: int, node: NodeId) -> int:
     return round_of(epoch) + 1 << NODE_BITS | node - 1
 
 
-def first_generation(epoch: int) -> Generation:
+def first_fencing_token(epoch: int) -> FencingToken:
     """Return the value that separates this epoch's fencing tokens (above) from those of earlier epochs (below)."""
-    return Generation(epoch << GENERATION_BITS)
+    return FencingToken(epoch << FENCING_TOKEN_BITS)
 
 
-def epoch_of_generation(generation: int) -> int:
+def epoch_of_fencing_token(fencing_token: int) -> int:
     """Return the force epoch in which a fencing token was issued."""
-    return generation >> GENERATION_BITS
+    return fencing_token >> FENCING_TOKEN_BITS
 
 
 def format_epoch(epoch: int) -> str:

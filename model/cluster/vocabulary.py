@@ -17,7 +17,7 @@ NodeId = NewType("NodeId", int)
 Instant = NewType("Instant", int)
 """Microseconds on a process's monotonic clock. Instants from different processes are never compared."""
 
-Generation = NewType("Generation", int)
+FencingToken = NewType("FencingToken", int)
 """A group's fencing token. It increases with every assignment, and identifies one instance of the group on one node."""
 
 Incarnation = NewType("Incarnation", int)
@@ -53,22 +53,22 @@ KEY_MARK: Final = 0x734D
 class ReservationKey:
     """The fields of a reservation key: fencing token (32 bits), node id (16 bits) and KEY_MARK (16 bits)."""
 
-    generation: Generation
+    fencing_token: FencingToken
     node: NodeId
 
     def encode(self) -> int:
         """Return the 8-byte key as a non-zero unsigned integer."""
-        return (self.generation << 32) | (self.node << 16) | KEY_MARK
+        return (self.fencing_token << 32) | (self.node << 16) | KEY_MARK
 
     @staticmethod
     def decode(key: int) -> ReservationKey | None:
         """Return the fields of a key, or None if other software registered it."""
         if key & 0xFFFF != KEY_MARK:
             return None
-        return ReservationKey(Generation(key >> 32), NodeId((key >> 16) & 0xFFFF))
+        return ReservationKey(FencingToken(key >> 32), NodeId((key >> 16) & 0xFFFF))
 
 
-IMPORT_KEY: Final = ReservationKey(Generation(0), NodeId(0)).encode()
+IMPORT_KEY: Final = ReservationKey(FencingToken(0), NodeId(0)).encode()
 """The key used to restore a VM's disk. It has the lowest fencing token, so the VM's next owner preempts it."""
 
 

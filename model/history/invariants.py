@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from model.cluster.definition import ClusterDefinition, Extent
-from model.cluster.vocabulary import NO_NODE, Generation, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import NO_NODE, FencingToken, LunId, NodeId, ReservationKey
 
 from .facts import FactKind
 
@@ -46,7 +46,7 @@ def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -
     `luns` maps each group's LUN to its name. Only the array's execution order is used, not timestamps.
     """
     found: list[str] = []
-    newest: dict[LunId, Generation] = {}
+    newest: dict[LunId, FencingToken] = {}
     for row in executed:
         group = luns.get(row.lun)
         if group is None or row.command not in (*WRITES, *TAKES):
@@ -57,13 +57,13 @@ def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -
             continue
         if key.node == NO_NODE:
             continue  # a restore; the VM's next owner preempts this key before it writes
-        before = newest.get(row.lun, Generation(0))
-        if key.generation < before:
+        before = newest.get(row.lun, FencingToken(0))
+        if key.fencing_token < before:
             found.append(
-                f"{group}: {row.command} of {row.initiator} was executed with fencing token {key.generation}, "
+                f"{group}: {row.command} of {row.initiator} was executed with fencing token {key.fencing_token}, "
                 f"after token {before} had taken the LUN"
             )
-        newest[row.lun] = max(before, key.generation)
+        newest[row.lun] = max(before, key.fencing_token)
     return found
 
 
@@ -131,13 +131,13 @@ def one_leader_per_term(facts: Iterable[RecordedFact]) -> list[str]:
     return found
 
 
-def one_owner_per_generation(facts: Iterable[RecordedFact]) -> list[str]:
+def one_owner_per_fencing_token(facts: Iterable[RecordedFact]) -> list[str]:
     """Check state machine safety: each fencing token of a group is assigned to one owner, with a recorded reason."""
     owners: dict[tuple[str, str], str] = {}
     found: list[str] = []
     for fact in facts:
         if fact.kind == FactKind.GROUP_ASSIGNED.name:
-            key = (fact.about.get("group", ""), fact.about.get("generation", ""))
+            key = (fact.about.get("group", ""), fact.about.get("fencing_token", ""))
             owner = fact.about.get("owner", "")
             if owners.setdefault(key, owner) != owner:
                 found.append(f"fencing token {key[1]} of {key[0]} was given to nodes {owners[key]} and {owner}")

@@ -112,13 +112,13 @@ class GroupObservation:
 
     state: str
     owner: str
-    generation: int
+    fencing_token: int
     lun: int | None = field(default=None, compare=False)
     migration: str = field(default="", compare=False)
     storage_migration: str = field(default="", compare=False)
 
     def __str__(self) -> str:
-        return f"{self.state.lower()} on {self.owner} (fencing token {self.generation})"
+        return f"{self.state.lower()} on {self.owner} (fencing token {self.fencing_token})"
 
 
 @dataclass(frozen=True, slots=True)
@@ -191,7 +191,7 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
             group, before = seen.groups.get(name), remembered.groups.get(name)
             if group is None or before is None or group.state != "ONLINE":
                 return f"{name} is {group}"
-            if group.generation <= before.generation or (group.owner != before.owner) is not elsewhere:
+            if group.fencing_token <= before.fencing_token or (group.owner != before.owner) is not elsewhere:
                 return f"{name} was {before} and is {group}"
             if seen.running.get(name, ()) != (group.owner,):
                 return f"{name} is {group} and runs on {_join(seen.running.get(name, ()))}"

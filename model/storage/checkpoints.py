@@ -10,7 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from model.cluster.definition import GroupDefinition
-from model.cluster.vocabulary import Generation
+from model.cluster.vocabulary import FencingToken
 
 from .journal import Tail, decode
 
@@ -43,7 +43,7 @@ class Revert:
     """An order to return a disk to a checkpoint. It binds every instance of the VM from fencing token `since` on."""
 
     checkpoint: Checkpoint
-    since: Generation
+    since: FencingToken
 
     def is_due(self, tail: Tail) -> bool:
         """Return True unless the VM has already started from the checkpoint, judging by the end of its journal.
@@ -52,7 +52,7 @@ class Revert:
         own records may come from an imported disk, whose fencing tokens mean nothing here.
         """
         at_checkpoint = (tail.sequence, tail.checksum) == (self.checkpoint.records, self.checkpoint.checksum)
-        return at_checkpoint or tail.generation < self.since
+        return at_checkpoint or tail.fencing_token < self.since
 
 
 @dataclass(frozen=True, slots=True)

@@ -19,7 +19,7 @@ from enum import IntEnum
 from functools import lru_cache
 from typing import Final
 
-from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, Generation, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, FencingToken, NodeId
 from model.values import value
 
 from . import damage as damages
@@ -45,7 +45,7 @@ AFTER_RESTORE: Final = 0x80
 are not comparable.
 """
 
-# magic, vm, kind, flags (damage and AFTER_RESTORE), node, length, generation, sequence, boots, previous
+# magic, vm, kind, flags (damage and AFTER_RESTORE), node, length, fencing_token, sequence, boots, previous
 _HEADER: Final = struct.Struct(">8s8sBBHHIQIQ")
 _BODY: Final = struct.Struct(">8s8sBBHHIQIQ458s")
 _CHECKSUM: Final = struct.Struct(">Q")
@@ -77,7 +77,7 @@ class Record:
 
     vm: bytes
     kind: RecordKind
-    generation: Generation
+    fencing_token: FencingToken
     sequence: int
     node: NodeId
     boots: int
@@ -97,7 +97,7 @@ class Tail:
 
     vm: bytes
     sequence: int
-    generation: Generation
+    fencing_token: FencingToken
     node: NodeId
     boots: int
     checksum: int
@@ -129,14 +129,15 @@ def _mark(body: bytes) -> bytes:
 def genesis(vm: str) -> Tail:
     """Return the tail of an empty journal. Its checksum is unique to the VM, so no other VM's record can follow it."""
     name = digest(vm)
-    return Tail(name, FIRST_SEQUENCE - 1, Generation(0), NodeId(0), 0, _CHECKSUM.unpack(name)[0])
+    return Tail(name, FIRST_SEQUENCE - 1, FencingToken(0), NodeId(0), 0, _CHECKSUM.unpack(name)[0])
 
 
 def tail_after(record: Record) -> Tail:
     """Return the tail of the chain that ends with `record`."""
     saved = record.kind is RecordKind.SAVED
     return Tail(
-        record.vm, record.sequence, record.generation, record.node, record.boots, record.checksum, saved, record.damage
+        record.vm, record.sequence, record.fencing_token, record.node, record.boots, record.checksum, saved,
+        record.damage,
     )  # fmt: skip
 
 
@@ -168,7 +169,7 @@ def size_problem(lun_blocks: int) -> str | None:
 def encode(
     tail: Tail,
     kind: RecordKind,
-    generation: Generation,
+    fencing_token: FencingToken,
     node: NodeId,
     payload: bytes = b"",
     damage: int = 0,
@@ -185,10 +186,10 @@ def encode(
     boots = tail.boots + 1 if kind is RecordKind.BOOT else tail.boots
     vm, damage = tail.vm, int(tail.damage | damage)
     flags = damage | AFTER_RESTORE if after_restore else damage
-    body = _BODY.pack(MAGIC, vm, kind, flags, node, length, generation, sequence, boots, tail.checksum, payload)
+    body = _BODY.pack(MAGIC, vm, kind, flags, node, length, fencing_token, sequence, boots, tail.checksum, payload)
     mark = _mark(body)
     number = int.from_bytes(mark, "big")
-    return body + mark, Tail(vm, sequence, generation, node, boots, number, kind is RecordKind.SAVED, damage)
+    return body + mark, Tail(vm, sequence, fencing_token, node, boots, number, kind is RecordKind.SAVED, damage)
 
 
 @lru_cache(maxsize=4096)  # every boot rereads the end of the journal
@@ -199,14 +200,14 @@ def decode(block: bytes) -> Record | None:
     checked = block[:_CHECKED]
     if _mark(checked) != block[_CHECKED:]:
         return None
-    _, vm, kind, flags, node, length, generation, sequence, boots, previous = _HEADER.unpack_from(block)
+    _, vm, kind, flags, node, length, fencing_token, sequence, boots, previous = _HEADER.unpack_from(block)
     end = _HEADER.size + length
     known = _KINDS.get(kind)
     odd = flags & ~(damages.ALL | AFTER_RESTORE)
     if known is None or length > MAX_PAYLOAD_BYTES or odd or block[end:_CHECKED] != _ZERO[end:_CHECKED]:
         return None
     return Record(
-        vm, known, generation, sequence, node, boots, previous,
+        vm, known, fencing_token, sequence, node, boots, previous,
         block[_HEADER.size : end], int.from_bytes(block[_CHECKED:], "big"),
         flags & damages.ALL, bool(flags & AFTER_RESTORE),
     )  # fmt: skip
@@ -231,11 +232,11 @@ def follow_problem(tail: Tail, record: Record) -> str | None:
     if record.after_restore:
         begins = record.kind is RecordKind.BOOT or (record.kind is RecordKind.RESTORED and tail.saved)
         return None if begins else f"{where} is the first after a restore but is not a start of the VM"
-    if record.generation < tail.generation:
-        return f"{where} goes back from fencing token {tail.generation} to {record.generation}"
-    same_run = (record.generation, record.node, record.boots) == (tail.generation, tail.node, tail.boots)
+    if record.fencing_token < tail.fencing_token:
+        return f"{where} goes back from fencing token {tail.fencing_token} to {record.fencing_token}"
+    same_run = (record.fencing_token, record.node, record.boots) == (tail.fencing_token, tail.node, tail.boots)
     if record.kind in (RecordKind.DATA, RecordKind.SAVED, RecordKind.DAMAGE) and not same_run:
-        return f"{where} was written by a run of the VM (fencing token {record.generation}) that has no boot record"
+        return f"{where} was written by a run of the VM (fencing token {record.fencing_token}) that has no boot record"
     if record.kind in (RecordKind.DATA, RecordKind.SAVED, RecordKind.DAMAGE, RecordKind.RESUME) and tail.saved:
         return f"{where} was written after the VM's memory was saved"
     if record.kind is RecordKind.BOOT and record.boots != tail.boots + 1:
@@ -243,10 +244,10 @@ def follow_problem(tail: Tail, record: Record) -> str | None:
     if record.kind is RecordKind.RESTORED and not tail.saved:
         return f"{where} resumes from a saved state, but record {tail.sequence} is not one"
     resumes = record.kind in (RecordKind.RESUME, RecordKind.RESTORED)
-    if resumes and (record.boots != tail.boots or record.generation == tail.generation):
-        return f"{where} resumes boot {record.boots} with fencing token {record.generation} after boot {tail.boots}"
-    if record.generation == tail.generation and record.node != tail.node:
-        return f"{where} is from node {record.node}, but fencing token {tail.generation} belongs to node {tail.node}"
+    if resumes and (record.boots != tail.boots or record.fencing_token == tail.fencing_token):
+        return f"{where} resumes boot {record.boots} with fencing token {record.fencing_token} after boot {tail.boots}"
+    if record.fencing_token == tail.fencing_token and record.node != tail.node:
+        return f"{where} is from node {record.node}, but fencing token {tail.fencing_token} belongs to node {tail.node}"
     return None
 
 
@@ -376,10 +377,10 @@ class TailSearch:
         return TailFound(tail_after(chain.records[-1]) if chain.records else start)
 
 
-def superseded_reason(tail: Tail, generation: int, node: int) -> str | None:
+def superseded_reason(tail: Tail, fencing_token: int, node: int) -> str | None:
     """Return why a VM with this fencing token must not append to `tail` on this node, or None if it may."""
-    if tail.generation > generation:
-        return f"node {tail.node} has already written to the disk with fencing token {tail.generation}"
-    if tail.generation == generation and tail.node != node:
-        return f"node {tail.node} has already written to the disk with the same fencing token {generation}"
+    if tail.fencing_token > fencing_token:
+        return f"node {tail.node} has already written to the disk with fencing token {tail.fencing_token}"
+    if tail.fencing_token == fencing_token and tail.node != node:
+        return f"node {tail.node} has already written to the disk with the same fencing token {fencing_token}"
     return None

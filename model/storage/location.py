@@ -13,7 +13,7 @@ from enum import Enum
 from typing import Final
 
 from model.cluster.definition import Extent, GroupDefinition
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, LunId
 
 from . import vhd
 
@@ -74,9 +74,9 @@ class Forwarding:
     """The new location of a disk. `vm` is the digest of the VM's name, and `token` fenced the new location."""
 
     vm: bytes
-    token: Generation
+    token: FencingToken
     target: Location
-    created: Generation
+    created: FencingToken
 
     def encode(self) -> bytes:
         """Return the block that replaces the footer of the old disk."""
@@ -104,26 +104,26 @@ class Origin:
     Attributes:
         token: The token of the migration.
         source: The location that the disk was copied from.
-        generation: The fencing token of the VM's instance that ran the migration.
+        fencing_token: The fencing token of the VM's instance that ran the migration.
         records: The length of the journal, or 0 if the VM was off.
     """
 
-    token: Generation
+    token: FencingToken
     source: Location
-    generation: Generation
+    fencing_token: FencingToken
     records: int
 
     def encode(self) -> bytes:
         """Return the bytes for the reserved part of a VHD footer."""
         extent = self.source.extent or Extent(0, 0)
-        return _ORIGIN.pack(self.token, self.source.lun, extent.first, extent.blocks, self.generation, self.records)
+        return _ORIGIN.pack(self.token, self.source.lun, extent.first, extent.blocks, self.fencing_token, self.records)
 
     @staticmethod
     def of(footer: bytes) -> Origin | None:
         """Return the origin in a footer, or None if no storage migration wrote the footer."""
-        token, lun, first, blocks, generation, records = _ORIGIN.unpack_from(footer, _ORIGIN_AT)
+        token, lun, first, blocks, fencing_token, records = _ORIGIN.unpack_from(footer, _ORIGIN_AT)
         source = Location(lun, Extent(first, blocks) if blocks else None)
-        return Origin(token, source, generation, records) if token else None
+        return Origin(token, source, fencing_token, records) if token else None
 
 
 @dataclass(frozen=True, slots=True)
@@ -139,9 +139,9 @@ class DiskIdentity:
         return origin if origin is not None and origin.token > self.moved else None
 
 
-def created_by(footer: bytes) -> Generation:
+def created_by(footer: bytes) -> FencingToken:
     """Return the creation token of the VM that wrote a footer or a forwarding block. It is 0 for a lab file's VM."""
-    return Generation(int.from_bytes(footer[_CREATED_AT], "big"))
+    return FencingToken(int.from_bytes(footer[_CREATED_AT], "big"))
 
 
 def stamped(footer: bytes, created: int, origin: Origin | None = None) -> bytes:

@@ -21,7 +21,7 @@ from collections.abc import Callable, Coroutine
 from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
-from model.cluster.vocabulary import US_PER_S, Generation, LunId, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import US_PER_S, FencingToken, LunId, NodeId, PathName, ReservationKey
 from model.storage.scsi import Transport
 from node.core.fencing.disk_online import join_path
 from node.core.fencing.reservation import register_on_path
@@ -118,19 +118,19 @@ class DiskExporter:
         self._uplinks = uplinks
         self._target = target
         self._log = log
-        self._exports: dict[str, tuple[Generation, _Export]] = {}
+        self._exports: dict[str, tuple[FencingToken, _Export]] = {}
 
-    def export(self, group: str, generation: Generation, lun: LunId) -> str:
+    def export(self, group: str, fencing_token: FencingToken, lun: LunId) -> str:
         """Export a group's disk and return its URL, ending any export under another fencing token.
 
         Raises OSError if the listening socket cannot be opened.
         """
         found = self._exports.get(group)
-        if found is None or found[0] != generation:
+        if found is None or found[0] != fencing_token:
             if found is not None:
                 found[1].end()
-            claim = OwnedDisk(lun, ReservationKey(generation, self._node))
-            self._exports[group] = found = generation, _Export(claim, self._uplinks, self._log.bind(group=group))
+            claim = OwnedDisk(lun, ReservationKey(fencing_token, self._node))
+            self._exports[group] = found = fencing_token, _Export(claim, self._uplinks, self._log.bind(group=group))
         return f"iscsi://{LOOPBACK}:{found[1].port}/{self._target}/{lun}"
 
     def end(self) -> None:

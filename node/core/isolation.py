@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from model.cluster.properties import Properties, resiliency_us
-from model.cluster.vocabulary import Generation, Instant
+from model.cluster.vocabulary import FencingToken, Instant
 
 from .database.database import Database
 from .migration.offline import POWER_OFF
@@ -31,7 +31,7 @@ class Isolation:
         self._quorum = quorum
         self._groups = groups
         self._database = database
-        self._stopped: set[tuple[str, Generation]] = set()
+        self._stopped: set[tuple[str, FencingToken]] = set()
         self._skipped_us = 0
         self.since: Instant | None = None
         """When quorum was lost, or None if the node is not isolated."""
@@ -42,7 +42,7 @@ class Isolation:
             self.since, self._skipped_us = None, 0
             self._groups.isolated = False
             self._quorum.record_held()
-            self._stopped &= {(run.group, run.generation) for run in self._groups.runs.values()}
+            self._stopped &= {(run.group, run.fencing_token) for run in self._groups.runs.values()}
 
     def _remaining_us(self, now: Instant, since: Instant, run: Run) -> int:
         group = self._database().groups.get(run.group)
@@ -76,7 +76,7 @@ class Isolation:
             self._groups.isolated = True
         roles = False
         for run in tuple(self._groups.runs.values()):
-            key = (run.group, run.generation)
+            key = (run.group, run.fencing_token)
             over = self._remaining_us(now, self.since, run) <= 0
             if over and key not in self._stopped and run.phase not in _NOT_STARTED:
                 self._stopped.add(key)

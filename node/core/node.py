@@ -323,7 +323,7 @@ class NodeCore(Parts):
         self.beats.probed(now, event.node, event.outcome is ev.ProbeOutcome.REFUSED)
 
     def _vm_stopped(self, now: Instant, event: ev.VmStopped) -> None:
-        self.groups.vm_stopped(now, event.group, event.generation, event.cause, event.reason)
+        self.groups.vm_stopped(now, event.group, event.fencing_token, event.cause, event.reason)
 
     def _vm_paused(self, now: Instant, event: ev.VmPaused) -> None:
         self.migrations.vm_paused(now, event)
@@ -341,10 +341,10 @@ class NodeCore(Parts):
         self.work.monitor_died(now, event.reason)
 
     def _vm_frozen(self, now: Instant, event: ev.VmFrozen) -> None:
-        self.groups.vm_paused(event.group, event.generation, event.reason)
+        self.groups.vm_paused(event.group, event.fencing_token, event.reason)
 
     def _vm_thawed(self, now: Instant, event: ev.VmThawed) -> None:
-        self.groups.vm_paused(event.group, event.generation, None)
+        self.groups.vm_paused(event.group, event.fencing_token, None)
 
     def _requested(self, now: Instant, event: ev.Requested) -> None:
         if isinstance(event.request, ev.StopNode) and self.leaving.requested:
@@ -476,7 +476,7 @@ class NodeCore(Parts):
                 able = self.group_planner.candidates().groups
                 command = handover.decide(self.replica.database, able, sender, incarnation, report)
             elif isinstance(report, msg.DiskReport):
-                command = ReportDisk(report.group, report.generation, report.records)
+                command = ReportDisk(report.group, report.fencing_token, report.records)
             elif isinstance(report, msg.StorageReport):
                 command = report.command if self.replica.database.disks.is_new(report.command) else None
             else:

@@ -111,7 +111,7 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         routes=_routes(core, now),
         paths=tuple(core.up_paths.items()),
         runs=tuple(
-            RunView(run.group, run.generation, _phase(run), run.disk_full, run.out_of_space)
+            RunView(run.group, run.fencing_token, _phase(run), run.disk_full, run.out_of_space)
             for run in core.groups.runs.values()
             if run.boots
         ),
@@ -156,7 +156,7 @@ def _groups(core: Parts, now: Instant, groups: list[Group], unmonitored: set[Nod
         _group(
             group, unmonitored, _migration(core, group), group.migrates and group.name not in let,
             _problem(now, core.group_planner.waits.of(group) if core.state.leads else None),
-            {name: _problem(now, why) for name, why in core.work.problems(group.name, group.generation).items()},
+            {name: _problem(now, why) for name, why in core.work.problems(group.name, group.fencing_token).items()},
             core.replica.database.storage.of(group.name),
             core.replica.database.disks.created(group.name), _storage_move(core, group.name),
         )
@@ -210,7 +210,7 @@ def _group(
         name,
         shown_state(group),
         group.owner,
-        group.generation,
+        group.fencing_token,
         group.definition.lun,
         group.definition.preferred,
         group.definition.possible,

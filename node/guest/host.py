@@ -12,7 +12,7 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from model.cluster.definition import Extent
-from model.cluster.vocabulary import Generation, LunId, PathName
+from model.cluster.vocabulary import FencingToken, LunId, PathName
 from model.storage.checkpoints import Revert
 from model.storage.location import DiskIdentity
 from model.storage.scsi import Command, Result
@@ -42,11 +42,11 @@ from .vm import VirtualMachine
 MAX_VMS: Final = 256
 """Limit on concurrent VMs per node, equal to the maximum number of LUNs."""
 
-ExportDisk: TypeAlias = Callable[[str, Generation, LunId], str]
+ExportDisk: TypeAlias = Callable[[str, FencingToken, LunId], str]
 
 
 class VmHost:
-    """The VMs of one node. Each VM instance is identified by its group and fencing token (`generation`)."""
+    """The VMs of one node. Each VM instance is identified by its group and fencing token."""
 
     def __init__(
         self,
@@ -56,10 +56,10 @@ class VmHost:
         on_stopped: OnStopped,
         disk_timeout_us: int,
         freeze_us: int = 0,
-        on_frozen: OnFrozen = lambda _group, _generation, _reason: None,
+        on_frozen: OnFrozen = lambda _group, _fencing_token, _reason: None,
         on_paused: OnPaused = ignore_pause,
         programs: Mapping[str, ProgramFile] | None = None,
-        export: ExportDisk = lambda _group, _generation, _lun: "",
+        export: ExportDisk = lambda _group, _fencing_token, _lun: "",
     ) -> None:
         """Create the host. For `disk_timeout_us` and `freeze_us`, see Guest.
 
@@ -75,17 +75,19 @@ class VmHost:
         self._disk_timeout_us = disk_timeout_us
         self._freeze_us = freeze_us
         self._on_frozen = on_frozen
-        self._machines: dict[tuple[str, Generation], VirtualMachine] = {}
-        self._moved: dict[tuple[str, Generation], GuestService] = {}
+        self._machines: dict[tuple[str, FencingToken], VirtualMachine] = {}
+        self._moved: dict[tuple[str, FencingToken], GuestService] = {}
         self._tasks: set[asyncio.Task[None]] = set()
-        self.on_damage: Callable[[str, Generation, Damaged | Infects], None] = lambda _group, _generation, _what: None
+        self.on_damage: Callable[[str, FencingToken, Damaged | Infects], None] = lambda _group, _fencing_token, _what: (
+            None
+        )
         self.unplugged: Container[str] = frozenset()
         """VMs that clients cannot reach because their network is disconnected."""
 
     def start(
         self,
         group: str,
-        generation: Generation,
+        fencing_token: FencingToken,
         lun: LunId,
         boot_delay_us: int,
         paths: tuple[PathName, ...],
@@ -100,15 +102,15 @@ class VmHost:
 
         The VM must not have run here before with the same fencing token.
         """
-        key = (group, generation)
-        assert key not in self._machines, f"{group} is already running with fencing token {generation}"
+        key = (group, fencing_token)
+        assert key not in self._machines, f"{group} is already running with fencing token {fencing_token}"
         if len(self._machines) >= MAX_VMS:
-            self._on_stopped(group, generation, "crashed", f"this node already runs the maximum of {MAX_VMS} VMs")
+            self._on_stopped(group, fencing_token, "crashed", f"this node already runs the maximum of {MAX_VMS} VMs")
             return
         guest = Guest(
             group,
             lun,
-            generation,
+            fencing_token,
             self._placement.node,
             boot_delay_us,
             self._disk_timeout_us,
@@ -121,8 +123,8 @@ class VmHost:
             revert,
             identity,
         )
-        export = partial(self._export, group, generation, lun) if extent is None else str
-        previous = 0 if image is None else image.tail.generation
+        export = partial(self._export, group, fencing_token, lun) if extent is None else str
+        previous = 0 if image is None else image.tail.fencing_token
         machine = VirtualMachine(self, group, guest, self._placement, self._programs.get(group), export, previous)
         self._machines[key] = machine
         machine.feed(Boot())
@@ -130,7 +132,7 @@ class VmHost:
     def stop(
         self,
         group: str,
-        generation: Generation,
+        fencing_token: FencingToken,
         graceful: bool,
         reason: str,
         moved: bool = False,
@@ -141,55 +143,55 @@ class VmHost:
         If `graceful` is set, the VM finishes its writes first; if `forced` is also set, it refuses its queued requests.
         If `moved` is set, its pending requests are held until `redirect` is called.
         """
-        machine = self._machines.get((group, generation))
+        machine = self._machines.get((group, fencing_token))
         if machine is not None and graceful:
             machine.shut_down(ShutDown(reason, forced))
         elif machine is not None:
             machine.feed(PowerOff(reason, "moved" if moved else "terminated"))
 
-    def save(self, group: str, generation: Generation, reason: str, duration_us: int) -> None:
+    def save(self, group: str, fencing_token: FencingToken, reason: str, duration_us: int) -> None:
         """Save a VM's memory to its disk, then turn it off."""
-        self._feed(group, generation, Save(reason, duration_us))
+        self._feed(group, fencing_token, Save(reason, duration_us))
 
-    def pause(self, group: str, generation: Generation, move: int) -> None:
+    def pause(self, group: str, fencing_token: FencingToken, move: int) -> None:
         """Pause a VM between two writes. `on_paused` follows, unless the VM stops or resumes first."""
-        self._feed(group, generation, Pause(move))
+        self._feed(group, fencing_token, Pause(move))
 
-    def resume(self, group: str, generation: Generation) -> None:
+    def resume(self, group: str, fencing_token: FencingToken) -> None:
         """Resume a paused VM."""
-        self._feed(group, generation, Continue())
+        self._feed(group, fencing_token, Continue())
 
-    def suspend(self, group: str, generation: Generation, *, suspended: bool) -> None:
+    def suspend(self, group: str, fencing_token: FencingToken, *, suspended: bool) -> None:
         """Pause a VM because its volume is full, or resume it."""
-        self._feed(group, generation, Suspend(suspended))
+        self._feed(group, fencing_token, Suspend(suspended))
 
-    def records(self, group: str, generation: Generation) -> int:
+    def records(self, group: str, fencing_token: FencingToken) -> int:
         """Return the length of a VM's journal, or 0 if the VM is off."""
-        machine = self._machines.get((group, generation))
+        machine = self._machines.get((group, fencing_token))
         return 0 if machine is None else machine.records
 
-    def relocate(self, group: str, generation: Generation, event: Relocate) -> None:
+    def relocate(self, group: str, fencing_token: FencingToken, event: Relocate) -> None:
         """Resume a paused VM on a copy of its disk."""
-        self._feed(group, generation, event)
+        self._feed(group, fencing_token, event)
 
-    def redirect(self, group: str, generation: Generation, address: str) -> None:
+    def redirect(self, group: str, fencing_token: FencingToken, address: str) -> None:
         """Forward the client requests of a migrated VM to its new `address`."""
-        service = self._moved.get((group, generation))
+        service = self._moved.get((group, fencing_token))
         if service is not None:
             service.redirect(address)
 
-    def resumed(self, group: str, generation: Generation) -> bool:
+    def resumed(self, group: str, fencing_token: FencingToken) -> bool:
         """Return True if the VM resumed from its memory instead of booting."""
-        machine = self._machines.get((group, generation))
+        machine = self._machines.get((group, fencing_token))
         return machine is not None and machine.resumed
 
-    def restored(self, group: str, generation: Generation) -> bool:
+    def restored(self, group: str, fencing_token: FencingToken) -> bool:
         """Return True if the VM was restored from a saved state."""
-        machine = self._machines.get((group, generation))
+        machine = self._machines.get((group, fencing_token))
         return machine is not None and machine.restored
 
-    def _feed(self, group: str, generation: Generation, event: GuestEvent) -> None:
-        machine = self._machines.get((group, generation))
+    def _feed(self, group: str, fencing_token: FencingToken, event: GuestEvent) -> None:
+        machine = self._machines.get((group, fencing_token))
         if machine is not None:
             machine.feed(event)
 
@@ -200,9 +202,9 @@ class VmHost:
             machine.inject_fault(fault)
         return bool(found)
 
-    def injected(self, group: str, generation: Generation) -> InjectedFaults | None:
+    def injected(self, group: str, fencing_token: FencingToken) -> InjectedFaults | None:
         """Return the faults injected into a VM, or None if it is off."""
-        machine = self._machines.get((group, generation))
+        machine = self._machines.get((group, fencing_token))
         return machine.injected if machine is not None else None
 
     def kill_all(self, reason: str) -> None:
@@ -212,9 +214,9 @@ class VmHost:
         for service in self._moved.values():
             service.abort()
 
-    def use_path(self, group: str, generation: Generation, path: PathName) -> None:
+    def use_path(self, group: str, fencing_token: FencingToken, path: PathName) -> None:
         """Allow a VM to use another path."""
-        machine = self._machines.get((group, generation))
+        machine = self._machines.get((group, fencing_token))
         if machine is not None:
             machine.feed(PathChanged(path, True))
 
@@ -225,12 +227,12 @@ class VmHost:
             if machine is not None:
                 machine.feed(PathChanged(path, False))
 
-    def address(self, group: str, generation: Generation) -> str | None:
+    def address(self, group: str, fencing_token: FencingToken) -> str | None:
         """Return a VM's HOST:PORT, or None if it is not serving."""
-        machine = self._machines.get((group, generation))
+        machine = self._machines.get((group, fencing_token))
         return machine.address if machine is not None else None
 
-    def running(self) -> tuple[tuple[str, Generation], ...]:
+    def running(self) -> tuple[tuple[str, FencingToken], ...]:
         """Return the group and fencing token of every VM that is not off, sorted."""
         return tuple(sorted(self._machines))
 
@@ -245,22 +247,22 @@ class VmHost:
     def submit(self, path: PathName, lun: LunId, command: Command, callback: Callable[[Result], None]) -> None:
         self._submit(path, lun, command, callback)
 
-    def report_online(self, group: str, generation: Generation, address: str) -> None:
-        self._on_started(group, generation, address)
+    def report_online(self, group: str, fencing_token: FencingToken, address: str) -> None:
+        self._on_started(group, fencing_token, address)
 
-    def report_frozen(self, group: str, generation: Generation, reason: str | None) -> None:
-        self._on_frozen(group, generation, reason)
+    def report_frozen(self, group: str, fencing_token: FencingToken, reason: str | None) -> None:
+        self._on_frozen(group, fencing_token, reason)
 
-    async def linger(self, group: str, generation: Generation, service: GuestService) -> None:
-        self._moved[(group, generation)] = service
+    async def linger(self, group: str, fencing_token: FencingToken, service: GuestService) -> None:
+        self._moved[(group, fencing_token)] = service
         try:
             await service.linger()
         finally:
-            del self._moved[(group, generation)]
+            del self._moved[(group, fencing_token)]
 
-    def report_stopped(self, group: str, generation: Generation, cause: str, reason: str) -> None:
-        del self._machines[(group, generation)]
-        self._on_stopped(group, generation, cause, reason)
+    def report_stopped(self, group: str, fencing_token: FencingToken, cause: str, reason: str) -> None:
+        del self._machines[(group, fencing_token)]
+        self._on_stopped(group, fencing_token, cause, reason)
 
     def spawn(self, work: Coroutine[None, None, None], name: str) -> None:
         task = asyncio.get_running_loop().create_task(work, name=name)

@@ -2,11 +2,11 @@
 
 Translates requests into guest events, and replies and errors into JSON. The guest core decides every outcome.
 
-    GET /                          {vm, node, node_name, generation, sequence, boots, most}; the disk is full
+    GET /                          {vm, node, node_name, fencing_token, sequence, boots, most}; the disk is full
                                    when `sequence` reaches `most`
-    POST /append                   {sequence, generation} once stored on the LUN; 400 empty, 413 over 400 bytes,
+    POST /append                   {sequence, fencing_token} once stored on the LUN; 400 empty, 413 over 400 bytes,
                                    503 unavailable or outcome unknown, 507 journal or disk full
-    GET /records?from=N&limit=M    [{sequence, generation, node, kind, boots, payload, encoding, previous, checksum,
+    GET /records?from=N&limit=M    [{sequence, fencing_token, node, kind, boots, payload, encoding, previous, checksum,
                                    after_restore}], N from 1 (default 1), M up to 128 (default 128); fewer at the end
 
 After a live migration, the old host holds incoming requests until it knows the new address (`Forwarder`). It forwards
@@ -198,8 +198,8 @@ class GuestService:
     def _respond(self, reply: GuestReply) -> web.StreamResponse:
         match reply:
             case Acknowledge(_, sequence):
-                generation = self._describe()["generation"]
-                return web.json_response({"sequence": sequence, "generation": generation})
+                fencing_token = self._describe()["fencing_token"]
+                return web.json_response({"sequence": sequence, "fencing_token": fencing_token})
             case Fetched(_, records):
                 return web.json_response([record_json(record) for record in records])
             case Refuse(_, code, reason):
@@ -214,7 +214,7 @@ def record_json(record: Record) -> dict[str, int | str | bool]:
         payload, encoding = record.payload.hex(), "hex"
     return {
         "sequence": record.sequence,
-        "generation": record.generation,
+        "fencing_token": record.fencing_token,
         "node": record.node,
         "kind": RecordKind(record.kind).name.lower(),
         "boots": record.boots,

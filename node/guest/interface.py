@@ -10,7 +10,7 @@ from collections.abc import Callable, Container, Coroutine
 from dataclasses import dataclass
 from typing import Protocol
 
-from model.cluster.vocabulary import Generation, Instant, LunId, NodeId, PathName
+from model.cluster.vocabulary import FencingToken, Instant, LunId, NodeId, PathName
 from model.storage.scsi import Command, Result
 from node.core.guest.interface import Damaged, Infects
 from node.core.interface.messages import GuestImage
@@ -27,29 +27,29 @@ class Submit(Protocol):
 class OnStarted(Protocol):
     """Called when the VM is online and serving at `address` (HOST:PORT)."""
 
-    def __call__(self, group: str, generation: Generation, address: str, /) -> None: ...
+    def __call__(self, group: str, fencing_token: FencingToken, address: str, /) -> None: ...
 
 
 class OnFrozen(Protocol):
     """Called with a reason when the VM freezes because its disk is unresponsive, and with None when it thaws."""
 
-    def __call__(self, group: str, generation: Generation, reason: str | None, /) -> None: ...
+    def __call__(self, group: str, fencing_token: FencingToken, reason: str | None, /) -> None: ...
 
 
 class OnPaused(Protocol):
     """Called with the VM's memory image once it has paused for the given move."""
 
-    def __call__(self, group: str, generation: Generation, move: int, image: GuestImage, /) -> None: ...
+    def __call__(self, group: str, fencing_token: FencingToken, move: int, image: GuestImage, /) -> None: ...
 
 
-def ignore_pause(group: str, generation: Generation, move: int, image: GuestImage, /) -> None:
+def ignore_pause(group: str, fencing_token: FencingToken, move: int, image: GuestImage, /) -> None:
     """Do nothing. This is the `OnPaused` callback of a host that does not migrate VMs."""
 
 
 class OnStopped(Protocol):
     """Called when the VM is off. For `cause`, see VmStopped."""
 
-    def __call__(self, group: str, generation: Generation, cause: str, reason: str, /) -> None: ...
+    def __call__(self, group: str, fencing_token: FencingToken, cause: str, reason: str, /) -> None: ...
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,22 +71,22 @@ class MachineHost(Protocol):
     """The host, as a VM sees it."""
 
     on_paused: OnPaused
-    on_damage: Callable[[str, Generation, Damaged | Infects], None]
+    on_damage: Callable[[str, FencingToken, Damaged | Infects], None]
     unplugged: Container[str]
 
     def submit(self, path: PathName, lun: LunId, command: Command, callback: Callable[[Result], None]) -> None:
         """Send a guest's SCSI command to the array."""
 
-    def report_online(self, group: str, generation: Generation, address: str) -> None:
+    def report_online(self, group: str, fencing_token: FencingToken, address: str) -> None:
         """Report that the VM is serving at `address`."""
 
-    def report_frozen(self, group: str, generation: Generation, reason: str | None) -> None:
+    def report_frozen(self, group: str, fencing_token: FencingToken, reason: str | None) -> None:
         """Report that the VM has frozen, or thawed if `reason` is None."""
 
-    async def linger(self, group: str, generation: Generation, service: GuestService) -> None:
+    async def linger(self, group: str, fencing_token: FencingToken, service: GuestService) -> None:
         """Keep a migrated VM's service running, to forward late requests."""
 
-    def report_stopped(self, group: str, generation: Generation, cause: str, reason: str) -> None:
+    def report_stopped(self, group: str, fencing_token: FencingToken, cause: str, reason: str) -> None:
         """Report that this instance of the VM has stopped."""
 
     def spawn(self, work: Coroutine[None, None, None], name: str) -> None:

@@ -6,7 +6,7 @@ the environment identifies all its descendants.
 
 The program's environment contains:
 
-- HVC_VM and HVC_GENERATION: the VM's name and fencing token.
+- HVC_VM and HVC_FENCING_TOKEN: the VM's name and fencing token.
 - HVC_DISK: the URL of the VM's journal service.
 - HVC_LUN: the `iscsi://` URL of its LUN, or "" on a shared volume.
 - HVC_READY_FD: the descriptor for its ready line (`runtime/process/ready.py`). Clients use the first port listed.
@@ -32,7 +32,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
 
-from model.cluster.vocabulary import Generation
+from model.cluster.vocabulary import FencingToken
 from model.formats import canonical_json
 from runtime.process import local_peer, parent, python_child, ready
 
@@ -102,18 +102,18 @@ class Program:
         self,
         file: ProgramFile,
         vm: str,
-        generation: Generation,
+        fencing_token: FencingToken,
         started: Callable[[int], None],
         ended: Callable[[str], None],
     ) -> None:
         self._file = file
         self._vm = vm
-        self._generation = generation
+        self._fencing_token = fencing_token
         self._started = started
         self._ended = ended
         self._process: subprocess.Popen[bytes] | None = None
         self._stopped = False
-        self._mark = f"{vm}:{generation}:{os.getpid()}:{time.monotonic_ns()}"
+        self._mark = f"{vm}:{fencing_token}:{os.getpid()}:{time.monotonic_ns()}"
 
     @property
     def running(self) -> bool:
@@ -186,7 +186,7 @@ class Program:
             time.sleep(0.001)  # give the kernel time to end them
 
     def _environment(self, lun: str) -> dict[str, str]:
-        return {"HVC_VM": self._vm, "HVC_GENERATION": str(self._generation), "HVC_LUN": lun}
+        return {"HVC_VM": self._vm, "HVC_FENCING_TOKEN": str(self._fencing_token), "HVC_LUN": lun}
 
     def _start(self, disk: str, lun: str, ready_fd: int) -> subprocess.Popen[bytes]:
         env = {**self._environment(lun), "HVC_DISK": disk, "HVC_READY_FD": str(ready_fd), MARKER_VARIABLE: self._mark}
@@ -308,7 +308,7 @@ class MigratableProgram(Program):
         if sock is None:
             return ""
         reader, self._writer = await asyncio.open_unix_connection(sock=sock)
-        name = self._socket_name(self._generation)
+        name = self._socket_name(self._fencing_token)
         self._send({"host": os.getpid(), "disk": disk.removeprefix("http://"), "name": name})
         with contextlib.suppress(OSError):
             while message := json.loads(await reader.readline() or b"{}"):
@@ -348,10 +348,10 @@ class MigratableProgram(Program):
             )
         return ours
 
-    def _socket_name(self, generation: int) -> str:
+    def _socket_name(self, fencing_token: int) -> str:
         """Return the worker's socket name, which every host with the same program file can derive."""
         digest = hashlib.sha256(canonical_json.dump(self._file)).hexdigest()[:24]
-        return f"hvcluster-{digest}-{self._vm}-{generation}"
+        return f"hvcluster-{digest}-{self._vm}-{fencing_token}"
 
     def _send(self, message: dict[str, Any]) -> None:
         if self._writer is not None:

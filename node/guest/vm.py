@@ -82,7 +82,7 @@ class VirtualMachine:
         self._program: Program | None = None
         if program is not None:
             kind = MigratableProgram if program.driver == "node" else Program
-            self._program = kind(program, group, guest.generation, self._program_ready, self._program_ended)
+            self._program = kind(program, group, guest.fencing_token, self._program_ready, self._program_ended)
         # A program's access to its own disk does not depend on the network.
         reachable = (lambda: True) if program is not None else (lambda: group not in host.unplugged)
         self._service = GuestService(self._describe, self._append, self._fetch, reachable)
@@ -160,15 +160,15 @@ class VirtualMachine:
                 self._online()
             case Frozen(reason):
                 self._set_frozen(True)
-                self._host.report_frozen(self._group, self._guest.generation, reason)
+                self._host.report_frozen(self._group, self._guest.fencing_token, reason)
             case Thawed():
                 self._set_frozen(False)
-                self._host.report_frozen(self._group, self._guest.generation, None)
+                self._host.report_frozen(self._group, self._guest.fencing_token, None)
             case Paused(move, image):
-                self._host.on_paused(self._group, self._guest.generation, move, image)
+                self._host.on_paused(self._group, self._guest.fencing_token, move, image)
             case Damaged() | Infects():
                 self.injected.observe(effect)
-                self._host.on_damage(self._group, self._guest.generation, effect)
+                self._host.on_damage(self._group, self._guest.fencing_token, effect)
             case Stopped(cause, reason):
                 self._stopped(cause, reason)
             case _:
@@ -207,7 +207,7 @@ class VirtualMachine:
 
     def _announce(self, port: int) -> None:
         self.address = _host_port(self._placement.advertise_host or self._placement.bind_host, port)
-        self._host.report_online(self._group, self._guest.generation, self.address)
+        self._host.report_online(self._group, self._guest.fencing_token, self.address)
 
     def _program_ready(self, port: int) -> None:
         self._announce(port or self._disk_port)
@@ -225,9 +225,9 @@ class VirtualMachine:
             self._cancel(name)
         if cause == "moved":
             self._service.moved()
-            work = self._host.linger(self._group, self._guest.generation, self._service)
+            work = self._host.linger(self._group, self._guest.fencing_token, self._service)
             self._host.spawn(work, f"{self._group}: request forwarding")
-            self._host.report_stopped(self._group, self._guest.generation, cause, reason)
+            self._host.report_stopped(self._group, self._guest.fencing_token, cause, reason)
             return
         self._service.close()
         if cause == "terminated":
@@ -236,7 +236,7 @@ class VirtualMachine:
             self._host.spawn(self._service.drain(), f"{self._group}: draining")
         if self._failure is not None:
             cause = "crashed"
-        self._host.report_stopped(self._group, self._guest.generation, cause, reason)
+        self._host.report_stopped(self._group, self._guest.fencing_token, cause, reason)
 
     # Callbacks of the HTTP service
 
@@ -245,7 +245,7 @@ class VirtualMachine:
             "vm": self._group,
             "node": self._placement.node,
             "node_name": self._placement.node_name,
-            "generation": self._guest.generation,
+            "fencing_token": self._guest.fencing_token,
             "sequence": self._guest.sequence,
             "boots": self._guest.boots,
             "most": self._guest.max_sequence,

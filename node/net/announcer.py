@@ -9,7 +9,7 @@ from collections.abc import Sequence
 
 from hvcluster.v1 import heartbeat_pb2
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import Generation, Incarnation, NodeId
+from model.cluster.vocabulary import FencingToken, Incarnation, NodeId
 
 from .bus import HeartbeatBus
 
@@ -23,13 +23,13 @@ class Announcer:
         self._buses = buses
         self._announced: tuple[str, Incarnation] | None = None
 
-    def vm(self, group: str, generation: Generation, address: str, resumed: bool = False) -> None:
+    def vm(self, group: str, fencing_token: FencingToken, address: str, resumed: bool = False) -> None:
         """Announce the address of a VM or role."""
         payload = heartbeat_pb2.VmAnnouncement(
             cluster_id=self._definition.id,
             vm=group,
             node=self._node,
-            generation=generation,
+            fencing_token=fencing_token,
             address=address,
             resumed=resumed,
         ).SerializeToString()

@@ -17,7 +17,7 @@ from google.protobuf.message import DecodeError
 
 from hvcluster.v1 import consensus_pb2, heartbeat_pb2
 from model.cluster.definition import WitnessResource
-from model.cluster.vocabulary import MAX_NODES, NO_NODE, Generation, Incarnation, NodeId, ResourceState, StoreId
+from model.cluster.vocabulary import MAX_NODES, NO_NODE, FencingToken, Incarnation, NodeId, ResourceState, StoreId
 from model.formats import canonical_json
 from node.core.interface import messages as m
 from node.core.interface.commands import COMMANDS, Command, Configuration, Voter
@@ -351,11 +351,11 @@ def _fill(envelope: consensus_pb2.Envelope, message: m.Message, cluster_id: str)
             envelope.nominate.entries.CopyFrom(_append_to_proto(entries))
             if snapshot is not None:
                 envelope.nominate.snapshot.CopyFrom(_snapshot_to_proto(snapshot))
-        case m.GroupReport(group, generation, outcome, cause, reason, revision, resources):
+        case m.GroupReport(group, fencing_token, outcome, cause, reason, revision, resources):
             envelope.group_report.CopyFrom(
                 consensus_pb2.GroupReport(
                     group=group,
-                    generation=generation,
+                    fencing_token=fencing_token,
                     outcome=outcome,
                     cause=cause[:MAX_TEXT],
                     reason=reason[:MAX_TEXT],
@@ -363,8 +363,10 @@ def _fill(envelope: consensus_pb2.Envelope, message: m.Message, cluster_id: str)
                     resources=[consensus_pb2.ResourceReport(name=n, state=s.name) for n, s in resources],
                 )
             )
-        case m.DiskReport(group, generation, records):
-            envelope.disk_report.CopyFrom(consensus_pb2.DiskReport(group=group, generation=generation, records=records))
+        case m.DiskReport(group, fencing_token, records):
+            envelope.disk_report.CopyFrom(
+                consensus_pb2.DiskReport(group=group, fencing_token=fencing_token, records=records)
+            )
         case m.Forward(ticket, command):
             envelope.forward.CopyFrom(consensus_pb2.Forward(ticket=ticket, command=command))
         case (
@@ -417,7 +419,7 @@ def _message(envelope: consensus_pb2.Envelope, membership: Membership) -> m.Mess
             return _report_from_proto(envelope.group_report)
         case "disk_report":
             d = envelope.disk_report
-            return m.DiskReport(text(d.group, MAX_NAME), Generation(number(d.generation)), number(d.records))
+            return m.DiskReport(text(d.group, MAX_NAME), FencingToken(number(d.fencing_token)), number(d.records))
         case "forward":
             return m.Forward(number(envelope.forward.ticket), envelope.forward.command)
         case "forwarded":
@@ -520,7 +522,7 @@ def _voters(protos: Iterable[consensus_pb2.Voter]) -> tuple[Voter, ...]:
 def _report_from_proto(proto: consensus_pb2.GroupReport) -> m.GroupReport:
     if proto.outcome not in _OUTCOMES:
         raise Rejected(Reason.MALFORMED, f"unknown outcome {proto.outcome[:40]!r}")
-    generation = Generation(number(proto.generation, "generation"))
+    fencing_token = FencingToken(number(proto.fencing_token, "fencing_token"))
     group = text(proto.group, MAX_NAME)
     if len(proto.resources) > MAX_RESOURCES:
         raise Rejected(Reason.OUT_OF_RANGE, f"{len(proto.resources)} resources; the limit is {MAX_RESOURCES}")
@@ -530,7 +532,9 @@ def _report_from_proto(proto: consensus_pb2.GroupReport) -> m.GroupReport:
             raise Rejected(Reason.MALFORMED, f"unknown resource state {row.state[:40]!r}")
     resources = tuple((text(row.name, MAX_NAME), states[row.state]) for row in proto.resources)
     revision = number(proto.revision, "revision")
-    return m.GroupReport(group, generation, proto.outcome, text(proto.cause), text(proto.reason), revision, resources)
+    return m.GroupReport(
+        group, fencing_token, proto.outcome, text(proto.cause), text(proto.reason), revision, resources
+    )
 
 
 def _node(value: int) -> NodeId:

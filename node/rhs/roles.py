@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from model.cluster.resources import ON_DISK, EntryPoint
-from model.cluster.vocabulary import Generation, LunId
+from model.cluster.vocabulary import FencingToken, LunId
 from node.array.disk_export import DiskExporter
 from node.core.interface.effects import CallResource
 from node.guest.interface import Placement
@@ -19,7 +19,7 @@ from runtime.process.logs import Logger
 from .monitor import Died, Monitor, OnReply
 from .protocol import ADDRESS_PREFIX
 
-OnServing: TypeAlias = Callable[[str, Generation, str], None]
+OnServing: TypeAlias = Callable[[str, FencingToken, str], None]
 
 
 class Roles:
@@ -29,14 +29,14 @@ class Roles:
         self, placement: Placement, disks: DiskExporter, on_reply: OnReply, died: Died, on_serving: OnServing,
         log: Logger,
     ) -> None:  # fmt: skip
-        """Create the roles. `on_serving(group, generation, address)` is called when a service comes online."""
+        """Create the roles. `on_serving(group, fencing_token, address)` is called when a service comes online."""
         self._placement = placement
         self._disks = disks
         self._reply_callback = on_reply
         self._on_serving = on_serving
-        self._pending: dict[int, tuple[str, Generation]] = {}
+        self._pending: dict[int, tuple[str, FencingToken]] = {}
         self.monitor = Monitor(self._on_reply, died, log)
-        self.serving: dict[str, tuple[Generation, str]] = {}
+        self.serving: dict[str, tuple[FencingToken, str]] = {}
         """Maps each group to the fencing token and address with which its service last came online."""
 
     def call(self, effect: CallResource, lun_of: Callable[[str], LunId]) -> None:
@@ -44,15 +44,15 @@ class Roles:
         extra: tuple[tuple[str, str], ...] = ()
         if effect.entry is EntryPoint.ONLINE and effect.resource.type in ON_DISK:
             try:
-                disk = self._disks.export(effect.group, effect.generation, lun_of(effect.group))
+                disk = self._disks.export(effect.group, effect.fencing_token, lun_of(effect.group))
             except OSError as error:
                 reason = f"its disk could not be exported: {error.strerror}"
                 asyncio.get_running_loop().call_soon(self._reply_callback, effect.token, False, reason)
                 return
             extra = (
-                ("address", self._placement.bind_host), ("disk", disk), ("generation", str(effect.generation)),
+                ("address", self._placement.bind_host), ("disk", disk), ("fencing_token", str(effect.fencing_token)),
             )  # fmt: skip
-            self._pending[effect.token] = effect.group, effect.generation
+            self._pending[effect.token] = effect.group, effect.fencing_token
         self.monitor.call(effect, extra)
 
     def end(self) -> None:
@@ -63,11 +63,11 @@ class Roles:
         self.serving.clear()
 
     def _on_reply(self, token: int, ok: bool, reason: str) -> None:
-        group, generation = self._pending.pop(token, ("", Generation(0)))
+        group, fencing_token = self._pending.pop(token, ("", FencingToken(0)))
         if group and ok and reason.startswith(ADDRESS_PREFIX):
             host, _, port = reason.removeprefix(ADDRESS_PREFIX).rpartition(":")
             if host == self._placement.bind_host:
                 host = self._placement.advertise_host or host
-            self.serving[group] = generation, f"{host}:{port}"
-            self._on_serving(group, generation, f"{host}:{port}")
+            self.serving[group] = fencing_token, f"{host}:{port}"
+            self._on_serving(group, fencing_token, f"{host}:{port}")
         self._reply_callback(token, ok, reason)

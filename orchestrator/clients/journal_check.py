@@ -8,7 +8,7 @@ from typing import Final, TypedDict
 
 MAX_PROBLEMS: Final = 100
 """The maximum number of problems reported. A rolled-back journal causes one problem for every lost write."""
-MAX_GENERATIONS: Final = 1_000
+MAX_FENCING_TOKENS: Final = 1_000
 """The maximum number of fencing tokens listed. The newest are kept."""
 
 
@@ -16,7 +16,7 @@ class RecordJson(TypedDict):
     """A journal record as returned by the guest service."""
 
     sequence: int
-    generation: int
+    fencing_token: int
     node: int
     kind: str
     payload: str
@@ -36,7 +36,7 @@ class JournalVerdict:
     vm: str
     records: int
     acknowledged: int
-    generations: tuple[int, ...]
+    fencing_tokens: tuple[int, ...]
     problems: tuple[str, ...]
     lost: frozenset[str] = frozenset()
     complete: bool = True
@@ -62,7 +62,7 @@ class JournalCheck:
         self._anchor = last
         self._missing = set(acknowledged)
         self._seen: set[str] = set()
-        self._generations = set(earlier.generations)
+        self._fencing_tokens = set(earlier.fencing_tokens)
         self._problems = list(earlier.problems)
         self._records = earlier.records
         self.last: RecordJson | None = None
@@ -70,12 +70,12 @@ class JournalCheck:
     def feed(self, record: RecordJson) -> None:
         """Check the next record. Raises KeyError or TypeError if it is malformed."""
         before, self.last = self.last, record
-        at, payload, generation = record["sequence"], record["payload"], record["generation"]
+        at, payload, fencing_token = record["sequence"], record["payload"], record["fencing_token"]
         if record == self._anchor:
             self._anchor = None
         else:
             self._records += 1
-        self._generations.add(generation)
+        self._fencing_tokens.add(fencing_token)
         if payload in self._acknowledged:
             if payload in self._seen:
                 self._report(f"acknowledged write {payload} is in the journal twice")
@@ -88,8 +88,10 @@ class JournalCheck:
             self._report(f"record {at} follows record {before['sequence']}")
         if record["previous"] != before["checksum"]:
             self._report(f"record {at} does not continue the chain")
-        if generation < before["generation"] and not record["after_restore"]:
-            self._report(f"the fencing token decreases from {before['generation']} to {generation} at record {at}")
+        if fencing_token < before["fencing_token"] and not record["after_restore"]:
+            self._report(
+                f"the fencing token decreases from {before['fencing_token']} to {fencing_token} at record {at}"
+            )
 
     def finish(self) -> JournalVerdict:
         """Return the result, merged with that of any earlier check. Call this once, after the last record."""
@@ -102,7 +104,7 @@ class JournalCheck:
             self._earlier.vm,
             self._records,
             self._earlier.acknowledged + len(self._acknowledged),
-            tuple(sorted(self._generations)[-MAX_GENERATIONS:]),
+            tuple(sorted(self._fencing_tokens)[-MAX_FENCING_TOKENS:]),
             tuple(self._problems),
             frozenset(self._missing),
         )

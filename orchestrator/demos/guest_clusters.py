@@ -218,7 +218,7 @@ class OnlyHost:
 
     def __init__(self) -> None:
         self._died_us = 0
-        self._generation = 0
+        self._fencing_token = 0
 
     @staticmethod
     def _host(stage: Stage) -> NodeDefinition:
@@ -233,7 +233,7 @@ class OnlyHost:
             f"`hvc kill {host}` simulates a power failure. This stops both VMs.",
             f"{ROLE} goes down. Its cluster has two nodes and a witness, but both nodes depend on {host}.",
         )
-        self._generation = (await stage.owner(ROLE)).generation
+        self._fencing_token = (await stage.owner(ROLE)).fencing_token
         async with stage.narrating() as self._died_us:
             narrator.action((await faults.kill(stage.hosts.driver, host)).text)
             await stage.probe.until_failure(ROLE, OUTAGE_S)  # a reply may still be in flight
@@ -257,7 +257,7 @@ class OnlyHost:
         )
         async with stage.narrating():
             stage.narrator.action((await faults.start(stage.hosts.driver, host)).text)
-            recovery = await stage.await_recovery(ROLE, self._generation, self._died_us)
+            recovery = await stage.await_recovery(ROLE, self._fencing_token, self._died_us)
         if recovery is None:
             return
         stage.narrator.note(

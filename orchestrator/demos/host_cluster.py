@@ -48,7 +48,7 @@ def _holder(snapshot: Snapshot) -> tuple[str, int]:
 def _show_holder(stage: Stage, snapshot: Snapshot) -> None:
     initiator, key = _holder(snapshot)
     parts = ReservationKey.decode(key) if key else None
-    meaning = f"fencing token {parts.generation}, node {parts.node}" if parts else "not an hvcluster key"
+    meaning = f"fencing token {parts.fencing_token}, node {parts.node}" if parts else "not an hvcluster key"
     stage.narrator.note(f"array    LUN 2 is reserved by {initiator} with key {key:016x} ({meaning})")
 
 
@@ -74,7 +74,7 @@ async def inspect(stage: Stage) -> AsyncGenerator[Plan, None]:
     narrator.note(f"nodes    {states}; {snapshot.node_name(best.leader)} is the leader")
     witness = f"the witness on LUN {row.witness_lun} has {'a' if row.witness_dynamic_weight else 'no'} vote"
     narrator.note(f"quorum   {row.needed} of {row.votes} votes needed; {witness}")
-    where = f"runs on {owner.name} with fencing token {owner.generation}"
+    where = f"runs on {owner.name} with fencing token {owner.fencing_token}"
     narrator.note(f"{VM}       {where}; its VHD is on LUN {definition.groups[0].lun}")
     _show_holder(stage, snapshot)
     address = (await stage.hosts.driver.addresses()).vms[VM]
@@ -102,7 +102,7 @@ async def kill_host(stage: Stage) -> AsyncGenerator[Plan, None]:
     successor = recovery.owner
     narrator.check(
         successor.name != lost.name,
-        f"{VM} runs on {successor.name} with fencing token {successor.generation}",
+        f"{VM} runs on {successor.name} with fencing token {successor.fencing_token}",
         f"{VM} is still assigned to {successor.name}, which is dead",
     )
     _show_holder(stage, await stage.hosts.snapshot())
@@ -119,7 +119,7 @@ async def _show_downtime(stage: Stage, lost: Owner, recovery: Recovery) -> None:
     timing = Timing.of(properties)
     narrator.note(f"The client got no reply for {recovery.gap.seconds * 1000:.0f} ms. The downtime by phase:")
     facts = [text.line for text in await stage.hosts.all_facts()]
-    parts = split_downtime(facts, VM, recovery.owner.generation, lost.node, recovery.fault_us, recovery.gap.end_s)
+    parts = split_downtime(facts, VM, recovery.owner.fencing_token, lost.node, recovery.fault_us, recovery.gap.end_s)
     boot_ms = stage.hosts.driver.definition.groups[0].boot_delay_ms * properties.time_scale
     detection = f"{timing.threshold} missed heartbeats, {timing.delay / 1000:.0f} ms apart, on every network"
     if properties.connection_loss_detection:
@@ -166,8 +166,8 @@ async def restart_host(stage: Stage) -> AsyncGenerator[Plan, None]:
     now = owner_in(after, VM)
     narrator.check(
         now == before,
-        f"{VM} stayed on {now.name} with fencing token {now.generation}",
-        f"{VM} moved to {now.name} unexpectedly (fencing token {now.generation})",
+        f"{VM} stayed on {now.name} with fencing token {now.fencing_token}",
+        f"{VM} moved to {now.name} unexpectedly (fencing token {now.fencing_token})",
     )
 
 
@@ -208,7 +208,7 @@ async def _freeze_once(stage: Stage) -> int | None:
     snapshot = await stage.hosts.snapshot(retry=True)
     lost = owner_in(snapshot, VM)
     reply = snapshot.replies[NodeId(lost.node)]
-    guest = next((vm.address for vm in reply.vms if vm.group == VM and vm.generation == lost.generation), "")
+    guest = next((vm.address for vm in reply.vms if vm.group == VM and vm.fencing_token == lost.fencing_token), "")
     async with LateWriter(guest) as late:
         await late.warm()
         recovery = await stage.inject(VM, lambda: faults.freeze(driver, lost.name))
@@ -217,7 +217,7 @@ async def _freeze_once(stage: Stage) -> int | None:
             return None
         successor = recovery.owner
         downtime = f"the client got no reply for {recovery.gap.seconds * 1000:.0f} ms"
-        success = f"{VM} runs on {successor.name} with fencing token {successor.generation}; {downtime}"
+        success = f"{VM} runs on {successor.name} with fencing token {successor.fencing_token}; {downtime}"
         narrator.check(successor.name != lost.name, success, f"{VM} is still assigned to {lost.name}")
         mark = max((row.sequence for row in await stage.hosts.journal()), default=0)
         await late.replay_writes()

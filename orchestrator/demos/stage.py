@@ -45,7 +45,7 @@ class Owner:
 
     node: int
     name: str
-    generation: int
+    fencing_token: int
 
 
 @dataclass(frozen=True, slots=True)
@@ -125,15 +125,15 @@ class Stage:
         before = await self.owner(group)
         async with self.narrating() as fault_us:
             self.narrator.action((await fault()).text)
-            return await self.await_recovery(group, before.generation, fault_us)
+            return await self.await_recovery(group, before.fencing_token, fault_us)
 
-    async def await_recovery(self, group: str, generation: int, fault_us: int) -> Recovery | None:
-        """Wait until a group is online with a fencing token above `generation` and serves its client.
+    async def await_recovery(self, group: str, fencing_token: int, fault_us: int) -> Recovery | None:
+        """Wait until a group is online with a token above `fencing_token` and serves its client.
 
         On timeout, report a failed check and return None.
         """
         try:
-            after = await self.level(group).until_online_after(group, generation, TAKEOVER_S)
+            after = await self.level(group).until_online_after(group, fencing_token, TAKEOVER_S)
         except Failure as error:
             self.narrator.check(False, "", f"{group} did not recover: {error.text}")
             return None
@@ -163,8 +163,8 @@ class Stage:
         """Stop the clients, read a group's records back, and check that every acknowledged append is there."""
         await self.probe.pause()
         verdict = await self.probe.verify(group)
-        generations = ", ".join(map(str, verdict.generations))
-        counts = f"{verdict.records} records, written with fencing tokens {generations}"
+        fencing_tokens = ", ".join(map(str, verdict.fencing_tokens))
+        counts = f"{verdict.records} records, written with fencing tokens {fencing_tokens}"
         self.narrator.note(f"{group} holds {counts}. The client saw {verdict.acknowledged} acknowledgements.")
         self.narrator.check(
             not verdict.problems,
@@ -182,7 +182,7 @@ def owner_in(snapshot: Snapshot, group: str) -> Owner:
     """Return the owner of a group. The snapshot must have quorum."""
     row = snapshot.group(group)
     assert row is not None, "a cluster with quorum knows its groups"
-    return Owner(row.owner, snapshot.node_name(row.owner), row.generation)
+    return Owner(row.owner, snapshot.node_name(row.owner), row.fencing_token)
 
 
 @contextlib.asynccontextmanager

@@ -224,7 +224,7 @@ async def fence(observer: Observer, session: ArraySession, disk: VmDisk) -> None
     down = {row.id: row.admission for row in best.nodes if row.state == "DOWN"}
     for key in sorted(set(found.keys)):
         parts = ReservationKey.decode(key)
-        if parts is not None and parts.node in down and not (shared and parts.generation == down[parts.node]):
+        if parts is not None and parts.node in down and not (shared and parts.fencing_token == down[parts.node]):
             await _do(session, disk, PersistentReserveOut(ReserveOut.PREEMPT, IMPORT_KEY, key))
 
 

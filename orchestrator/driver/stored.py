@@ -29,7 +29,7 @@ from .state import LabDir, Unreadable, labs
 
 T = TypeVar("T")
 
-FORMAT: Final = 2
+FORMAT: Final = 3
 """Increment this when `ClusterDefinition`, `LunSizes`, the cluster database, its commands or the layout changes."""
 MAX_DIFFERENCES: Final = 10
 _START_OVER: Final = "start over with `hvc up --fresh` (its VMs' data is lost)"

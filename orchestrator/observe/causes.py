@@ -115,7 +115,7 @@ class Account:
     """
 
     group: str
-    generation: int
+    fencing_token: int
     owner: NodeId
     previous: NodeId
     trigger: Trigger
@@ -133,16 +133,16 @@ def explain(
     facts: Sequence[RecordedFact],
     definition: ClusterDefinition,
     group: str,
-    generation: int = 0,
+    fencing_token: int = 0,
     unread: Sequence[NodeId] = (),
 ) -> Account | None:
-    """Explain the assignment with fencing token `generation` (0 for the latest). Return None if it was not recorded.
+    """Explain the assignment with fencing token `fencing_token` (0 for the latest). Return None if it was not recorded.
 
     `facts` holds the facts of all nodes in time order. `unread` lists the nodes whose logs could not be read.
     """
-    if not generation and (created := creation(facts, group)) is not None:  # a removed VM may have had this name
+    if not fencing_token and (created := creation(facts, group)) is not None:  # a removed VM may have had this name
         facts = [fact for fact in facts if fact.wall_us >= created.wall_us or fact.about.get("group") != group]
-    return _Analysis(facts, definition, group, unread).account(generation)
+    return _Analysis(facts, definition, group, unread).account(fencing_token)
 
 
 def creation(facts: Sequence[RecordedFact], group: str) -> RecordedFact | None:
@@ -161,7 +161,7 @@ class _Analysis:
         self._group = group
         self._unread = frozenset(unread)
         self._assigned = {
-            fact.number("generation"): fact
+            fact.number("fencing_token"): fact
             for fact in facts
             if fact.kind == "GROUP_ASSIGNED" and fact.about.get("group") == group
         }
@@ -169,9 +169,9 @@ class _Analysis:
             f"the log of {definition.node_name(node)} cannot be read" for node in sorted(self._unread)
         ]
 
-    def account(self, generation: int) -> Account | None:
-        generation = generation or max(self._assigned, default=0)
-        assignment = self._assigned.get(generation)
+    def account(self, fencing_token: int) -> Account | None:
+        fencing_token = fencing_token or max(self._assigned, default=0)
+        assignment = self._assigned.get(fencing_token)
         if assignment is None:
             return None
         owner = NodeId(assignment.number("owner"))
@@ -184,9 +184,9 @@ class _Analysis:
             self._unknown.append(f"no log shows the previous owner (fencing token {earlier})")
         roots = self._roots(trigger, cause, previous, since, assignment)
         zero_us = min(fact.wall_us for fact in (*roots, assignment))
-        end_us = self._end(assignment, generation)
+        end_us = self._end(assignment, fencing_token)
         steps = self._steps(roots, assignment, previous, zero_us, end_us)
-        online = self._online(generation)
+        online = self._online(fencing_token)
         if trigger is Trigger.UNKNOWN:
             self._unknown.append("no log shows what caused this assignment")
         decision, _, rule = assignment.reason.rpartition("; ")
@@ -195,7 +195,7 @@ class _Analysis:
         )
         return Account(
             group=self._group,
-            generation=generation,
+            fencing_token=fencing_token,
             owner=owner,
             previous=previous,
             trigger=trigger,
@@ -209,15 +209,15 @@ class _Analysis:
             unknown=tuple(self._unknown),
         )
 
-    def _online(self, generation: int) -> RecordedFact | None:
+    def _online(self, fencing_token: int) -> RecordedFact | None:
         """Return the fact that shows the group online: VM_ONLINE, or the owner's report for a role without a VM."""
-        matching = [fact for fact in self._facts if self._matches(fact, generation)]
+        matching = [fact for fact in self._facts if self._matches(fact, fencing_token)]
         started = [fact for fact in matching if fact.kind == "VM_ONLINE"]
         reports = [fact for fact in matching if fact.kind == "GROUP_REPORTED" and fact.about.get("state") == "ONLINE"]
         return next(iter(started + reports), None)
 
-    def _matches(self, fact: RecordedFact, generation: int) -> bool:
-        return fact.about.get("group") == self._group and fact.number("generation") == generation
+    def _matches(self, fact: RecordedFact, fencing_token: int) -> bool:
+        return fact.about.get("group") == self._group and fact.number("fencing_token") == fencing_token
 
     def _reason(self, trigger: Trigger, cause: RecordedFact | None, decision: str) -> str:
         """Return the leader's reason for the assignment, plus any further detail on the failure or preemption."""
@@ -323,28 +323,28 @@ class _Analysis:
         started = next((at for at, f in enumerate(later) if f.kind == "SERVICE_STARTED"), len(later))
         return found + [f for f in later[: started + 1] if f.kind in _LOSSES]
 
-    def _next(self, generation: int) -> RecordedFact | None:
-        return next((each for each in self._assigned.values() if previous_token(each) == generation), None)
+    def _next(self, fencing_token: int) -> RecordedFact | None:
+        return next((each for each in self._assigned.values() if previous_token(each) == fencing_token), None)
 
-    def _end(self, assignment: RecordedFact, generation: int) -> int:
+    def _end(self, assignment: RecordedFact, fencing_token: int) -> int:
         """Return the time at which the group came online or was assigned again, or else the time of the last fact."""
-        later = self._next(generation)
+        later = self._next(fencing_token)
         limit = later.wall_us if later is not None else max(fact.wall_us for fact in self._facts)
-        online = self._online(generation)
+        online = self._online(fencing_token)
         return limit if online is None else min(limit, online.wall_us)
 
     def _steps(
         self, roots: list[RecordedFact], assignment: RecordedFact, previous: NodeId, zero_us: int, end_us: int
     ) -> tuple[TimelineEntry, ...]:
-        generation = assignment.number("generation")
-        newest = self._next(generation) is None
+        fencing_token = assignment.number("fencing_token")
+        newest = self._next(fencing_token) is None
         picked = {id(fact): fact for fact in (*roots, assignment)}
         for fact in self._facts:
             if fact.wall_us < zero_us:
                 continue
             group = self._is_about_group(fact) and fact.kind != "GROUP_REPORTED"
             taking = group and fact.kind == "DISK_PREEMPTED" and fact.node == assignment.number("owner")
-            matching = group and fact.kind != "DISK_PREEMPTED" and self._matches(fact, generation)
+            matching = group and fact.kind != "DISK_PREEMPTED" and self._matches(fact, fencing_token)
             own = matching and (newest or fact.wall_us <= end_us)
             old = group and self._matches(fact, previous_token(assignment)) and fact.node == previous
             shared = fact.kind in _CLUSTER_WIDE and fact.wall_us <= end_us
@@ -354,16 +354,16 @@ class _Analysis:
         return tuple(TimelineEntry(self._phase(fact, assignment, previous), fact) for fact in ordered)
 
     def _phase(self, fact: RecordedFact, assignment: RecordedFact, previous: NodeId) -> Phase:
-        generation = assignment.number("generation")
+        fencing_token = assignment.number("fencing_token")
         known = _PHASES.get(fact.kind)
         if known in (Phase.CAUSE, Phase.DETECTION, Phase.DECISION) or fact.kind in _CLUSTER_WIDE:
             assert known is not None, "all shared kinds are in _PHASES"
             return known
-        if fact.node == previous and not self._matches(fact, generation) and fact.kind != "DISK_PREEMPTED":
+        if fact.node == previous and not self._matches(fact, fencing_token) and fact.kind != "DISK_PREEMPTED":
             return Phase.OLD_OWNER if fact.wall_us > assignment.wall_us else Phase.CAUSE
         return known or Phase.VM
 
 
 def previous_token(assignment: RecordedFact) -> int:
     """Return the fencing token of the assignment before this one. Tokens skip numbers after a storage migration."""
-    return assignment.number("previous") if "previous" in assignment.about else assignment.number("generation") - 1
+    return assignment.number("previous") if "previous" in assignment.about else assignment.number("fencing_token") - 1

@@ -25,7 +25,7 @@ def describe(snapshot: Snapshot, name: str) -> str:
     state = group_state(snapshot, row).lower().replace("_", " ")
     cause = with_node_names(_cause(snapshot, row), snapshot.definition)
     owner = snapshot.node_name(row.owner)
-    return f"{name} is {state} on {owner}, fencing token {row.generation}{cause and f': {cause}'}."
+    return f"{name} is {state} on {owner}, fencing token {row.fencing_token}{cause and f': {cause}'}."
 
 
 def _without_quorum(snapshot: Snapshot, name: str) -> str:

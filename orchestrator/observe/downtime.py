@@ -40,9 +40,9 @@ def _minus(later: float | None, earlier: float | None) -> float | None:
 
 
 def split_downtime(
-    facts: Iterable[node_pb2.FactLine], vm: str, generation: int, lost: int, fault_us: int, client_s: float | None
+    facts: Iterable[node_pb2.FactLine], vm: str, fencing_token: int, lost: int, fault_us: int, client_s: float | None
 ) -> DowntimeParts:
-    """Return the milestones of the failover that gave `vm` the fencing token `generation`.
+    """Return the milestones of the failover that gave `vm` `fencing_token`.
 
     Node `lost` failed at `fault_us`. `client_s` is the monotonic time at which a client got its next reply.
     """
@@ -54,7 +54,7 @@ def split_downtime(
                 return (line.monotonic_us - fault_us) / 1_000_000
         return None
 
-    ours = {"group": vm, "generation": str(generation)}
+    ours = {"group": vm, "fencing_token": str(fencing_token)}
     return DowntimeParts(
         detected_s=first(_DETECTED, peer=str(lost)),
         decided_s=first((FactKind.GROUP_ASSIGNED.name,), **ours),

@@ -37,8 +37,8 @@ class NeverStarted(Failure):
         self.now = now
 
 
-async def why(observer: Observer, group: str, generation: int = 0) -> Explanation:
-    """Explain the group's assignment with fencing token `generation` (0 for the latest).
+async def why(observer: Observer, group: str, fencing_token: int = 0) -> Explanation:
+    """Explain the group's assignment with fencing token `fencing_token` (0 for the latest).
 
     Raises NeverStarted, or Failure if the group is unknown or no readable log contains the assignment.
     """
@@ -48,28 +48,30 @@ async def why(observer: Observer, group: str, generation: int = 0) -> Explanatio
     if not found.facts and found.unread:
         raise Failure(Exit.UNREACHABLE, "cannot read the log of any node", "see `hvc status`")
     snapshot = await observer.snapshot()
-    account = explain(found.facts, definition, name, generation, found.unread)
+    account = explain(found.facts, definition, name, fencing_token, found.unread)
     now = current_state.describe(snapshot, name)
     row = snapshot.group(name) if snapshot.quorum else None
-    is_new = row is not None and (not row.generation or (creation(found.facts, name) is not None and not found.unread))
-    if account is None and is_new and not generation:
+    is_new = row is not None and (
+        not row.fencing_token or (creation(found.facts, name) is not None and not found.unread)
+    )
+    if account is None and is_new and not fencing_token:
         raise NeverStarted(now)
     if account is None:
-        what = f"{name} with fencing token {generation}" if generation else name
+        what = f"{name} with fencing token {fencing_token}" if fencing_token else name
         raise Failure(Exit.FAILED, f"{now} No readable log shows the assignment of {what}", "see `hvc status`")
     unknown = list(account.unknown)
-    if row is not None and not generation and row.generation > account.generation:
-        if row.storage_move.token > account.generation and not row.desired_online and not found.unread:
-            unknown.append(f"a storage migration raised the fencing token to {row.generation} while {name} was off")
+    if row is not None and not fencing_token and row.fencing_token > account.fencing_token:
+        if row.storage_move.token > account.fencing_token and not row.desired_online and not found.unread:
+            unknown.append(f"a storage migration raised the fencing token to {row.fencing_token} while {name} was off")
         else:
-            unknown.append(f"the database has a newer assignment (fencing token {row.generation}) that no log shows")
+            unknown.append(f"the database has a newer assignment (fencing token {row.fencing_token}) that no log shows")
     return Explanation(account, unknown, snapshot, found, now)
 
 
 def summary(account: Account, definition: ClusterDefinition) -> str:
     """Return a one-sentence explanation of the assignment."""
     owner = definition.node_name(account.owner)
-    name = f"{account.group} (fencing token {account.generation})"
+    name = f"{account.group} (fencing token {account.fencing_token})"
     before = f" from {definition.node_name(account.previous)}" if account.previous else ""
     reason = account.reason
     match account.trigger:
@@ -132,7 +134,7 @@ def as_document(result: Explanation, definition: ClusterDefinition) -> json_mode
     return {
         "group": account.group,
         "current_state": result.now,
-        "generation": account.generation,
+        "fencing_token": account.fencing_token,
         "owner": definition.node_name(account.owner),
         "previous_owner": definition.node_name(account.previous) if account.previous else None,
         "trigger": account.trigger.name.lower(),

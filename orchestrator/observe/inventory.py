@@ -99,7 +99,7 @@ def _groups(snapshot: Snapshot, addresses: Addresses) -> list[Row]:
             "State": state_name(group_state(snapshot, row)),
             "GroupType": group_type([resource.type for resource in row.resources]),
             "Priority": None if (policy := policy_of(row)) is None else int(policy.priority),
-            "Generation": row.generation,
+            "FencingToken": row.fencing_token,
             "PreferredOwners": [snapshot.node_name(node) for node in row.preferred],
             "PossibleOwners": [snapshot.node_name(node) for node in row.possible],
             "MovingTo": snapshot.node_name(row.moving_to) if row.moving_to else None,
@@ -504,7 +504,7 @@ _GROUP_COLUMNS: Final = (
     (
         "GroupType",
         "Priority",
-        "Generation",
+        "FencingToken",
         "PreferredOwners",
         "PossibleOwners",
         "Address",

@@ -80,7 +80,7 @@ class Group(TypedDict):
     state: Annotated[str, Doc("ONLINE, OFFLINE, FAILED, PARTIAL_ONLINE or PENDING.")]
     unmonitored: Annotated[bool, Doc("Whether its owner is isolated, and the cluster is waiting for that node.")]
     owner: Annotated[str | None, Doc("The node that owns the group, if any.")]
-    generation: Annotated[int, Doc("The fencing token, which increases with every assignment.")]
+    fencing_token: Annotated[int, Doc("The fencing token, which increases with every assignment.")]
     lun: Annotated[int, Doc("The LUN that holds its disk.")]
     desired_online: Annotated[bool, Doc("False if an operator took the group offline.")]
     moving_to: Annotated[str | None, Doc("The target node during a move.")]
@@ -187,7 +187,7 @@ class Explanation(TypedDict):
 
     group: Annotated[str, Doc("The group's name.")]
     current_state: Annotated[str, Doc("A description of its state now.")]
-    generation: Annotated[int, Doc("The fencing token of the assignment that is explained.")]
+    fencing_token: Annotated[int, Doc("The fencing token of the assignment that is explained.")]
     owner: Annotated[str, Doc("The node to which the group was assigned.")]
     previous_owner: Annotated[str | None, Doc("The owner before that, if any.")]
     trigger: Annotated[str, Doc("move, node, failure, preempted, online, created, restored, formed or unknown.")]

@@ -164,7 +164,7 @@ def _groups(snapshot: Snapshot, addresses: Addresses) -> list[models.Group]:
             "state": row.state,
             "unmonitored": row.unmonitored,
             "owner": snapshot.node_name(row.owner) if row.owner else None,
-            "generation": row.generation,
+            "fencing_token": row.fencing_token,
             "lun": row.lun,
             "desired_online": row.desired_online,
             "moving_to": snapshot.node_name(row.moving_to) if row.moving_to else None,

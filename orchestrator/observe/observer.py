@@ -264,14 +264,19 @@ class Observer:
         """Wait until the lab is healthy, as `model.cluster.health` defines it. Raises Failure TIMEOUT."""
         return await self.until(lambda now: not now.unhealthy(), "a healthy lab", deadline_s, on_snapshot, clients=True)
 
-    async def until_online_after(self, vm: str, generation: int, deadline_s: float) -> Snapshot:
-        """Wait until a VM is online with a fencing token above `generation`. Raises Failure TIMEOUT."""
+    async def until_online_after(self, vm: str, fencing_token: int, deadline_s: float) -> Snapshot:
+        """Wait until a VM is online with a token above `fencing_token`. Raises Failure TIMEOUT."""
 
         def moved(snapshot: Snapshot) -> bool:
             group = snapshot.group(vm)
-            return snapshot.quorum and group is not None and group.generation > generation and group.state == "ONLINE"
+            return (
+                snapshot.quorum
+                and group is not None
+                and group.fencing_token > fencing_token
+                and group.state == "ONLINE"
+            )
 
-        return await self.until(moved, f"{vm} to come online with a fencing token above {generation}", deadline_s)
+        return await self.until(moved, f"{vm} to come online with a fencing token above {fencing_token}", deadline_s)
 
     async def request(self, request: node_pb2.OperatorRequest, at: NodeId | None = None) -> node_pb2.OperatorReply:
         """Send an operator request to node `at` (default: the leader, if one responds) and return the reply.

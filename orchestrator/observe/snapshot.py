@@ -216,7 +216,7 @@ def key_text(key: int, shared: bool = False) -> str:
         return f"{key:016x}"
     if shared:  # keys on the witness and on shared volumes carry no fencing token
         return f"{key:016x} (node {parts.node})"
-    return f"{key:016x} (fencing token {parts.generation}, node {parts.node})"
+    return f"{key:016x} (fencing token {parts.fencing_token}, node {parts.node})"
 
 
 def port_text(nexus: san_pb2.ScsiNexus) -> str:

@@ -79,7 +79,9 @@ async def move(
 
     def has_started(snapshot: Snapshot) -> bool:
         row = snapshot.group(name)
-        return row is not None and (row.moving_to not in (0, before.moving_to) or row.generation > before.generation)
+        return row is not None and (
+            row.moving_to not in (0, before.moving_to) or row.fencing_token > before.fencing_token
+        )
 
     wanted = node_pb2.MoveGroupRequest(group=name, target=node, type=how, ignore_locked=ignore_locked)
     pending = observer.request(node_pb2.OperatorRequest(move_group=wanted))
@@ -95,7 +97,7 @@ async def move(
         return Done(text or "done")
     if text is None and row.moving_to:
         return Done(f"{name} is moving to {snapshot.node_name(row.moving_to)}; see `hvc get group {shlex.quote(name)}`")
-    message = f"{name} is {row.state.lower()} on {snapshot.node_name(row.owner)}, fencing token {row.generation}"
+    message = f"{name} is {row.state.lower()} on {snapshot.node_name(row.owner)}, fencing token {row.fencing_token}"
     companions = (text or "").partition("; ")[2]  # the groups that moved with it, and the affinity rule
     return Done("; ".join(filter(None, (message, with_node_names(companions, driver.definition)))))
 

@@ -175,7 +175,7 @@ class GuestLab:
             environment, started = _environment(pid), start_time(pid)
             if "HVC_VM" in environment and started:
                 # Children inherit the environment, so pick the oldest process. In a tie, pick the lower pid.
-                rank = (int(environment["HVC_GENERATION"]), -started, -pid)
+                rank = (int(environment["HVC_FENCING_TOKEN"]), -started, -pid)
                 newest[environment["HVC_VM"]] = max(rank, newest.get(environment["HVC_VM"], rank))
         found = []
         for record in self._runtime.processes:

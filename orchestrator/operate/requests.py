@@ -144,7 +144,11 @@ def group_change_started(before: Snapshot, name: str, *, online: bool) -> Condit
         row = snapshot.group(name)
         if row is None or row.desired_online != online:
             return False
-        return was is None or was.desired_online != online or (row.state, row.generation) != (was.state, was.generation)
+        return (
+            was is None
+            or was.desired_online != online
+            or (row.state, row.fencing_token) != (was.state, was.fencing_token)
+        )
 
     return has_started
 

@@ -32,10 +32,10 @@ async def take_offline(observer: Observer, vm: str) -> None:
 
 async def bring_online(observer: Observer, vm: str) -> str:
     """Bring a VM online, wait until it runs, and return the cluster's reply. Raises Failure if it fails to start."""
-    before = (await state(observer, vm)).generation
+    before = (await state(observer, vm)).fencing_token
 
     def finished(row: node_pb2.GroupRow) -> bool:
-        return row.state == "ONLINE" or (row.state == "FAILED" and row.generation > before)
+        return row.state == "ONLINE" or (row.state == "FAILED" and row.fencing_token > before)
 
     row, text = await _set_online(observer, vm, True, finished)
     if row.state != "ONLINE":

@@ -13,7 +13,7 @@ from model.history.invariants import (
     RecordedFact,
     claimed_extents,
     one_leader_per_term,
-    one_owner_per_generation,
+    one_owner_per_fencing_token,
     one_writer,
     one_writer_per_extent,
 )
@@ -56,7 +56,7 @@ class ClusterUnderTest:
         for number in sorted(snapshot.replies):
             for name in sorted({vm.group for vm in snapshot.replies[number].vms if vm.phase in ("RUNNING", "PAUSED")}):
                 running.setdefault(name, []).append(snapshot.node_name(number))
-        groups = {g.name: GroupObservation(g.state, snapshot.node_name(g.owner), g.generation, g.lun) for g in rows}
+        groups = {g.name: GroupObservation(g.state, snapshot.node_name(g.owner), g.fencing_token, g.lun) for g in rows}
         if expect is not None and (expect.migration or expect.storage_migration):
             groups = await self._with_migrations(groups, snapshot)
         witness = ""
@@ -80,11 +80,11 @@ class ClusterUnderTest:
     ) -> dict[str, GroupObservation]:
         """Add what each VM's owner reports about its migrations."""
         online = (fact.line for fact in await self.observer.all_facts() if fact.line.kind == FactKind.VM_ONLINE.name)
-        reasons = {(line.about["group"], int(line.about["generation"])): line.reason for line in online}
+        reasons = {(line.about["group"], int(line.about["fencing_token"])): line.reason for line in online}
         return groups | {
             row.name: replace(
                 groups[row.name],
-                migration=migration_of(MigrationState[row.migration], reasons.get((row.name, row.generation), "")),
+                migration=migration_of(MigrationState[row.migration], reasons.get((row.name, row.fencing_token), "")),
                 storage_migration=row.storage_move.state,
             )
             for node, reply in snapshot.replies.items()
@@ -121,7 +121,7 @@ class ClusterUnderTest:
                 *one_writer(rows, groups),
                 *one_writer_per_extent(rows, extents, volumes),
                 *one_leader_per_term(facts),
-                *one_owner_per_generation(facts),
+                *one_owner_per_fencing_token(facts),
             ]
         )
 

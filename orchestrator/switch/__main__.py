@@ -213,27 +213,29 @@ class Switch:
             return
         self._update_route(
             announcement.vm,
-            announcement.generation,
+            announcement.fencing_token,
             announcement.node,
             announcement.address,
             f"bus {bus}",
             resumed=announcement.resumed,
         )
 
-    def _update_route(self, vm: str, generation: int, node: int, address: str, source: str, *, resumed: bool) -> None:
+    def _update_route(
+        self, vm: str, fencing_token: int, node: int, address: str, source: str, *, resumed: bool
+    ) -> None:
         may_add = self._added is not None and len(self._ports) < len(self._vms) + MAX_ADDED_PORTS
         if vm not in self._ports and may_add and OBJECT_NAME.fullmatch(vm):
             self.routes.add(vm)
             self._ports[vm] = Port(partial(self.routes.owner, vm), self._poll_soon, self._limit)
             self._new_vms.put_nowait(vm)
-        change = self.routes.update(vm, generation, node, address)
+        change = self.routes.update(vm, fencing_token, node, address)
         if change is RouteChange.NEW:
             # After a live migration, the old host forwards pending requests and closes its connections itself.
-            dropped = 0 if resumed else self._ports[vm].drop_older(generation)
+            dropped = 0 if resumed else self._ports[vm].drop_older(fencing_token)
             self._log.info(
                 "new owner",
                 vm=vm,
-                generation=generation,
+                fencing_token=fencing_token,
                 node=node,
                 address=address,
                 source=source,
@@ -275,7 +277,7 @@ class Switch:
             return
         for vm in result.reply.vms:
             if split_address(vm.address) is not None:
-                self._update_route(vm.vm, vm.generation, number, vm.address, f"node {node.name}", resumed=vm.resumed)
+                self._update_route(vm.vm, vm.fencing_token, number, vm.address, f"node {node.name}", resumed=vm.resumed)
 
 
 def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:

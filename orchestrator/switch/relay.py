@@ -227,9 +227,9 @@ class Port:
         self._open.pop(link, None)
         self.limit.release(link, self)
 
-    def drop_older(self, generation: int) -> int:
+    def drop_older(self, fencing_token: int) -> int:
         """Reset all connections to owners with a lower fencing token, and return how many were reset."""
-        old = [link for link, owner in self._open.items() if owner.generation < generation]
+        old = [link for link, owner in self._open.items() if owner.fencing_token < fencing_token]
         for link in old:
             self.release(link)
             link.evict()

@@ -14,7 +14,7 @@ from enum import Enum
 class Backend:
     """The node and address that serve a VM under one fencing token."""
 
-    generation: int
+    fencing_token: int
     node: int
     host: str
     port: int
@@ -44,7 +44,7 @@ class Routes:
         """Return the VM's current owner, or None if none has been announced."""
         return self._owners[vm]
 
-    def update(self, vm: str, generation: int, node: int, address: str) -> RouteChange:
+    def update(self, vm: str, fencing_token: int, node: int, address: str) -> RouteChange:
         """Apply an announcement received from a bus or from a polled node."""
         if vm not in self._owners:
             return RouteChange.UNKNOWN_VM
@@ -52,8 +52,8 @@ class Routes:
         if place is None:
             return RouteChange.BAD_ADDRESS
         known = self._owners[vm]
-        owner = Backend(generation, node, *place)
-        if known is not None and generation < known.generation:
+        owner = Backend(fencing_token, node, *place)
+        if known is not None and fencing_token < known.fencing_token:
             return RouteChange.OLD
         if owner == known:
             return RouteChange.SAME

@@ -18,7 +18,7 @@ def processors(snapshot: Snapshot) -> list[ReportLine]:
     nodes = tuple(members(snapshot))
     if not processors_differ(nodes):
         return [ok("all hosts have the same processor")]
-    return [warning(f"{n.name}: {n.processor_vendor}, generation {n.processor_generation}") for n in nodes]
+    return [warning(f"{n.name}: {n.processor_vendor}, fencing_token {n.processor_generation}") for n in nodes]
 
 
 def virtual_machines(snapshot: Snapshot) -> list[ReportLine]:

@@ -39,8 +39,8 @@ class CheckpointChecker:
 
     def vm_started(self, start: StartVm) -> None:
         """Note the restore that a VM must execute, unless an instance has written since the restore was ordered."""
-        if start.revert is not None and max(self._disks[start.group].generations, default=0) < start.revert.since:
-            self._due.setdefault(start.group, {})[start.generation] = start.revert
+        if start.revert is not None and max(self._disks[start.group].fencing_tokens, default=0) < start.revert.since:
+            self._due.setdefault(start.group, {})[start.fencing_token] = start.revert
 
     def erased(self, disk: DiskState, sequence: int) -> None:
         """Check that a blank block may replace a record, and remove that record and all later ones from the model."""
@@ -60,11 +60,11 @@ class CheckpointChecker:
         due = self._due.get(disk.group)
         if not due:
             return
-        if (revert := due.get(record.generation)) is not None:
+        if (revert := due.get(record.fencing_token)) is not None:
             last = revert.checkpoint.records
             intact = last < len(disk.tails) and disk.tails[last].checksum == revert.checkpoint.checksum
             if intact and record.sequence != last + 1:
                 raise self._violation(
                     f"{disk.group} wrote record {record.sequence} after it was restored to record {last}"
                 )
-        self._due[disk.group] = {token: each for token, each in due.items() if each.since > record.generation}
+        self._due[disk.group] = {token: each for token, each in due.items() if each.since > record.fencing_token}

@@ -12,7 +12,7 @@ from model.cluster.definition import WitnessResource
 from model.cluster.force_epochs import epoch_of
 from model.cluster.policy import AffinityRule
 from model.cluster.properties import resiliency_us, supports_priorities
-from model.cluster.vocabulary import US_PER_S, Generation, GroupState, LunId, NodeId, PathName
+from model.cluster.vocabulary import US_PER_S, FencingToken, GroupState, LunId, NodeId, PathName
 from model.cluster.votes import Configuration, Quorums
 from model.history.facts import Fact, FactKind
 from model.storage.scsi import Nexus, Status
@@ -97,10 +97,10 @@ class ClusterChecker(Watcher):
     def vm_paused(self, sim: Vm) -> None:
         self._disks.paused(sim)
 
-    def vm_continued(self, group: str, generation: Generation) -> None:
-        self._disks.continued(group, generation)
+    def vm_continued(self, group: str, fencing_token: FencingToken) -> None:
+        self._disks.continued(group, fencing_token)
 
-    def resource_called(self, machine: NodeProcess, call: CallResource, online: dict[str, Generation]) -> None:
+    def resource_called(self, machine: NodeProcess, call: CallResource, online: dict[str, FencingToken]) -> None:
         self.roles.called(machine, call, online)
 
     def saved(self, machine: NodeProcess, save: Save) -> None:
@@ -277,7 +277,7 @@ class ClusterChecker(Watcher):
                 found.extend(self.roles.problems(group))
                 continue
             if group.state is not GroupState.ONLINE or nodes != [group.owner] or (able and group.owner not in able):
-                where = f"owner {group.owner}, fencing token {group.generation}, runs on {nodes}"
+                where = f"owner {group.owner}, fencing token {group.fencing_token}, runs on {nodes}"
                 found.append(f"{group.name}: {group.state.name}, {where}")
         found.extend(self._disks.locations.problems(leader.core.replica.database))
         inside = [m for m in self._world.machines.values() if m.alive and not members[m.node].outside]

@@ -3,8 +3,8 @@
 from __future__ import annotations
 
 from model.cluster.definition import Extent
-from model.cluster.force_epochs import epoch_of_generation
-from model.cluster.vocabulary import Generation, LunId, NodeId
+from model.cluster.force_epochs import epoch_of_fencing_token
+from model.cluster.vocabulary import FencingToken, LunId, NodeId
 from model.storage.journal import Tail, genesis
 from model.storage.scsi import Nexus
 
@@ -16,7 +16,7 @@ class DiskState:
         self.group = group
         self.created = created  # the creation token of a VM that was added at run time
         self.lun: LunId | None = None  # None before a new VM has fenced its disk, and after a VM is removed
-        self.instances: dict[int, Generation] = {}  # storage migration token -> the instance that uses it as its key
+        self.instances: dict[int, FencingToken] = {}  # storage migration token -> the instance that uses it as its key
         self.extent = extent
         self.claimed = 0  # newest fencing token that claimed the extent
         self.claims: set[int] = set()  # all fencing tokens that claimed it
@@ -31,18 +31,18 @@ class DiskState:
         self.tails: list[Tail] = [genesis(group)]
         self.payloads: list[bytes] = [b""]
         self.acknowledged = 0
-        self.generations: set[Generation] = set()  # fencing tokens that wrote
-        self.wrote: Generation | None = None  # fencing token in the records being written
+        self.fencing_tokens: set[FencingToken] = set()  # fencing tokens that wrote
+        self.wrote: FencingToken | None = None  # fencing token in the records being written
         self.writer: NodeId | None = None  # node named in those records
         self.reserved = False
         self.registered: dict[Nexus, int] = {}  # command count, over all LUNs, at registration
         self.taken: dict[str, int] = {}  # command count at each initiator's last reserve or preempt
 
-    def is_open_to(self, generation: Generation) -> bool:
+    def is_open_to(self, fencing_token: FencingToken) -> bool:
         """Return True if an older fencing token may take the disk. This is the only exception to the one-writer rule.
 
         The exception applies when quorum was forced on one side of a network partition, and an array without APTPL has
         lost that side's reservation. The other side still has quorum and cannot know about the newer owner. A VM on the
         other side reads the journal and then writes nothing, but a role has no journal and is not protected.
         """
-        return self.forgot == self.fence and epoch_of_generation(generation) < epoch_of_generation(self.fence)
+        return self.forgot == self.fence and epoch_of_fencing_token(fencing_token) < epoch_of_fencing_token(self.fence)

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, Generation, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, FencingToken, LunId, NodeId, ReservationKey
 from model.history.facts import Fact
 from model.storage.journal import JOURNAL_LBA, decode, follow_problem, is_blank, tail_after
 from model.storage.location import Forwarding
@@ -100,16 +100,16 @@ class DiskChecker:
         key = ReservationKey.decode(entry.key) if entry.key is not None else None
         if key is None:
             raise self._violation(f"a write to {disk.group} was accepted from {entry.nexus}, which is not registered")
-        unwritten = max(disk.generations, default=0) <= key.generation  # the newer owner has not written yet
-        if key.generation < disk.fence and not (unwritten and disk.is_open_to(key.generation)):
+        unwritten = max(disk.fencing_tokens, default=0) <= key.fencing_token  # the newer owner has not written yet
+        if key.fencing_token < disk.fence and not (unwritten and disk.is_open_to(key.fencing_token)):
             raise self._violation(
-                f"a write to {disk.group} was accepted from node {key.node} with fencing token {key.generation} "
+                f"a write to {disk.group} was accepted from node {key.node} with fencing token {key.fencing_token} "
                 f"after the owner with token {disk.fence} had completed its takeover"
             )
-        if wrote is not None and wrote != disk.instances.get(key.generation, key.generation):
+        if wrote is not None and wrote != disk.instances.get(key.fencing_token, key.fencing_token):
             raise self._violation(
                 f"a record with fencing token {wrote} was written to {disk.group} under the registration for token "
-                f"{key.generation} (node {key.node})"
+                f"{key.fencing_token} (node {key.node})"
             )
 
     # Reservations
@@ -136,45 +136,49 @@ class DiskChecker:
         """Check that step 1 precedes step 2: a node stops any earlier instance of the VM before it registers."""
         machine = self._world.machines.get(key.node) if key is not None else None
         sim = machine.guests.get(disk.group) if machine is not None else None
-        if key is not None and sim is not None and sim.generation < disk.instances.get(key.generation, key.generation):
+        if (
+            key is not None
+            and sim is not None
+            and sim.fencing_token < disk.instances.get(key.fencing_token, key.fencing_token)
+        ):
             raise self._violation(
-                f"node {key.node} registered fencing token {key.generation} of {disk.group} "
-                f"while it still runs the VM with token {sim.generation}"
+                f"node {key.node} registered fencing token {key.fencing_token} of {disk.group} "
+                f"while it still runs the VM with token {sim.fencing_token}"
             )
 
     def _takes(self, disk: DiskState, entry: JournalEntry) -> None:
         """Check that step 3 precedes steps 4 and 5: no node takes a disk from a newer fencing token."""
         key = ReservationKey.decode(entry.key) if entry.key is not None else None
         victim = ReservationKey.decode(entry.service_key) if entry.service_key else None
-        if key is None or (key.generation == SPARE and (victim is None or key.node == NO_NODE)):
+        if key is None or (key.fencing_token == SPARE and (victim is None or key.node == NO_NODE)):
             return  # a foreign initiator, a node clearing a foreign reservation, or an operator's restore
-        if key.generation < disk.fence and not disk.is_open_to(key.generation):
+        if key.fencing_token < disk.fence and not disk.is_open_to(key.fencing_token):
             raise self._violation(
-                f"node {key.node} took {disk.group} with fencing token {key.generation} "
+                f"node {key.node} took {disk.group} with fencing token {key.fencing_token} "
                 f"after the owner with token {disk.fence} had completed its takeover"
             )
-        if victim is not None and victim.generation > key.generation:
+        if victim is not None and victim.fencing_token > key.fencing_token:
             raise self._violation(
-                f"on {disk.group}, node {key.node} used fencing token {key.generation} to preempt token "
-                f"{victim.generation} (node {victim.node})"
+                f"on {disk.group}, node {key.node} used fencing token {key.fencing_token} to preempt token "
+                f"{victim.fencing_token} (node {victim.node})"
             )
 
     def online(self, fact: Fact) -> None:
         """Check that a disk reported as online is reserved for its owner, and that earlier registrations are gone."""
         disk = self._by_group[str(fact.get("group"))]
-        generation = int(fact.get("generation") or 0)
-        disk.online.add(generation)
-        if not self.locations.fenced(disk, LunId(int(fact.get("lun") or 0)), generation):
+        fencing_token = int(fact.get("fencing_token") or 0)
+        disk.online.add(fencing_token)
+        if not self.locations.fenced(disk, LunId(int(fact.get("lun") or 0)), fencing_token):
             return
-        disk.fence = max(disk.fence, generation)
+        disk.fence = max(disk.fence, fencing_token)
         if disk.extent is not None:
-            self._volumes[LunId(int(fact.get("lun") or 0))].online(disk, generation)
+            self._volumes[LunId(int(fact.get("lun") or 0))].online(disk, fencing_token)
             return
-        mine = ReservationKey(Generation(generation), fact.node).encode()
+        mine = ReservationKey(FencingToken(fencing_token), fact.node).encode()
         initiator = initiator_name(self._world.definition.node_name(fact.node))
         if mine not in disk.holders:
             raise self._violation(
-                f"{disk.group} is online on node {fact.node} with fencing token {generation}, "
+                f"{disk.group} is online on node {fact.node} with fencing token {fencing_token}, "
                 "whose key has never held the reservation"
             )
         taken = disk.taken.get(initiator, 0)
@@ -182,7 +186,7 @@ class DiskChecker:
             ours = nexus.initiator == initiator and key == mine
             if not ours and disk.registered.get(nexus, 0) < taken:
                 raise self._violation(
-                    f"{disk.group} is online on node {fact.node} with fencing token {generation}, "
+                    f"{disk.group} is online on node {fact.node} with fencing token {fencing_token}, "
                     f"but {nexus} is still registered with key {key:016x}"
                 )
 
@@ -190,9 +194,9 @@ class DiskChecker:
         """Describe the registrations on an online group's LUN whose fencing token or admission number is obsolete."""
         lun = group.definition.lun
         moved = (
-            token for token, instance in self._by_group[group.name].instances.items() if instance == group.generation
+            token for token, instance in self._by_group[group.name].instances.items() if instance == group.fencing_token
         )
-        current = {ReservationKey(Generation(max(moved, default=group.generation)), group.owner).encode()}
+        current = {ReservationKey(FencingToken(max(moved, default=group.fencing_token)), group.owner).encode()}
         if group.definition.extent is not None:
             current = {ReservationKey(member.admission, member.id).encode() for member in members.values() if member.up}
         found = self._world.array.core.image_of(lun).registrations
@@ -224,7 +228,7 @@ class DiskChecker:
         disk.wrote = None
         if lba + 1 == blocks and (moved := Forwarding.decode(data)) is not None:
             self.locations.forwarded(disk, lun, moved)
-        elif disk.created and max(disk.generations, default=0) <= disk.created:
+        elif disk.created and max(disk.fencing_tokens, default=0) <= disk.created:
             self.locations.check_blank(disk, lun)
         for at in range(0, len(data), BLOCK_BYTES):
             block = lba + at // BLOCK_BYTES
@@ -239,8 +243,8 @@ class DiskChecker:
             return
         if record is None:
             raise self._violation(f"the block written to {disk.group} as record {sequence} is not a valid record")
-        disk.wrote, disk.writer = record.generation, record.node
-        disk.generations.add(record.generation)
+        disk.wrote, disk.writer = record.fencing_token, record.node
+        disk.fencing_tokens.add(record.fencing_token)
         if sequence < len(disk.tails):
             if disk.tails[sequence] == tail_after(record):
                 return
@@ -248,9 +252,9 @@ class DiskChecker:
                 raise self._violation(f"acknowledged record {sequence} of {disk.group} was overwritten by another")
             del disk.tails[sequence:]
             del disk.payloads[sequence:]
-        if record.generation <= disk.handed:
+        if record.fencing_token <= disk.handed:
             raise self._violation(
-                f"{disk.group} (fencing token {record.generation}) wrote record {sequence} "
+                f"{disk.group} (fencing token {record.fencing_token}) wrote record {sequence} "
                 f"after it was handed over to the owner with token {disk.handed + 1}"
             )
         if sequence > len(disk.tails):
@@ -266,7 +270,7 @@ class DiskChecker:
         """Check that a record acknowledged to a client is on the LUN."""
         disk = self._by_group[group]
         guests = (machine.guests.get(group) for machine in self._world.machines.values())
-        if disk.lun is None or (disk.created and any(sim and sim.generation <= disk.created for sim in guests)):
+        if disk.lun is None or (disk.created and any(sim and sim.fencing_token <= disk.created for sim in guests)):
             return  # the reply may come from a removed VM that has not been turned off yet
         if sequence >= len(disk.tails) or disk.payloads[sequence] != payload:
             raise self._violation(f"record {sequence} of {group} was acknowledged but is not on the LUN")
@@ -284,16 +288,16 @@ class DiskChecker:
         A newer owner may already hold the disk. A node that froze between reserving and booting boots the VM when it
         resumes, and the array then rejects its VM's writes.
         """
-        boot = (start.group, start.generation)
+        boot = (start.group, start.fencing_token)
         if boot in self._boots:
             raise self._violation(
-                f"{start.group} boots again on node {machine.node} with fencing token {start.generation}"
+                f"{start.group} boots again on node {machine.node} with fencing token {start.fencing_token}"
             )
         self._boots[boot] = machine.node
         self.checkpoints.vm_started(start)
-        if start.generation not in self._by_group[start.group].online:
+        if start.fencing_token not in self._by_group[start.group].online:
             raise self._violation(
-                f"{start.group} (fencing token {start.generation}) starts on node {machine.node} "
+                f"{start.group} (fencing token {start.fencing_token}) starts on node {machine.node} "
                 "before its disk is reserved for it"
             )
 
@@ -302,10 +306,10 @@ class DiskChecker:
         if not fact.get("resumes"):
             return
         disk = self._by_group[str(fact.get("group"))]
-        disk.handed = max(disk.handed, int(fact.get("previous") or int(fact.get("generation") or 0) - 1))
+        disk.handed = max(disk.handed, int(fact.get("previous") or int(fact.get("fencing_token") or 0) - 1))
         for machine in self._world.machines.values():
             sim = machine.guests.get(disk.group)
-            if sim is not None and sim.generation == disk.handed and sim.guest.serves and not sim.guest.paused:
+            if sim is not None and sim.fencing_token == disk.handed and sim.guest.serves and not sim.guest.paused:
                 raise self._violation(f"{disk.group} was handed over, but its VM still runs on node {machine.node}")
 
     def paused(self, sim: Vm) -> None:
@@ -313,23 +317,23 @@ class DiskChecker:
         if not sim.guest.paused:
             raise self._violation(f"{sim.group} reports that it is paused while a write is in flight")
 
-    def continued(self, group: str, generation: Generation) -> None:
+    def continued(self, group: str, fencing_token: FencingToken) -> None:
         """Check that a paused VM does not resume on the source after its handover."""
-        if generation <= self._by_group[group].handed:
-            raise self._violation(f"{group} (fencing token {generation}) resumed after it was handed over")
+        if fencing_token <= self._by_group[group].handed:
+            raise self._violation(f"{group} (fencing token {fencing_token}) resumed after it was handed over")
 
-    def ended(self, group: str, generation: Generation) -> None:
+    def ended(self, group: str, fencing_token: FencingToken) -> None:
         """Record that the owner reported the group as offline or failed under this fencing token."""
-        self._ended.add((group, generation))
+        self._ended.add((group, fencing_token))
 
     def begun(self, fact: Fact) -> None:
         """Check that a node does not arbitrate with a fencing token that it reported as ended."""
-        boot = (str(fact.get("group")), int(fact.get("generation") or 0))
+        boot = (str(fact.get("group")), int(fact.get("fencing_token") or 0))
         if boot in self._ended:
             raise self._violation(f"node {fact.node} restarts {boot[0]} with the obsolete fencing token {boot[1]}")
 
-    def has_booted(self, group: str, generation: Generation) -> bool:
+    def has_booted(self, group: str, fencing_token: FencingToken) -> bool:
         """Return True if a VM wrote a boot record with this fencing token, or a role reserved its disk with it."""
-        if self._roles.has_disk(group, generation):
+        if self._roles.has_disk(group, fencing_token):
             return True
-        return generation in self._by_group[group].generations
+        return fencing_token in self._by_group[group].fencing_tokens

@@ -23,7 +23,7 @@ def lacks(vm: GroupDefinition, host: NodeDefinition) -> str:
 def check_start(world: World, machine: NodeProcess, start: StartVm) -> None:
     """Check a VM that starts or resumes against the database from which its host took the assignment."""
     group = machine.core.replica.database.groups.get(start.group)
-    if group is None or not group.runs or (group.generation, group.owner) != (start.generation, machine.node):
+    if group is None or not group.runs or (group.fencing_token, group.owner) != (start.fencing_token, machine.node):
         return
     hosts = {node.id: node for node in machine.core.definition.nodes}
     vm, host, first = group.definition, hosts[machine.node], hosts[group.booted_on]
@@ -39,7 +39,7 @@ def check_failed_start(world: World, fact: Fact) -> None:
     """Check that a host refuses to start a VM only if it lacks a device, and never at the end of a planned move."""
     core = world.machines[fact.node].core
     group = core.replica.database.groups.get(str(fact.get("group")))
-    if group is None or not group.runs or (group.generation, group.owner) != (fact.get("generation"), fact.node):
+    if group is None or not group.runs or (group.fencing_token, group.owner) != (fact.get("fencing_token"), fact.node):
         return
     host = next(node for node in core.definition.nodes if node.id == fact.node)
     missing = lacks(group.definition, host)

@@ -56,10 +56,10 @@ class Locations:
             if before is None or name in gone:
                 disk = self.by_group[name] = DiskState(name, group.definition.extent, database.disks.created(name))
                 if before is not None:  # an old instance may still report
-                    disk.online, disk.generations = before.online, before.generations
+                    disk.online, disk.fencing_tokens = before.online, before.fencing_tokens
                 self._pending[name] = Location.of(group.definition)
                 self._allow(self._pending[name])
-            elif before.lun is None and before.generations:  # forced quorum has brought back a removed VM
+            elif before.lun is None and before.fencing_tokens:  # forced quorum has brought back a removed VM
                 self._pending.setdefault(name, Location.of(group.definition))
             if (move := database.disks.moving(name)) is not None:
                 self._moves[move.token] = move
@@ -99,9 +99,9 @@ class Locations:
             holders = self._holders.setdefault(lun, set())
             holders.update(key for nexus, key in image.registrations if nexus == image.holder)
 
-    def fenced(self, disk: DiskState, lun: LunId, generation: int) -> bool:
+    def fenced(self, disk: DiskState, lun: LunId, fencing_token: int) -> bool:
         """Note that an instance has brought a LUN online. Return False unless the VM's disk is there."""
-        if generation <= disk.created:
+        if fencing_token <= disk.created:
             return False  # an instance of a removed VM with the same name
         if disk.group in self._pending:
             self._take_over(disk, self._pending.pop(disk.group))
@@ -129,7 +129,7 @@ class Locations:
                 self._moves.setdefault(order.token, order)
         array, target, move = self._world.array, block.target, self._moves.get(block.token)
         what = f"{disk.group} switched to LUN {target.lun}"
-        if move is None or move.target != target or move.generation < disk.fence:
+        if move is None or move.target != target or move.fencing_token < disk.fence:
             raise self._world.violation(f"{what} without a current order from the cluster")
         blocks = self.blocks_of(target)
         if self._data(target) != self._data(Location(lun, disk.extent)):
@@ -138,7 +138,7 @@ class Locations:
             raise self._world.violation(f"{what}, but {problem}")
         if array.unflushed(target.lun, blocks):
             raise self._world.violation(f"{what} while the copy is still in the array's volatile cache")
-        disk.instances[block.token] = move.generation
+        disk.instances[block.token] = move.fencing_token
         self._take_over(disk, target)
 
     def unmapped(self, lun: LunId, blocks: range) -> None:

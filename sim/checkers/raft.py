@@ -167,7 +167,7 @@ class RaftChecker:
                 )
         elif isinstance(message, GroupReport):
             if message.outcome in ("FAILED", "OFFLINE"):
-                self._disks.ended(message.group, message.generation)
+                self._disks.ended(message.group, message.fencing_token)
         elif isinstance(message, Heartbeat):
             if message.quorum and message.leader == machine.node:
                 self._check_quorum_claim(machine, message)

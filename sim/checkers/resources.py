@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING
 
 from model.cluster.dependencies import is_satisfied
 from model.cluster.resources import EntryPoint, ResourceDefinition, disk_name
-from model.cluster.vocabulary import Generation, GroupState, NodeId, ResourceState
+from model.cluster.vocabulary import FencingToken, GroupState, NodeId, ResourceState
 from model.history.facts import Fact
 
 if TYPE_CHECKING:
@@ -29,21 +29,21 @@ class ResourceChecker:
         self._violation = world.violation
         self._counts = counts
         self._roles = {group.name: group for group in world.definition.groups if group.resources}
-        self._reserved: set[tuple[str, Generation, NodeId]] = set()
+        self._reserved: set[tuple[str, FencingToken, NodeId]] = set()
         # by group, fencing token and revision
-        self._reports: dict[tuple[str, Generation, int], dict[str, ResourceState]] = {}
+        self._reports: dict[tuple[str, FencingToken, int], dict[str, ResourceState]] = {}
         self._new: set[str] = set()  # groups with a report applied during this event
 
     def disk_online(self, fact: Fact) -> None:
         group = str(fact.get("group"))
         if group in self._roles:
-            self._reserved.add((group, Generation(int(fact.get("generation") or 0)), fact.node))
+            self._reserved.add((group, FencingToken(int(fact.get("fencing_token") or 0)), fact.node))
 
-    def has_disk(self, group: str, generation: Generation) -> bool:
+    def has_disk(self, group: str, fencing_token: FencingToken) -> bool:
         """Return True if the role's disk was reserved with this fencing token. A role cannot be Online otherwise."""
-        return any((group, generation) == each[:2] for each in self._reserved)
+        return any((group, fencing_token) == each[:2] for each in self._reserved)
 
-    def called(self, machine: NodeProcess, call: CallResource, others: dict[str, Generation]) -> None:
+    def called(self, machine: NodeProcess, call: CallResource, others: dict[str, FencingToken]) -> None:
         """Check a call to a resource entry point. `others` are the group's resources that are online on that node."""
         self._counts[f"calls {call.entry.name}"] = self._counts.get(f"calls {call.entry.name}", 0) + 1
         match call.entry:
@@ -55,13 +55,13 @@ class ResourceChecker:
                 pass
 
     def _describe(self, machine: NodeProcess, call: CallResource) -> str:
-        return f"{call.resource.name} of {call.group}, fencing token {call.generation}, on node {machine.node}"
+        return f"{call.resource.name} of {call.group}, fencing token {call.fencing_token}, on node {machine.node}"
 
-    def _goes_online(self, machine: NodeProcess, call: CallResource, others: dict[str, Generation]) -> None:
+    def _goes_online(self, machine: NodeProcess, call: CallResource, others: dict[str, FencingToken]) -> None:
         resource = self._describe(machine, call)
-        if (call.group, call.generation, machine.node) not in self._reserved:
+        if (call.group, call.fencing_token, machine.node) not in self._reserved:
             raise self._violation(f"{resource} goes online before the disk of its group is reserved")
-        old = [name for name, generation in others.items() if generation != call.generation]
+        old = [name for name, fencing_token in others.items() if fencing_token != call.fencing_token]
         if old:
             raise self._violation(f"{resource} goes online while {old[0]} is online with another fencing token")
         if not is_satisfied(call.resource.needs(), {disk_name(self._roles[call.group].lun), *others}):
@@ -69,7 +69,7 @@ class ResourceChecker:
                 f"{resource} goes online, but its dependency {call.resource.depends} is not satisfied"
             )
 
-    def _goes_offline(self, machine: NodeProcess, call: CallResource, others: dict[str, Generation]) -> None:
+    def _goes_offline(self, machine: NodeProcess, call: CallResource, others: dict[str, FencingToken]) -> None:
         online = {disk_name(self._roles[call.group].lun), *others}
         left = online - {call.resource.name}
         for other in self._roles[call.group].resources:
@@ -93,12 +93,12 @@ class ResourceChecker:
             group = database.groups.get(self._new.pop())
             if group is None or not group.runs:
                 continue
-            reported = self._reports.get((group.name, group.generation, group.revision), {})
+            reported = self._reports.get((group.name, group.fencing_token, group.revision), {})
             for each in group.resources:
                 if reported.get(each.name, each.state) is not each.state:
                     text = f"the database has {each.name} as {each.state.name}, and report {group.revision} of "
                     raise self._violation(
-                        f"{group.name}: {text}the owner with token {group.generation} has {reported[each.name].name}"
+                        f"{group.name}: {text}the owner with token {group.fencing_token} has {reported[each.name].name}"
                     )
 
     # Liveness
@@ -119,7 +119,7 @@ class ResourceChecker:
         return found
 
     def _differs(
-        self, group: Group, definition: ResourceDefinition, state: ResourceState, here: dict[str, Generation]
+        self, group: Group, definition: ResourceDefinition, state: ResourceState, here: dict[str, FencingToken]
     ) -> list[str]:
         name, online = definition.name, definition.name in here
         wanted = next(each.wanted for each in group.resources if each.name == name)

@@ -110,21 +110,23 @@ class VolumeChecker:
         if machine is None or key is None or not machine.alive:
             return
         database = machine.core.replica.get()
-        if database.members[key.node].admission != key.generation:
+        if database.members[key.node].admission != key.fencing_token:
             return
         for disk in self.extents:
             sim, group = machine.guests.get(disk.group), database.groups.get(disk.group)
-            if sim is not None and group is not None and sim.generation < group.generation:
+            if sim is not None and group is not None and sim.fencing_token < group.fencing_token:
                 raise self._violation(
-                    f"node {key.node} registered again with admission number {key.generation} "
+                    f"node {key.node} registered again with admission number {key.fencing_token} "
                     f"while it still runs {disk.group} with fencing token "
-                    f"{sim.generation}; the current token is {group.generation}"
+                    f"{sim.fencing_token}; the current token is {group.fencing_token}"
                 )
 
-    def online(self, disk: DiskState, generation: int) -> None:
+    def online(self, disk: DiskState, fencing_token: int) -> None:
         """Check that the extent was claimed with this fencing token, and that the keys of older writers are gone."""
-        if generation not in disk.claims:
-            raise self._violation(f"{disk.group} (fencing token {generation}) is online but has not claimed its extent")
+        if fencing_token not in disk.claims:
+            raise self._violation(
+                f"{disk.group} (fencing token {fencing_token}) is online but has not claimed its extent"
+            )
         for nexus, key in self._world.array.core.image_of(self._lun).registrations:
             wrote = disk.keys.get(key)
             if wrote is not None and wrote < disk.fence and self._registered.get(nexus, 0) < disk.claimed_at:
@@ -139,21 +141,21 @@ class VolumeChecker:
         if disk is None:
             if (claim := Claim.decode(data)) is not None:
                 claims = self._claims.setdefault(lba, set())
-                if claim.generation <= max(claims, default=0):
+                if claim.fencing_token <= max(claims, default=0):
                     raise self._violation(f"{claim} was written over a claim with fencing token {max(claims)}")
-                claims.add(claim.generation)
+                claims.add(claim.fencing_token)
             return None
         assert disk.extent is not None, "a disk on a volume has an extent"
         if lba + len(data) // BLOCK_BYTES > disk.extent.end:
             raise self._violation(f"a write to {disk.group} extends beyond its extent")
         if lba == disk.extent.first:
             claim = Claim.decode(data)
-            if claim is None or claim.vm != disk.tails[0].vm or claim.generation <= disk.claimed:
+            if claim is None or claim.vm != disk.tails[0].vm or claim.fencing_token <= disk.claimed:
                 raise self._violation(
                     f"{claim} was written over the claim on {disk.group} with fencing token {disk.claimed}"
                 )
-            disk.claimed = claim.generation
-            disk.claims.add(claim.generation)
+            disk.claimed = claim.fencing_token
+            disk.claims.add(claim.fencing_token)
         return disk
 
     def _at(self, lba: int) -> DiskState | None:

@@ -12,7 +12,7 @@ from collections.abc import Callable, Sequence
 from typing import Any, Final
 
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import NO_NODE, US_PER_MS, Generation, NodeId, PathName
+from model.cluster.vocabulary import NO_NODE, US_PER_MS, FencingToken, NodeId, PathName
 from model.cluster.votes import Quorums
 from model.storage.scsi import FullStatus, Nexus, Registration, Result
 from node.core.database.bootstrap import founded
@@ -49,13 +49,13 @@ class GuestCables(Cables):
         self._world = world
         self._node = node
 
-    def append(self, group: str, generation: Generation, ticket: int, payload: bytes) -> bool:
-        if super().append(group, generation, ticket, payload):
+    def append(self, group: str, fencing_token: FencingToken, ticket: int, payload: bytes) -> bool:
+        if super().append(group, fencing_token, ticket, payload):
             return True
         if self._node.stale:
             return False
         old = (stale for stale in self._world.stale_nodes if stale.node == self._node.node)
-        return any(stale.cables.append(group, generation, ticket, payload) for stale in old)
+        return any(stale.cables.append(group, fencing_token, ticket, payload) for stale in old)
 
 
 class GuestNode(Machine):
@@ -135,7 +135,7 @@ class GuestNode(Machine):
         """Give each VM instance its own initiator port, so that a stale node never shares its successor's nexus."""
         link = super()._new_link(path)
         assert self.vm is not None, "a guest node starts only inside a VM"
-        link.nexus = Nexus(link.nexus.initiator, PathName(f"{path}@{self.vm.generation}"))
+        link.nexus = Nexus(link.nexus.initiator, PathName(f"{path}@{self.vm.fencing_token}"))
         return link
 
     def scsi_completed(self, run_id: int, owner: Vm | None, token: int, result: Result) -> None:

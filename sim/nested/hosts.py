@@ -73,7 +73,7 @@ class HostedVm(SimGuest):
     """A VM that contains a guest node."""
 
     def __init__(self, world: HostWorld, machine: Machine, effect: ef.StartVm) -> None:
-        super().__init__(world, machine, effect.group, effect.generation, guest_of(machine, effect))
+        super().__init__(world, machine, effect.group, effect.fencing_token, guest_of(machine, effect))
         self.injected = SystemDisk()
         self._listener = world.listener
 

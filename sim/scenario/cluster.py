@@ -64,7 +64,7 @@ class SimulatedCluster:
         database = leader.core.replica.database
         groups = {
             g.name: GroupObservation(
-                shown_state(g).name, world.definition.node_name(g.owner), g.generation, g.definition.lun
+                shown_state(g).name, world.definition.node_name(g.owner), g.fencing_token, g.definition.lun
             )
             for g in database.groups.values()
         }
@@ -81,11 +81,11 @@ class SimulatedCluster:
 
     def _with_migrations(self, groups: dict[str, GroupObservation]) -> dict[str, GroupObservation]:
         online = (fact for fact in self.world.facts if fact.kind is FactKind.VM_ONLINE)
-        reasons = {(fact.get("group"), fact.get("generation")): fact.reason for fact in online}
+        reasons = {(fact.get("group"), fact.get("fencing_token")): fact.reason for fact in online}
         return groups | {
             row.name: replace(
                 groups[row.name],
-                migration=migration_of(row.migration, reasons.get((row.name, row.generation), "")),
+                migration=migration_of(row.migration, reasons.get((row.name, row.fencing_token), "")),
                 storage_migration=row.storage_move.state.value if row.storage_move else "",
             )
             for node, view in self._views().items()

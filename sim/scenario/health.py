@@ -61,7 +61,7 @@ def _cluster_view(world: Lab, view: View) -> health.ClusterView:
 def client_error(world: Lab, host: Machine, name: str) -> str:
     """Return why a client cannot use the VM `name` on `host`, or "" if it can."""
     vm = host.guests[name]
-    if world.clients.serving.get(name) != (vm.generation, host.node):
+    if world.clients.serving.get(name) != (vm.fencing_token, host.node):
         return "its address is not announced"
     if not host.cables.carries(name):
         return f"its network is disconnected on {host.name}"

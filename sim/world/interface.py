@@ -9,7 +9,7 @@ from abc import abstractmethod
 
 from model.cluster.definition import WitnessResource
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import Generation, Instant, LunId, NodeId, PathName
+from model.cluster.vocabulary import FencingToken, Instant, LunId, NodeId, PathName
 from model.cluster.votes import Quorums
 from model.history.facts import Fact
 from model.storage.scsi import Result
@@ -32,7 +32,7 @@ class Vm:
     """One instance of a VM, as seen by paths and watchers. Implemented by `vm.SimGuest`."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     guest: Guest
 
     @abstractmethod
@@ -101,10 +101,10 @@ class Watcher:
     def vm_paused(self, sim: Vm) -> None:
         """Called when a VM pauses for live migration."""
 
-    def vm_continued(self, group: str, generation: Generation) -> None:
+    def vm_continued(self, group: str, fencing_token: FencingToken) -> None:
         """Called when a paused VM resumes on the same host."""
 
-    def resource_called(self, machine: NodeProcess, call: CallResource, online: dict[str, Generation]) -> None:
+    def resource_called(self, machine: NodeProcess, call: CallResource, online: dict[str, FencingToken]) -> None:
         """Called when a node calls a resource entry point. `online` lists the group's online resources on that node."""
 
     def saved(self, machine: NodeProcess, save: Save) -> None:

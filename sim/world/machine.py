@@ -305,7 +305,7 @@ class Machine(SimulatedHost):
         self._timers.pop(effect.name, None)
 
     def _announce(self, effect: ef.Announce) -> None:
-        self._world.clients.announced(effect.group, effect.generation, self.node)
+        self._world.clients.announced(effect.group, effect.fencing_token, self.node)
 
     def _probe(self, effect: ef.ProbePeer) -> None:
         self._world.network.probe(self.node, effect.node)
@@ -388,11 +388,11 @@ class Machine(SimulatedHost):
         sim.handle(gio.Boot())
 
     def _switch_on(self, effect: ef.StartVm) -> SimGuest:
-        return SimGuest(self._world, self, effect.group, effect.generation, guest_of(self, effect))
+        return SimGuest(self._world, self, effect.group, effect.fencing_token, guest_of(self, effect))
 
     def _stop_vm(self, effect: ef.StopVm) -> None:
         sim = self.guests.get(effect.group)
-        if sim is None or sim.generation != effect.generation:
+        if sim is None or sim.fencing_token != effect.fencing_token:
             return
         off = gio.PowerOff(effect.reason, "moved" if effect.moved else "terminated")
         if self.off_us and not effect.graceful:
@@ -403,13 +403,13 @@ class Machine(SimulatedHost):
 
     def _check_vm(self, effect: ef.CheckVm) -> None:
         sim = self.guests.get(effect.group)
-        if sim is not None and sim.generation == effect.generation:
+        if sim is not None and sim.fencing_token == effect.fencing_token:
             health, failed = sim.injected.health, sim.injected.failed
-            self.deliver(ev.VmChecked(effect.group, effect.generation, health, failed, sim.guest.sequence))
+            self.deliver(ev.VmChecked(effect.group, effect.fencing_token, health, failed, sim.guest.sequence))
 
     def _suspend_vm(self, effect: ef.SuspendVm) -> None:
         sim = self.guests.get(effect.group)
-        if sim is not None and sim.generation == effect.generation:
+        if sim is not None and sim.fencing_token == effect.fencing_token:
             sim.handle(gio.Suspend(effect.suspended))
 
     def break_vm(self, group: str, how: str) -> None:

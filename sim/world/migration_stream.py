@@ -95,14 +95,14 @@ class Migrations:
 
     def _to_vm(self, effect: ef.PauseVm | ef.ContinueVm | ef.RelocateVm, event: gio.GuestEvent) -> None:
         sim = self._machine.guests.get(effect.group)
-        if sim is not None and sim.generation == effect.generation:
+        if sim is not None and sim.fencing_token == effect.fencing_token:
             sim.handle(event)
 
     def _pause(self, effect: ef.PauseVm) -> None:
         self._to_vm(effect, gio.Pause(effect.move))
 
     def _resume(self, effect: ef.ContinueVm) -> None:
-        self._world.watcher.vm_continued(effect.group, effect.generation)
+        self._world.watcher.vm_continued(effect.group, effect.fencing_token)
         self._to_vm(effect, gio.Continue())
 
     def _relocate(self, effect: ef.RelocateVm) -> None:

@@ -109,7 +109,7 @@ class Redirection:
         if (
             sim is not None
             and link is not None
-            and sim.generation == effect.generation
+            and sim.fencing_token == effect.fencing_token
             and link.session == effect.login
         ):
             sim.deliver(ev.PathChanged(effect.path, True))

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from model.cluster.resources import EntryPoint
-from model.cluster.vocabulary import US_PER_MS, Generation
+from model.cluster.vocabulary import US_PER_MS, FencingToken
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 
@@ -25,8 +25,8 @@ RESTART_US: Final = 20 * US_PER_MS
 class Hosted:
     """The state of a resource that has been called at least once."""
 
-    def __init__(self, generation: Generation) -> None:
-        self.generation = generation
+    def __init__(self, fencing_token: FencingToken) -> None:
+        self.fencing_token = fencing_token
         self.online = False
         self.dead = False
         """True if the resource is online but has silently failed."""
@@ -53,10 +53,10 @@ class SimMonitor:
         self._dead = self.stuck = False
         self.hosted = {}
 
-    def online(self, group: str) -> dict[str, Generation]:
+    def online(self, group: str) -> dict[str, FencingToken]:
         """Return the group's online resources with their fencing tokens."""
         found = self.hosted.items()
-        return {name: each.generation for (of, name), each in found if of == group and each.online}
+        return {name: each.fencing_token for (of, name), each in found if of == group and each.online}
 
     def groups(self) -> set[str]:
         """Return the groups that have an online resource here."""
@@ -69,7 +69,7 @@ class SimMonitor:
             return
         self._world.watcher.resource_called(self._machine, effect, self.online(effect.group))
         key = (effect.group, effect.resource.name)
-        hosted = self.hosted.setdefault(key, Hosted(effect.generation))
+        hosted = self.hosted.setdefault(key, Hosted(effect.fencing_token))
         if effect.entry in (EntryPoint.ONLINE, EntryPoint.OFFLINE, EntryPoint.TERMINATE):
             hosted.call = effect.token
         delay = 1 + int(self._world.random.random() * SLOWEST_US)
@@ -107,7 +107,7 @@ class SimMonitor:
             ok, reason = False, "the resource failed to come online"
         elif changes:
             hosted.online, hosted.dead = entry is EntryPoint.ONLINE, False
-            hosted.generation = effect.generation
+            hosted.fencing_token = effect.fencing_token
         else:
             ok = hosted.online and not hosted.dead
             reason = "" if ok else "the resource has stopped working"

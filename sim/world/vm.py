@@ -9,7 +9,7 @@ from abc import abstractmethod
 from collections.abc import Callable, Iterable, Mapping
 from typing import Any, NamedTuple
 
-from model.cluster.vocabulary import US_PER_S, Generation, NodeId, PathName
+from model.cluster.vocabulary import US_PER_S, FencingToken, NodeId, PathName
 from model.storage.damage import infection_target
 from node.core.guest import interface as gio
 from node.core.guest.guest import Guest
@@ -89,7 +89,7 @@ def guest_of(machine: SimulatedHost, effect: ef.StartVm) -> Guest:
     paths = tuple(path for path, login in effect.paths if path in links and links[path].session == login)
     timing = machine.timing
     return Guest(
-        effect.group, effect.lun, effect.generation, machine.node, effect.boot_delay_us, timing.guest_disk, paths,
+        effect.group, effect.lun, effect.fencing_token, machine.node, effect.boot_delay_us, timing.guest_disk, paths,
         effect.format_blank, timing.storage_resiliency, effect.image, effect.restore_us, effect.extent,
         effect.revert, effect.identity,
     )  # fmt: skip
@@ -104,12 +104,12 @@ def graceful_stop_event(effect: ef.StopVm) -> gio.Save | gio.ShutDown:
 
 class SimGuest(Vm):
     def __init__(
-        self, world: Datacenter, machine: SimulatedHost, group: str, generation: Generation, guest: Guest
+        self, world: Datacenter, machine: SimulatedHost, group: str, fencing_token: FencingToken, guest: Guest
     ) -> None:
         self._world = world
         self._machine = machine
         self.group = group
-        self.generation = generation
+        self.fencing_token = fencing_token
         self.guest = guest
         self.injected = InjectedFaults()
         self.timers: dict[str, int] = {}
@@ -164,26 +164,26 @@ class SimGuest(Vm):
 
     def _online(self, effect: gio.Online) -> None:
         name, resumed, restored = self._machine.name, effect.resumed, effect.restored
-        self._machine.deliver(ev.VmStarted(self.group, self.generation, resumed, name, restored))
+        self._machine.deliver(ev.VmStarted(self.group, self.fencing_token, resumed, name, restored))
 
     def _paused(self, effect: gio.Paused) -> None:
         self._world.watcher.vm_paused(self)
-        self._machine.deliver(ev.VmPaused(self.group, self.generation, effect.move, effect.image))
+        self._machine.deliver(ev.VmPaused(self.group, self.fencing_token, effect.move, effect.image))
 
     def _stopped(self, effect: gio.Stopped) -> None:
         if not self._over:
             del self._machine.guests[self.group]
-        self._machine.deliver(ev.VmStopped(self.group, self.generation, effect.cause, effect.reason))
+        self._machine.deliver(ev.VmStopped(self.group, self.fencing_token, effect.cause, effect.reason))
 
     def _frozen(self, effect: gio.Frozen) -> None:
-        self._machine.deliver(ev.VmFrozen(self.group, self.generation, effect.reason))
+        self._machine.deliver(ev.VmFrozen(self.group, self.fencing_token, effect.reason))
 
     def _thawed(self, _: gio.Thawed) -> None:
-        self._machine.deliver(ev.VmThawed(self.group, self.generation))
+        self._machine.deliver(ev.VmThawed(self.group, self.fencing_token))
 
     def _damaged(self, effect: gio.Damaged) -> None:
         self.injected.observe(effect)
-        self._machine.deliver(ev.VmDamaged(self.group, self.generation, effect.damage))
+        self._machine.deliver(ev.VmDamaged(self.group, self.fencing_token, effect.damage))
 
     def _infects(self, effect: gio.Infects) -> None:
         other = infection_target(self.group, effect.number, self._world.definition.groups)
@@ -245,11 +245,11 @@ class Cables:
             return True
         return not any(each.name == group and each.network for each in self._datacenter.definition.groups)  # a new VM
 
-    def append(self, group: str, generation: Generation, ticket: int, payload: bytes) -> bool:
+    def append(self, group: str, fencing_token: FencingToken, ticket: int, payload: bytes) -> bool:
         """Deliver a client's write to the VM. Return False if the VM is unreachable or not running here."""
         machine = self._machine
         sim = machine.guests.get(group)
-        if not machine.alive or sim is None or sim.generation != generation or not self.carries(group):
+        if not machine.alive or sim is None or sim.fencing_token != fencing_token or not self.carries(group):
             return False
         sim.deliver(gio.Append(ticket, payload))
         return True
@@ -265,8 +265,8 @@ class Clients:
     def __init__(self, world: Datacenter, every_us: int) -> None:
         self._world = world
         self._every_us = every_us
-        self.serving: dict[str, tuple[Generation, NodeId]] = {}
-        self._before: dict[str, tuple[Generation, NodeId]] = {}
+        self.serving: dict[str, tuple[FencingToken, NodeId]] = {}
+        self._before: dict[str, tuple[FencingToken, NodeId]] = {}
         self._open: dict[int, OpenWrite] = {}
         self.slow_writes: list[SlowWrite] = []
         self._held: dict[str, list[int]] = {}
@@ -279,15 +279,15 @@ class Clients:
         for group in (g for g in self._world.definition.groups if not g.resources):
             self._world.after(self._world.random.randrange(self._every_us), self._append, group.name)
 
-    def announced(self, group: str, generation: Generation, node: NodeId) -> None:
+    def announced(self, group: str, fencing_token: FencingToken, node: NodeId) -> None:
         """Record a VM's new location, unless a higher fencing token was already announced."""
         if group not in self._names:  # a VM that was added gets its own client
             self._names.add(group)
             self._world.after(self._every_us, self._append, group)
-        if generation > self.serving.get(group, (0, 0))[0]:
+        if fencing_token > self.serving.get(group, (0, 0))[0]:
             if group in self.serving:
                 self._before[group] = self.serving[group]
-            self.serving[group] = (generation, node)
+            self.serving[group] = (fencing_token, node)
 
     def _append(self, group: str) -> None:
         self._world.after(self._every_us, self._append, group)
@@ -302,12 +302,12 @@ class Clients:
         if group in self.serving:
             self._send(group, *self.serving[group])
 
-    def _send(self, group: str, generation: Generation, node: NodeId) -> None:
+    def _send(self, group: str, fencing_token: FencingToken, node: NodeId) -> None:
         self._tickets += 1
         payload = b"%d" % self._tickets
         self.request_count += 1
         self._open[self._tickets] = OpenWrite(group, payload, self._world.now)
-        if not self._world.hosts[node].cables.append(group, generation, self._tickets, payload):
+        if not self._world.hosts[node].cables.append(group, fencing_token, self._tickets, payload):
             del self._open[self._tickets]
 
     def acknowledged(self, group: str, ticket: int, sequence: int) -> None:
@@ -337,6 +337,6 @@ class Clients:
             request = self._open.get(ticket)
             if request is None or where is None:
                 continue
-            generation, node = where
-            if not self._world.hosts[node].cables.append(group, generation, ticket, request.payload):
+            fencing_token, node = where
+            if not self._world.hosts[node].cables.append(group, fencing_token, ticket, request.payload):
                 del self._open[ticket]

@@ -81,16 +81,16 @@ class Lab:
         snapshot = await self.observer.until_healthy(WAIT_S)
         group = snapshot.group("D1")
         assert group is not None
-        return snapshot.node_name(group.owner), NodeId(group.owner), group.generation
+        return snapshot.node_name(group.owner), NodeId(group.owner), group.fencing_token
 
-    async def moved(self, generation: int) -> Snapshot:
+    async def moved(self, fencing_token: int) -> Snapshot:
         """Wait until D1 is online with a higher fencing token."""
-        return await self.observer.until_online_after("D1", generation, WAIT_S)
+        return await self.observer.until_online_after("D1", fencing_token, WAIT_S)
 
-    async def stays(self, generation: int) -> None:
+    async def stays(self, fencing_token: int) -> None:
         """Assert that D1 is online with the same fencing token."""
         _, _, newest = await self.owner()
-        assert newest == generation
+        assert newest == fencing_token
 
     async def served(self) -> None:
         """Wait until another write is acknowledged."""
@@ -124,21 +124,21 @@ def _on_every_bus(snapshot: Snapshot) -> bool:
 
 
 async def test_docker_kill_of_the_owner_moves_its_vm(lab: Lab) -> None:
-    name, node, generation = await lab.owner()
+    name, node, fencing_token = await lab.owner()
     await faults.kill(lab.driver, name)
-    after = await lab.moved(generation)
+    after = await lab.moved(fencing_token)
     group = after.group("D1")
     assert group is not None
     assert group.owner != node
     await lab.served()
     await faults.start(lab.driver, name)
-    await lab.stays(group.generation)  # no failback
+    await lab.stays(group.fencing_token)  # no failback
 
 
 async def test_paused_owner_cannot_write_after_failover(lab: Lab) -> None:
-    name, _, generation = await lab.owner()
+    name, _, fencing_token = await lab.owner()
     await faults.freeze(lab.driver, name)
-    await lab.moved(generation)
+    await lab.moved(fencing_token)
     await lab.served()
     mark = max(row.sequence for row in await lab.observer.journal())
     await faults.thaw(lab.driver, name)
@@ -148,7 +148,7 @@ async def test_paused_owner_cannot_write_after_failover(lab: Lab) -> None:
 
 
 async def test_dead_buses_move_no_vm(lab: Lab) -> None:
-    _, _, generation = await lab.owner()
+    _, _, fencing_token = await lab.owner()
     await faults.kill(lab.driver, "bus-A")
     await lab.served()
     await faults.kill(lab.driver, "bus-B")
@@ -156,32 +156,32 @@ async def test_dead_buses_move_no_vm(lab: Lab) -> None:
     await lab.served()
     for bus in ("bus-A", "bus-B"):
         await faults.start(lab.driver, bus)
-    await lab.stays(generation)
+    await lab.stays(fencing_token)
 
 
 async def test_failover_works_over_bus_without_cluster_network(lab: Lab) -> None:
-    name, node, generation = await lab.owner()
+    name, node, fencing_token = await lab.owner()
     nodes = [each.name for each in lab.driver.definition.nodes]
     await lab.observer.until(_on_every_bus, "every node on every bus", WAIT_S)
     for each in nodes:
         await faults.cut(lab.driver, each, ("peers",))
     await lab.served()
     await faults.kill(lab.driver, name)
-    after = (await lab.moved(generation)).group("D1")
+    after = (await lab.moved(fencing_token)).group("D1")
     assert after is not None
     assert after.owner != node
     await lab.served()
     await faults.start(lab.driver, name)
     await lab.observer.until(lambda snapshot: snapshot.replies.keys() == {1, 2, 3}, "every node", WAIT_S)
-    await lab.stays(after.generation)  # the restarted node has joined
+    await lab.stays(after.fencing_token)  # the restarted node has joined
     for each in nodes:
         await faults.heal(lab.driver, each)
 
 
 async def test_a_disconnected_minority_stops_and_the_majority_runs_its_vm(lab: Lab) -> None:
-    name, node, generation = await lab.owner()
+    name, node, fencing_token = await lab.owner()
     await faults.cut(lab.driver, name, ("bus", "peers"))
-    after = await lab.moved(generation)
+    after = await lab.moved(fencing_token)
     assert after.group("D1") is not None
     await lab.served()
     await lab.observer.until(
@@ -195,9 +195,9 @@ async def test_a_disconnected_minority_stops_and_the_majority_runs_its_vm(lab: L
 
 
 async def test_a_node_without_a_path_loses_its_vm(lab: Lab) -> None:
-    name, node, generation = await lab.owner()
+    name, node, fencing_token = await lab.owner()
     await faults.cut(lab.driver, name, ("array",))
-    after = await lab.moved(generation)
+    after = await lab.moved(fencing_token)
     group = after.group("D1")
     assert group is not None
     assert group.owner != node
@@ -214,10 +214,10 @@ async def test_vm_serves_again_after_array_restart(lab: Lab) -> None:
 
 @pytest.mark.parametrize("service", ["orchestrator", "console"])
 async def test_killing_orchestrator_or_console_does_not_affect_vm(lab: Lab, service: str) -> None:
-    _, _, generation = await lab.owner()
+    _, _, fencing_token = await lab.owner()
     _compose("kill", service)
     await lab.served()
-    await lab.stays(generation)
+    await lab.stays(fencing_token)
     _compose("start", service)
 
 
@@ -271,10 +271,10 @@ async def _state(lab: Lab, name: str) -> ProcessState:
 
 async def test_console_kills_owner_and_explains_failover(lab: Lab, console: aiohttp.ClientSession) -> None:
     """The node is also wiped through the API, and restarted with the suggested command."""
-    name, node, generation = await lab.owner()
+    name, node, fencing_token = await lab.owner()
     done, again = await _post(console, "kill", name=name)
     assert done == f"{name} killed"
-    after = (await lab.moved(generation)).group("D1")
+    after = (await lab.moved(fencing_token)).group("D1")
     assert after is not None
     assert after.owner != node
     await lab.served()
@@ -309,10 +309,10 @@ async def test_the_console_is_scraped_by_its_name_in_the_project(lab: Lab, conso
 
 
 async def test_the_console_freezes_the_owner_and_thaws_it(lab: Lab, console: aiohttp.ClientSession) -> None:
-    name, _, generation = await lab.owner()
+    name, _, fencing_token = await lab.owner()
     await _post(console, "freeze", name=name)
     assert await _state(lab, name) is ProcessState.FROZEN
-    await lab.moved(generation)
+    await lab.moved(fencing_token)
     await _post(console, "thaw", name=name)
     assert await _state(lab, name) is ProcessState.RUNNING
 
@@ -413,7 +413,7 @@ async def test_engine_proxy_refuses_containers_and_networks_outside_the_project(
 @needs_browser
 @pytest.mark.usefixtures("console")
 async def test_browser_kills_host_and_shows_why_vm_moved(lab: Lab) -> None:
-    name, _, generation = await lab.owner()
+    name, _, fencing_token = await lab.owner()
     async with async_playwright() as playwright:
         browser = await playwright.chromium.launch(executable_path=shutil.which(CHROMIUM or ""), args=QUIET)
         page = await browser.new_page(viewport={"width": 1280, "height": 900})
@@ -422,11 +422,11 @@ async def test_browser_kills_host_and_shows_why_vm_moved(lab: Lab) -> None:
         await page.locator(".host-name", has_text=name).click()
         await page.get_by_role("button", name="Kill", exact=True).click()
         await expect(page.get_by_text(f"{name} killed")).to_be_visible(timeout=SOON_MS)
-        await lab.moved(generation)
+        await lab.moved(fencing_token)
         await page.get_by_role("button", name=re.compile("D1 Online")).click()
         account = (await explanation.why(lab.observer, "D1")).account
-        assert account.generation > generation
-        why = re.compile(rf"^D1 \(fencing token {account.generation}\) .*{re.escape(account.reason)}")
+        assert account.fencing_token > fencing_token
+        why = re.compile(rf"^D1 \(fencing token {account.fencing_token}\) .*{re.escape(account.reason)}")
         await expect(page.get_by_text(why)).to_be_visible(timeout=SOON_MS)
         await page.locator(".host-name", has_text=name).click()
         await page.get_by_role("button", name="Start", exact=True).click()

@@ -30,7 +30,7 @@ async def test_vm_fails_over_without_losing_a_write_when_its_owner_is_killed() -
             async with Probe((await driver.addresses()).vms) as probe:
                 assert await probe.until_acknowledged("D1", 0.0, WAIT_S)
                 await docker("kill", f"{PROJECT}-{snapshot.node_name(before.owner).lower()}-1")
-                after = (await observer.until_online_after("D1", before.generation, WAIT_S)).group("D1")
+                after = (await observer.until_online_after("D1", before.fencing_token, WAIT_S)).group("D1")
                 assert after is not None
                 assert after.owner != before.owner
                 assert await probe.until_acknowledged("D1", time.monotonic(), WAIT_S)

@@ -85,7 +85,7 @@ def test_vm_fails_over_when_its_host_container_is_killed(stack: None) -> None:
     before = served()
     host = before["node_name"].lower()
     docker("kill", container(host))
-    until(lambda: served().get("generation", 0) > before["generation"], "D1 serves on another host")
+    until(lambda: served().get("fencing_token", 0) > before["fencing_token"], "D1 serves on another host")
     assert served()["node_name"].lower() != host
     assert container(host) == ""
     docker("service", "update", "--detach=false", "--quiet", "--force", f"{STACK}_{host}")

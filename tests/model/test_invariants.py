@@ -3,12 +3,12 @@
 from __future__ import annotations
 
 from model.cluster.definition import Extent
-from model.cluster.vocabulary import Generation, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import FencingToken, LunId, NodeId, ReservationKey
 from model.history.invariants import (
     ExecutedCommand,
     RecordedFact,
     one_leader_per_term,
-    one_owner_per_generation,
+    one_owner_per_fencing_token,
     one_writer,
     one_writer_per_extent,
 )
@@ -16,9 +16,9 @@ from model.history.invariants import (
 D1 = {LunId(2): "D1"}
 
 
-def command(name: str, generation: int, node: int) -> ExecutedCommand:
+def command(name: str, fencing_token: int, node: int) -> ExecutedCommand:
     """Return a command executed on LUN 2 with a registered key."""
-    key = ReservationKey(Generation(generation), NodeId(node)).encode()
+    key = ReservationKey(FencingToken(fencing_token), NodeId(node)).encode()
     return ExecutedCommand(LunId(2), name, f"node-{node}", key)
 
 
@@ -53,20 +53,20 @@ def test_two_leaders_in_one_term_are_reported() -> None:
 def test_assignment_with_two_owners_or_no_reason_is_reported() -> None:
 
     def assigned(owner: str, reason: str = "fewest groups", candidates: str = "1,2") -> RecordedFact:
-        about = {"group": "D1", "generation": "3", "owner": owner, "candidates": candidates}
+        about = {"group": "D1", "fencing_token": "3", "owner": owner, "candidates": candidates}
         return RecordedFact("GROUP_ASSIGNED", NodeId(1), reason, about)
 
-    assert one_owner_per_generation([assigned("1"), assigned("1")]) == []
-    assert one_owner_per_generation([assigned("1"), assigned("2")])
-    assert one_owner_per_generation([assigned("1", reason="")])
-    assert one_owner_per_generation([assigned("3")])
+    assert one_owner_per_fencing_token([assigned("1"), assigned("1")]) == []
+    assert one_owner_per_fencing_token([assigned("1"), assigned("2")])
+    assert one_owner_per_fencing_token([assigned("1", reason="")])
+    assert one_owner_per_fencing_token([assigned("3")])
 
 
 def test_write_to_extent_claimed_by_another_node_is_reported() -> None:
     extents, volumes = {"D1": (LunId(2), Extent(1, 9)), "D2": (LunId(2), Extent(10, 9))}, {LunId(2): "Volume1"}
 
     def write(node: int, lba: int) -> ExecutedCommand:
-        key = ReservationKey(Generation(5), NodeId(node)).encode()
+        key = ReservationKey(FencingToken(5), NodeId(node)).encode()
         return ExecutedCommand(LunId(2), "WRITE", f"node-{node}", key, lba)
 
     def violations(*rows: ExecutedCommand) -> list[str]:

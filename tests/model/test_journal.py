@@ -5,7 +5,7 @@ from __future__ import annotations
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId
 from model.storage.journal import (
     MAX_GROUP,
     MAX_PAYLOAD_BYTES,
@@ -26,28 +26,30 @@ def chain(*runs: tuple[int, int, int], vm: str = "D1") -> list[bytes]:
     """Return journal blocks: for each (fencing token, node, count), a boot record and `count` data records."""
     tail = genesis(vm)
     blocks = []
-    for generation, node, records in runs:
-        block, tail = encode(tail, RecordKind.BOOT, Generation(generation), NodeId(node))
+    for fencing_token, node, records in runs:
+        block, tail = encode(tail, RecordKind.BOOT, FencingToken(fencing_token), NodeId(node))
         blocks.append(block)
         for number in range(records):
-            block, tail = encode(tail, RecordKind.DATA, Generation(generation), NodeId(node), f"r{number}".encode())
+            block, tail = encode(
+                tail, RecordKind.DATA, FencingToken(fencing_token), NodeId(node), f"r{number}".encode()
+            )
             blocks.append(block)
     return blocks
 
 
 @given(
     sequence=st.integers(0, 1 << 40),
-    generation=st.integers(1, (1 << 32) - 1),
+    fencing_token=st.integers(1, (1 << 32) - 1),
     node=st.integers(1, 64),
     boots=st.integers(0, 1 << 20),
     kind=st.sampled_from(RecordKind),
     payload=PAYLOADS,
 )
 def test_record_round_trips(
-    sequence: int, generation: int, node: int, boots: int, kind: RecordKind, payload: bytes
+    sequence: int, fencing_token: int, node: int, boots: int, kind: RecordKind, payload: bytes
 ) -> None:
-    before = Tail(genesis("D1").vm, sequence, Generation(generation), NodeId(node), boots, 77)
-    block, tail = encode(before, kind, Generation(generation), NodeId(node), payload)
+    before = Tail(genesis("D1").vm, sequence, FencingToken(fencing_token), NodeId(node), boots, 77)
+    block, tail = encode(before, kind, FencingToken(fencing_token), NodeId(node), payload)
     record = decode(block)
     assert len(block) == BLOCK_BYTES
     assert record is not None
@@ -57,7 +59,7 @@ def test_record_round_trips(
 
 @given(payload=PAYLOADS, at=st.integers(0, BLOCK_BYTES - 1), change=st.integers(1, 255))
 def test_changed_byte_invalidates_record(payload: bytes, at: int, change: int) -> None:
-    block, _ = encode(genesis("D1"), RecordKind.DATA, Generation(1), NodeId(1), payload)
+    block, _ = encode(genesis("D1"), RecordKind.DATA, FencingToken(1), NodeId(1), payload)
     damaged = bytearray(block)
     damaged[at] ^= change
     assert decode(bytes(damaged)) is None
@@ -65,7 +67,7 @@ def test_changed_byte_invalidates_record(payload: bytes, at: int, change: int) -
 
 @given(payload=PAYLOADS, kept=st.integers(0, BLOCK_BYTES - 1), padded=st.booleans())
 def test_truncated_record_is_invalid(payload: bytes, kept: int, padded: bool) -> None:
-    block, _ = encode(genesis("D1"), RecordKind.DATA, Generation(1), NodeId(1), payload)
+    block, _ = encode(genesis("D1"), RecordKind.DATA, FencingToken(1), NodeId(1), payload)
     short = block[:kept].ljust(BLOCK_BYTES if padded else 0, b"\0")
     assert decode(short) is None
 
@@ -78,7 +80,7 @@ def test_random_bytes_decode_to_none(junk: bytes) -> None:
 def test_valid_journal_forms_one_chain() -> None:
     found = check(genesis("D1"), [*chain((1, 1, 3), (4, 2, 2)), BLANK])
     assert found.broken is None
-    assert [record.generation for record in found.records] == [1, 1, 1, 1, 4, 4, 4]
+    assert [record.fencing_token for record in found.records] == [1, 1, 1, 1, 4, 4, 4]
     assert [record.boots for record in found.records] == [1, 1, 1, 1, 2, 2, 2]
 
 
@@ -111,7 +113,7 @@ def test_leftovers_of_torn_write_do_not_break_chain() -> None:
     blocks[7] = BLANK
     found = check(genesis("D1"), [*blocks, BLANK])
     assert (found.broken, len(found.records), found.leftovers) == (None, 7, 2)
-    follower, _ = encode(tail_after(found.records[-1]), RecordKind.BOOT, Generation(2), NodeId(2))
+    follower, _ = encode(tail_after(found.records[-1]), RecordKind.BOOT, FencingToken(2), NodeId(2))
     blocks[7] = follower
     found = check(genesis("D1"), [*blocks, BLANK])
     assert (found.broken, len(found.records), found.leftovers) == (None, 8, 2)
@@ -124,8 +126,8 @@ def test_record_of_another_vm_breaks_chain() -> None:
 
 
 def test_decreasing_fencing_token_breaks_chain() -> None:
-    first, tail = encode(genesis("D1"), RecordKind.BOOT, Generation(5), NodeId(1))
-    second, _ = encode(tail, RecordKind.BOOT, Generation(4), NodeId(2))
+    first, tail = encode(genesis("D1"), RecordKind.BOOT, FencingToken(5), NodeId(1))
+    second, _ = encode(tail, RecordKind.BOOT, FencingToken(4), NodeId(2))
     third = chain((5, 1, MAX_GROUP + 3))[2:]
     found = check(genesis("D1"), [first, second, *third])
     assert found.broken is not None
@@ -142,7 +144,7 @@ def test_two_nodes_with_one_fencing_token_break_chain() -> None:
 def test_spliced_record_breaks_chain() -> None:
     one = chain((1, 1, MAX_GROUP + 5))
     before = check(genesis("D1"), one[:3]).records[-1]
-    other, _ = encode(tail_after(before), RecordKind.DATA, Generation(1), NodeId(1), b"another history")
+    other, _ = encode(tail_after(before), RecordKind.DATA, FencingToken(1), NodeId(1), b"another history")
     found = check(genesis("D1"), [*one[:3], other, *one[4:]])
     assert len(found.records) == 4
     assert found.broken is not None

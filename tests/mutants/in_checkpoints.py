@@ -20,7 +20,7 @@ def checkpoint_is_restored_at_every_start(patch: Patch) -> None:
 @breaks("a VM that is restored starts from its checkpoint")
 def restore_is_skipped(patch: Patch) -> None:
     """A VM skips the restore unless its previous instance was two fencing tokens ago."""
-    patch.edit(Revert, "is_due", "tail.generation < self.since", "tail.generation < self.since - 1")
+    patch.edit(Revert, "is_due", "tail.fencing_token < self.since", "tail.fencing_token < self.since - 1")
 
 
 @breaks("a checkpoint has every write that was acknowledged before it")

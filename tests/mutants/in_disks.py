@@ -7,7 +7,7 @@ from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
 
-from model.cluster.vocabulary import Generation, Incarnation, Instant, LunId, NodeId, PathName
+from model.cluster.vocabulary import FencingToken, Incarnation, Instant, LunId, NodeId, PathName
 from model.storage import journal
 from model.storage.scsi import (
     GOOD,
@@ -155,9 +155,9 @@ def registers_before_old_vm_is_off(patch: Patch) -> None:
 
     def disk_done(self: Groups, run: Run, now: Instant, ended: tuple[DiskOutcome, tuple[PathName, ...]]) -> None:
         if ended[0] is DiskOutcome.ONLINE:
-            newest = run.generation  # may be very large after forced quorum
+            newest = run.fencing_token  # may be very large after forced quorum
             for older in sorted({*range(1, min(20, newest)), *range(max(1, newest - 20), newest)}):
-                self._out.add(StopVm(run.group, Generation(older), False, "its disk comes online again"))
+                self._out.add(StopVm(run.group, FencingToken(older), False, "its disk comes online again"))
         done(self, run, now, ended)
 
     patch.set(Groups, "_supersede", supersede)
@@ -195,7 +195,7 @@ def reassignment_keeps_token(patch: Patch) -> None:
         before = self.groups.get(command.group) if isinstance(command, AssignGroup) else None
         changed = real(self, command)
         if changed and before is not None and before.owner == self.groups[before.name].owner:
-            self.groups[before.name] = replace(self.groups[before.name], generation=before.generation)
+            self.groups[before.name] = replace(self.groups[before.name], fencing_token=before.fencing_token)
         return changed
 
     patch.set(Database, "apply", apply)
@@ -210,7 +210,7 @@ def stale_group_report_is_accepted(patch: Patch) -> None:
         state = REPORTED.get(report.outcome)
         if group is None or state is None or group.state is state:
             return None
-        return ReportGroup(group.name, group.generation, state, report.cause, report.reason)
+        return ReportGroup(group.name, group.fencing_token, state, report.cause, report.reason)
 
     patch.set(GroupPlanner, "report", report)
 

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from model.cluster.force_epochs import epoch_of, first_term, next_epoch
-from model.cluster.vocabulary import Generation, NodeId
+from model.cluster.vocabulary import FencingToken, NodeId
 from node.core import node
 from node.core.database.records import Group
 from node.core.interface.commands import Configure, ForceQuorum
@@ -60,7 +60,7 @@ def yielding_node_does_not_restart(patch: Patch) -> None:
 def forced_side_does_not_raise_tokens(patch: Patch) -> None:
     """The forced side continues from its old fencing tokens."""
 
-    def outranking(self: Group, least: Generation) -> Group:
+    def outranking(self: Group, least: FencingToken) -> Group:
         return self
 
     patch.set(Group, "outranking", outranking)

@@ -41,7 +41,7 @@ def new_disk_is_not_erased(patch: Patch) -> None:
 @breaks("fencing tokens keep rising when a name or a location is reused")
 def removed_vm_leaves_no_token(patch: Patch) -> None:
     """The database forgets the fencing token of a removed VM, so its successor may get a lower one."""
-    patch.edit(Disks, "_release", "self._retired = max(self._retired, group.generation)", "pass")
+    patch.edit(Disks, "_release", "self._retired = max(self._retired, group.fencing_token)", "pass")
 
 
 LAYOUT = (

@@ -26,7 +26,7 @@ def source_resumes_on_timeout(patch: Patch) -> None:
         real(self, now)
         for move in tuple(self.moves.values()):
             if move.step is MigrationStage.HANDED and now - move.since >= self._timing.delay // 2:
-                self._out.add(ContinueVm(move.group, move.generation))
+                self._out.add(ContinueVm(move.group, move.fencing_token))
 
     patch.set(Migrations, "timer", timer)
 

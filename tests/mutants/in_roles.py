@@ -85,7 +85,7 @@ def lost_role_keeps_running(patch: Patch) -> None:
     def stop(self: Workloads, now: Instant, run: Run, how: Ending, reason: str, moved: bool = False) -> None:
         if run.has_resources and not how.graceful:
             self._controls.pop(run.group, None)
-            self.stopped(now, run.group, run.generation, "terminated", reason)
+            self.stopped(now, run.group, run.fencing_token, "terminated", reason)
         else:
             real(self, now, run, how, reason, moved)
 

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 import pytest
 
 from model.cluster.definition import ClusterDefinition, WitnessResource
-from model.cluster.vocabulary import NO_NODE, Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
+from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import GOOD, Command, Result, TestUnitReady
 from model.storage.witness_file import NO_REPLY, ShareReply, ShareRequest
@@ -106,9 +106,9 @@ class World:
     def end_vms(self, reason: str) -> None:
         self.log.append("end vms")
         assert self.service is not None
-        self.service.post(ev.VmStopped("D1", Generation(1), "terminated", reason))
+        self.service.post(ev.VmStopped("D1", FencingToken(1), "terminated", reason))
 
-    def announce(self, group: str, generation: Generation) -> None:
+    def announce(self, group: str, fencing_token: FencingToken) -> None:
         self.log.append(f"announce {group}")
 
     def call_witness(
@@ -184,8 +184,8 @@ async def test_started_comes_first_and_effects_are_performed_in_order(drive: Dri
             send(1),
             vote(1),
             send(2),
-            fx.StartVm("D1", Generation(1), LunId(2), 0, False),
-            fx.Announce("D1", Generation(1)),
+            fx.StartVm("D1", FencingToken(1), LunId(2), 0, False),
+            fx.Announce("D1", FencingToken(1)),
         ]
     )
     await driven.until(lambda: len(driven.world.log) == 5)

@@ -59,7 +59,7 @@ async def test_a_resumed_owner_never_gets_a_write_accepted(tmp_path: Path, trans
                 async with LateWriter(served["D1"]) as late:
                     await late.warm()
                     await faults.freeze(driver, name)
-                    await observer.until_online_after("D1", group.generation, WAIT_S)
+                    await observer.until_online_after("D1", group.fencing_token, WAIT_S)
                     mark = max(row.sequence for row in await observer.journal())
                     await late.replay_writes()
                     await faults.thaw(driver, name)

@@ -80,7 +80,9 @@ class NestedLab:
         done = self.hvc("status", "--json", "--lab", lab)
         assert done.returncode in (Exit.OK, Exit.UNREACHABLE), done.stderr
         groups = json.loads(done.stdout)["groups"]
-        return next((group for group in groups if group["name"] == name), {"owner": "", "state": "", "generation": 0})
+        return next(
+            (group for group in groups if group["name"] == name), {"owner": "", "state": "", "fencing_token": 0}
+        )
 
     def healthy(self) -> None:
         """Wait until the host cluster and then the guest cluster are healthy."""
@@ -135,7 +137,7 @@ def test_a_role_survives_the_crash_of_its_guest_node(nest: NestedLab) -> None:
     before, written = nest.group("GUESTS", "Orders"), nest.probe()
     other = "G2" if before["owner"] == "G1" else "G1"
     nest.ok("GUESTS", "kill", before["owner"])
-    assert nest.until_owned("GUESTS", "Orders", other)["generation"] > before["generation"]
+    assert nest.until_owned("GUESTS", "Orders", other)["fencing_token"] > before["fencing_token"]
     assert nest.probe()["records"] > written["records"]
     nest.healthy()
     assert nest.group("GUESTS", "Orders")["owner"] == other

@@ -55,7 +55,7 @@ class Group(TypedDict):
     name: str
     state: str
     owner: str
-    generation: int
+    fencing_token: int
     address: str
 
 
@@ -142,7 +142,7 @@ def test_vm_fails_over_from_killed_owner_and_does_not_fail_back(fresh: Lab) -> N
     assert fresh.d1()["owner"] == "HyperV-1"
     fresh.ok("kill", "hyperv-1")
     moved = fresh.until(lambda d1: d1["owner"] != "HyperV-1" and d1["state"] == "ONLINE")
-    assert moved["generation"] > 1
+    assert moved["fencing_token"] > 1
     fresh.probe()
     assert fresh.run("kill", "HyperV-1").returncode == Exit.REFUSED
     fresh.ok("start", "1")
@@ -284,8 +284,8 @@ def test_crashed_vm_restarts_on_same_node(fresh: Lab) -> None:
     before = fresh.d1()
     assert fresh.run("break", "vm", "D9").returncode == Exit.NOT_FOUND
     assert before["owner"] in fresh.ok("break", "vm", "d1")
-    d1 = fresh.until(lambda d1: d1["generation"] != before["generation"] and d1["state"] == "ONLINE")
-    assert (d1["owner"], d1["generation"]) == (before["owner"], before["generation"] + 1)
+    d1 = fresh.until(lambda d1: d1["fencing_token"] != before["fencing_token"] and d1["state"] == "ONLINE")
+    assert (d1["owner"], d1["fencing_token"]) == (before["owner"], before["fencing_token"] + 1)
 
 
 def test_a_vm_taken_offline_stays_so_until_it_is_brought_online(lab: Lab) -> None:
@@ -335,9 +335,9 @@ def test_guest_service_failure_restarts_vm_only_if_monitored(lab: Lab) -> None:
     before = lab.d1()
     assert "service:spooler" in lab.ok("break", "vm", "D1", "--service", "spooler")
     assert lab.run("break", "vm", "D1", "--service", "no/name").returncode == Exit.REFUSED
-    assert lab.d1()["generation"] == before["generation"]
+    assert lab.d1()["fencing_token"] == before["fencing_token"]
     lab.ok("set", "group", "D1", "monitored_services=journal,spooler")
-    lab.until(lambda d1: d1["generation"] != before["generation"])
+    lab.until(lambda d1: d1["fencing_token"] != before["fencing_token"])
 
 
 @pytest.mark.conforms("database")

@@ -16,12 +16,12 @@ from orchestrator.driver.driver import Address
 from orchestrator.observe.downtime import split_downtime
 
 
-def chain(*generations: int) -> list[RecordJson]:
+def chain(*fencing_tokens: int) -> list[RecordJson]:
     """Return a valid journal with one record for each fencing token given."""
     return [
         RecordJson(
             sequence=at,
-            generation=generation,
+            fencing_token=fencing_token,
             node=1,
             kind="client",
             payload=f"p{at}",
@@ -29,7 +29,7 @@ def chain(*generations: int) -> list[RecordJson]:
             previous=f"c{at - 1}",
             checksum=f"c{at}",
         )
-        for at, generation in enumerate(generations, start=1)
+        for at, fencing_token in enumerate(fencing_tokens, start=1)
     ]
 
 
@@ -44,7 +44,7 @@ def check_journal(vm: str, records: list[RecordJson], acknowledged: dict[str, in
 def test_a_good_journal_has_no_problem() -> None:
     verdict = check_journal("D1", chain(1, 1, 2, 3), {"p2": 2, "p4": 4})
     assert verdict.problems == ()
-    assert verdict.generations == (1, 2, 3)
+    assert verdict.fencing_tokens == (1, 2, 3)
 
 
 @pytest.mark.parametrize(
@@ -179,12 +179,12 @@ def test_downtime_is_split_by_recorded_facts() -> None:
         return node_pb2.FactLine(kind=kind, monotonic_us=1_000_000 + at_ms * 1000, about=about)
 
     facts = [
-        fact("VM_ONLINE", 1300, group="D1", generation="2"),
+        fact("VM_ONLINE", 1300, group="D1", fencing_token="2"),
         fact("NODE_UNREACHABLE", 1000, peer="1"),
         fact("NODE_UNREACHABLE", 10, peer="3"),
-        fact("GROUP_ASSIGNED", 1050, group="D1", generation="2"),
-        fact("DISK_ONLINE", 1100, group="D1", generation="2"),
-        fact("VM_ONLINE", -5, group="D1", generation="2"),
+        fact("GROUP_ASSIGNED", 1050, group="D1", fencing_token="2"),
+        fact("DISK_ONLINE", 1100, group="D1", fencing_token="2"),
+        fact("VM_ONLINE", -5, group="D1", fencing_token="2"),
     ]
     parts = split_downtime(facts, "D1", 2, 1, 1_000_000, 2.35)
     assert [(name, round(value or -1, 3)) for name, value in parts.steps()] == [

@@ -69,5 +69,5 @@ def test_disk_beyond_the_vhd_limit_runs_but_cannot_be_saved(hvc: Hvc) -> None:
     before = hvc("why", LARGE, "--json").stdout
     refused = hvc("checkpoint", "vm", LARGE, "disk.vhd")
     assert (refused.returncode, "too large for a VHD file" in refused.stderr) == (Exit.REFUSED, True)
-    assert json.loads(hvc("why", LARGE, "--json").stdout)["generation"] == json.loads(before)["generation"]
+    assert json.loads(hvc("why", LARGE, "--json").stdout)["fencing_token"] == json.loads(before)["fencing_token"]
     assert sum(file.stat().st_blocks for file in hvc.folder.rglob("lun-*")) * 512 < 16 << 20

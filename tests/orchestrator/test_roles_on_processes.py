@@ -98,7 +98,7 @@ class Shop:
     def group(self) -> tuple[str, str, int]:
         """Return the role's owner, state and fencing token."""
         row = json.loads(self.ok("get", "group", "Shop", "-o", "json"))[0]
-        return row["OwnerNode"], row["State"], row["Generation"]
+        return row["OwnerNode"], row["State"], row["FencingToken"]
 
     def until(self, holds: Callable[[], bool]) -> None:
         """Poll until `holds` returns True."""
@@ -137,7 +137,7 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 @pytest.mark.conforms("dependencies")
 def test_role_restarts_fails_over_and_survives_kills(shop: Shop) -> None:
     """Covers a local restart, failover at the restart limit, a killed resource monitor and a killed node."""
-    home, _, generation = shop.group()
+    home, _, fencing_token = shop.group()
     others = [node for node in NODES if node != home]
     assert shop.online(home)()
     rows = json.loads(shop.ok("get", "resourcedependency", "-o", "json"))
@@ -146,7 +146,7 @@ def test_role_restarts_fails_over_and_survives_kills(shop: Shop) -> None:
     shop.ok("break", "resource", "shop name")
     shop.until(lambda: shop.journal() == [*before, "offline", "online"])
     shop.until(shop.online(home))
-    assert shop.group()[2] == generation
+    assert shop.group()[2] == fencing_token
     shop.ok("break", "resource", "Shop name")
     shop.until(shop.online(*others))
 

@@ -98,7 +98,7 @@ async def placement(driver: Local) -> tuple[int, int]:
     async with Observer(driver) as observer:
         group = (await observer.until_healthy(WAIT_S)).group("D1")
     assert group is not None
-    return group.owner, group.generation
+    return group.owner, group.fencing_token
 
 
 @contextlib.asynccontextmanager

@@ -48,9 +48,9 @@ class Bench:
     async def start(self) -> None:
         self.number = await self.port.listen("127.0.0.1", 0)
 
-    def announce(self, generation: int, address: str) -> None:
-        if self.routes.update("D1", generation, 1, address) is RouteChange.NEW:
-            self.port.drop_older(generation)
+    def announce(self, fencing_token: int, address: str) -> None:
+        if self.routes.update("D1", fencing_token, 1, address) is RouteChange.NEW:
+            self.port.drop_older(fencing_token)
 
     async def request(self, data: bytes) -> bytes:
         reader, writer = await asyncio.open_connection("127.0.0.1", self.number)
@@ -168,13 +168,13 @@ _ANNOUNCEMENTS = st.lists(st.tuples(st.integers(0, 6), st.integers(1, 3)), max_s
 def test_fencing_token_never_decreases(announcements: list[tuple[int, int]]) -> None:
     routes = Routes(["D1"])
     seen: list[int] = []
-    for generation, node in announcements:
-        routes.update("D1", generation, node, f"10.0.0.{node}:80")
+    for fencing_token, node in announcements:
+        routes.update("D1", fencing_token, node, f"10.0.0.{node}:80")
         owner = routes.owner("D1")
         assert owner is not None
-        seen.append(owner.generation)
+        seen.append(owner.fencing_token)
     assert all(a <= b for a, b in itertools.pairwise(seen))
-    assert not announcements or seen[-1] == max(generation for generation, _ in announcements)
+    assert not announcements or seen[-1] == max(fencing_token for fencing_token, _ in announcements)
 
 
 @pytest.mark.parametrize("text", ["", "host", "host:", ":80", "host:0", "host:65536", "host:8o"])

@@ -206,7 +206,7 @@ def test_service_restart_ends_isolation_immediately() -> None:
     wait(world, 20)
     assert world.checker.problems() == []
     assert [fact.kind.event_id for fact in since(world, 0, FactKind.VMS_MONITORED)] == [1682]
-    assert leader(world).core.replica.database.groups["D3"].generation == 2
+    assert leader(world).core.replica.database.groups["D3"].fencing_token == 2
 
 
 @pytest.mark.conforms("unmonitored")

@@ -76,8 +76,8 @@ class Moving:
         now = time.time_ns() // 1000
         return RecordedFact(NodeId(node), self._sequence, now, now, kind, "measured", kind, about=about)
 
-    def _placed(self, vm: int, host: int, generation: int) -> list[RecordedFact]:
-        about = {"group": f"D{vm}", "owner": str(host), "generation": str(generation), "lun": str(vm + 1)}
+    def _placed(self, vm: int, host: int, fencing_token: int) -> list[RecordedFact]:
+        about = {"group": f"D{vm}", "owner": str(host), "fencing_token": str(fencing_token), "lun": str(vm + 1)}
         return [self._fact(host, kind, about) for kind in ("GROUP_ASSIGNED", "DISK_ONLINE", "VM_ONLINE")]
 
     def _apply(self, facts: list[RecordedFact]) -> None:

@@ -30,14 +30,15 @@ QUIET_S = 1.0  # for votes, witness and clients to settle before the next kill
 
 async def timed_kill(driver: Driver, observer: Observer, probe: Probe, victim: NodeId) -> dict[str, float]:
     """Kill the owner of all VMs, and return the phases of the failover."""
-    generations = {group.name: group.generation for group in (await healthy_status(observer)).groups}
+    fencing_tokens = {group.name: group.fencing_token for group in (await healthy_status(observer)).groups}
     await asyncio.sleep(QUIET_S)
     killed_us = now_us()
     await faults.kill(driver, driver.definition.node_name(victim))
 
     def all_online(now: Snapshot) -> bool:
         return now.best is not None and all(
-            g.state == "ONLINE" and g.generation > generations[g.name] and g.owner != victim for g in now.best.groups
+            g.state == "ONLINE" and g.fencing_token > fencing_tokens[g.name] and g.owner != victim
+            for g in now.best.groups
         )
 
     await observer.until(all_online, "every VM online elsewhere", DEADLINE_S)

@@ -50,7 +50,7 @@ _NAMED: Final[dict[type, Callable[[Any], Plain]]] = {
     Timing: lambda _: "timing",
     Machine: lambda machine: ("machine", machine.node),
     ArrayPath: lambda link: ("path", link.node, link.path),
-    SimGuest: lambda sim: ("vm", sim.group, sim.generation),
+    SimGuest: lambda sim: ("vm", sim.group, sim.fencing_token),
 }
 """Types encoded by name when referenced, because their contents are encoded separately or never change."""
 
@@ -121,7 +121,7 @@ def _machine(machine: Machine) -> Plain:
     if not machine.alive:
         return machine.node, disk, machine.run_id, machine.died_at
     guests = tuple(
-        (sim.generation, plain(sim.timers, memo), _contents(sim.guest)) for _, sim in sorted(machine.guests.items())
+        (sim.fencing_token, plain(sim.timers, memo), _contents(sim.guest)) for _, sim in sorted(machine.guests.items())
     )
     links = tuple(_contents(link) for _, link in sorted(machine.links.items()))
     rest = {name: value for name, value in vars(machine).items() if name not in _OPENED | _IGNORED}

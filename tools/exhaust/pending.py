@@ -104,7 +104,7 @@ def describe(entry: Due) -> str:
         return f"node {owner.node}: " + (f"timer {arguments[1]}" if name == "_due" else name)
     if isinstance(owner, SimGuest):
         what = f"timer {arguments[0]}" if name == "_due" else name
-        return f"VM {owner.group}, fencing token {owner.generation}: {what}"
+        return f"VM {owner.group}, fencing token {owner.fencing_token}: {what}"
     if name == "_received":
         return f"node {arguments[1]} receives {type(arguments[2].message).__name__} from node {arguments[0]}"
     if name == "_heartbeat_arrives":

@@ -134,7 +134,7 @@ class Search:
         self._start = self._copies.of(world)
         self._faults = faults
         self._limits = limits
-        self._generation = max((generation for generation, _ in world.clients.serving.values()), default=0)
+        self._fencing_token = max((fencing_token for fencing_token, _ in world.clients.serving.values()), default=0)
         self._seen: dict[bytes, int] = {}
         self._parents: list[tuple[int, Transition | None]] = []
         self._live = 0
@@ -238,7 +238,7 @@ class Search:
     def _ended(self, world: Lab) -> None:
         report = self.report
         report.ends += 1
-        report.served += any(generation > self._generation for generation, _ in world.clients.serving.values())
+        report.served += any(fencing_token > self._fencing_token for fencing_token, _ in world.clients.serving.values())
         report.refused += bool(world.checker.refused)
 
     def _broke(self, state: _State, choice: Transition, error: AssertionError) -> None:

@@ -150,12 +150,12 @@ class Calls(ABC):
         """
         return self._send(list[Network], "GET", "/networks")
 
-    def why(self, group: str, *, generation: int = 0) -> Explanation:
+    def why(self, group: str, *, fencing_token: int = 0) -> Explanation:
         """Explain why a group is on its node, tracing events from the root cause until the group came online.
 
         Args:
             group: The name of a VM or another group (case-insensitive).
-            generation: The fencing token to explain; 0 for the latest.
+            fencing_token: The fencing token to explain; 0 for the latest.
 
         Returns:
             The explanation. Its `summary` is one sentence.
@@ -172,7 +172,7 @@ class Calls(ABC):
             >>> why.trigger, why.previous_owner, why.owner
             ('move', 'HyperV-1', 'HyperV-2')
         """
-        return self._send(Explanation, "GET", f"/why/{quote(group, safe='')}", query={"generation": generation})
+        return self._send(Explanation, "GET", f"/why/{quote(group, safe='')}", query={"fencing_token": fencing_token})
 
     def events(self, node: str | None = None, *, id: int | None = None, last: int = 1000) -> list[Event]:
         """Return the Windows event log of the cluster, oldest first.
@@ -841,10 +841,10 @@ class Calls(ABC):
             UnreachableError: The API, or a process that it needs, does not respond.
 
         Example:
-            >>> before = cluster.vm("D1").generation
+            >>> before = cluster.vm("D1").fencing_token
             >>> cluster.break_vm("D1", fault="crash").message
             'D1 on HyperV-1: crash'
-            >>> status = cluster.wait_until(lambda _: cluster.vm("D1").generation > before, "a restart")
+            >>> status = cluster.wait_until(lambda _: cluster.vm("D1").fencing_token > before, "a restart")
         """
         return self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
 
@@ -1885,9 +1885,11 @@ class AsyncCalls(ABC):
         """See `Lab.networks`."""
         return await self._send(list[Network], "GET", "/networks")
 
-    async def why(self, group: str, *, generation: int = 0) -> Explanation:
+    async def why(self, group: str, *, fencing_token: int = 0) -> Explanation:
         """See `Lab.why`."""
-        return await self._send(Explanation, "GET", f"/why/{quote(group, safe='')}", query={"generation": generation})
+        return await self._send(
+            Explanation, "GET", f"/why/{quote(group, safe='')}", query={"fencing_token": fencing_token}
+        )
 
     async def events(self, node: str | None = None, *, id: int | None = None, last: int = 1000) -> list[Event]:
         """See `Lab.events`."""

@@ -111,7 +111,7 @@ class Group:
         state: ONLINE, OFFLINE, FAILED, PARTIAL_ONLINE or PENDING.
         unmonitored: Whether its owner is isolated, and the cluster is waiting for that node.
         owner: The node that owns the group, if any.
-        generation: The fencing token, which increases with every assignment.
+        fencing_token: The fencing token, which increases with every assignment.
         lun: The LUN that holds its disk.
         desired_online: False if an operator took the group offline.
         moving_to: The target node during a move.
@@ -127,7 +127,7 @@ class Group:
     state: str
     unmonitored: bool
     owner: str | None
-    generation: int
+    fencing_token: int
     lun: int
     desired_online: bool
     moving_to: str | None
@@ -301,7 +301,7 @@ class Explanation:
     Attributes:
         group: The group's name.
         current_state: A description of its state now.
-        generation: The fencing token of the assignment that is explained.
+        fencing_token: The fencing token of the assignment that is explained.
         owner: The node to which the group was assigned.
         previous_owner: The owner before that, if any.
         trigger: move, node, failure, preempted, online, created, restored, formed or unknown.
@@ -318,7 +318,7 @@ class Explanation:
 
     group: str
     current_state: str
-    generation: int
+    fencing_token: int
     owner: str
     previous_owner: str | None
     trigger: str

@@ -16,7 +16,7 @@ from orchestrator.observe.records import RecordedFact
 PROCESS: Final = "PROCESS"
 """The kind of fact that the monitor creates when a process changes state. Attributes: `process`, `state`, `node`."""
 CLIENT: Final = "CLIENT"
-"""The kind of fact that the monitor creates when a group replies to a client. Attributes: `group`, `generation`."""
+"""The kind of fact that the monitor creates when a group replies to a client. Attributes: `group`, `fencing_token`."""
 MAX_FAULT_AGE_US: Final = 600_000_000
 """A fault older than this is not considered the cause of a failover."""
 
@@ -25,7 +25,7 @@ class FailoverTiming(TypedDict):
     """The timing of one failover. `parts` maps each phase to its duration in milliseconds, in chronological order."""
 
     group: str
-    generation: int
+    fencing_token: int
     owner: int
     began_us: int
     parts: dict[str, float]
@@ -35,7 +35,7 @@ class FailoverTiming(TypedDict):
 class _Failover:
     previous: int
     owner: int
-    generation: int
+    fencing_token: int
     instants: dict[str, int]
     """The end time of each phase. The `fault` entry is the start time of the first phase."""
 
@@ -81,12 +81,12 @@ class FailoverTimer:
         previous = 0 if before is None else before.owner
         known = {"fault": self._faults.get(previous), "detection": self._detected.get(previous)}
         instants = {part: when for part, when in known.items() if when is not None and at - when < MAX_FAULT_AGE_US}
-        owner, generation = fact.number("owner"), fact.number("generation")
-        self._groups[name] = _Failover(previous, owner, generation, {**instants, "decision": at})
+        owner, fencing_token = fact.number("owner"), fact.number("fencing_token")
+        self._groups[name] = _Failover(previous, owner, fencing_token, {**instants, "decision": at})
 
     def _end_phase(self, fact: RecordedFact, part: str) -> None:
         failover = self._groups.get(fact.about.get("group", ""))
-        if failover is not None and failover.generation == fact.number("generation"):
+        if failover is not None and failover.fencing_token == fact.number("fencing_token"):
             failover.instants.setdefault(part, fact.wall_us)
 
     def latest(self, group: str) -> FailoverTiming | None:
@@ -101,7 +101,7 @@ class FailoverTimer:
         parts = {name: round((at - before) / 1000, 1) for (_, before), (name, at) in itertools.pairwise(ordered)}
         return {
             "group": group,
-            "generation": failover.generation,
+            "fencing_token": failover.fencing_token,
             "owner": failover.owner,
             "began_us": ordered[0][1],
             "parts": parts,

@@ -309,12 +309,12 @@ class LiveLab:
                 return
 
     def _start_probe(self, fact: RecordedFact) -> None:
-        task = asyncio.create_task(self._probe(fact.about.get("group", ""), fact.number("generation")))
+        task = asyncio.create_task(self._probe(fact.about.get("group", ""), fact.number("fencing_token")))
         self._probes.add(task)
         task.add_done_callback(self._probes.discard)
 
-    async def _probe(self, group: str, generation: int) -> None:
-        """Poll a group at its client address until it replies with the fencing token `generation` or a later one."""
+    async def _probe(self, group: str, fencing_token: int) -> None:
+        """Poll a group at its client address until it replies with `fencing_token` or a later one."""
         address = (await self.driver.addresses()).vms.get(group)
         if address is None:
             return
@@ -325,18 +325,18 @@ class LiveLab:
                 aiohttp.ClientSession(timeout=timeout, trust_env=False) as session,
             ):
                 while True:
-                    if await _served_generation(session, address) >= generation:
-                        about = {"group": group, "generation": str(generation)}
+                    if await _served_fencing_token(session, address) >= fencing_token:
+                        about = {"group": group, "fencing_token": str(fencing_token)}
                         self._enqueue(_observed(CLIENT, f"{group} is serving clients again", about))
                         return
                     await asyncio.sleep(PROBE_INTERVAL_S)
 
 
-async def _served_generation(session: aiohttp.ClientSession, address: Address) -> int:
+async def _served_fencing_token(session: aiohttp.ClientSession, address: Address) -> int:
     """Return the fencing token in a VM's reply, or 0 if the request fails."""
     try:
         async with session.get(f"http://{address}/") as response:
-            return int((await response.json())["generation"]) if response.status == 200 else 0
+            return int((await response.json())["fencing_token"]) if response.status == 200 else 0
     except (aiohttp.ClientError, TimeoutError, OSError, ValueError, KeyError, TypeError):
         return 0
 

@@ -186,7 +186,7 @@ class Playback:
             group.update(
                 {
                     "owner": self._name(fact.number("owner")),
-                    "generation": fact.number("generation"),
+                    "fencing_token": fact.number("fencing_token"),
                     "state": "Pending",
                     "to": "",
                     "why": fact.reason,
@@ -195,7 +195,7 @@ class Playback:
 
     def _group(self, fact: RecordedFact, state: str) -> None:
         group = self.scene["groups"].get(fact.about.get("group", ""))
-        if group is not None and fact.number("generation") in (0, group["generation"]):
+        if group is not None and fact.number("fencing_token") in (0, group["fencing_token"]):
             group["state"] = state
             if state == "Failed":
                 group["why"] = fact.reason

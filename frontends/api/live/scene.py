@@ -69,7 +69,7 @@ class GroupView(TypedDict):
     kind: str
     owner: str
     state: str
-    generation: int
+    fencing_token: int
     to: str
     lun: int
     why: str
@@ -146,7 +146,7 @@ def empty(definition: ClusterDefinition) -> Scene:
                 "kind": _kind(group),
                 "owner": "",
                 "state": "Offline",
-                "generation": 0,
+                "fencing_token": 0,
                 "to": "",
                 "lun": group.lun,
                 "why": "",
@@ -212,7 +212,7 @@ def from_snapshot(snapshot: Snapshot, status: json_models.Status) -> Scene:
         group = scene["groups"][row.name]
         group["owner"], group["to"] = names.get(NodeId(row.owner), ""), names.get(NodeId(row.moving_to), "")
         group["state"] = json_views.group_state(snapshot, row).capitalize()
-        group["generation"], group["why"] = row.generation, row.reason
+        group["fencing_token"], group["why"] = row.fencing_token, row.reason
     for volume in best.volumes:
         disk, space = scene["luns"][str(volume.lun)], snapshot.spaces()[volume.name]
         disk["coordinator"] = names.get(NodeId(volume.coordinator), "")

@@ -91,15 +91,15 @@ class FactCounters:
                 case "GROUP_ASSIGNED":
                     self._assigned(fact, group)
                 case "GROUP_MOVING":
-                    self._moving[group] = fact.number("generation")
+                    self._moving[group] = fact.number("fencing_token")
                 case "MIGRATION_ENDED":
                     self._moving.pop(group, None)
                 case "NODE_DOWN":
                     self._node_down(fact.number("peer"))
                 case "GROUP_PREEMPTED":
-                    self._ended[group] = fact.number("generation")
+                    self._ended[group] = fact.number("fencing_token")
                 case "GROUP_REPORTED" if fact.about.get("state") == "OFFLINE":
-                    self._ended[group] = fact.number("generation")
+                    self._ended[group] = fact.number("fencing_token")
                 case "DISK_LOST" | "DISK_MISSING":
                     self.disk_failures[group, fact.event_id] += 1
                 case "CONNECTION_LOST":

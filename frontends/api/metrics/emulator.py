@@ -65,11 +65,11 @@ def _nodes(snapshot: Snapshot) -> Iterator[Metric]:
 
 def _groups(snapshot: Snapshot) -> Iterator[Metric]:
     wanted = _gauge("group_wanted_online", "1 if the group should be online.")
-    generation = _gauge("group_generation", "Fencing token of the group; it increases with every assignment.")
+    fencing_token = _gauge("group_fencing_token", "Fencing token of the group; it increases with every assignment.")
     for row in snapshot.best.groups if snapshot.best is not None else ():
         wanted.add_metric((row.name,), int(row.desired_online))
-        generation.add_metric((row.name,), row.generation)
-    yield from (wanted, generation)
+        fencing_token.add_metric((row.name,), row.fencing_token)
+    yield from (wanted, fencing_token)
 
 
 def _storage(snapshot: Snapshot) -> Iterator[Metric]:

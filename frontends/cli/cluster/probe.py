@@ -83,7 +83,7 @@ def _probe_row(seen: ClientStats, verdict: JournalVerdict | None) -> dict[str, A
         "open_gap_ms": ms(seen.open_gap),
         "error": None if seen.open_gap is None else seen.error or "no reply",
         "records": None if checked is None else checked.records,
-        "generations": None if checked is None else list(checked.generations),
+        "fencing_tokens": None if checked is None else list(checked.fencing_tokens),
         "problems": [] if verdict is None else list(verdict.problems),
     }
 
@@ -93,7 +93,7 @@ def _probe_line(row: dict[str, Any]) -> str:
     if row["open_gap_ms"] is not None:
         gap += f", still down after {row['open_gap_ms']} ms ({row['error']})"
     checked = row["records"] is not None
-    tokens = ", ".join(map(str, row["generations"] or ())) or "none"
+    tokens = ", ".join(map(str, row["fencing_tokens"] or ())) or "none"
     chain = f"; {count(row['records'], 'record')} read back (fencing tokens: {tokens})" if checked else ""
     verdict = (
         f"; {'BROKEN' if checked else 'NOT VERIFIED'}: {'; '.join(row['problems'][:5])}" if row["problems"] else ""

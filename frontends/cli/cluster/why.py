@@ -20,14 +20,14 @@ from .logs import warn_unreadable
 @click.option(
     "--token",
     "--generation",
-    "generation",
+    "fencing_token",
     type=click.IntRange(min=1),
     metavar="N",
     help="Explain the earlier assignment that had fencing token N.",
 )
 @json_option
 @lab_options
-def why(name: str, generation: int | None, as_json: bool, selector: LabSelector) -> None:
+def why(name: str, fencing_token: int | None, as_json: bool, selector: LabSelector) -> None:
     """Explain the state of a VM, role or node.
 
     For a VM or role, the command traces the latest assignment back to its root cause, using the logs of all nodes,
@@ -45,25 +45,25 @@ def why(name: str, generation: int | None, as_json: bool, selector: LabSelector)
     groups = [group.name for group in driver.definition.groups]
     name = find("VM, role or node", name, [*groups, *(node.name for node in driver.definition.nodes)])
     if name in groups:
-        asyncio.run(_explain_group(driver, name, generation or 0, as_json=as_json))
-    elif generation:
+        asyncio.run(_explain_group(driver, name, fencing_token or 0, as_json=as_json))
+    elif fencing_token:
         raise Failure(Exit.USAGE, f"--token applies to VMs and roles, but {name} is a node", "remove the option")
     else:
         asyncio.run(_explain_node(driver, name, as_json=as_json))
 
 
-async def _explain_group(driver: Driver, name: str, generation: int, *, as_json: bool) -> None:
+async def _explain_group(driver: Driver, name: str, fencing_token: int, *, as_json: bool) -> None:
     from orchestrator.observe import explanation, json_models
     from orchestrator.observe.observer import Observer
 
     try:
         async with Observer(driver) as observer:
-            result = await explanation.why(observer, name, generation)
+            result = await explanation.why(observer, name, fencing_token)
     except explanation.NeverStarted as error:
         document: dict[str, object] = dict.fromkeys(json_models.Explanation.__annotations__) | {
             "group": name,
             "current_state": error.now,
-            "generation": 0,
+            "fencing_token": 0,
             "summary": "It has never been started.",
             "candidates": [],
             "steps": [],
@@ -77,7 +77,7 @@ async def _explain_group(driver: Driver, name: str, generation: int, *, as_json:
         return
     lines = explanation.format_lines(result.account, driver.definition, result.unknown)
     row = result.snapshot.group(name)
-    if not generation and (row is None or not result.snapshot.quorum or row.state not in ("ONLINE", "PENDING")):
+    if not fencing_token and (row is None or not result.snapshot.quorum or row.state not in ("ONLINE", "PENDING")):
         lines = [f"Last start: {lines[0]}", *lines[1:], f"Now: {result.now}"]
     click.echo("\n".join([result.now, *lines]))
 

@@ -143,7 +143,7 @@ def latest_failover(lab: LiveLab) -> tuple[str, float]:
         level.failover_timer.latest(name)
         for level in (lab, *lab.guests.values())
         for name, group in level.scene["groups"].items()
-        if group["generation"] > 1
+        if group["fencing_token"] > 1
     )
     ended = [
         (timing["began_us"] / 1000 + (took_ms := _until_online_ms(timing["parts"])), took_ms, timing["group"])

@@ -219,7 +219,7 @@ class Timeline:
         start_us, end_us = self._period(self._incident)
         before = row.state_at(start_us - 1 if longest is None else longest.start_us - 1)
         after = row.state_at(end_us if longest is None or longest.end_us is None else longest.end_us)
-        stayed = bool(after.host) and before.generation == after.generation
+        stayed = bool(after.host) and before.fencing_token == after.fencing_token
         if self._explained == (row.key, after, stayed):  # an explanation reads every fact
             return
         self._explained = row.key, after, stayed

@@ -104,14 +104,14 @@ def placement_html(fact_log: FactLog, group: GroupDefinition, state: State, cloc
 
     `stayed` means that the assignment precedes the period on display.
     """
-    definition, generation = fact_log.definition, state.generation
+    definition, fencing_token = fact_log.definition, state.fencing_token
     if stayed:
         text = f"Its owner is still {state.host}. Its latest state in this period: {state.label}."
         return f"<h2>{escape(group.name)} has not moved</h2><p>{escape(text)}</p>"
     facts = [fact for fact in fact_log.facts if fact.node]
-    account = causes.explain(facts, definition, group.name, generation) if generation else None
+    account = causes.explain(facts, definition, group.name, fencing_token) if fencing_token else None
     if account is None:
-        when = "before the oldest fact that the console has" if generation else "on no host in this period"
+        when = "before the oldest fact that the console has" if fencing_token else "on no host in this period"
         return f"<h2>Why this host?</h2><p>{escape(group.name)} was placed {when}.</p>"
     steps = "".join(
         _step_html(
@@ -138,7 +138,7 @@ def _hosts_html(fact_log: FactLog, account: causes.Account, group: GroupDefiniti
     assignment = next(
         step.fact
         for step in account.steps
-        if step.fact.kind == "GROUP_ASSIGNED" and step.fact.number("generation") == account.generation
+        if step.fact.kind == "GROUP_ASSIGNED" and step.fact.number("fencing_token") == account.fencing_token
     )
     scene = fact_log.after(fact_log.number(assignment) - 1)
     groups, used_mb = Counter[str](), Counter[str]()

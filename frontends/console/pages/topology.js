@@ -232,7 +232,7 @@ export default {
       const disk = lun.kind === "volume" ? `${lun.use} (LUN ${group.lun})` : `LUN ${group.lun}`;
       const steps = [name, group.owner, this.now.groups[group.owner]?.owner, "SAN array", disk].filter(Boolean);
       const reserved = lun.kind === "volume" ? "shared by all registered nodes" : lun.holder ? `reserved by ${lun.holder}` : "not reserved";
-      return `${steps.join(" → ")}, ${reserved}; fencing token ${group.generation}`;
+      return `${steps.join(" → ")}, ${reserved}; fencing token ${group.fencing_token}`;
     },
   },
   methods: {

@@ -32,14 +32,14 @@ class DownPhase(Enum):
 class State(NamedTuple):
     """The state of an object. `tone` is good, wait, bad, move or plain.
 
-    For a VM or role, `phase` is None while it serves, `host` is its owner and `generation` is its fencing token.
+    For a VM or role, `phase` is None while it serves, `host` is its owner and `fencing_token` is its fencing token.
     """
 
     label: str
     tone: str
     phase: DownPhase | None = None
     host: str = ""
-    generation: int = 0
+    fencing_token: int = 0
 
 
 class Bar(NamedTuple):

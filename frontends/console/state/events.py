@@ -24,7 +24,7 @@ from orchestrator.observe.records import RecordedFact, with_node_names
 MAX_EVENTS: Final = 5_000
 SAME_EVENT_US: Final = 5_000_000
 """Different nodes that report the same change within this time report one event."""
-_IDENTITY: Final = ("peer", "group", "resource", "volume", "lun", "route", "path", "network", "generation", "owner")
+_IDENTITY: Final = ("peer", "group", "resource", "volume", "lun", "route", "path", "network", "fencing_token", "owner")
 """The attributes that distinguish events of the same kind."""
 _HEADLINES: Final = {
     "NODE_DOWN": "{peer} was removed from membership",

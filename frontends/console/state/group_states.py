@@ -26,7 +26,7 @@ class _Group:
 
     definition: GroupDefinition
     host: str = ""
-    generation: int = 0
+    fencing_token: int = 0
     phase: DownPhase | None = DownPhase.OFFLINE
     before_freeze: tuple[DownPhase | None] | None = None
     target: str = ""
@@ -46,7 +46,7 @@ class GroupStates:
         self._isolated: set[str] = set()
         for name, view in scene["groups"].items():
             group = self._groups[name]
-            group.host, group.generation = view["owner"], view["generation"]
+            group.host, group.fencing_token = view["owner"], view["fencing_token"]
             group.phase = None if view["state"] in ("Online", "Unmonitored") else DownPhase.OFFLINE
 
     def state(self, name: str, scene: Scene) -> State:
@@ -55,13 +55,13 @@ class GroupStates:
         phase = group.phase or self._stall(group, scene)
         if phase is not None:
             label = f"{phase.label} on {group.host}" if phase in _STARTING else phase.label
-            return State(label, phase.tone, phase, group.host, group.generation)
+            return State(label, phase.tone, phase, group.host, group.fencing_token)
         label, tone = f"on {group.host}", "good"
         if group.host in self._isolated:
             label, tone = f"Unmonitored on {group.host}", "wait"
         elif group.target:
             label, tone = f"migrating to {group.target}", "move"
-        return State(label, tone, None, group.host, group.generation)
+        return State(label, tone, None, group.host, group.fencing_token)
 
     def _stall(self, group: _Group, scene: Scene) -> DownPhase | None:
         """Return why a running group cannot serve, or None."""
@@ -87,10 +87,10 @@ class GroupStates:
             host = self._apply_to_host(fact)
             return self.on_host(host) if host else ()
         if fact.kind in ("GROUP_ASSIGNED", "GROUP_MOVED_OFFLINE"):
-            group.host, group.generation = self._name(fact.number("owner")), fact.number("generation")
+            group.host, group.fencing_token = self._name(fact.number("owner")), fact.number("fencing_token")
             group.target, group.critical, group.out_of_space, group.before_freeze = "", False, False, None
             group.phase = DownPhase.RESERVATION if fact.kind == "GROUP_ASSIGNED" else group.phase
-        elif fact.number("generation") in (0, group.generation):
+        elif fact.number("fencing_token") in (0, group.fencing_token):
             group.phase = self._next_phase(group, fact)
         return (group.definition.name,)
 

@@ -89,7 +89,7 @@ class _FactWriter:
         self._ids = numbers_of(incident)
         for case in incident.cases:
             self._ids.setdefault(case.here, max(self._ids.values(), default=0) + 1)
-        self._generations: dict[str, int] = {}
+        self._fencing_tokens: dict[str, int] = {}
         self._stopped: set[int] = set()
         self._lost = {node for cause in incident.causes for node in cause.lost}
         self._facts: list[tuple[RecordedFact, int]] = []
@@ -118,7 +118,7 @@ class _FactWriter:
             id="logs",
             nodes=tuple(NodeDefinition(number, name) for number, name in nodes),
             groups=tuple(
-                GroupDefinition(name, LunId(lun)) for lun, name in enumerate(sorted(self._generations), FIRST_LUN)
+                GroupDefinition(name, LunId(lun)) for lun, name in enumerate(sorted(self._fencing_tokens), FIRST_LUN)
             ),
             witness_lun=LunId(FIRST_LUN - 1) if kind == "disk" else None,
             file_witness=FileWitnessKind.FILE_SHARE if kind == "file-share" else None,
@@ -191,7 +191,7 @@ class _FactWriter:
             about = {"peer": str(peer)} if peer else {}
             if event.about["group"]:
                 about["group"] = event.about["group"]
-                about["generation"] = str(self._generations.setdefault(about["group"], 0))
+                about["fencing_token"] = str(self._fencing_tokens.setdefault(about["group"], 0))
             self._add(event, here, kind, text, source, **about)
 
     def _is_minority(self, case: Case, view: Event) -> bool:
@@ -201,8 +201,8 @@ class _FactWriter:
 
     def _assign(self, event: Event, here: int, group: str, owner: str, text: str, source: int) -> None:
         """Add facts that assign the group to `owner` and mark it online. A move is logged only when it completes."""
-        generation = self._generations[group] = self._generations.get(group, 0) + 1
-        about = {"group": group, "generation": str(generation)}
+        fencing_token = self._fencing_tokens[group] = self._fencing_tokens.get(group, 0) + 1
+        about = {"group": group, "fencing_token": str(fencing_token)}
         self._add(event, here, FactKind.GROUP_ASSIGNED.name, text, source, owner=owner, **about)
         self._add(event, here, FactKind.GROUP_REPORTED.name, text, source, state="ONLINE", **about)
 

@@ -163,7 +163,9 @@ def describe(kind: str, name: str, scene: Scene) -> str:
             group = scene["groups"][name]
             where = f" on {group['owner']}" if group["owner"] else ""
             moving = f"; it is moving to {group['to']}" if group["to"] else ""
-            return f"{name} is {group_state(group, scene).lower()}{where}, fencing token {group['generation']}{moving}."
+            return (
+                f"{name} is {group_state(group, scene).lower()}{where}, fencing token {group['fencing_token']}{moving}."
+            )
         case "lun":
             lun = scene["luns"][name]
             reservation = f"reserved by {lun['holder']}" if lun["holder"] else "not reserved"

@@ -10,7 +10,7 @@ from dataclasses import replace
 from functools import lru_cache
 
 from model.cluster.definition import ClusterDefinition, VolumeDefinition, WitnessResource, initial_store_id
-from model.cluster.force_epochs import first_generation
+from model.cluster.force_epochs import first_fencing_token
 from model.cluster.layout import Layout
 from model.cluster.policy import AffinityRule, Priority
 from model.cluster.properties import CHANGEABLE, Changes
@@ -18,7 +18,7 @@ from model.cluster.vocabulary import (
     NO_NODE,
     DrainStatus,
     Failback,
-    Generation,
+    FencingToken,
     GroupState,
     Incarnation,
     NodeId,
@@ -189,7 +189,7 @@ class Database:
             starts = group.policy.priority is not Priority.NO_AUTO_START
             groups.append(
                 Group(
-                    group, owner, Generation(0), GroupState.OFFLINE, starts, NO_NODE, True, False, "created", reason,
+                    group, owner, FencingToken(0), GroupState.OFFLINE, starts, NO_NODE, True, False, "created", reason,
                     resources=fresh(group),
                 )
             )  # fmt: skip
@@ -392,7 +392,7 @@ class Database:
         self.epoch = command.epoch
         self.forced = True
         self.disks.quorum_forced()
-        minimum = first_generation(command.epoch)
+        minimum = first_fencing_token(command.epoch)
         self._set_layout(max(self.layout.version, minimum))
         for group in tuple(self.groups.values()):
             self.put(group.outranking(minimum))
@@ -529,7 +529,7 @@ class Database:
         cause, rule = "an operator restored a checkpoint", "the VM restarts on its owner"
         self.put(group.wanted(True))
         if group.runs:
-            self._change_group(AssignGroup(group.name, group.generation, group.owner, cause, (), rule, 0, 0))
+            self._change_group(AssignGroup(group.name, group.fencing_token, group.owner, cause, (), rule, 0, 0))
         return True
 
     def _apply_resource_request(self, command: SetResource | FailNow) -> bool:
@@ -548,7 +548,7 @@ class Database:
     def retire_volume_key(self, group: Group) -> None:
         """Give the owner of a VM on a shared volume a new key, so that the VM's previous instance cannot write."""
         move = self.disks.moving(group.name)
-        if (group.definition.extent is not None or (move is not None and move.target.extent)) and group.generation:
+        if (group.definition.extent is not None or (move is not None and move.target.extent)) and group.fencing_token:
             self.retire_key(group.owner)
 
     def retire_key(self, node: NodeId) -> None:
@@ -558,7 +558,7 @@ class Database:
 
     def _change_offline_group(self, command: MoveOffline | FailPlacement) -> bool:
         group = self.groups.get(command.group)
-        if group is None or group.runs or group.generation != command.seen:
+        if group is None or group.runs or group.fencing_token != command.seen:
             return False
         if isinstance(command, FailPlacement):
             if group.state is not GroupState.OFFLINE or not group.desired or group.cannot_start:
@@ -584,7 +584,7 @@ class Database:
                     return False
             case AssignGroup():
                 member = self.members.get(command.owner)
-                if group.generation != command.seen or member is None or not member.up:
+                if group.fencing_token != command.seen or member is None or not member.up:
                     return False
                 if command.resumes and not self._completes_migration(group, command):
                     return False
@@ -597,16 +597,16 @@ class Database:
                 self._last_move += 1
                 changed = group.begun(command, self._last_move)
             case Preempt():
-                if group.generation != command.seen or not group.runs or group.preempted:
+                if group.fencing_token != command.seen or not group.runs or group.preempted:
                     return False
                 changed = replace(group, preempted=True, cause=command.cause)
             case CancelMove():
-                if group.generation != command.seen or group.moves != command.move or not group.migrates:
+                if group.fencing_token != command.seen or group.moves != command.move or not group.migrates:
                     return False
                 changed = group.cancelled(command)
             case ReportGroup():
                 # Ignore late reports about a group instance that has already ended.
-                if group.generation != command.seen or not group.runs or not group.is_new_report(command):
+                if group.fencing_token != command.seen or not group.runs or not group.is_new_report(command):
                     return False
                 changed = group.reported(command)
                 if changed.state is GroupState.ONLINE:

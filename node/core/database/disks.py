@@ -14,8 +14,8 @@ from itertools import pairwise
 from typing import Final
 
 from model.cluster.definition import Extent, GroupDefinition
-from model.cluster.force_epochs import first_generation
-from model.cluster.vocabulary import MAX_LUNS, NO_NODE, Generation, GroupState, LunId
+from model.cluster.force_epochs import first_fencing_token
+from model.cluster.vocabulary import MAX_LUNS, NO_NODE, FencingToken, GroupState, LunId
 from model.storage.location import Location, StorageMoveState
 from node.core.interface.disk_commands import (
     AddGroup,
@@ -31,7 +31,7 @@ from node.core.interface.disk_commands import (
 from .records import DisksImage, Group, StorageMove, Volume
 from .tables import Tables
 
-NO_TOKEN: Final = Generation(0)
+NO_TOKEN: Final = FencingToken(0)
 _BLOCK_ZERO: Final = Extent(0, 1)
 """No VM uses the first block of a volume. As a released extent, it marks a LUN that was a volume."""
 
@@ -59,7 +59,7 @@ class Disks:
 
     # Queries
 
-    def created(self, name: str) -> Generation:
+    def created(self, name: str) -> FencingToken:
         """Return the token with which a VM was created, or 0 if it comes from the lab file."""
         return self._created.get(name, NO_TOKEN)
 
@@ -71,9 +71,9 @@ class Disks:
     def moving_offline(self) -> list[Group]:
         """Return the VMs that are off and whose owners must run a storage migration, or find out how one ended."""
         moves = ((self._database.groups[name], move) for name, move in self.moves.items() if move.state.active)
-        return [group for group, move in moves if group.generation == move.offline]
+        return [group for group, move in moves if group.fencing_token == move.offline]
 
-    def last_token(self, name: str) -> Generation:
+    def last_token(self, name: str) -> FencingToken:
         """Return the token of a VM's latest storage migration, or 0. The VM's next fencing token must exceed it."""
         return self.moves[name].token if name in self.moves else NO_TOKEN
 
@@ -160,7 +160,7 @@ class Disks:
             case DropGroup():
                 return command.created == self.created(group.name) and self._drop_group(group)
             case BeginStorageMove():
-                return command.seen == group.generation and self._begin(group, command.target)
+                return command.seen == group.fencing_token and self._begin(group, command.target)
             case CancelStorageMove():
                 move = self.moving(group.name)
                 if move is None or move.token != command.token:
@@ -180,8 +180,8 @@ class Disks:
         if name in self.unverified:
             self.unverified = tuple(each for each in self.unverified if each != name)
 
-    def _next_token(self, above: Generation = NO_TOKEN) -> Generation:
-        self._retired = Generation(1 + max(self._retired, above, first_generation(self._database.epoch)))
+    def _next_token(self, above: FencingToken = NO_TOKEN) -> FencingToken:
+        self._retired = FencingToken(1 + max(self._retired, above, first_fencing_token(self._database.epoch)))
         return self._retired
 
     def _take(self, location: Location) -> None:
@@ -189,7 +189,7 @@ class Disks:
 
     def _release(self, location: Location, group: Group) -> None:
         """Free a location. On a volume, the group's owner gets a new key, so that its delayed writes are rejected."""
-        self._retired = max(self._retired, group.generation)
+        self._retired = max(self._retired, group.fencing_token)
         if location.extent is None:
             self.available = tuple(sorted({*self.available, location.lun}))
         else:
@@ -255,18 +255,18 @@ class Disks:
         if target.lun == group.definition.lun or not self._is_free(target):
             return False
         offline = self._offline_instance(group) if group.is_off else NO_TOKEN
-        generation = offline or group.generation
-        self.moves[group.name] = StorageMove(self._next_token(generation), generation, target, offline=offline)
+        fencing_token = offline or group.fencing_token
+        self.moves[group.name] = StorageMove(self._next_token(fencing_token), fencing_token, target, offline=offline)
         self._take(target)
         self._database.layout_changed()
         return True
 
-    def _offline_instance(self, group: Group) -> Generation:
+    def _offline_instance(self, group: Group) -> FencingToken:
         """Give a VM that is off its next fencing token, with which its owner fences the disk. Return the token."""
-        generation = Generation(1 + max(group.generation, self.last_token(group.name)))
+        fencing_token = FencingToken(1 + max(group.fencing_token, self.last_token(group.name)))
         self._database.retire_volume_key(group)
-        self._database.put(replace(group, generation=generation))
-        return generation
+        self._database.put(replace(group, fencing_token=fencing_token))
+        return fencing_token
 
     def settle_offline(self, name: str) -> None:
         """If a VM is off and its storage migration is open, order its owner to stop the migration and end it."""
@@ -287,7 +287,7 @@ class Disks:
     def is_new(self, report: EndStorageMove) -> bool:
         """Return True if a report comes from the VM's current instance and the database does not reflect it yet."""
         group, move = self._database.groups.get(report.group), self.moving(report.group)
-        if group is None or group.generation != report.seen or report.outcome.active:
+        if group is None or group.fencing_token != report.seen or report.outcome.active:
             return False
         return group.runs if report.stopped else move is not None and move.token == report.token
 

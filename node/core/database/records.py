@@ -18,7 +18,7 @@ from model.cluster.vocabulary import (
     NO_NODE,
     DrainStatus,
     Failback,
-    Generation,
+    FencingToken,
     GroupState,
     Incarnation,
     LunId,
@@ -45,7 +45,7 @@ from node.core.interface.commands import (
     SetResource,
 )
 
-NEVER_ADMITTED = Generation(0)
+NEVER_ADMITTED = FencingToken(0)
 NO_MEMORY = "insufficient resources"
 """The `cause` of an offline group for which no node has enough memory."""
 MISSING_DEVICE = "missing device"
@@ -82,7 +82,7 @@ class Member:
     isolated: bool = False
     quarantined: bool = False
     losses: int = 0
-    admission: Generation = NEVER_ADMITTED
+    admission: FencingToken = NEVER_ADMITTED
     outside: bool = False
     recalls: bool = False
 
@@ -106,7 +106,7 @@ class Member:
 
     def admitted(self) -> Member:
         """Return a copy with a new shared-volume key."""
-        return replace(self, admission=Generation(self.admission + 1))
+        return replace(self, admission=FencingToken(self.admission + 1))
 
     def after(self, command: NodeIsolated | NodeReturned | QuarantineNode | ReleaseNode | ForgetLosses) -> Member:
         """Return the member after an isolation or quarantine command, unchanged if its precondition fails."""
@@ -153,7 +153,7 @@ class Group:
     """A clustered role.
 
     Attributes:
-        generation: The fencing token, which increases with every assignment.
+        fencing_token: The fencing token, which increases with every assignment.
         waiting: The cluster has just formed, and the group is waiting for its last owner.
         served: The group has been online at least once.
         home: The node from which the group was drained.
@@ -168,7 +168,7 @@ class Group:
 
     definition: GroupDefinition
     owner: NodeId
-    generation: Generation
+    fencing_token: FencingToken
     state: GroupState
     desired: bool
     moving_to: NodeId
@@ -244,19 +244,19 @@ class Group:
 
     def assigned(self, by: AssignGroup) -> Group:
         """Return a copy that has the next fencing token and is pending on the assigned owner (possibly the same)."""
-        generation = Generation(self.generation + 1)
+        fencing_token = FencingToken(self.fencing_token + 1)
         home = self.home if by.owner in (self.moving_to, self.owner) else NO_NODE
         restored = self.arrives and self.move_kind is MoveKind.QUICK and by.owner == self.moving_to
         ended = self._ended(MigrationState.NO_MIGRATION if by.resumes else MigrationState.FAILURE)
         return Group(
-            self.definition, by.owner, generation, GroupState.PENDING, self.desired, NO_NODE, False, self.served,
+            self.definition, by.owner, fencing_token, GroupState.PENDING, self.desired, NO_NODE, False, self.served,
             by.cause, by.rule, home, by.restarts, by.failovers, False, self.move_kind, self.moves, ended, by.resumes,
             by.holder, self._offline(), booted_on=self.booted_on if by.resumes or restored else by.owner,
         )  # fmt: skip
 
     def may_begin(self, move: BeginMove) -> bool:
         """Return True if the group is running with the expected fencing token and can move to the target."""
-        if self.generation != move.seen or not self.runs or move.target == self.owner:
+        if self.fencing_token != move.seen or not self.runs or move.target == self.owner:
             return False
         return move.kind is not MoveKind.LIVE or self.state is GroupState.ONLINE
 
@@ -279,7 +279,7 @@ class Group:
         resources = tuple(replace(each, state=states.get(each.name, each.state)) for each in self.resources)
         served = self.served or state is GroupState.ONLINE
         return Group(
-            self.definition, self.owner, self.generation, state, self.desired, self.moving_to, self.waiting, served,
+            self.definition, self.owner, self.fencing_token, state, self.desired, self.moving_to, self.waiting, served,
             cause, reason, self.home, self.restarts, self.failovers, self.preempted, self.move_kind, self.moves,
             self._ended(MigrationState.FAILURE), self.resumes, self.holder, resources, max(self.revision, by.revision),
             booted_on=self.booted_on,
@@ -312,15 +312,15 @@ class Group:
             ahead.extend(further)
         return found
 
-    def outranking(self, minimum: Generation) -> Group:
+    def outranking(self, minimum: FencingToken) -> Group:
         """Return a copy whose fencing token is at least `minimum`, a value that no other partition can reach."""
-        return replace(self, generation=max(self.generation, minimum))
+        return replace(self, fencing_token=max(self.fencing_token, minimum))
 
     def taken_offline(self, cause: str, reason: str, *, waiting: bool) -> Group:
         """Return an offline copy after the owner is lost. A No Auto Start group stays offline until started."""
         desired = self.desired and self.definition.policy.priority is not Priority.NO_AUTO_START
         return Group(
-            self.definition, self.owner, self.generation, GroupState.OFFLINE, desired, NO_NODE, waiting,
+            self.definition, self.owner, self.fencing_token, GroupState.OFFLINE, desired, NO_NODE, waiting,
             self.served, cause, reason, self.home, self.restarts, self.failovers, self.preempted, self.move_kind,
             self.moves,
             self._ended(MigrationState.FAILURE), resources=self._offline(), revision=self.revision,
@@ -332,7 +332,7 @@ class Group:
         cause = "" if self.cannot_start and not online else self.cause
         restarts, failovers = (0, 0) if online else (self.restarts, self.failovers)
         return Group(
-            self.definition, self.owner, self.generation, state, online, self.moving_to, self.waiting, self.served,
+            self.definition, self.owner, self.fencing_token, state, online, self.moving_to, self.waiting, self.served,
             cause, self.reason, self.home, restarts, failovers, self.preempted, self.move_kind, self.moves,
             self.migration, self.resumes, self.holder, self._retried() if online else self.resources, self.revision,
             booted_on=self.booted_on,
@@ -376,16 +376,16 @@ class StorageMove:
 
     Attributes:
         token: The fencing token for the target.
-        generation: The fencing token of the instance that runs the migration.
+        fencing_token: The fencing token of the instance that runs the migration.
         offline: The fencing token of the latest instance that only fences the disk, because the VM is off; or 0.
     """
 
-    token: Generation
-    generation: Generation
+    token: FencingToken
+    fencing_token: FencingToken
     target: Location
     state: StorageMoveState = StorageMoveState.RUNNING
     reason: str = ""
-    offline: Generation = NEVER_ADMITTED
+    offline: FencingToken = NEVER_ADMITTED
 
 
 @dataclass(frozen=True, slots=True)
@@ -401,10 +401,10 @@ class DisksImage:
         unverified: The VMs that have not been online since quorum was forced.
     """
 
-    retired: Generation = NEVER_ADMITTED
+    retired: FencingToken = NEVER_ADMITTED
     released: tuple[Location, ...] = ()
     available: tuple[LunId, ...] = ()
-    created: tuple[tuple[str, Generation], ...] = ()
+    created: tuple[tuple[str, FencingToken], ...] = ()
     moves: tuple[tuple[str, StorageMove], ...] = ()
     unverified: tuple[str, ...] = ()
 

@@ -131,9 +131,9 @@ def note(out: Outbox, database: Database, command: Command) -> None:
             for group in database.owned_by(node):
                 if group.definition.policy.priority is Priority.NO_AUTO_START and group.reason == reason:
                     text = f"{reason}; its priority is No Auto Start, so an operator must bring it online"
-                    fact(FactKind.GROUP_NOT_STARTED, text, group=group.name, generation=group.generation)
+                    fact(FactKind.GROUP_NOT_STARTED, text, group=group.name, fencing_token=group.fencing_token)
         case MoveOffline(name, seen, target, cause):
-            fact(FactKind.GROUP_MOVED_OFFLINE, cause, group=name, generation=seen, owner=target)
+            fact(FactKind.GROUP_MOVED_OFFLINE, cause, group=name, fencing_token=seen, owner=target)
         case QuarantineNode(node, seen, reason):
             fact(FactKind.NODE_QUARANTINED, reason, peer=node, losses=seen)
         case ReleaseNode(node, reason):
@@ -154,7 +154,7 @@ def note_storage(out: Outbox, database: Database, command: Command) -> None:
             group, text = database.groups[name], f"the VM starts from {chosen.name!r}; its later writes are discarded"
             out.fact(FactKind.CHECKPOINT_RESTORED, text, group=name, checkpoint=chosen.name, records=chosen.records)
             if group.runs:
-                about: dict[str, Value] = {"group": name, "owner": group.owner, "generation": group.generation}
+                about: dict[str, Value] = {"group": name, "owner": group.owner, "fencing_token": group.fencing_token}
                 out.fact(
                     FactKind.GROUP_ASSIGNED, f"{group.cause}; {group.reason}", **about, candidates=str(group.owner)
                 )
@@ -303,29 +303,29 @@ class Replica:
                 nodes = ",".join(str(voter.node) for voter in configuration.voters)
                 fact(FactKind.VOTES_CHANGED, reason, nodes=nodes, witness=int(configuration.witness))
             case AssignGroup(group, seen, owner, cause, candidates, rule, _, _, resumes):
-                able, generation = ",".join(map(str, candidates)), self.database.groups[group].generation
-                about = {"group": group, "owner": owner, "generation": generation, "candidates": able}
-                if generation != seen + 1 or seen == self.database.disks.created(group) != 0:
-                    about["previous"] = seen if generation != seen + 1 else 0
+                able, fencing_token = ",".join(map(str, candidates)), self.database.groups[group].fencing_token
+                about = {"group": group, "owner": owner, "fencing_token": fencing_token, "candidates": able}
+                if fencing_token != seen + 1 or seen == self.database.disks.created(group) != 0:
+                    about["previous"] = seen if fencing_token != seen + 1 else 0
                 if resumes:
                     about["resumes"] = resumes
                 fact(FactKind.GROUP_ASSIGNED, f"{cause}; {rule}", **about)
             case AssignVolume(volume, _, owner, reason):
                 fact(FactKind.VOLUME_ASSIGNED, reason, volume=volume, owner=owner)
             case Preempt(group, seen, cause):
-                fact(FactKind.GROUP_PREEMPTED, cause, group=group, generation=seen)
+                fact(FactKind.GROUP_PREEMPTED, cause, group=group, fencing_token=seen)
             case BeginMove(group, seen, target, cause, _, move_kind):
-                about = {"group": group, "generation": seen, "target": target, "type": move_kind.name.lower()}
+                about = {"group": group, "fencing_token": seen, "target": target, "type": move_kind.name.lower()}
                 fact(FactKind.GROUP_MOVING, cause, **about)
             case MoveTogether(moves):
                 for move in moves:
                     self._note(term, move)
             case CancelMove(group, seen, _, outcome, reason):
-                fact(FactKind.MIGRATION_ENDED, reason, group=group, generation=seen, outcome=outcome.name)
+                fact(FactKind.MIGRATION_ENDED, reason, group=group, fencing_token=seen, outcome=outcome.name)
             case ReportGroup(group, seen, group_state, _, reason, revision):
                 if revision and group_state not in (GroupState.OFFLINE, GroupState.FAILED) and not reason:
                     return  # only resource states changed, and the owner has recorded those
-                fact(FactKind.GROUP_REPORTED, reason, group=group, generation=seen, state=group_state.name)
+                fact(FactKind.GROUP_REPORTED, reason, group=group, fencing_token=seen, state=group_state.name)
             case EndDrain(node, status, reason):
                 kind = FactKind.DRAIN_FAILED if status is DrainStatus.FAILED else FactKind.DRAIN_COMPLETED
                 fact(kind, reason, peer=node)

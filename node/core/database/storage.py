@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from model.cluster.vocabulary import Generation, LunId
+from model.cluster.vocabulary import FencingToken, LunId
 from model.storage.checkpoints import MAX_CHECKPOINTS, DiskHistory, Revert
 from model.storage.space import Space, volume_space
 from node.core.interface.storage_commands import (
@@ -72,7 +72,7 @@ class Storage:
             case DropCheckpoints(_, names):
                 after = replace(before, checkpoints=tuple(c for c in before.checkpoints if c.name not in names))
             case ReportDisk(_, seen, records):
-                if seen == group.generation:
+                if seen == group.fencing_token:
                     after = replace(before, records=records)
         if after != before:
             self.histories[group.name] = after
@@ -84,7 +84,7 @@ class Storage:
         if checkpoint not in before.checkpoints or before.newer_than(checkpoint) != command.discarded:
             return False
         kept = tuple(each for each in before.checkpoints if each not in command.discarded)
-        order = Revert(checkpoint, Generation(group.generation + 1))
+        order = Revert(checkpoint, FencingToken(group.fencing_token + 1))
         self.histories[group.name] = DiskHistory(kept, order, checkpoint.records)
         return True
 

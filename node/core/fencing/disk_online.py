@@ -1,6 +1,6 @@
 """Bring a group's dedicated disk online and fence its previous owners with a persistent reservation.
 
-Theory of operation. Each assignment of a group has a fencing token (`generation`) that only increases. A reservation
+Theory of operation. Each assignment of a group has a fencing token that only increases. A reservation
 key encodes the token and the node, so the keys on a LUN show which owner is the newest. The steps are:
 
 1. The caller powers off any earlier instances of the VM on this node.
@@ -21,7 +21,7 @@ import shlex
 from collections.abc import Callable
 from enum import Enum
 
-from model.cluster.vocabulary import Generation, Instant, LunId, PathName, ReservationKey
+from model.cluster.vocabulary import FencingToken, Instant, LunId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.scsi import FullStatus, Nexus, Status
 from node.core.interface.outbox import Outbox
@@ -31,7 +31,7 @@ from .reservation import KeyState, is_absent, preempt, proof, read_keys, registe
 
 ROUNDS = 12  # each lost race means that another initiator made progress; more losses in a row count as a fault
 PAUSE_US = 50_000
-SPARE = Generation(0)
+SPARE = FencingToken(0)
 """The fencing token of a placeholder key, which holds a cleared disk for its next owner (`clear_reservation`)."""
 
 
@@ -117,7 +117,7 @@ def bring_online(
             status, caveat = yield from proof(registered[0], lun)
             if status is not None and _alone(status, initiator, registered, mine):
                 reason = f"this node holds the reservation and is the only registrant{caveat}"
-                out.fact(FactKind.DISK_ONLINE, reason, group=group, lun=lun, generation=key.generation)
+                out.fact(FactKind.DISK_ONLINE, reason, group=group, lun=lun, fencing_token=key.fencing_token)
                 return DiskOutcome.ONLINE, registered
             if status is not None and _stray_path(status, initiator, registered, mine):
                 yield from preempt(registered[0], lun, mine, mine)  # removes our key from unresponsive paths
@@ -160,7 +160,7 @@ def check_reservation(
         return state
     for other in sorted(set(state.keys)):
         parts, through = ReservationKey.decode(other), usable()
-        if parts is None or parts.generation >= key.generation or not through:
+        if parts is None or parts.fencing_token >= key.fencing_token or not through:
             continue
         if (yield from preempt(through[0], lun, mine, other)) is Status.GOOD:
             _preempted(out, group, lun, other)
@@ -176,7 +176,9 @@ def _refusal(state: KeyState, key: ReservationKey) -> DiskOutcome | None:
         parts = ReservationKey.decode(other)
         if parts is None:
             return DiskOutcome.FOREIGN
-        if parts.generation > key.generation or (parts.generation == key.generation and parts.node != key.node):
+        if parts.fencing_token > key.fencing_token or (
+            parts.fencing_token == key.fencing_token and parts.node != key.node
+        ):
             return DiskOutcome.SUPERSEDED
     return None
 
@@ -202,10 +204,14 @@ def _take(out: Outbox, path: PathName, group: str, lun: LunId, mine: int, state:
 def _preempted(out: Outbox, group: str, lun: LunId, victim: int) -> None:
     parts = ReservationKey.decode(victim)
     assert parts is not None, "foreign keys were rejected earlier"
-    reason = f"{out.name(parts.node)} held the obsolete fencing token {parts.generation}; its writes are now rejected"
-    if parts.generation == SPARE:
+    reason = (
+        f"{out.name(parts.node)} held the obsolete fencing token {parts.fencing_token}; its writes are now rejected"
+    )
+    if parts.fencing_token == SPARE:
         reason = f"{out.name(parts.node)} had cleared the reservation and reserved the disk for the next owner"
-    out.fact(FactKind.DISK_PREEMPTED, reason, group=group, lun=lun, victim=parts.node, generation=parts.generation)
+    out.fact(
+        FactKind.DISK_PREEMPTED, reason, group=group, lun=lun, victim=parts.node, fencing_token=parts.fencing_token
+    )
 
 
 def _alone(status: FullStatus, initiator: str, registered: tuple[PathName, ...], mine: int) -> bool:

@@ -23,7 +23,7 @@ from enum import Enum
 from typing import Final
 
 from model.cluster.definition import Extent
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, LunId, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, LunId, NodeId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.journal import digest, is_blank
 from model.storage.scsi import CompareAndWrite, FullStatus, Nexus, Read, Status
@@ -46,7 +46,7 @@ from .reservation import (
 )
 
 MAGIC: Final = b"HVCCLAIM"
-_BODY: Final = struct.Struct(">8s8sIH482s")  # magic, vm, generation, node, zeros
+_BODY: Final = struct.Struct(">8s8sIH482s")  # magic, vm, fencing_token, node, zeros
 _MARK_BYTES: Final = BLOCK_BYTES - _BODY.size
 
 assert _MARK_BYTES == 8
@@ -57,12 +57,12 @@ class Claim:
     """The owner of an extent. `vm` is the digest of the VM's name."""
 
     vm: bytes
-    generation: Generation
+    fencing_token: FencingToken
     node: NodeId
 
     def encode(self) -> bytes:
         """Return the claim as one block."""
-        body = _BODY.pack(MAGIC, self.vm, self.generation, self.node, b"")
+        body = _BODY.pack(MAGIC, self.vm, self.fencing_token, self.node, b"")
         return body + hashlib.blake2b(body, digest_size=_MARK_BYTES).digest()
 
     @staticmethod
@@ -72,13 +72,13 @@ class Claim:
             return None
         if hashlib.blake2b(block[: _BODY.size], digest_size=_MARK_BYTES).digest() != block[_BODY.size :]:
             return None
-        _, vm, generation, node, _ = _BODY.unpack_from(block)
-        return Claim(vm, Generation(generation), NodeId(node))
+        _, vm, fencing_token, node, _ = _BODY.unpack_from(block)
+        return Claim(vm, FencingToken(fencing_token), NodeId(node))
 
 
-def claim_for(vm: str, generation: Generation, node: NodeId) -> Claim:
+def claim_for(vm: str, fencing_token: FencingToken, node: NodeId) -> Claim:
     """Return the claim for one instance of a VM."""
-    return Claim(digest(vm), generation, node)
+    return Claim(digest(vm), fencing_token, node)
 
 
 def stake(path: PathName, lun: LunId, lba: int, claim: Claim, reused: bool = False) -> Steps[str | None]:
@@ -96,7 +96,7 @@ def stake(path: PathName, lun: LunId, lba: int, claim: Claim, reused: bool = Fal
         return "foreign"
     if before is not None and before.vm != claim.vm and not reused:
         return "foreign"
-    if before is not None and before.generation >= claim.generation:
+    if before is not None and before.fencing_token >= claim.fencing_token:
         return "newer"
     (answer,) = yield from send_scsi(path, lun, CompareAndWrite(lba, answer.payload, claim.encode()))
     return "ours" if answer.status is Status.GOOD else None
@@ -133,12 +133,12 @@ def classify_key(database: Database, me: NodeId, key: int) -> KeyKind:
     if member is None:
         return KeyKind.STALE
     if parts.node == me:
-        return KeyKind.MINE if member.up and parts.generation == member.admission else KeyKind.STALE
-    if parts.generation > member.admission:
+        return KeyKind.MINE if member.up and parts.fencing_token == member.admission else KeyKind.STALE
+    if parts.fencing_token > member.admission:
         return KeyKind.MEMBER
     if not member.up:
         return KeyKind.STALE
-    return KeyKind.MEMBER if parts.generation == member.admission else KeyKind.LATE
+    return KeyKind.MEMBER if parts.fencing_token == member.admission else KeyKind.LATE
 
 
 REFUSED_PAUSE_US: Final = 500_000
@@ -311,8 +311,8 @@ def bring_extent_online(
             verified = _verified(status, initiator, current_key(), classify)
             if verified:
                 reason = f"the VM's extent is claimed, and only cluster members are registered on the volume{caveat}"
-                generation = wanted.key.generation
-                out.fact(FactKind.DISK_ONLINE, reason, group=wanted.group, lun=wanted.lun, generation=generation)
+                fencing_token = wanted.key.fencing_token
+                out.fact(FactKind.DISK_ONLINE, reason, group=wanted.group, lun=wanted.lun, fencing_token=fencing_token)
                 return DiskOutcome.ONLINE, verified
     return DiskOutcome.CONTENDED, ()
 
@@ -343,7 +343,9 @@ def record_preemption(out: Outbox, group: str, lun: LunId, key: int, why: str) -
     parts = ReservationKey.decode(key)
     assert parts is not None, "foreign keys are never removed"
     reason = f"{out.name(parts.node)} can no longer write with this key: {why}"
-    out.fact(FactKind.DISK_PREEMPTED, reason, group=group, lun=lun, victim=parts.node, generation=parts.generation)
+    out.fact(
+        FactKind.DISK_PREEMPTED, reason, group=group, lun=lun, victim=parts.node, fencing_token=parts.fencing_token
+    )
 
 
 def _single_path(path: PathName) -> Callable[[], tuple[PathName, ...]]:

@@ -12,7 +12,7 @@ from collections import deque
 from typing import Final, assert_never
 
 from model.cluster.definition import Extent
-from model.cluster.vocabulary import Generation, Instant, LunId, NodeId, PathName
+from model.cluster.vocabulary import FencingToken, Instant, LunId, NodeId, PathName
 from model.storage.checkpoints import Revert
 from model.storage.damage import Damage, describe_damage, names
 from model.storage.journal import (
@@ -68,7 +68,7 @@ from .ownership import check_footer, check_journal, must_erase
 from .revert import Truncation
 from .state import GuestState
 
-FIRST_GENERATION: Final = Generation(1)
+FIRST_FENCING_TOKEN: Final = FencingToken(1)
 """Only a VM's first instance formats a blank LUN. For later instances, it may mean that the disk was replaced."""
 
 
@@ -93,7 +93,7 @@ class Guest:
         self,
         vm: str,
         lun: LunId,
-        generation: Generation,
+        fencing_token: FencingToken,
         node: NodeId,
         boot_delay_us: int,
         disk_timeout_us: int,
@@ -109,7 +109,7 @@ class Guest:
         """Create a guest that is powered off.
 
         `paths`: the paths that are currently up.
-        `format_blank`: whether to format a blank LUN; by default only in FIRST_GENERATION.
+        `format_blank`: whether to format a blank LUN; by default only in FIRST_FENCING_TOKEN.
         `freeze_us`: how long to stay Paused-Critical after a disk timeout before powering off.
         `image`: memory to resume from. The guest boots instead if the disk does not match it.
         `restore_us`: how long it takes to read a saved state, if there is one.
@@ -120,12 +120,12 @@ class Guest:
         first = extent.disk_first if extent is not None else 0
         self._extent = extent
         self._freeze = Freeze(freeze_us)
-        self._generation = generation
+        self._fencing_token = fencing_token
         self._node = node
         self._boot_delay_us = boot_delay_us
         self._paths = tuple(sorted(paths))
         self._vm = vm
-        self._format_blank = generation == FIRST_GENERATION if format_blank is None else format_blank
+        self._format_blank = fencing_token == FIRST_FENCING_TOKEN if format_blank is None else format_blank
         self._state = GuestState.OFF
         self._disk = Channel("main", lun, disk_timeout_us, first_token=0, token_step=2, first_block=first)
         self._reader = Channel("fetch", lun, disk_timeout_us, first_token=1, token_step=2, first_block=first)
@@ -170,9 +170,9 @@ class Guest:
         return self._state
 
     @property
-    def generation(self) -> Generation:
+    def fencing_token(self) -> FencingToken:
         """The fencing token of this instance."""
-        return self._generation
+        return self._fencing_token
 
     @property
     def serves(self) -> bool:
@@ -395,7 +395,7 @@ class Guest:
                     self._disk.begin(now, Write(self._lun_blocks - 1, footer, fua=True), self._paths, out)
                     return
                 self._state = GuestState.ONLINE
-                out.append(Online(self._generation, self._image is not None, self._restored))
+                out.append(Online(self._fencing_token, self._image is not None, self._restored))
                 self._damaged(now, 0, out)
             case GuestState.OFF | GuestState.DELAYED | GuestState.STOPPED:
                 raise AssertionError(f"no command is outstanding in state {self._state.name}")
@@ -415,7 +415,7 @@ class Guest:
 
     def _footer_read(self, now: Instant, footer: bytes, out: list[GuestEffect]) -> None:
         self._footer = footer
-        if self._format_blank and must_erase(footer, self._identity, self._generation):
+        if self._format_blank and must_erase(footer, self._identity, self._fencing_token):
             self._state, self._erasure = GuestState.ERASING, Erasure(0, self._lun_blocks)
             self._erase(now, None, out)
             return
@@ -462,7 +462,7 @@ class Guest:
                     self._truncation = Truncation(self._revert.checkpoint, tail, capacity(self._lun_blocks))
                     self._disk.begin(now, self._truncation.first(), self._paths, out)
                     return
-                newer = superseded_reason(tail, self._generation, self._node)
+                newer = superseded_reason(tail, self._fencing_token, self._node)
                 if newer is not None and not self._restored_footer:
                     self._stop("fenced", newer, out)
                     return
@@ -516,7 +516,7 @@ class Guest:
             return
         self._state = GuestState.BOOTING
         from_backup = bool(self._restored_footer or (self._truncation and self._truncation.reverted))
-        block, self._next_tail = encode(self._tail, kind, self._generation, self._node, after_restore=from_backup)
+        block, self._next_tail = encode(self._tail, kind, self._fencing_token, self._node, after_restore=from_backup)
         self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
 
     # Appends
@@ -558,7 +558,7 @@ class Guest:
         blocks: list[bytes] = []
         while self._waiting and len(blocks) < MAX_GROUP:
             ticket, payload = self._waiting.popleft()
-            block, tail = encode(tail, RecordKind.DATA, self._generation, self._node, payload)
+            block, tail = encode(tail, RecordKind.DATA, self._fencing_token, self._node, payload)
             blocks.append(block)
             self._flight.append(ticket)
         self._next_tail = tail
@@ -632,7 +632,7 @@ class Guest:
         if self._state is not GuestState.SAVING:
             return
         self._state = GuestState.SEALING
-        block, self._next_tail = encode(self._tail, RecordKind.SAVED, self._generation, self._node)
+        block, self._next_tail = encode(self._tail, RecordKind.SAVED, self._fencing_token, self._node)
         self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
 
     def _stop(self, cause: str, reason: str, out: list[GuestEffect]) -> None:
@@ -668,7 +668,7 @@ class Guest:
             return False
         damage, self._breaks = self._breaks, 0
         block, self._next_tail = encode(
-            self._tail, RecordKind.DAMAGE, self._generation, self._node, names(damage).encode(), damage
+            self._tail, RecordKind.DAMAGE, self._fencing_token, self._node, names(damage).encode(), damage
         )  # fmt: skip
         self._disk.begin(now, Write(lba_of(self._next_tail.sequence), block, fua=True), self._paths, out)
         return True

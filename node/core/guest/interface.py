@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from typing import TypeAlias
 
-from model.cluster.vocabulary import Generation, PathName
+from model.cluster.vocabulary import FencingToken, PathName
 from model.storage.journal import Record
 from model.storage.location import Location
 from model.values import value
@@ -127,7 +127,7 @@ class Online:
     Otherwise it booted.
     """
 
-    generation: Generation
+    fencing_token: FencingToken
     resumed: bool = False
     restored: bool = False
 

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 from typing import Final, TypeAlias
 
-from model.cluster.force_epochs import epoch_of_generation
+from model.cluster.force_epochs import epoch_of_fencing_token
 from model.storage.journal import Tail, is_blank
 from model.storage.location import DiskIdentity, Forwarding, created_by
 from model.storage.vhd import is_restored
@@ -23,10 +23,10 @@ NOT_ERASED: Final = (
 EMPTY: Final = "the VM has run before, but this disk is empty; it may belong to another VM after forced quorum"
 
 
-def must_erase(footer: bytes, disk: DiskIdentity, generation: int) -> bool:
+def must_erase(footer: bytes, disk: DiskIdentity, fencing_token: int) -> bool:
     """Return True if a VM that has never been online must erase an earlier user's data from its location."""
     foreign = disk.created > 0 and created_by(footer) != disk.created
-    return foreign and epoch_of_generation(disk.created) == epoch_of_generation(generation)
+    return foreign and epoch_of_fencing_token(disk.created) == epoch_of_fencing_token(fencing_token)
 
 
 def check_footer(footer: bytes, disk: DiskIdentity, *, new: bool) -> Refusal:
@@ -44,6 +44,6 @@ def check_journal(footer: bytes, tail: Tail, disk: DiskIdentity, *, new: bool) -
     if not tail.sequence and not new:
         return "boot", EMPTY
     origin = disk.unknown_origin(footer)
-    if origin is not None and (tail.generation, tail.sequence) <= (origin.generation, origin.records):
+    if origin is not None and (tail.fencing_token, tail.sequence) <= (origin.fencing_token, origin.records):
         return "relocated", f"the disk may be an abandoned copy of the disk on LUN {origin.source.lun}"
     return None

@@ -16,7 +16,7 @@ from model.cluster.vocabulary import (
     NO_NODE,
     DrainStatus,
     Failback,
-    Generation,
+    FencingToken,
     GroupState,
     Incarnation,
     MigrationState,
@@ -134,7 +134,7 @@ class AssignGroup:
     """
 
     group: str
-    seen: Generation
+    seen: FencingToken
     owner: NodeId
     cause: str
     candidates: tuple[NodeId, ...]
@@ -153,7 +153,7 @@ class BeginMove:
     """
 
     group: str
-    seen: Generation
+    seen: FencingToken
     target: NodeId
     cause: str
     home: NodeId = NO_NODE
@@ -162,12 +162,12 @@ class BeginMove:
 
 @dataclass(frozen=True, slots=True)
 class MoveOffline:
-    """Change the owner of an offline or failed group without starting it or changing its state or generation.
-    Ignored if the group is running or its generation is no longer `seen`. For `home`, see BeginMove.
+    """Change the owner of an offline or failed group without starting it or changing its state or fencing token.
+    Ignored if the group is running or its fencing token is no longer `seen`. For `home`, see BeginMove.
     """
 
     group: str
-    seen: Generation
+    seen: FencingToken
     target: NodeId
     cause: str
     home: NodeId = NO_NODE
@@ -175,10 +175,10 @@ class MoveOffline:
 
 @dataclass(frozen=True, slots=True)
 class FailPlacement:
-    """Mark an offline group as Failed (Insufficient Resources). Ignored unless its generation is still `seen`."""
+    """Mark an offline group as Failed (Insufficient Resources). Ignored unless its fencing token is still `seen`."""
 
     group: str
-    seen: Generation
+    seen: FencingToken
 
 
 @dataclass(frozen=True, slots=True)
@@ -196,7 +196,7 @@ class CancelMove:
     """
 
     group: str
-    seen: Generation
+    seen: FencingToken
     move: int
     outcome: MigrationState
     reason: str
@@ -207,7 +207,7 @@ class Preempt:
     """Take a lower-priority group offline to free its node. It then moves to a node with spare capacity."""
 
     group: str
-    seen: Generation
+    seen: FencingToken
     cause: str
 
 
@@ -216,7 +216,7 @@ class ReportGroup:
     """Record the state reported by a group's owner. `revision` increases with each resource state change."""
 
     group: str
-    seen: Generation
+    seen: FencingToken
     state: GroupState
     cause: str
     reason: str

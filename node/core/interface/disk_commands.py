@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from typing import TypeAlias
 
 from model.cluster.definition import GroupDefinition
-from model.cluster.vocabulary import Generation, LunId
+from model.cluster.vocabulary import FencingToken, LunId
 from model.storage.location import Location, StorageMoveState
 
 
@@ -23,7 +23,7 @@ class DropGroup:
     """Delete a VM or role, turning it off if it runs. Ignored unless its creation token is `created`."""
 
     group: str
-    created: Generation
+    created: FencingToken
 
 
 @dataclass(frozen=True, slots=True)
@@ -47,7 +47,7 @@ class BeginStorageMove:
     """Reserve `target` and order a VM's owner to move the disk there. Ignored unless the token is still `seen`."""
 
     group: str
-    seen: Generation
+    seen: FencingToken
     target: Location
 
 
@@ -56,7 +56,7 @@ class CancelStorageMove:
     """Ask the owner to abandon the storage migration with this `token`, unless it has already switched."""
 
     group: str
-    token: Generation
+    token: FencingToken
 
 
 @dataclass(frozen=True, slots=True)
@@ -67,8 +67,8 @@ class EndStorageMove:
     """
 
     group: str
-    seen: Generation
-    token: Generation
+    seen: FencingToken
+    token: FencingToken
     target: Location
     outcome: StorageMoveState
     reason: str

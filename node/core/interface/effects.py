@@ -10,7 +10,7 @@ from typing import TypeAlias
 
 from model.cluster.definition import Extent, WitnessResource
 from model.cluster.resources import EntryPoint, ResourceDefinition
-from model.cluster.vocabulary import NO_NODE, Generation, Incarnation, Instant, LunId, NodeId, PathName, StoreId
+from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.checkpoints import Revert
 from model.storage.location import DiskIdentity, Location
@@ -128,7 +128,7 @@ class StartVm:
     """
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     lun: LunId
     boot_delay_us: int
     format_blank: bool
@@ -145,7 +145,7 @@ class UsePath:
     """Let a running VM use another path. Its key was verified as the newest during the path's login number `login`."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     path: PathName
     login: int
 
@@ -162,7 +162,7 @@ class StopVm:
     """
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     graceful: bool
     reason: str
     moved: bool = False
@@ -175,7 +175,7 @@ class PauseVm:
     """Pause a VM between two writes. Completes with VmPaused or VmStopped, unless ContinueVm comes first."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     move: int
 
 
@@ -184,7 +184,7 @@ class ContinueVm:
     """Resume a VM that is paused or pausing."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
 
 
 @value
@@ -192,7 +192,7 @@ class RelocateVm:
     """Resume a paused VM on a copy of its disk that has `blocks` blocks. For `paths`, see StartVm."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     location: Location
     blocks: int
     paths: tuple[tuple[PathName, int], ...]
@@ -203,7 +203,7 @@ class SuspendVm:
     """Pause a VM because its volume is full, or resume it if `suspended` is False. Independent of PauseVm."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     suspended: bool
 
 
@@ -212,7 +212,7 @@ class RedirectVm:
     """Forward the pending requests of a migrated VM to its new `address`."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     address: str
 
 
@@ -238,7 +238,7 @@ class CheckVm:
     """Check the health of a running VM. Completes with VmChecked, unless the VM stops first."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
 
 
 @value
@@ -251,7 +251,7 @@ class CallResource:
     token: int
     entry: EntryPoint
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     resource: ResourceDefinition
 
 
@@ -267,7 +267,7 @@ class Announce:
     """Notify observers that this node now serves the group's VM with this fencing token."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
 
 
 @value

@@ -8,7 +8,7 @@ from __future__ import annotations
 from enum import Enum
 from typing import TypeAlias
 
-from model.cluster.vocabulary import Generation, Incarnation, NodeId, PathName, StoreId, VmHealth
+from model.cluster.vocabulary import FencingToken, Incarnation, NodeId, PathName, StoreId, VmHealth
 from model.storage.scsi import Result
 from model.storage.witness_file import ShareReply
 from model.values import value
@@ -141,7 +141,7 @@ class VmStarted:
     """
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     resumed: bool = False
     address: str = ""
     restored: bool = False
@@ -152,7 +152,7 @@ class VmPaused:
     """The result of PauseVm. `image` is the VM's memory; the VM writes nothing until ContinueVm."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     move: int
     image: GuestImage
 
@@ -171,7 +171,7 @@ class VmFrozen:
     """The VM lost access to its disk and is frozen (Paused-Critical)."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     reason: str
 
 
@@ -180,7 +180,7 @@ class VmThawed:
     """A frozen VM resumed because its disk is accessible again."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
 
 
 @value
@@ -188,7 +188,7 @@ class VmDamaged:
     """A running VM has internal damage that is stored on its disk."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     damage: int
 
 
@@ -201,7 +201,7 @@ class VmStopped:
     """
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     cause: str
     reason: str
 
@@ -227,7 +227,7 @@ class VmChecked:
     """The result of CheckVm: the VM's health, the guest services that have failed, and the length of its journal."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     health: VmHealth
     failed: tuple[str, ...] = ()
     records: int = 0

@@ -15,7 +15,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import TypeAlias
 
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, Incarnation, NodeId, ResourceState, StoreId
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, Incarnation, NodeId, ResourceState, StoreId
 from model.storage.journal import Tail, capacity, decode, follow_problem, lba_of, size_problem, tail_after
 from model.values import value
 
@@ -59,7 +59,7 @@ class OfferVm:
     """Ask the target to accept a live migration. Repeated until the target replies."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     move: int
     memory_mb: int
 
@@ -69,7 +69,7 @@ class VmTaken:
     """The target's reply to OfferVm. If `holds` is set, it confirms that the target has all the VM's memory."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     move: int
     ok: bool
     holds: bool
@@ -81,7 +81,7 @@ class LastOfVm:
     """The final memory transfer, sent after the VM has paused. Repeated until the target confirms it."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     move: int
     image: GuestImage
 
@@ -91,7 +91,7 @@ class WhereIsVm:
     """Ask the target for the address to which the source should forward the VM's pending requests."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
 
 
 @value
@@ -99,7 +99,7 @@ class VmServed:
     """The reply to WhereIsVm: the migrated VM is now served at `address`."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     address: str
 
 
@@ -112,7 +112,7 @@ class MoveReport:
     """
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     move: int
     handed: bool
     target: NodeId
@@ -289,7 +289,7 @@ class GroupReport:
     """
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     outcome: str
     cause: str
     reason: str
@@ -302,7 +302,7 @@ class DiskReport:
     """An owner's report that a VM's journal has `records` records. Repeated after each health check if necessary."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     records: int
 
 

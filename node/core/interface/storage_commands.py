@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from model.cluster.vocabulary import Generation
+from model.cluster.vocabulary import FencingToken
 from model.storage.checkpoints import Checkpoint
 
 
@@ -39,7 +39,7 @@ class ReportDisk:
     """Record the length of a VM's journal. Ignored unless the VM's fencing token is still `seen`."""
 
     group: str
-    seen: Generation
+    seen: FencingToken
     records: int
 
 

@@ -10,7 +10,7 @@ from model.cluster.policy import AffinityRule, Policy
 from model.cluster.properties import Changes
 from model.cluster.vocabulary import (
     DrainStatus,
-    Generation,
+    FencingToken,
     GroupState,
     Incarnation,
     LunId,
@@ -70,7 +70,7 @@ class ResourceView:
 class StorageMoveView:
     """A VM's latest storage migration. Only the VM's owner knows `stage` and `percent`."""
 
-    token: Generation
+    token: FencingToken
     lun: LunId
     state: StorageMoveState
     reason: str
@@ -83,7 +83,7 @@ class GroupView:
     name: str
     state: GroupState
     owner: NodeId
-    generation: Generation
+    fencing_token: FencingToken
     lun: LunId
     preferred: tuple[NodeId, ...]
     possible: tuple[NodeId, ...]
@@ -116,7 +116,7 @@ class RunView:
     """A group that is active on this node. `phase` is ARBITRATING, BOOTING, RUNNING, PAUSED or STOPPING."""
 
     group: str
-    generation: Generation
+    fencing_token: FencingToken
     phase: str
     disk_full: bool
     out_of_space: bool = False  # the VM is paused because its volume is full
@@ -129,7 +129,7 @@ class VolumeView:
     name: str
     lun: LunId
     state: VolumeState
-    number: Generation
+    number: FencingToken
     coordinator: NodeId
     space: Space
 

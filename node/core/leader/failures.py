@@ -15,7 +15,7 @@ from typing import Final, TypeAlias
 
 from model.cluster.policy import Policy, RestartAction
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import Generation, GroupState, Instant, NodeId
+from model.cluster.vocabulary import FencingToken, GroupState, Instant, NodeId
 from model.history.facts import times
 from node.core.database.records import Group
 from node.core.database.settings import Settings
@@ -44,7 +44,7 @@ class _History:
 
     def __init__(self, group: Group, now: Instant) -> None:
         self.suspect: list[Instant] = []  # counted failures that an undetected array outage may explain
-        self.failed = Generation(-1)  # the fencing token with which the group last failed
+        self.failed = FencingToken(-1)  # the fencing token with which the group last failed
         self.since = now  # when that failure was seen
         self.restarts = [now] * min(group.restarts, MAX_COUNTED)
         self.failovers = [now] * min(group.failovers, MAX_COUNTED)
@@ -90,10 +90,10 @@ class Failures:
         if track is None:
             track = self._tracks[group.name] = _History(group, now)
         policy = group.definition.policy
-        if not group.restarts and not group.failovers and track.failed != group.generation:
+        if not group.restarts and not group.failovers and track.failed != group.fencing_token:
             track.restarts, track.failovers, track.retry_at = [], [], None  # an operator reset the counts
-        if track.failed != group.generation:
-            track.failed, track.since, track.excused = group.generation, now, False
+        if track.failed != group.fencing_token:
+            track.failed, track.since, track.excused = group.fencing_token, now, False
             if group.lacks_device:
                 self.failed_on.setdefault(group.name, set()).add(group.owner)
         self._forget(track, now, policy)

@@ -22,7 +22,7 @@ from model.cluster.properties import Timing, supports_priorities, supports_prote
 from model.cluster.vocabulary import (
     NO_NODE,
     DrainStatus,
-    Generation,
+    FencingToken,
     GroupState,
     Incarnation,
     Instant,
@@ -110,7 +110,7 @@ class GroupPlanner:
         self.unmonitored: Callable[[Instant, Group], bool] = lambda _now, _group: False
         self._leading_since = NEVER
         self.waits = Waits(out)
-        self._tried: dict[str, Generation] = {}  # the fencing token for which a planned move was last tried
+        self._tried: dict[str, FencingToken] = {}  # the fencing token for which a planned move was last tried
         self._bonds: Bonds = {}
         self._bonds_for: tuple[object, ...] = ()  # the inputs that `_bonds` was computed from
         self._candidates = Candidates.plain({})
@@ -211,7 +211,7 @@ class GroupPlanner:
                     and group.state is GroupState.OFFLINE
                     and not group.cannot_start
                 ):
-                    commands.append(FailPlacement(group.name, group.generation))
+                    commands.append(FailPlacement(group.name, group.fencing_token))
         commands = [*self._plan.settle(commands), *self._preempted]
         for each in commands:
             if isinstance(each, AssignGroup):
@@ -238,7 +238,7 @@ class GroupPlanner:
         running = [group for group in database.groups.values() if group.runs]
         for group, node in self._balancer.moves(movable, nodes, running):
             cause = f"the load on {nodes.name(group.owner)} exceeds AutoBalancerLevel"
-            yield BeginMove(group.name, group.generation, node, cause, kind=MoveKind.LIVE)
+            yield BeginMove(group.name, group.fencing_token, node, cause, kind=MoveKind.LIVE)
 
     def _group(
         self, now: Instant, database: Database, group: Group, down: dict[NodeId, NodeDown]
@@ -314,10 +314,10 @@ class GroupPlanner:
         if choice is None:
             return None
         # If live migration has just failed, fall back to quick migration.
-        tried = self._tried.get(group.name) == group.generation and group.migration is MigrationState.FAILURE
+        tried = self._tried.get(group.name) == group.fencing_token and group.migration is MigrationState.FAILURE
         kind = MoveKind.QUICK if tried and kind is MoveKind.LIVE else kind
-        self._tried[group.name] = group.generation
-        return BeginMove(group.name, group.generation, choice.owner, cause, home, kind)
+        self._tried[group.name] = group.fencing_token
+        return BeginMove(group.name, group.fencing_token, choice.owner, cause, home, kind)
 
     def _fail_back(self, now: Instant, group: Group) -> BeginMove | None:
         if self._plan.goes_along(group):
@@ -328,7 +328,7 @@ class GroupPlanner:
         if found is None or self._plan.lead(group, found[:1]) is None:
             return None
         self.failbacks.done(group)
-        return BeginMove(group.name, group.generation, *found, kind=MoveKind.LIVE)
+        return BeginMove(group.name, group.fencing_token, *found, kind=MoveKind.LIVE)
 
     def _failed(self, now: Instant, group: Group, nodes: int) -> AssignGroup | None:
         able = self._candidates.groups
@@ -450,7 +450,7 @@ class GroupPlanner:
     def _command(self, group: Group, choice: Choice, cause: str) -> AssignGroup:
         counts = self._failures.counts(group)
         return AssignGroup(
-            group.name, group.generation, choice.owner, cause, choice.candidates, choice.rule, *counts
+            group.name, group.fencing_token, choice.owner, cause, choice.candidates, choice.rule, *counts
         )  # fmt: skip
 
     def report(self, sender: NodeId, incarnation: Incarnation, report: GroupReport) -> Command | None:
@@ -458,10 +458,10 @@ class GroupPlanner:
         database = self._database()
         group = database.groups.get(report.group)
         state = REPORTED.get(report.outcome)
-        if group is None or state is None or group.owner != sender or group.generation != report.generation:
+        if group is None or state is None or group.owner != sender or group.fencing_token != report.fencing_token:
             return None
         command = ReportGroup(
-            group.name, group.generation, state, report.cause, report.reason, report.revision, report.resources
+            group.name, group.fencing_token, state, report.cause, report.reason, report.revision, report.resources
         )
         return command if group.is_new_report(command) and database.is_member(sender, incarnation) else None
 
@@ -491,7 +491,7 @@ def offline_moves(database: Database, member: Member, planned: Sequence[Command]
         if target is not None:
             counts[target] += 1
             moves.append(
-                MoveOffline(group.name, group.generation, target, cause, NO_NODE if member.outside else member.id)
+                MoveOffline(group.name, group.fencing_token, target, cause, NO_NODE if member.outside else member.id)
             )
     return moves
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from model.cluster.vocabulary import Generation, Instant
+from model.cluster.vocabulary import FencingToken, Instant
 from model.history.facts import FactKind
 from model.values import value
 from node.core.database.records import Group
@@ -34,7 +34,7 @@ class Waits:
 
     def __init__(self, out: Outbox) -> None:
         self._out = out
-        self._reasons: dict[str, tuple[Generation, str, Instant | None]] = {}
+        self._reasons: dict[str, tuple[FencingToken, str, Instant | None]] = {}
         self._due: Instant | None = None  # when to plan again
         self.blocked: dict[str, str] = {}
         """The groups that the latest plan could not place and that are unlikely to be placed soon, with the reasons."""
@@ -65,23 +65,23 @@ class Waits:
         ignored when reasons are compared.
         """
         before = self._reasons.get(group.name)
-        self._reasons[group.name] = group.generation, reason, until
-        if before is None or before[:2] != (group.generation, reason):
-            self._out.fact(kind, reason + more, group=group.name, generation=group.generation)
+        self._reasons[group.name] = group.fencing_token, reason, until
+        if before is None or before[:2] != (group.fencing_token, reason):
+            self._out.fact(kind, reason + more, group=group.name, fencing_token=group.fencing_token)
 
     def note(self, group: Group, reason: str, until: Instant) -> None:
         """Store the reason for a routine wait so that status queries can show it. No fact is recorded."""
-        self._reasons[group.name] = group.generation, reason, until
+        self._reasons[group.name] = group.fencing_token, reason, until
 
     def report(self, group: Group, found: Unplaced) -> None:
         """Record, once for each reason, why a plan has no node for a group."""
         if found.lasting:
             self.blocked[group.name] = found.reason + found.details
         before = self._reasons.get(group.name)
-        self._reasons[group.name] = group.generation, found.reason, SOON
-        if before is None or before[:2] != (group.generation, found.reason):
+        self._reasons[group.name] = group.fencing_token, found.reason, SOON
+        if before is None or before[:2] != (group.fencing_token, found.reason):
             for kind in found.kinds:
-                self._out.fact(kind, found.reason + found.details, group=group.name, generation=group.generation)
+                self._out.fact(kind, found.reason + found.details, group=group.name, fencing_token=group.fencing_token)
 
     def over(self, group: Group) -> None:
         """Forget why a group was waiting, now that it has been assigned."""
@@ -90,6 +90,6 @@ class Waits:
     def of(self, group: Group) -> tuple[str, Instant | None] | None:
         """Return why a group is not running and when it will be retried, or None if it is not waiting."""
         entry = self._reasons.get(group.name)
-        if entry is None or group.runs or not group.desired or entry[0] != group.generation:
+        if entry is None or group.runs or not group.desired or entry[0] != group.fencing_token:
             return None
         return entry[1], entry[2]

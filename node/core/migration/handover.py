@@ -67,13 +67,13 @@ def decide(
         return _end(group, f"{name} restarted after receiving the VM's memory")
     rule = f"live migration: {name} has the memory of the paused VM"
     return AssignGroup(
-        group.name, group.generation, report.target, group.cause, nodes, rule, group.restarts, group.failovers,
+        group.name, group.fencing_token, report.target, group.cause, nodes, rule, group.restarts, group.failovers,
         group.moves, report.holder,
     )  # fmt: skip
 
 
 def _in_progress(group: Group, report: MoveReport) -> bool:
-    return group.migrates and (group.generation, group.moves) == (report.generation, report.move)
+    return group.migrates and (group.fencing_token, group.moves) == (report.fencing_token, report.move)
 
 
 def lost(group: Group) -> CancelMove:
@@ -84,9 +84,9 @@ def lost(group: Group) -> CancelMove:
 def cancelled(group: Group) -> CancelMove:
     """Return the command that cancels a live migration at an operator's request."""
     return CancelMove(
-        group.name, group.generation, group.moves, MigrationState.CANCELED, "an operator cancelled the migration"
+        group.name, group.fencing_token, group.moves, MigrationState.CANCELED, "an operator cancelled the migration"
     )
 
 
 def _end(group: Group, reason: str) -> CancelMove:
-    return CancelMove(group.name, group.generation, group.moves, MigrationState.FAILURE, reason)
+    return CancelMove(group.name, group.fencing_token, group.moves, MigrationState.FAILURE, reason)

@@ -14,7 +14,7 @@ from collections.abc import Callable
 from enum import Enum
 
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import US_PER_S, Generation, Incarnation, Instant, NodeId
+from model.cluster.vocabulary import US_PER_S, FencingToken, Incarnation, Instant, NodeId
 from model.formats.counts import count
 from model.formats.sizes import describe_size
 from model.history.facts import FactKind
@@ -65,7 +65,7 @@ class Outgoing:
 
     def __init__(self, now: Instant, group: Group) -> None:
         self.group = group.name
-        self.generation = group.generation
+        self.fencing_token = group.fencing_token
         self.move = group.moves
         self.target = group.moving_to
         self.memory_mb = min(group.definition.active_mb, group.definition.memory_mb)
@@ -98,7 +98,7 @@ class Migrations:
         self._tokens = 0
         self._admitted_in: tuple[Database, int] | None = None
         self._admitted_names: frozenset[str] = frozenset()
-        self._left: dict[str, tuple[Generation, NodeId, Instant]] = {}  # migrated VMs whose new address is awaited
+        self._left: dict[str, tuple[FencingToken, NodeId, Instant]] = {}  # migrated VMs whose new address is awaited
         self.moves: dict[str, Outgoing] = {}
         self.fresh: list[GroupReport | MoveReport | StorageReport] = []
         """This node's reports that have not been sent yet."""
@@ -110,7 +110,7 @@ class Migrations:
     def leave(self, now: Instant, group: Group) -> None:
         """Start the live migration that the database shows for a running VM, once the concurrency limit allows it."""
         move = self.moves.get(group.name)
-        if move is not None and (move.generation, move.move) != (group.generation, group.moves):
+        if move is not None and (move.fencing_token, move.move) != (group.fencing_token, group.moves):
             self._abort(move, "another move has started")
             move = None
         report = self.reports.get(group.name)
@@ -150,7 +150,7 @@ class Migrations:
     def handed_over(self, now: Instant, move: Outgoing) -> None:
         """Start asking the target for the VM's new address, so that waiting clients can be redirected."""
         until = Instant(now + REDIRECT_DELAYS * self._timing.delay)
-        self._left[move.group] = (Generation(move.generation + 1), move.target, until)
+        self._left[move.group] = (FencingToken(move.fencing_token + 1), move.target, until)
         self._arm(now)
 
     # Migration steps
@@ -158,7 +158,11 @@ class Migrations:
     def taken(self, now: Instant, sender: NodeId, incarnation: Incarnation, message: VmTaken) -> None:
         """Handle the target's reply to an offer or to the final memory transfer."""
         move = self.moves.get(message.group)
-        if move is None or sender != move.target or (message.generation, message.move) != (move.generation, move.move):
+        if (
+            move is None
+            or sender != move.target
+            or (message.fencing_token, message.move) != (move.fencing_token, move.move)
+        ):
             return
         if not message.ok:
             if move.step is not MigrationStage.HANDED:
@@ -194,7 +198,7 @@ class Migrations:
                 self._copy(move, move.size)
             else:
                 self._enter(now, move, MigrationStage.PAUSING)
-                self._out.add(PauseVm(move.group, move.generation, move.move))
+                self._out.add(PauseVm(move.group, move.fencing_token, move.move))
 
     def vm_paused(self, now: Instant, event: VmPaused) -> None:
         """Copy the remaining memory now that the VM has stopped writing."""
@@ -202,7 +206,7 @@ class Migrations:
         if (
             move is None
             or move.step is not MigrationStage.PAUSING
-            or (event.generation, event.move) != (move.generation, move.move)
+            or (event.fencing_token, event.move) != (move.fencing_token, move.move)
         ):
             return
         move.image = event.image
@@ -214,9 +218,9 @@ class Migrations:
     def served(self, sender: NodeId, message: VmServed) -> None:
         """Redirect waiting clients to the address that the new owner reports."""
         left = self._left.get(message.group)
-        if left is not None and left[1] == sender and message.generation >= left[0]:
+        if left is not None and left[1] == sender and message.fencing_token >= left[0]:
             del self._left[message.group]
-            self._out.add(RedirectVm(message.group, Generation(left[0] - 1), message.address))
+            self._out.add(RedirectVm(message.group, FencingToken(left[0] - 1), message.address))
 
     def timer(self, now: Instant) -> None:
         """Resend unanswered messages, and fail timed-out migrations that have not been handed over."""
@@ -233,11 +237,11 @@ class Migrations:
                     self._send_final(move)
                 case _:
                     pass
-        for name, (generation, target, until) in tuple(self._left.items()):
+        for name, (fencing_token, target, until) in tuple(self._left.items()):
             if now >= until:
                 del self._left[name]
             else:
-                self._out.send(target, WhereIsVm(name, generation))
+                self._out.send(target, WhereIsVm(name, fencing_token))
         self._arm(now)
 
     def _arm(self, now: Instant) -> None:
@@ -249,11 +253,11 @@ class Migrations:
         move.since = now
 
     def _offer(self, move: Outgoing) -> None:
-        self._out.send(move.target, OfferVm(move.group, move.generation, move.move, move.memory_mb))
+        self._out.send(move.target, OfferVm(move.group, move.fencing_token, move.move, move.memory_mb))
 
     def _send_final(self, move: Outgoing) -> None:
         assert move.image is not None, "set when the VM paused"
-        self._out.send(move.target, LastOfVm(move.group, move.generation, move.move, move.image))
+        self._out.send(move.target, LastOfVm(move.group, move.fencing_token, move.move, move.image))
 
     def _copy(self, move: Outgoing, size: int) -> None:
         self._tokens += 1
@@ -274,12 +278,12 @@ class Migrations:
             self._out.add(CancelMemory(move.token))
         if move.paused():
             self._fact(FactKind.MIGRATION_RESUMED, reason, move)
-            self._out.add(ContinueVm(move.group, move.generation))
+            self._out.add(ContinueVm(move.group, move.fencing_token))
 
     def _report(self, move: Outgoing, handed: bool, reason: str) -> None:
-        report = MoveReport(move.group, move.generation, move.move, handed, move.target, move.holder, reason)
+        report = MoveReport(move.group, move.fencing_token, move.move, handed, move.target, move.holder, reason)
         self.reports[move.group] = report
         self.fresh.append(report)
 
     def _fact(self, kind: FactKind, reason: str, move: Outgoing, **about: int) -> None:
-        self._out.fact(kind, reason, group=move.group, generation=move.generation, **about)
+        self._out.fact(kind, reason, group=move.group, fencing_token=move.fencing_token, **about)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from model.cluster.vocabulary import Generation, Incarnation, NodeId
+from model.cluster.vocabulary import FencingToken, Incarnation, NodeId
 from node.core.database.database import Database, Group
 from node.core.interface.messages import GuestImage, LastOfVm, OfferVm, VmServed, VmTaken, WhereIsVm, is_sane
 from node.core.interface.outbox import Outbox
@@ -20,8 +20,8 @@ MAX_INCOMING = 64
 class ExpectedVm:
     """An incoming VM. `image` is set once all its memory has arrived."""
 
-    def __init__(self, generation: Generation, move: int, source: NodeId) -> None:
-        self.generation = generation
+    def __init__(self, fencing_token: FencingToken, move: int, source: NodeId) -> None:
+        self.fencing_token = fencing_token
         self.move = move
         self.source = source
         self.image: GuestImage | None = None
@@ -38,19 +38,19 @@ class Incoming:
         self._database = database
         self._paths = paths
         self._out = out
-        self._served: dict[str, tuple[Generation, str]] = {}
+        self._served: dict[str, tuple[FencingToken, str]] = {}
         self.held: dict[str, ExpectedVm] = {}
 
     def offered(self, sender: NodeId, message: OfferVm, *, busy: bool) -> None:
         """Accept or reject an offered VM. `busy` means that an earlier instance of the group is still active here."""
         held = self.held.get(message.group)
-        if held is None or (held.generation, held.move) < (message.generation, message.move):
+        if held is None or (held.fencing_token, held.move) < (message.fencing_token, message.move):
             problem = self._problem(busy)
             if problem:
                 self._reply(sender, message, False, False, problem)
                 return
-            self.held[message.group] = ExpectedVm(message.generation, message.move, sender)
-        elif (held.generation, held.move) > (message.generation, message.move):
+            self.held[message.group] = ExpectedVm(message.fencing_token, message.move, sender)
+        elif (held.fencing_token, held.move) > (message.fencing_token, message.move):
             return  # a stale offer
         self._reply(sender, message, True, False, "accepted")
 
@@ -64,22 +64,22 @@ class Incoming:
     def last(self, sender: NodeId, message: LastOfVm) -> None:
         """Store the final part of the VM's memory and confirm its receipt to the source."""
         held = self.held.get(message.group)
-        expected = (message.generation, message.move, sender)
-        if held is None or (held.generation, held.move, held.source) != expected or not is_sane(message.image):
+        expected = (message.fencing_token, message.move, sender)
+        if held is None or (held.fencing_token, held.move, held.source) != expected or not is_sane(message.image):
             self._reply(sender, message, False, True, "the target is not expecting this VM")
             return
         held.image = message.image
         self._reply(sender, message, True, True, "")
 
     def _reply(self, to: NodeId, request: OfferVm | LastOfVm, ok: bool, holds: bool, reason: str) -> None:
-        self._out.send(to, VmTaken(request.group, request.generation, request.move, ok, holds, reason))
+        self._out.send(to, VmTaken(request.group, request.fencing_token, request.move, ok, holds, reason))
 
     def take(self, group: Group) -> tuple[GuestImage, NodeId] | None:
         """Remove and return the memory for a new assignment, with its source node. Return None if the VM must boot."""
         held = self.held.get(group.name)
         if held is None or not group.resumes or group.holder != self._incarnation:
             return None
-        if held.image is None or group.generation <= held.generation or held.move != group.resumes:
+        if held.image is None or group.fencing_token <= held.fencing_token or held.move != group.resumes:
             return None
         del self.held[group.name]
         return held.image, held.source
@@ -93,19 +93,21 @@ class Incoming:
                 del self.held[name]
 
     def _is_over(self, group: Group, held: ExpectedVm) -> bool:
-        if group.generation < held.generation or (group.generation == held.generation and group.moves < held.move):
+        if group.fencing_token < held.fencing_token or (
+            group.fencing_token == held.fencing_token and group.moves < held.move
+        ):
             return False  # our database does not show the move yet
-        if group.generation == held.generation:
+        if group.fencing_token == held.fencing_token:
             return not (group.migrates and group.moves == held.move and group.moving_to == self._me)
         return not (group.resumes == held.move and group.owner == self._me)
 
-    def serves(self, source: NodeId, group: str, generation: Generation, address: str) -> None:
+    def serves(self, source: NodeId, group: str, fencing_token: FencingToken, address: str) -> None:
         """Send a migrated VM's new address to its previous owner."""
-        self._served[group] = generation, address
-        self._out.send(source, VmServed(group, generation, address))
+        self._served[group] = fencing_token, address
+        self._out.send(source, VmServed(group, fencing_token, address))
 
     def address_requested(self, sender: NodeId, message: WhereIsVm) -> None:
         """Resend a migrated VM's address at its previous owner's request."""
         served = self._served.get(message.group)
-        if served is not None and served[0] >= message.generation:
+        if served is not None and served[0] >= message.fencing_token:
             self._out.send(sender, VmServed(message.group, *served))

@@ -6,7 +6,7 @@ from __future__ import annotations
 
 from enum import Enum
 
-from model.cluster.vocabulary import NO_NODE, Generation, Instant, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import NO_NODE, FencingToken, Instant, NodeId, PathName, ReservationKey
 from model.storage.checkpoints import Revert
 from model.storage.location import DiskIdentity
 from node.core.database.database import Group
@@ -31,10 +31,10 @@ class Run:
     def __init__(self, group: Group, me: NodeId, boot_delay_us: int) -> None:
         self.group = group.name
         self.assigned = group  # the database record at the time of the assignment
-        self.generation = group.generation
+        self.fencing_token = group.fencing_token
         self.lun = group.definition.lun
         self.extent = group.definition.extent
-        self.key = ReservationKey(group.generation, me)
+        self.key = ReservationKey(group.fencing_token, me)
         self.boot_delay_us = boot_delay_us
         self.format_blank = not group.served
         self.boots = group.runs  # False if the VM stays off, and this instance only serves a storage migration
@@ -48,8 +48,8 @@ class Run:
         self.warned = False  # the VM's volume is low on space, and that has been logged
         self.out_of_space = False  # the VM is Paused-Critical because its volume is full
         self.revert: Revert | None = None  # the latest restore of a checkpoint
-        self.created = Generation(0)  # the creation token of a VM that was added at run time
-        self.known_move = Generation(0)  # the latest storage migration at the time of the assignment
+        self.created = FencingToken(0)  # the creation token of a VM that was added at run time
+        self.known_move = FencingToken(0)  # the latest storage migration at the time of the assignment
         self.moved_token = 0  # the storage migration that this instance has finished with
         self.planned = False  # the instance is ending for a move or at an operator's request
         self.image: GuestImage | None = None  # memory to resume from, migrated from node `source`

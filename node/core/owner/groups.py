@@ -11,7 +11,7 @@ from functools import partial
 from model.cluster.definition import NodeDefinition
 from model.cluster.hardware import start_problem
 from model.cluster.properties import Properties, Timing, supports_vm_monitoring
-from model.cluster.vocabulary import NO_NODE, US_PER_MS, Generation, Incarnation, Instant, NodeId, PathName
+from model.cluster.vocabulary import NO_NODE, US_PER_MS, FencingToken, Incarnation, Instant, NodeId, PathName
 from model.history.facts import START_FAILURE_FACTS, FactKind, Value
 from model.storage.damage import Damage, describe_damage
 from node.core.database.database import Database, Group
@@ -95,7 +95,7 @@ class Groups:
         """Set when a group instance ends, because the database may require a new one to replace it."""
         self.isolated = False
         """Set while existing group instances continue without quorum. No new instance starts during that time."""
-        self._ran: dict[str, Generation] = {}
+        self._ran: dict[str, FencingToken] = {}
 
     # Changes in the database
 
@@ -106,7 +106,7 @@ class Groups:
         member = database.is_member(self._me, self._incarnation)
         for run in tuple(self.runs.values()):
             group = database.groups.get(run.group)
-            ours = member and group is not None and group.owner == self._me and group.generation == run.generation
+            ours = member and group is not None and group.owner == self._me and group.fencing_token == run.fencing_token
             if group is None or not ours:
                 self._supersede(now, run, group)
             elif not run.boots:
@@ -135,20 +135,20 @@ class Groups:
         for name, report in tuple(self.reports.items()):
             group = database.groups.get(name)
             known = group is not None and group.state.name == report.outcome and group.revision >= report.revision
-            if known or group is None or group.generation != report.generation:
+            if known or group is None or group.fencing_token != report.fencing_token:
                 del self.reports[name]
 
     def _consider(self, now: Instant, group: Group) -> None:
-        if self._ran.get(group.name, 0) >= group.generation:
+        if self._ran.get(group.name, 0) >= group.fencing_token:
             return
-        self._ran[group.name] = group.generation
+        self._ran[group.name] = group.fencing_token
         if group.runs and group.leaves:
-            self._report(group.name, group.generation, "OFFLINE", "", "the group had not come online yet")
+            self._report(group.name, group.fencing_token, "OFFLINE", "", "the group had not come online yet")
             return
         if group.runs and (problem := start_problem(group.definition, self._host())):
             for kind in START_FAILURE_FACTS:
-                self._out.fact(kind, problem, group=group.name, generation=group.generation)
-            self._report(group.name, group.generation, "FAILED", MISSING_DEVICE, problem)
+                self._out.fact(kind, problem, group=group.name, fencing_token=group.fencing_token)
+            self._report(group.name, group.fencing_token, "FAILED", MISSING_DEVICE, problem)
             return
         delay = int(group.definition.boot_delay_ms * self._time_scale * US_PER_MS)
         run = Run(group, self._me, delay)
@@ -176,8 +176,8 @@ class Groups:
             return
         run.phase = Phase.ARBITRATING
         run.dropped.clear()
-        reason = f"the group is assigned to {self._out.name(self._me)} with fencing token {run.generation}"
-        self._out.fact(FactKind.DISK_ARBITRATING, reason, group=run.group, lun=run.lun, generation=run.generation)
+        reason = f"the group is assigned to {self._out.name(self._me)} with fencing token {run.fencing_token}"
+        self._out.fact(FactKind.DISK_ARBITRATING, reason, group=run.group, lun=run.lun, fencing_token=run.fencing_token)
         if run.extent is not None:
             steps = self._volumes.online(run)
         else:
@@ -213,7 +213,7 @@ class Groups:
 
     def _disk_done(self, run: Run, now: Instant, ended: tuple[DiskOutcome, tuple[PathName, ...]]) -> None:
         outcome, verified = ended
-        about: dict[str, Value] = {"group": run.group, "lun": run.lun, "generation": run.generation}
+        about: dict[str, Value] = {"group": run.group, "lun": run.lun, "fencing_token": run.fencing_token}
         match outcome:
             case DiskOutcome.ONLINE if self.isolated:  # the group may have been reassigned in the meantime
                 run.phase = Phase.WAITING
@@ -249,37 +249,37 @@ class Groups:
 
     def vm_started(self, now: Instant, event: VmStarted) -> None:
         """Report a group as online once its VM is serving."""
-        name, generation = event.group, event.generation
+        name, fencing_token = event.group, event.fencing_token
         run = self.runs.get(name)
-        if run is None or run.generation != generation or run.phase is not Phase.BOOTING:
+        if run is None or run.fencing_token != fencing_token or run.phase is not Phase.BOOTING:
             return
         run.phase = Phase.RUNNING
         self.work.serves(run, resumed=event.resumed, restored=event.restored)
         follow_free_space(self._database(), (run,), self._out)
         self.storage_moves.reconcile(now, self.runs)
         if run.source != NO_NODE:
-            self._incoming.serves(run.source, name, generation, event.address)
+            self._incoming.serves(run.source, name, fencing_token, event.address)
         self._out.timer(ALIVE_TIMER, now + self._timing.looks_alive)
         serves = "all resources have finished changing state" if run.has_resources else "the VM is running"
-        self._report(name, generation, "ONLINE", "", serves)
+        self._report(name, fencing_token, "ONLINE", "", serves)
         self.retry(now)
 
-    def role_started(self, now: Instant, name: str, generation: Generation) -> None:
+    def role_started(self, now: Instant, name: str, fencing_token: FencingToken) -> None:
         """Report a role as online once its resources have settled."""
-        self.vm_started(now, VmStarted(name, generation))
+        self.vm_started(now, VmStarted(name, fencing_token))
 
-    def role_changed(self, name: str, generation: Generation) -> None:
+    def role_changed(self, name: str, fencing_token: FencingToken) -> None:
         """Report a change in the state of a role's resources."""
-        online = self.work.role_status(name, generation)[1]
-        self._report(name, generation, "ONLINE" if online else "PENDING", "", "")
+        online = self.work.role_status(name, fencing_token)[1]
+        self._report(name, fencing_token, "ONLINE" if online else "PENDING", "", "")
 
-    def vm_stopped(self, now: Instant, name: str, generation: Generation, cause: str, reason: str) -> None:
+    def vm_stopped(self, now: Instant, name: str, fencing_token: FencingToken, cause: str, reason: str) -> None:
         """End a group instance whose VM or resources have stopped, and report the result."""
-        self._volumes.stopped(name, generation)
+        self._volumes.stopped(name, fencing_token)
         run = self.runs.get(name)
         if run is None or not run.has_resources:
-            self._out.fact(FactKind.VM_STOPPED, reason, group=name, generation=generation, cause=cause)
-        if run is None or run.generation != generation:
+            self._out.fact(FactKind.VM_STOPPED, reason, group=name, fencing_token=fencing_token, cause=cause)
+        if run is None or run.fencing_token != fencing_token:
             return
         self._migrations.gone(name)
         self.storage_moves.abandon(run, reason)
@@ -295,9 +295,9 @@ class Groups:
         else:
             if cause == "fenced":
                 lost = "a write failed with RESERVATION CONFLICT: another node or an outside host holds the disk"
-                self._out.fact(FactKind.DISK_LOST, lost, group=name, lun=run.lun, generation=generation)
+                self._out.fact(FactKind.DISK_LOST, lost, group=name, lun=run.lun, fencing_token=fencing_token)
             if cause != "resource":  # a resource's failure is recorded where it failed
-                self._out.fact(FactKind.RESOURCE_FAILED, reason, group=name, generation=generation)
+                self._out.fact(FactKind.RESOURCE_FAILED, reason, group=name, fencing_token=fencing_token)
             self._fail(now, run, run.cause(cause), reason)
 
     def _followed(self, run: Run, reason: str, now: Instant, found: bool) -> None:
@@ -308,21 +308,21 @@ class Groups:
         else:
             self._fail(now, run, "disk", reason)
 
-    def vm_paused(self, name: str, generation: Generation, reason: str | None) -> None:
+    def vm_paused(self, name: str, fencing_token: FencingToken, reason: str | None) -> None:
         """Record that a VM is Paused-Critical, or has resumed if `reason` is None. Its resource stays Online."""
         run = self.runs.get(name)
-        if run is not None and run.generation == generation and run.paused != bool(reason):
+        if run is not None and run.fencing_token == fencing_token and run.paused != bool(reason):
             run.paused = bool(reason)
             kind = FactKind.VM_PAUSED_CRITICAL if reason else FactKind.VM_RESUMED
-            self._out.fact(kind, reason or "the disk is responding again", group=name, generation=generation)
+            self._out.fact(kind, reason or "the disk is responding again", group=name, fencing_token=fencing_token)
 
     def vm_damaged(self, _: Instant, event: VmDamaged) -> None:
         """Record permanent damage inside a VM. The cluster takes no action on it."""
         run = self.runs.get(event.group)
-        if run is not None and run.generation == event.generation and event.damage:
+        if run is not None and run.fencing_token == event.fencing_token and event.damage:
             run.disk_full = bool(event.damage & Damage.DISK_FULL)
             reason = describe_damage(event.damage)
-            self._out.fact(FactKind.VM_HARMED, reason, group=event.group, generation=event.generation)
+            self._out.fact(FactKind.VM_HARMED, reason, group=event.group, fencing_token=event.fencing_token)
 
     # Ending a group instance
 
@@ -331,7 +331,9 @@ class Groups:
         run.planned = False
         reason = "the group no longer exists"
         if group is not None:
-            reason = f"the group is now assigned to {self._out.name(group.owner)} with fencing token {group.generation}"
+            reason = (
+                f"the group is now assigned to {self._out.name(group.owner)} with fencing token {group.fencing_token}"
+            )
         move = self._migrations.gone(run.group)
         moved = move is not None and group is not None and group.resumes == move.move
         if move is not None and moved and run.phase is Phase.RUNNING:
@@ -382,21 +384,21 @@ class Groups:
         del self.runs[run.group]
         off = "the role is offline" if run.has_resources else "the VM is off"
         reason = f"{off}; the reservation remains until the next owner preempts it"
-        self._out.fact(FactKind.DISK_OFFLINE, reason, group=run.group, lun=run.lun, generation=run.generation)
-        self._report(run.group, run.generation, "OFFLINE", "", "taken offline as planned")
+        self._out.fact(FactKind.DISK_OFFLINE, reason, group=run.group, lun=run.lun, fencing_token=run.fencing_token)
+        self._report(run.group, run.fencing_token, "OFFLINE", "", "taken offline as planned")
         self.needs_reconcile = True
 
     def _fail(self, now: Instant, run: Run, cause: str, reason: str) -> None:
         del self.runs[run.group]
         if run.boots:
-            self._report(run.group, run.generation, "FAILED", cause, reason)
+            self._report(run.group, run.fencing_token, "FAILED", cause, reason)
         else:
             self.storage_moves.source_failed(run, reason)
         self.retry(now)
 
-    def _report(self, name: str, generation: Generation, outcome: str, cause: str, reason: str) -> None:
-        revision, _, states = self.work.role_status(name, generation)
-        report = self.reports[name] = GroupReport(name, generation, outcome, cause, reason, revision, states)
+    def _report(self, name: str, fencing_token: FencingToken, outcome: str, cause: str, reason: str) -> None:
+        revision, _, states = self.work.role_status(name, fencing_token)
+        report = self.reports[name] = GroupReport(name, fencing_token, outcome, cause, reason, revision, states)
         self.fresh.append(report)
 
     def stop_all(self, now: Instant, reason: str) -> None:
@@ -418,7 +420,7 @@ class Groups:
                 self.work.stop(now, run, POWER_OFF, "the VM did not shut down within PendingTimeout")
                 continue
             reason = f"the group did not come online within {self._timing.pending // 1000} ms (PendingTimeout)"
-            self._out.fact(FactKind.RESOURCE_FAILED, reason, group=run.group, generation=run.generation)
+            self._out.fact(FactKind.RESOURCE_FAILED, reason, group=run.group, fencing_token=run.fencing_token)
             if run.phase is Phase.BOOTING:
                 self._volumes.stops(run)
                 self.work.stop(now, run, POWER_OFF, reason)
@@ -449,13 +451,18 @@ class Groups:
     def vm_checked(self, event: VmChecked) -> None:
         """Handle a VM's health check. An unhealthy VM is powered off and then reported as failed."""
         run, group = self.runs.get(event.group), self._database().groups.get(event.group)
-        if run is not None and group is not None and run.generation == event.generation and run.phase is Phase.RUNNING:
+        if (
+            run is not None
+            and group is not None
+            and run.fencing_token == event.fencing_token
+            and run.phase is Phase.RUNNING
+        ):
             self.work.checked(run, group, event, watches=self._watches)
 
     def _alive(self, run: Run, now: Instant, what: KeyState | None) -> None:
         if run.phase not in (Phase.BOOTING, Phase.RUNNING) or self.runs.get(run.group) is not run:
             return
         if what is not None and what.holder != run.key.encode():
-            about: dict[str, Value] = {"group": run.group, "lun": run.lun, "generation": run.generation}
+            about: dict[str, Value] = {"group": run.group, "lun": run.lun, "fencing_token": run.fencing_token}
             self._out.fact(FactKind.DISK_LOST, run.lost_to(what.holder), **about)
             self.work.stop(now, run, POWER_OFF, "the disk's reservation was lost")

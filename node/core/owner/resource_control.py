@@ -64,7 +64,7 @@ class ResourceControl:
         self, group: Group, timing: Timing, out: Outbox, send_call: Callable[[ResourceControl, HostedResource], int]
     ) -> None:
         self.group = group.name
-        self._me: dict[str, Value] = {"group": group.name, "generation": int(group.generation)}
+        self._me: dict[str, Value] = {"group": group.name, "fencing_token": int(group.fencing_token)}
         self._disk = disk_name(group.definition.lun)
         self._timing = timing
         self._out = out

@@ -24,11 +24,11 @@ from .group_run import Phase, Run
 def growth_report(database: Database, event: VmChecked) -> DiskReport | None:
     """Return the report that a health check calls for, or None if the database knows the disk's size."""
     group, history = database.groups.get(event.group), database.storage.of(event.group)
-    if group is None or group.generation != event.generation or not event.records:
+    if group is None or group.fencing_token != event.fencing_token or not event.records:
         return None
     if not history.grows(group.definition) or whole_clusters(event.records) == whole_clusters(history.records):
         return None
-    return DiskReport(group.name, group.generation, event.records)
+    return DiskReport(group.name, group.fencing_token, event.records)
 
 
 def follow_free_space(database: Database, runs: Iterable[Run], out: Outbox) -> None:
@@ -37,7 +37,7 @@ def follow_free_space(database: Database, runs: Iterable[Run], out: Outbox) -> N
     for run in runs:
         if run.phase is not Phase.RUNNING or not (short or run.warned):
             continue
-        about: dict[str, Value] = {"group": run.group, "generation": run.generation}
+        about: dict[str, Value] = {"group": run.group, "fencing_token": run.fencing_token}
         volume, space = short.get(run.lun, ("", None))
         if space is not None and not run.warned:
             text = f"{volume} has {describe_size(space.free * BLOCK_BYTES)} free; {remedy(volume, space)}"
@@ -46,7 +46,7 @@ def follow_free_space(database: Database, runs: Iterable[Run], out: Outbox) -> N
         if run.out_of_space == (space is not None and space.full):
             continue
         run.out_of_space = not run.out_of_space
-        out.add(SuspendVm(run.group, run.generation, run.out_of_space))
+        out.add(SuspendVm(run.group, run.fencing_token, run.out_of_space))
         if space is not None and run.out_of_space:
             text = f"{volume} is full: {DISK_FULL}; a failover does not help; {remedy(volume, space)}"
             out.fact(FactKind.VM_OUT_OF_SPACE, text, **about, volume=volume)

@@ -152,7 +152,7 @@ class StorageMoves:
                     self._end(job, StorageMoveState.CANCELLED, CANCELLED)
             elif run.phase is not Phase.RUNNING:
                 continue
-            elif run.generation != move.generation:  # the VM booted from the source, so the switch never happened
+            elif run.fencing_token != move.fencing_token:  # the VM booted from the source, so the switch never happened
                 self._report(run, move, StorageMoveState.FAILED, "the VM restarted before its disk was switched")
             elif move.state is StorageMoveState.CANCELLING:
                 self._report(run, move, StorageMoveState.CANCELLED, CANCELLED)
@@ -168,7 +168,7 @@ class StorageMoves:
         move = self._database().disks.moving(run.group)
         if move is None:
             self.release(run)
-        elif move.generation == run.generation:
+        elif move.fencing_token == run.fencing_token:
             self._start(now, run, move)
         else:
             self._procedures.start(now, f"disk:{run.group}", self._settle(run, move), lambda _n, _r: self.release(run))
@@ -176,7 +176,7 @@ class StorageMoves:
     def source_failed(self, run: Run, reason: str) -> None:
         """Fail the migration of a VM that is off, unless an earlier instance may have switched the disk."""
         move = self._database().disks.moving(run.group)
-        if move is not None and move.generation == run.generation:
+        if move is not None and move.fencing_token == run.fencing_token:
             self._report(run, move, StorageMoveState.FAILED, f"LUN {run.lun} cannot be brought online: {reason}")
 
     def abandon(self, run: Run, reason: str) -> bool:
@@ -216,9 +216,9 @@ class StorageMoves:
         except CopyFailed:
             return False
         if (found := _forwarding_of(run, block)) is not None:
-            move, reason = StorageMove(found.token, run.generation, found.target), SWITCHED_EARLIER
+            move, reason = StorageMove(found.token, run.fencing_token, found.target), SWITCHED_EARLIER
         elif (origin := run.identity.unknown_origin(block)) is not None:
-            move, reason = StorageMove(origin.token, run.generation, origin.source), UNUSED_COPY
+            move, reason = StorageMove(origin.token, run.fencing_token, origin.source), UNUSED_COPY
         else:
             return False
         self._report(run, move, StorageMoveState.COMPLETED, reason, stopped=True)
@@ -268,7 +268,7 @@ class StorageMoves:
         if vhd.is_restored(old_footer):
             new_footer = vhd.mark_restored(new_footer)
         yield from target.run(SynchronizeCache())
-        origin = Origin(move.token, job.source, run.generation, job.records or 0)
+        origin = Origin(move.token, job.source, run.fencing_token, job.records or 0)
         yield from target.write(room - 1, stamped(new_footer, created_by(old_footer), origin), fua=True)
         source = yield from self._commit(job, blocks - 1)
         self._switch(job, room, grown=room > blocks)
@@ -325,7 +325,7 @@ class StorageMoves:
         """Pause the VM between two writes, and return the number of records in its journal."""
         self._pauses += 1
         job.pause, job.records = self._pauses, None
-        self._out.add(PauseVm(job.run.group, job.run.generation, job.pause))
+        self._out.add(PauseVm(job.run.group, job.run.fencing_token, job.pause))
         yield Wait(self._timing.guest_disk)
         if job.records is None:
             raise CopyFailed("the VM did not finish its outstanding write")
@@ -334,7 +334,7 @@ class StorageMoves:
     def _resume(self, job: Job) -> None:
         if job.pause:
             job.pause = 0
-            self._out.add(ContinueVm(job.run.group, job.run.generation))
+            self._out.add(ContinueVm(job.run.group, job.run.fencing_token))
 
     def _commit(self, job: Job, lba: int) -> Steps[OpenDisk]:
         """Write the forwarding block, for as long as the VM itself would wait for its disk. Return the source."""
@@ -362,12 +362,12 @@ class StorageMoves:
         self._volumes.copying[run.group] = run.lun
         run.lun, run.extent, run.key = target.lun, target.extent, ReservationKey(job.move.token, self._me)
         run.disk_full = run.disk_full and not grown
-        about: dict[str, Value] = {"group": run.group, "generation": run.generation, "lun": target.lun}
+        about: dict[str, Value] = {"group": run.group, "fencing_token": run.fencing_token, "lun": target.lun}
         self._out.fact(FactKind.STORAGE_SWITCHED, f"{job.copied} blocks were copied to LUN {target.lun}", **about)
         run.dropped.clear()
         paths = self._run_paths.verified(run, tuple(job.paths))
         if run.boots:
-            self._out.add(RelocateVm(run.group, run.generation, target, blocks, paths))
+            self._out.add(RelocateVm(run.group, run.fencing_token, target, blocks, paths))
             self._run_paths.join(now, run)
             follow_free_space(self._database(), (run,), self._out)
 
@@ -378,7 +378,7 @@ class StorageMoves:
             self._forget(job)
             job.run.moved_token = job.move.token
             if job.run.boots:
-                self._out.add(StopVm(job.run.group, job.run.generation, False, problem))
+                self._out.add(StopVm(job.run.group, job.run.fencing_token, False, problem))
         elif job.stage is Stage.SWITCHED:
             self._end(job, StorageMoveState.COMPLETED, "")  # a source that was not erased is erased by its next user
         else:
@@ -400,7 +400,7 @@ class StorageMoves:
         self, run: Run, move: StorageMove, outcome: StorageMoveState, reason: str, *, stopped: bool = False
     ) -> None:
         run.moved_token = move.token
-        command = EndStorageMove(run.group, run.generation, move.token, move.target, outcome, reason, stopped)
+        command = EndStorageMove(run.group, run.fencing_token, move.token, move.target, outcome, reason, stopped)
         report = self.reports[run.group] = StorageReport(command)
         self.send(report)
 

@@ -13,7 +13,7 @@ from model.cluster.definition import VolumeDefinition
 from model.cluster.vocabulary import (
     IMPORT_KEY,
     NO_NODE,
-    Generation,
+    FencingToken,
     GroupState,
     Incarnation,
     Instant,
@@ -149,7 +149,7 @@ class Volumes:
         groups = self._database().groups
         for run in self._users(lun):
             group = groups.get(run.group)
-            if group is None or group.owner != self._me or group.generation != run.generation:
+            if group is None or group.owner != self._me or group.fencing_token != run.fencing_token:
                 return True
         return any(lun == other for _, _, other in self.ending)
 
@@ -169,7 +169,7 @@ class Volumes:
     def online(self, run: Run) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
         """Return the procedure that brings a VM's extent online."""
         assert run.extent is not None
-        claim = claim_for(run.group, run.generation, self._me)
+        claim = claim_for(run.group, run.fencing_token, self._me)
         wanted = ExtentRequest(run.group, run.key, run.lun, run.extent, claim, run.format_blank and run.created > 0)
         return bring_extent_online(
             self._out, wanted, self._initiator, partial(self.current_key, run.lun), self._classify
@@ -183,7 +183,7 @@ class Volumes:
         if self.current_key(target.lun) is None:
             return DiskOutcome.NO_PATH, ()
         self.copying[vm] = target.lun
-        wanted = ExtentRequest(vm, key, target.lun, target.extent, claim_for(vm, key.generation, self._me), True)
+        wanted = ExtentRequest(vm, key, target.lun, target.extent, claim_for(vm, key.fencing_token, self._me), True)
         current_key = partial(self.current_key, target.lun)
         return (yield from bring_extent_online(out, wanted, self._initiator, current_key, self._classify))
 
@@ -260,22 +260,22 @@ class Volumes:
         volume.fresh.update(dict.fromkeys(new, mine))
         if new:
             reason = f"this node can now write to volume {volume.name}"
-            generation = ReservationKey.decode(mine)
-            assert generation is not None
+            fencing_token = ReservationKey.decode(mine)
+            assert fencing_token is not None
             self._out.fact(
                 FactKind.VOLUME_JOINED, reason,
-                volume=volume.name, lun=lun, generation=generation.generation, paths=",".join(sorted(new)),
+                volume=volume.name, lun=lun, fencing_token=fencing_token.fencing_token, paths=",".join(sorted(new)),
             )  # fmt: skip
         self.changed(now)
 
     def stops(self, run: Run) -> None:
         """Track a stopping VM whose `Run` is about to be removed."""
         if run.extent is not None:
-            self.ending.add((run.group, run.generation, run.lun))
+            self.ending.add((run.group, run.fencing_token, run.lun))
 
-    def stopped(self, group: str, generation: Generation) -> None:
+    def stopped(self, group: str, fencing_token: FencingToken) -> None:
         """Stop tracking a VM that is off."""
-        self.ending = {one for one in self.ending if one[:2] != (group, generation)}
+        self.ending = {one for one in self.ending if one[:2] != (group, fencing_token)}
 
     def invalidate(self, lun: LunId) -> None:
         """Require the paths to be verified again, because our key was not found on the volume."""
@@ -347,8 +347,8 @@ class Volumes:
         if run.phase in (Phase.BOOTING, Phase.RUNNING):
             run.unreserved = True
             reason = f"this node is no longer registered on volume {self._on(run.lun).name}"
-            self._out.fact(FactKind.DISK_LOST, reason, group=run.group, lun=run.lun, generation=run.generation)
-            self._out.add(StopVm(run.group, run.generation, False, reason))
+            self._out.fact(FactKind.DISK_LOST, reason, group=run.group, lun=run.lun, fencing_token=run.fencing_token)
+            self._out.add(StopVm(run.group, run.fencing_token, False, reason))
 
 
 def procedure_on(lun: LunId) -> str:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import TypeAlias
 
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import Generation, Instant, PathName, ResourceState, VmHealth
+from model.cluster.vocabulary import FencingToken, Instant, PathName, ResourceState, VmHealth
 from model.history.facts import VM_BOOTED, VM_RESTORED_FROM_SAVE, VM_RESUMED_FROM_MEMORY, FactKind
 from node.core.database.database import Group
 from node.core.interface.effects import Announce, CallResource, CheckVm, RestartMonitor, StartVm, StopVm, UsePath
@@ -24,8 +24,8 @@ from .resource_control import HostedResource, ResourceControl
 TIMER = "resources"
 
 States: TypeAlias = tuple[tuple[str, ResourceState], ...]
-Started: TypeAlias = Callable[[Instant, str, Generation], None]
-Stopped: TypeAlias = Callable[[Instant, str, Generation, str, str], None]
+Started: TypeAlias = Callable[[Instant, str, FencingToken], None]
+Stopped: TypeAlias = Callable[[Instant, str, FencingToken, str, str], None]
 
 
 class Workloads:
@@ -34,14 +34,14 @@ class Workloads:
     def __init__(self, timing: Timing, out: Outbox) -> None:
         self._timing = timing
         self._out = out
-        self._controls: dict[str, tuple[Generation, ResourceControl]] = {}
+        self._controls: dict[str, tuple[FencingToken, ResourceControl]] = {}
         self._reported: dict[str, int] = {}
         self._stop_reasons: dict[str, str] = {}  # why each role is being stopped
-        self._calls: dict[int, tuple[str, Generation, str]] = {}
+        self._calls: dict[int, tuple[str, FencingToken, str]] = {}
         self._token = 0
-        self.started: Started = lambda _now, _group, _generation: None
-        self.stopped: Stopped = lambda _now, _group, _generation, _cause, _reason: None
-        self.changed: Callable[[str, Generation], None] = lambda _group, _generation: None
+        self.started: Started = lambda _now, _group, _fencing_token: None
+        self.stopped: Stopped = lambda _now, _group, _fencing_token, _cause, _reason: None
+        self.changed: Callable[[str, FencingToken], None] = lambda _group, _fencing_token: None
 
     # Called by `groups`
 
@@ -54,12 +54,12 @@ class Workloads:
                 else "starts from its VHD"
             )
             reason = f"the disk is reserved for this node; the VM {how}"
-            self._out.fact(FactKind.VM_STARTING, reason, group=run.group, generation=run.generation)
+            self._out.fact(FactKind.VM_STARTING, reason, group=run.group, fencing_token=run.fencing_token)
             delay, blank = run.boot_delay_us, run.format_blank
             self._out.add(
                 StartVm(
                     run.group,
-                    run.generation,
+                    run.fencing_token,
                     run.lun,
                     delay,
                     blank,
@@ -74,14 +74,14 @@ class Workloads:
             return
         run.since = None  # each resource has its own PendingTimeout
         control = ResourceControl(run.assigned, self._timing, self._out, self._send_call)
-        self._controls[run.group] = run.generation, control
+        self._controls[run.group] = run.fencing_token, control
         control.advance(now)
         self._settle(now, run.group)
 
     def stop(self, now: Instant, run: Run, how: Ending, reason: str, moved: bool = False) -> None:
         """Stop a group's VM or resources as specified by `how`."""
         if not run.has_resources:
-            stop = StopVm(run.group, run.generation, how.graceful, reason, moved, how.saving_us, how.forced)
+            stop = StopVm(run.group, run.fencing_token, how.graceful, reason, moved, how.saving_us, how.forced)
             self._out.add(stop)
         elif run.group in self._controls:
             run.since = None
@@ -92,7 +92,7 @@ class Workloads:
     def check(self, run: Run) -> None:
         """Request a VM's health. Resources are polled at their own intervals."""
         if not run.has_resources:
-            self._out.add(CheckVm(run.group, run.generation))
+            self._out.add(CheckVm(run.group, run.fencing_token))
 
     def checked(self, run: Run, group: Group, result: VmChecked, *, watches: bool) -> None:
         """Power off a VM that failed its health check. A failed guest service is ignored unless `watches` is set."""
@@ -104,40 +104,40 @@ class Workloads:
             self.stop(self._out.now, run, POWER_OFF, result.health.value)
         elif result.health is VmHealth.CRITICAL and watches and failed:
             reason = f"{result.health.value}: {failed[0]}"
-            self._out.fact(FactKind.APPLICATION_CRITICAL, reason, group=run.group, generation=run.generation)
+            self._out.fact(FactKind.APPLICATION_CRITICAL, reason, group=run.group, fencing_token=run.fencing_token)
             self.stop(self._out.now, run, POWER_OFF, reason)
 
     def use_path(self, run: Run, path: PathName, login: int) -> None:
         """Let a VM use an additional path."""
         if run.boots and not run.has_resources:
-            self._out.add(UsePath(run.group, run.generation, path, login))
+            self._out.add(UsePath(run.group, run.fencing_token, path, login))
 
     def serves(self, run: Run, *, resumed: bool, restored: bool) -> None:
         """Record and announce that a VM is online."""
         if not run.has_resources:
             how = VM_RESTORED_FROM_SAVE if restored else VM_RESUMED_FROM_MEMORY if resumed else VM_BOOTED
-            self._out.fact(FactKind.VM_ONLINE, how, group=run.group, generation=run.generation)
-            self._out.add(Announce(run.group, run.generation))
+            self._out.fact(FactKind.VM_ONLINE, how, group=run.group, fencing_token=run.fencing_token)
+            self._out.add(Announce(run.group, run.fencing_token))
 
     def follow(self, now: Instant, group: Group) -> None:
         """Apply operators' requests for a group's individual resources."""
         found = self._controls.get(group.name)
-        if found is not None and found[0] == group.generation:
+        if found is not None and found[0] == group.fencing_token:
             found[1].follow(now, group.resources)
             self._settle(now, group.name)
 
-    def role_status(self, name: str, generation: Generation) -> tuple[int, bool, States]:
+    def role_status(self, name: str, fencing_token: FencingToken) -> tuple[int, bool, States]:
         """Return a role's revision, whether it has come online, and the states of its resources."""
         found = self._controls.get(name)
-        if found is None or found[0] != generation:
+        if found is None or found[0] != fencing_token:
             return 0, False, ()
         control = found[1]
         return control.revision, control.online, control.states()
 
-    def problems(self, name: str, generation: Generation) -> dict[str, tuple[str, Instant | None]]:
+    def problems(self, name: str, fencing_token: FencingToken) -> dict[str, tuple[str, Instant | None]]:
         """Return a role's failed resources, each with the reason and the next automatic retry time."""
         found = self._controls.get(name)
-        return found[1].problems() if found is not None and found[0] == generation else {}
+        return found[1].problems() if found is not None and found[0] == fencing_token else {}
 
     def array_back(self, now: Instant, since: Instant) -> None:
         """Handle the end of an array outage that began at `since`."""
@@ -149,9 +149,9 @@ class Workloads:
 
     def handle_reply(self, now: Instant, event: ResourceReplied) -> None:
         """Pass the monitor's reply to the role that made the call."""
-        name, generation, resource = self._calls.pop(event.token, ("", Generation(0), ""))
+        name, fencing_token, resource = self._calls.pop(event.token, ("", FencingToken(0), ""))
         found = self._controls.get(name)
-        if found is not None and found[0] == generation:
+        if found is not None and found[0] == fencing_token:
             found[1].handle_reply(now, resource, event.token, event.ok, event.reason)
             self._settle(now, name)
 
@@ -181,28 +181,28 @@ class Workloads:
 
     def _send_call(self, control: ResourceControl, held: HostedResource) -> int:
         self._token += 1
-        generation = self._controls[control.group][0]
-        self._calls[self._token] = control.group, generation, held.name
+        fencing_token = self._controls[control.group][0]
+        self._calls[self._token] = control.group, fencing_token, held.name
         assert held.call is not None, "set by the caller"
-        self._out.add(CallResource(self._token, held.call, control.group, generation, held.definition))
+        self._out.add(CallResource(self._token, held.call, control.group, fencing_token, held.definition))
         return self._token
 
     def _settle(self, now: Instant, name: str) -> None:
         """Notify `groups` of a role's changes. Call this after each event."""
-        generation, control = self._controls[name]
+        fencing_token, control = self._controls[name]
         if self._reported.get(name) != control.revision:
             self._reported[name] = control.revision
-            self.changed(name, generation)
+            self.changed(name, fencing_token)
         if control.over:
             self._reported.pop(name, None)
             stop_reason = self._stop_reasons.pop(name, "")
             cause, reason = ("resource", control.reason) if control.reason else ("terminated", stop_reason)
-            self.stopped(now, name, generation, cause, reason)
+            self.stopped(now, name, fencing_token, cause, reason)
             del self._controls[name]
-            self._calls = {token: call for token, call in self._calls.items() if call[:2] != (name, generation)}
+            self._calls = {token: call for token, call in self._calls.items() if call[:2] != (name, fencing_token)}
         elif control.going and control.settled and not control.online:
             control.online = True
-            self.started(now, name, generation)
+            self.started(now, name, fencing_token)
         self._arm()
 
     def _arm(self) -> None:

@@ -53,7 +53,7 @@ def held(group: Group, nodes: Candidates) -> str:
 def for_others(group: Group, target: NodeId, cause: str) -> BeginMove:
     """Return a move that makes way for other groups: a live migration, unless the last one failed."""
     kind = MoveKind.QUICK if group.migration is MigrationState.FAILURE else MoveKind.LIVE
-    return BeginMove(group.name, group.generation, target, cause, kind=kind)
+    return BeginMove(group.name, group.fencing_token, target, cause, kind=kind)
 
 
 def seeker(group: Group, nodes: Candidates) -> Seeker:
@@ -92,10 +92,10 @@ def _moves(group: Group, move: BeginMove, nodes: Candidates, groups: Mapping[str
     found = PlacementSearch().find([Seeker(definition, targets), *running], nodes)
     if found is None:
         return ()
-    first = BeginMove(group.name, group.generation, found[group.name], move.cause, move.home, move.kind)
+    first = BeginMove(group.name, group.fencing_token, found[group.name], move.cause, move.home, move.kind)
     along = [groups[each.group.name] for each in running if found[each.group.name] != each.here]
     return first, *(
-        BeginMove(mate.name, mate.generation, found[mate.name], _with(mate.name, group.name, nodes), kind=move.kind)
+        BeginMove(mate.name, mate.fencing_token, found[mate.name], _with(mate.name, group.name, nodes), kind=move.kind)
         for mate in along
     )
 

@@ -71,7 +71,7 @@ def make_room(
     if best is None:
         return None
     cause = f"{group.name} has a higher priority and needs {need} MB"
-    return Preemption(best[0], tuple(Preempt(victim.name, victim.generation, cause) for victim in best[1]))
+    return Preemption(best[0], tuple(Preempt(victim.name, victim.fencing_token, cause) for victim in best[1]))
 
 
 def _least_important(group: Group) -> tuple[int, int, str]:

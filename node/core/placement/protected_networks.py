@@ -11,7 +11,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import Generation, Instant, MoveKind
+from model.cluster.vocabulary import FencingToken, Instant, MoveKind
 from model.history.facts import FactKind
 from node.core.database.database import Group
 from node.core.interface.commands import BeginMove
@@ -29,8 +29,8 @@ class VmNetworks:
         self._node_status = node_status
         self._poll = timing.looks_alive
         self._out = out
-        self._recorded: dict[str, tuple[Generation, str]] = {}
-        self._next: dict[str, tuple[Generation, Instant]] = {}  # when to retry if the current move fails
+        self._recorded: dict[str, tuple[FencingToken, str]] = {}
+        self._next: dict[str, tuple[FencingToken, Instant]] = {}  # when to retry if the current move fails
 
     def start(self) -> None:
         """Reset for a new term."""
@@ -48,7 +48,7 @@ class VmNetworks:
         assert since is not None, "lacks_network found the link down"
         due = Instant(since + self._poll)
         tried = self._next.get(group.name)
-        if tried is not None and tried[0] == group.generation:
+        if tried is not None and tried[0] == group.fencing_token:
             due = max(due, tried[1])
         if now < due:
             wait(due)
@@ -64,10 +64,10 @@ class VmNetworks:
             self._record(group, f"{cause}; the VM stays because no other eligible node has that link")
             return None
         self._record(group, f"{cause}; live-migrating the VM to {plan.nodes.name(target)}")
-        self._next[group.name] = group.generation, Instant(now + self._poll)
-        return BeginMove(group.name, group.generation, target, cause, kind=MoveKind.LIVE)
+        self._next[group.name] = group.fencing_token, Instant(now + self._poll)
+        return BeginMove(group.name, group.fencing_token, target, cause, kind=MoveKind.LIVE)
 
     def _record(self, group: Group, reason: str) -> None:
-        if self._recorded.get(group.name) != (group.generation, reason):
-            self._recorded[group.name] = group.generation, reason
-            self._out.fact(FactKind.NETWORK_CRITICAL, reason, group=group.name, generation=group.generation)
+        if self._recorded.get(group.name) != (group.fencing_token, reason):
+            self._recorded[group.name] = group.fencing_token, reason
+            self._out.fact(FactKind.NETWORK_CRITICAL, reason, group=group.name, fencing_token=group.fencing_token)

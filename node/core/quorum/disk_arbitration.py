@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, Instant, LunId, PathName, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, Instant, LunId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.scsi import Capacity, Read, ReadCapacity, Status, Write
 from model.values import value
@@ -32,7 +32,7 @@ from .disk_witness_layout import (
 )
 from .witness import ArbitrationResult
 
-RELEASED = Generation(0)  # the key generation that marks a released witness, which any node may preempt
+RELEASED = FencingToken(0)  # the fencing token that marks a released witness, which any node may preempt
 ROUNDS = 8
 IO_BLOCKS = 128  # 64 KiB per command, like a typical disk driver
 
@@ -104,7 +104,7 @@ def hold(
 def _may_be_taken(holder: int, key: ReservationKey) -> bool:
     """Return True if no challenge is needed: the owner released the witness, or `holder` is our own old key."""
     parts = ReservationKey.decode(holder)
-    return parts is not None and (parts.generation == RELEASED or parts.node == key.node)
+    return parts is not None and (parts.fencing_token == RELEASED or parts.node == key.node)
 
 
 def _was_held(path: PathName, lun: LunId) -> Steps[bool]:

@@ -15,7 +15,7 @@ from collections.abc import Callable
 from typing import ClassVar
 
 from model.cluster.properties import Timing
-from model.cluster.vocabulary import Generation, Incarnation, Instant, LunId, PathName, ReservationKey
+from model.cluster.vocabulary import FencingToken, Incarnation, Instant, LunId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.scsi import Status
 from node.core.fencing.reservation import give_up
@@ -35,7 +35,7 @@ from .disk_witness_layout import (
 from .witness import TIMER, ArbitrationResult, HoldState, Witness
 
 LAG_DELAYS = 3  # for how many heartbeat intervals the witness may lag behind the commit index and keep its vote
-KEYS_PER_INCARNATION = 4096  # spaces out key generations so that every acquisition in every incarnation has its own key
+KEYS_PER_INCARNATION = 4096  # spaces out key numbers so that every acquisition in every incarnation has its own key
 
 
 class DiskWitness(Witness):
@@ -100,7 +100,7 @@ class DiskWitness(Witness):
         self.hold = HoldState.ARBITRATING
         self._failed_paths = set()
         self._holds += 1
-        self._key = ReservationKey(Generation(self._holds % 2**32), self._state.me)
+        self._key = ReservationKey(FencingToken(self._holds % 2**32), self._state.me)
         self._procedures.start(now, "witness-hold", self._hold_and_read(now, self._key), self._held)
 
     def _verify_ownership(self, now: Instant) -> None:

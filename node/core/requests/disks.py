@@ -221,7 +221,7 @@ def _move_storage(database: Database, nodes: Candidates, group: Group, request: 
         return target
     text = f"the disk of {vm.name} is moving to {describe(database, target.lun)}"
     watch = _once(lambda now: now.disks.last_token(vm.name) > before, text)
-    return Decision(None, (BeginStorageMove(vm.name, group.generation, target),), watch)
+    return Decision(None, (BeginStorageMove(vm.name, group.fencing_token, target),), watch)
 
 
 def _cancel(database: Database, nodes: Candidates, group: Group) -> Decision:

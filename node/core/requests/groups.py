@@ -107,7 +107,7 @@ def _has_failed(was: ResourceStatus, before: Group, now: Group) -> bool:
     """Return True if a resource has failed since the request to bring it online, ignoring earlier failures."""
     if next(each.state for each in now.resources if each.name == was.name) is not ResourceState.FAILED:
         return False
-    is_new = was.state is not ResourceState.FAILED or now.generation != before.generation
+    is_new = was.state is not ResourceState.FAILED or now.fencing_token != before.fencing_token
     return is_new or now.revision >= before.revision + RETRY_STEPS
 
 
@@ -232,8 +232,8 @@ def set_online(database: Database, request: SetGroupOnline) -> Decision:
             return failed(f"{group.name} was removed")
         if now.desired != request.online:
             return failed(f"a later request for {now.name} has overridden this one") if applied else None
-        applied = now.desired != group.desired or now.generation != group.generation
-        if request.online and now.state is GroupState.FAILED and now.generation > group.generation:
+        applied = now.desired != group.desired or now.fencing_token != group.fencing_token
+        if request.online and now.state is GroupState.FAILED and now.fencing_token > group.fencing_token:
             return failed(f"{now.name} did not come online: {now.reason}")
         if now.state is not wanted:
             return None

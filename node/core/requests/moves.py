@@ -56,7 +56,7 @@ def move(database: Database, nodes: Candidates, request: MoveGroup) -> Decision:
         )
     if not group.runs:
         return _move_offline(group, target, nodes)
-    begin = BeginMove(group.name, group.generation, target, BY_OPERATOR, kind=request.kind)
+    begin = BeginMove(group.name, group.fencing_token, target, BY_OPERATOR, kind=request.kind)
     begun = moves(group, begin, nodes, database.groups)
     if begun:
         commands = begun if len(begun) == 1 else (MoveTogether(begun),)
@@ -110,11 +110,11 @@ def _move_offline(group: Group, named: NodeId, nodes: Candidates) -> Decision:
             return failed(f"{group.name} was removed")
         if now.owner == target:
             return succeeded(f"{now.name} is {state_of(now)} on {name_of(database, now.owner)}")
-        if now.generation != group.generation:
+        if now.fencing_token != group.fencing_token:
             return failed(f"{now.name} was started on {name_of(database, now.owner)} before it could be moved")
         return None
 
-    return Decision(None, (MoveOffline(group.name, group.generation, target, BY_OPERATOR),), watch)
+    return Decision(None, (MoveOffline(group.name, group.fencing_token, target, BY_OPERATOR),), watch)
 
 
 def _watch(database: Database, begun: Sequence[BeginMove]) -> Watch:
@@ -145,7 +145,7 @@ def _ended(database: Database, begun: BeginMove, before: int) -> RequestOutcome 
     now = database.groups.get(begun.group)
     if now is None or now.state is GroupState.PENDING:
         return None
-    if now.generation == begun.seen:
+    if now.fencing_token == begun.seen:
         if not now.desired:
             return failed(f"{now.name} was taken offline before it moved")
         if now.state is GroupState.FAILED:
@@ -159,7 +159,9 @@ def _ended(database: Database, begun: BeginMove, before: int) -> RequestOutcome 
     if now.state is GroupState.ONLINE and now.migration is MigrationState.FAILURE:
         return failed(f"the live migration failed; {now.name} was restarted on {name_of(database, now.owner)}")
     if now.state is GroupState.ONLINE and now.owner == begun.target:
-        return succeeded(f"{now.name} is online on {name_of(database, now.owner)} with fencing token {now.generation}")
+        return succeeded(
+            f"{now.name} is online on {name_of(database, now.owner)} with fencing token {now.fencing_token}"
+        )
     return failed(f"{now.name} is {state_of(now)} on {name_of(database, now.owner)}: {now.reason}")
 
 
@@ -170,19 +172,19 @@ def cancel(database: Database, nodes: Candidates, request: CancelMigration) -> D
         return refused("unknown-group", f"there is no group {request.group!r}")
     if not group.migrates:
         return refused("refused", f"{group.name} has no live migration in progress")
-    seen = group.generation
+    seen = group.fencing_token
     bonded = [database.groups[name] for name in bound(group.name, nodes.bonds, together=True)]
     mates = [mate for mate in bonded if mate.migrates and mate.owner == group.owner]
 
     def watch(database: Database) -> RequestOutcome | None:
         now = database.groups.get(request.group)
-        if now is None or (now.generation == seen and now.moving_to != NO_NODE):
+        if now is None or (now.fencing_token == seen and now.moving_to != NO_NODE):
             return None
-        if now.generation != seen:
+        if now.fencing_token != seen:
             return RequestOutcome(False, "too-late", f"{now.name} has already moved to {name_of(database, now.owner)}")
         text = f"{now.name} stays on {name_of(database, now.owner)}"
         for mate in mates:
-            stays = database.groups.get(mate.name, mate).generation == mate.generation
+            stays = database.groups.get(mate.name, mate).fencing_token == mate.fencing_token
             text += f"; {mate.name} {'stays with it' if stays else 'has already moved'}"
         return succeeded(text)
 

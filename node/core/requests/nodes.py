@@ -196,7 +196,7 @@ def _moves_to(
     for group in groups:
         if group.name in gone or group.state is not GroupState.ONLINE or group.leaves:
             continue
-        found = moves(group, BeginMove(group.name, group.generation, NO_NODE, cause), only, database.groups)
+        found = moves(group, BeginMove(group.name, group.fencing_token, NO_NODE, cause), only, database.groups)
         begun = [move for move in found if move.group not in gone]
         for move in begun:
             gone.add(move.group)
@@ -212,7 +212,7 @@ def _offline_moves_to(
 ) -> Iterator[MoveOffline]:
     for group in groups:
         if not group.runs and not group.arrives and obstacle(group.definition, target, nodes, RUNTIME_NEEDS) is None:
-            yield MoveOffline(group.name, group.generation, target, cause, home)
+            yield MoveOffline(group.name, group.fencing_token, target, cause, home)
 
 
 def _as_one(begun: list[BeginMove]) -> Command:

@@ -214,7 +214,11 @@ def _restore(database: Database, request: RestoreCheckpoint) -> Decision:
         now, order = database.groups.get(vm), database.storage.of(vm).revert
         if now is None:
             return failed(f"{vm} was removed")
-        if order is None or order.checkpoint != checkpoint or not group.generation < order.since <= now.generation:
+        if (
+            order is None
+            or order.checkpoint != checkpoint
+            or not group.fencing_token < order.since <= now.fencing_token
+        ):
             return None
         if now.state is GroupState.FAILED:
             return failed(f"{vm} did not start from checkpoint {checkpoint.name!r}: {now.reason}")

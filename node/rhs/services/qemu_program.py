@@ -51,7 +51,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
                 write_image(options.image, lun, JOURNAL_LBA)
             finally:
                 lun.close()
-        serial = options.serial_file and Path(f"{options.serial_file}.{os.environ['HVC_GENERATION']}")
+        serial = options.serial_file and Path(f"{options.serial_file}.{os.environ['HVC_FENCING_TOKEN']}")
         machine = QemuProcess(os.environ["HVC_VM"], Hardware(disk, options.memory_mb, serial))
     except (CannotRun, CannotStart, DiskGone, OSError) as error:
         print(f"cannot start the guest: {error}", file=sys.stderr)

@@ -33,7 +33,7 @@ class VirtualMachine:
         self._image = properties.get("image", "")
         serial = properties.get("serial_file", "")
         if serial:  # a frozen earlier instance must not write to this instance's file
-            serial += f".{properties.get('generation', '0')}"
+            serial += f".{properties.get('fencing_token', '0')}"
         self._hardware = Hardware(self._disk, int(properties.get("memory_mb", "64")), Path(serial) if serial else None)
         self._machine: QemuProcess | None = None
 

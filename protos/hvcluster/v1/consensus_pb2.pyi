@@ -535,14 +535,14 @@ class GroupReport(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     GROUP_FIELD_NUMBER: _builtins.int
-    GENERATION_FIELD_NUMBER: _builtins.int
+    FENCING_TOKEN_FIELD_NUMBER: _builtins.int
     OUTCOME_FIELD_NUMBER: _builtins.int
     CAUSE_FIELD_NUMBER: _builtins.int
     REASON_FIELD_NUMBER: _builtins.int
     REVISION_FIELD_NUMBER: _builtins.int
     RESOURCES_FIELD_NUMBER: _builtins.int
     group: _builtins.str
-    generation: _builtins.int
+    fencing_token: _builtins.int
     outcome: _builtins.str
     """ONLINE | OFFLINE | FAILED | PENDING"""
     cause: _builtins.str
@@ -555,7 +555,7 @@ class GroupReport(_message.Message):
         self,
         *,
         group: _builtins.str = ...,
-        generation: _builtins.int = ...,
+        fencing_token: _builtins.int = ...,
         outcome: _builtins.str = ...,
         cause: _builtins.str = ...,
         reason: _builtins.str = ...,
@@ -564,7 +564,7 @@ class GroupReport(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "generation", b"generation", "group", b"group", "outcome", b"outcome", "reason", b"reason", "resources", b"resources", "revision", b"revision"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cause", b"cause", "fencing_token", b"fencing_token", "group", b"group", "outcome", b"outcome", "reason", b"reason", "resources", b"resources", "revision", b"revision"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -575,22 +575,22 @@ class DiskReport(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     GROUP_FIELD_NUMBER: _builtins.int
-    GENERATION_FIELD_NUMBER: _builtins.int
+    FENCING_TOKEN_FIELD_NUMBER: _builtins.int
     RECORDS_FIELD_NUMBER: _builtins.int
     group: _builtins.str
-    generation: _builtins.int
+    fencing_token: _builtins.int
     records: _builtins.int
     """the length of the VM's journal"""
     def __init__(
         self,
         *,
         group: _builtins.str = ...,
-        generation: _builtins.int = ...,
+        fencing_token: _builtins.int = ...,
         records: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["generation", b"generation", "group", b"group", "records", b"records"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fencing_token", b"fencing_token", "group", b"group", "records", b"records"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -194,20 +194,20 @@ Global___NodeAnnouncement: _TypeAlias = NodeAnnouncement  # noqa: Y015
 
 @_typing.final
 class VmAnnouncement(_message.Message):
-    """hvcluster/<cluster_id>/vm/<name>, retained: where a VM is served. The highest fencing token (`generation`) wins."""
+    """hvcluster/<cluster_id>/vm/<name>, retained: where a VM is served. The highest fencing token wins."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     CLUSTER_ID_FIELD_NUMBER: _builtins.int
     VM_FIELD_NUMBER: _builtins.int
     NODE_FIELD_NUMBER: _builtins.int
-    GENERATION_FIELD_NUMBER: _builtins.int
+    FENCING_TOKEN_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
     RESUMED_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     vm: _builtins.str
     node: _builtins.int
-    generation: _builtins.int
+    fencing_token: _builtins.int
     address: _builtins.str
     """host:port of the guest's HTTP service"""
     resumed: _builtins.bool
@@ -218,13 +218,13 @@ class VmAnnouncement(_message.Message):
         cluster_id: _builtins.str = ...,
         vm: _builtins.str = ...,
         node: _builtins.int = ...,
-        generation: _builtins.int = ...,
+        fencing_token: _builtins.int = ...,
         address: _builtins.str = ...,
         resumed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "cluster_id", b"cluster_id", "generation", b"generation", "node", b"node", "resumed", b"resumed", "vm", b"vm"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "cluster_id", b"cluster_id", "fencing_token", b"fencing_token", "node", b"node", "resumed", b"resumed", "vm", b"vm"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -400,7 +400,7 @@ class GroupRow(_message.Message):
     NAME_FIELD_NUMBER: _builtins.int
     STATE_FIELD_NUMBER: _builtins.int
     OWNER_FIELD_NUMBER: _builtins.int
-    GENERATION_FIELD_NUMBER: _builtins.int
+    FENCING_TOKEN_FIELD_NUMBER: _builtins.int
     LUN_FIELD_NUMBER: _builtins.int
     PREFERRED_FIELD_NUMBER: _builtins.int
     POSSIBLE_FIELD_NUMBER: _builtins.int
@@ -424,7 +424,7 @@ class GroupRow(_message.Message):
     state: _builtins.str
     """GroupState name"""
     owner: _builtins.int
-    generation: _builtins.int
+    fencing_token: _builtins.int
     lun: _builtins.int
     desired_online: _builtins.bool
     moving_to: _builtins.int
@@ -470,7 +470,7 @@ class GroupRow(_message.Message):
         name: _builtins.str = ...,
         state: _builtins.str = ...,
         owner: _builtins.int = ...,
-        generation: _builtins.int = ...,
+        fencing_token: _builtins.int = ...,
         lun: _builtins.int = ...,
         preferred: _abc.Iterable[_builtins.int] | None = ...,
         possible: _abc.Iterable[_builtins.int] | None = ...,
@@ -493,7 +493,7 @@ class GroupRow(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_retry_in_ms", b"_retry_in_ms", "retry_in_ms", b"retry_in_ms", "storage_move", b"storage_move"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_retry_in_ms", b"_retry_in_ms", "checkpoints", b"checkpoints", "created", b"created", "desired_online", b"desired_online", "disk_blocks", b"disk_blocks", "drained_from", b"drained_from", "generation", b"generation", "lun", b"lun", "migration", b"migration", "move_type", b"move_type", "moving_to", b"moving_to", "name", b"name", "owner", b"owner", "policy", b"policy", "possible", b"possible", "preferred", b"preferred", "problem", b"problem", "queued", b"queued", "reason", b"reason", "resources", b"resources", "retry_in_ms", b"retry_in_ms", "state", b"state", "storage_move", b"storage_move", "unmonitored", b"unmonitored"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_retry_in_ms", b"_retry_in_ms", "checkpoints", b"checkpoints", "created", b"created", "desired_online", b"desired_online", "disk_blocks", b"disk_blocks", "drained_from", b"drained_from", "fencing_token", b"fencing_token", "lun", b"lun", "migration", b"migration", "move_type", b"move_type", "moving_to", b"moving_to", "name", b"name", "owner", b"owner", "policy", b"policy", "possible", b"possible", "preferred", b"preferred", "problem", b"problem", "queued", b"queued", "reason", b"reason", "resources", b"resources", "retry_in_ms", b"retry_in_ms", "state", b"state", "storage_move", b"storage_move", "unmonitored", b"unmonitored"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__retry_in_ms: _TypeAlias = _typing.Literal["retry_in_ms"]  # noqa: Y015
     _WhichOneofArgType__retry_in_ms: _TypeAlias = _typing.Literal["_retry_in_ms", b"_retry_in_ms"]  # noqa: Y015
@@ -687,13 +687,13 @@ class VmRow(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     GROUP_FIELD_NUMBER: _builtins.int
-    GENERATION_FIELD_NUMBER: _builtins.int
+    FENCING_TOKEN_FIELD_NUMBER: _builtins.int
     PHASE_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
     DISK_FULL_FIELD_NUMBER: _builtins.int
     OUT_OF_SPACE_FIELD_NUMBER: _builtins.int
     group: _builtins.str
-    generation: _builtins.int
+    fencing_token: _builtins.int
     phase: _builtins.str
     """ARBITRATING, BOOTING, RUNNING, PAUSED (Paused-Critical), STOPPING"""
     address: _builtins.str
@@ -705,7 +705,7 @@ class VmRow(_message.Message):
         self,
         *,
         group: _builtins.str = ...,
-        generation: _builtins.int = ...,
+        fencing_token: _builtins.int = ...,
         phase: _builtins.str = ...,
         address: _builtins.str = ...,
         disk_full: _builtins.bool = ...,
@@ -713,7 +713,7 @@ class VmRow(_message.Message):
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "disk_full", b"disk_full", "generation", b"generation", "group", b"group", "out_of_space", b"out_of_space", "phase", b"phase"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "disk_full", b"disk_full", "fencing_token", b"fencing_token", "group", b"group", "out_of_space", b"out_of_space", "phase", b"phase"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -1832,11 +1832,11 @@ class Serving(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     VM_FIELD_NUMBER: _builtins.int
-    GENERATION_FIELD_NUMBER: _builtins.int
+    FENCING_TOKEN_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
     RESUMED_FIELD_NUMBER: _builtins.int
     vm: _builtins.str
-    generation: _builtins.int
+    fencing_token: _builtins.int
     address: _builtins.str
     resumed: _builtins.bool
     """resumed rather than booted: requests still held by the previous owner are forwarded, not lost"""
@@ -1844,13 +1844,13 @@ class Serving(_message.Message):
         self,
         *,
         vm: _builtins.str = ...,
-        generation: _builtins.int = ...,
+        fencing_token: _builtins.int = ...,
         address: _builtins.str = ...,
         resumed: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "generation", b"generation", "resumed", b"resumed", "vm", b"vm"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "fencing_token", b"fencing_token", "resumed", b"resumed", "vm", b"vm"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

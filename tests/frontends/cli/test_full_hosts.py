@@ -51,7 +51,7 @@ def errors_about_d1(lab: Lab) -> list[int]:
 
 def test_full_host_takes_offline_vms_only_and_every_command_reports_why(lab: Lab, tmp_path: Path) -> None:
     never_started = json.loads(lab.ok("why", "Spare", "--json"))
-    assert (never_started["generation"], never_started["steps"]) == (0, [])
+    assert (never_started["fencing_token"], never_started["steps"]) == (0, [])
     assert never_started["current_state"].startswith("Spare is offline")
 
     refused = lab.run("move", "D1", "HV-2")

@@ -10,7 +10,7 @@ from rich.console import Console
 from frontends.cli.terminal import tables
 from hvcluster.v1 import node_pb2, san_pb2
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import Generation, NodeId, ReservationKey
+from model.cluster.vocabulary import FencingToken, NodeId, ReservationKey
 from model.lab import lab_file
 from model.lab.template import render
 from orchestrator.driver.driver import Address, Addresses, Member
@@ -28,7 +28,7 @@ def answer(node: int, routes: list[tuple[str, int, bool]], down: tuple[int, ...]
         node_pb2.NodeRow(id=n, name=f"HyperV-{n}", state="DOWN" if n in down else "UP", dynamic_weight=1)
         for n in (1, 2, 3)
     ]
-    group = node_pb2.GroupRow(name="D1", state="ONLINE", owner=2, generation=2, lun=2, reason=REASON)
+    group = node_pb2.GroupRow(name="D1", state="ONLINE", owner=2, fencing_token=2, lun=2, reason=REASON)
     return node_pb2.StatusReply(
         node=node,
         leader=2,
@@ -46,7 +46,7 @@ def snapshot(*answers: node_pb2.StatusReply, name: str = "HyperV-1") -> Snapshot
     """Return a snapshot of the template lab."""
     definition = lab_file.parse(render("HVCLUSTER", "x").replace("HyperV-1", name)).definition("c0ffee")
     members = tuple(Member(node.name, Role.NODE, ProcessState.RUNNING, node.id) for node in definition.nodes)
-    key = ReservationKey(Generation(2), NodeId(2)).encode()
+    key = ReservationKey(FencingToken(2), NodeId(2)).encode()
     holder = san_pb2.ScsiRegistration(
         nexus=san_pb2.ScsiNexus(initiator=initiator_name("HyperV-2"), port="A"), key=key, holder=True
     )

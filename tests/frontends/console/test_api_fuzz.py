@@ -27,7 +27,7 @@ CHECKS = (
 @pytest.mark.parametrize("phases", ["coverage", *nightly("fuzzing")])
 def test_invalid_requests_are_refused_and_the_lab_stays_healthy(console: Console, phases: str) -> None:
     console.healthy()
-    before = _generations(console.hvc("status", "--json").stdout)
+    before = _fencing_tokens(console.hvc("status", "--json").stdout)
     done = subprocess.run(
         [
             str(Path(sys.executable).with_name("schemathesis")), "run", f"{console.address}openapi.json",
@@ -43,9 +43,9 @@ def test_invalid_requests_are_refused_and_the_lab_stays_healthy(console: Console
     assert "generated" in done.stdout
     after = console.hvc("status", "--wait", "60", "--json")
     assert after.returncode == Exit.OK
-    assert _generations(after.stdout) == before
+    assert _fencing_tokens(after.stdout) == before
     console.hvc.probe("D1", "SHOWN", 1)
 
 
-def _generations(status: str) -> dict[str, int]:
-    return {group["name"]: group["generation"] for group in json.loads(status)["groups"]}
+def _fencing_tokens(status: str) -> dict[str, int]:
+    return {group["name"]: group["fencing_token"] for group in json.loads(status)["groups"]}

@@ -71,8 +71,8 @@ def lab() -> LiveLab:
     for node in NODES:
         record(lab, 1, node.id, "SERVICE_STARTED")
         record(lab, 1, 1, "NODE_UP", peer=node.id)
-    record(lab, 2, 1, "GROUP_ASSIGNED", group="SQL 01", owner=2, generation=1)
-    record(lab, 2, 2, "VM_ONLINE", group="SQL 01", generation=1)
+    record(lab, 2, 1, "GROUP_ASSIGNED", group="SQL 01", owner=2, fencing_token=1)
+    record(lab, 2, 2, "VM_ONLINE", group="SQL 01", fencing_token=1)
     records = tuple(health.NodeRecord(node.name, "UP") for node in NODES)
     view = health.ClusterView(True, records, (health.GroupRecord("SQL 01", "ONLINE", "HV-2"),))
     reports = {node.name: health.NodeReport("UP", frozenset({"SQL 01"} if node.id == 2 else ())) for node in NODES}
@@ -202,8 +202,8 @@ def guest(lab: LiveLab) -> LiveLab:
     guest = lab.guests["APP"] = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner))))
     record(guest, 3, 1, "LEADER_ELECTED", term=1)
     record(guest, 3, 1, "NODE_UP", peer=1)
-    record(guest, 4, 1, "GROUP_ASSIGNED", group="Orders", owner=1, generation=1)
-    record(guest, 4, 1, "VM_ONLINE", group="Orders", generation=1)
+    record(guest, 4, 1, "GROUP_ASSIGNED", group="Orders", owner=1, fencing_token=1)
+    record(guest, 4, 1, "VM_ONLINE", group="Orders", fencing_token=1)
     return guest
 
 
@@ -291,9 +291,9 @@ def test_full_volume_has_a_notice_with_its_remedy_and_metrics() -> None:
     definition = replace(DEFINITION, groups=(on_volume(DEFINITION.groups[0], 0, DEFINITION.volumes),))
     lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=definition))))
     record(lab, 1, 1, "LEADER_ELECTED", term=1)
-    record(lab, 2, 1, "GROUP_ASSIGNED", group="SQL 01", owner=2, generation=1)
-    record(lab, 2, 2, "VM_ONLINE", group="SQL 01", generation=1)
-    record(lab, 3, 2, "VM_OUT_OF_SPACE", group="SQL 01", generation=1, volume="Volume1")
+    record(lab, 2, 1, "GROUP_ASSIGNED", group="SQL 01", owner=2, fencing_token=1)
+    record(lab, 2, 2, "VM_ONLINE", group="SQL 01", fencing_token=1)
+    record(lab, 3, 2, "VM_OUT_OF_SPACE", group="SQL 01", fencing_token=1, volume="Volume1")
     reply = node_pb2.StatusReply(quorum=True)
     reply.groups.add(name="SQL 01", state="ONLINE", owner=2, desired_online=True).checkpoints.add(name="monday")
     reply.volumes.add(name="Volume1", lun=3, space=node_pb2.VolumeSpace(size=4096, disks=2049, filler=2047, grows=True))
@@ -313,7 +313,7 @@ def test_full_volume_has_a_notice_with_its_remedy_and_metrics() -> None:
     names = ("volume_free_bytes", "volume_full", "vm_paused_critical", "vm_checkpoints")
     assert [values[f"hvcluster_{name}"] for name in names] == [0, 1, 1, 1]
     assert [each["State"] for each in lun_rows(lab)] == ["Full"]
-    record(lab, 4, 2, "VM_RESUMED", group="SQL 01", generation=1, volume="Volume1")
+    record(lab, 4, 2, "VM_RESUMED", group="SQL 01", fencing_token=1, volume="Volume1")
     bars = history_of(lab.fact_log).rows["group SQL 01"].bars
     assert [(bar.start_us, bar.state.phase) for bar in bars[-2:]] == [(3_000_000, DownPhase.SPACE), (4_000_000, None)]
     assert [each.title for each in history_of(lab.fact_log).incidents] == ["SQL 01 went down"]

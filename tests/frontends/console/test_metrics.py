@@ -177,15 +177,15 @@ def fact(at_ms: int, node: int, kind: str, **about: object) -> RecordedFact:
 def test_only_unplanned_owner_changes_count_as_failovers() -> None:
     """First assignments, local restarts, moves and starts after a planned stop do not count."""
     facts = [
-        fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=1),
-        fact(10, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=2),
-        fact(20, 1, "GROUP_MOVING", group="D1", target=2, generation=2),
-        fact(30, 1, "GROUP_ASSIGNED", group="D1", owner=2, generation=3),
-        fact(40, 1, "GROUP_REPORTED", group="D1", state="OFFLINE", generation=3),
-        fact(50, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=4),
+        fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=1),
+        fact(10, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=2),
+        fact(20, 1, "GROUP_MOVING", group="D1", target=2, fencing_token=2),
+        fact(30, 1, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=3),
+        fact(40, 1, "GROUP_REPORTED", group="D1", state="OFFLINE", fencing_token=3),
+        fact(50, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=4),
         fact(60, 2, "NODE_UNREACHABLE", peer=1),
-        fact(70, 2, "GROUP_ASSIGNED", group="D1", owner=2, generation=5),
-        fact(95, 2, "DISK_ONLINE", group="D1", generation=5),
+        fact(70, 2, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=5),
+        fact(95, 2, "DISK_ONLINE", group="D1", fencing_token=5),
     ]
     counters = FactCounters(definition("ws2012r2"))
     for count in range(len(facts) + 1):
@@ -202,9 +202,9 @@ def test_planned_move_after_a_storage_migration_is_not_a_failover() -> None:
     """The storage migration used fencing token 2."""
     counters = FactCounters(definition("ws2012r2"))
     facts = [
-        fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=1),
-        fact(10, 1, "GROUP_MOVING", group="D1", target=2, generation=1),
-        fact(20, 1, "GROUP_ASSIGNED", group="D1", owner=2, generation=3, previous=1),
+        fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=1),
+        fact(10, 1, "GROUP_MOVING", group="D1", target=2, fencing_token=1),
+        fact(20, 1, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=3, previous=1),
     ]
     counters.read(facts, now_us=0)
     assert counters.failovers["D1"] == 0
@@ -213,13 +213,13 @@ def test_planned_move_after_a_storage_migration_is_not_a_failover() -> None:
 def test_failover_during_or_after_an_aborted_move_counts() -> None:
     counters = FactCounters(definition("ws2012r2"))
     facts = [
-        fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=1),
-        fact(10, 1, "GROUP_MOVING", group="D1", target=2, generation=1),
+        fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=1),
+        fact(10, 1, "GROUP_MOVING", group="D1", target=2, fencing_token=1),
         fact(20, 2, "NODE_DOWN", peer=1),
-        fact(30, 2, "GROUP_ASSIGNED", group="D1", owner=2, generation=2),
-        fact(40, 2, "GROUP_MOVING", group="D1", target=1, generation=2),
-        fact(50, 2, "MIGRATION_ENDED", group="D1", generation=2),
-        fact(60, 1, "GROUP_ASSIGNED", group="D1", owner=1, generation=3),
+        fact(30, 2, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=2),
+        fact(40, 2, "GROUP_MOVING", group="D1", target=1, fencing_token=2),
+        fact(50, 2, "MIGRATION_ENDED", group="D1", fencing_token=2),
+        fact(60, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=3),
     ]
     counters.read(facts, now_us=0)
     assert counters.failovers == {"D1": 2}

@@ -41,7 +41,7 @@ def played(plan: Plan, seed: int) -> tuple[Lab, FactLog]:
 
 def owners(scene: Scene) -> dict[str, tuple[str, int, str]]:
     """Return each group's owner, fencing token and state."""
-    return {name: (view["owner"], view["generation"], view["state"]) for name, view in scene["groups"].items()}
+    return {name: (view["owner"], view["fencing_token"], view["state"]) for name, view in scene["groups"].items()}
 
 
 @pytest.mark.parametrize("seed", range(amount(4, 40)))
@@ -55,7 +55,7 @@ def test_replayed_scene_matches_the_leaders_database(seed: int) -> None:
     assert owners(scene) == {
         group.name: (
             lab.definition.node_name(group.owner) if group.owner else "",
-            group.generation,
+            group.fencing_token,
             state_name(group.state.name),
         )
         for group in database.groups.values()

@@ -42,7 +42,7 @@ def recording(tmp_path_factory: pytest.TempPathFactory) -> Iterator[tuple[str, s
         try:
             facts = run(scenario_file.parse(file.name, SCENARIO), 1).facts
             assigned = [fact for fact in facts if fact.kind is FactKind.GROUP_ASSIGNED]
-            yield link_of(process), {str(fact.get("group")) for fact in assigned if fact.get("generation") != 1}
+            yield link_of(process), {str(fact.get("group")) for fact in assigned if fact.get("fencing_token") != 1}
         finally:
             process.terminate()
 

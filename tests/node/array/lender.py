@@ -12,7 +12,7 @@ import sys
 import structlog
 
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId, ReservationKey
 from model.storage.scsi import GOOD, PersistentReserveOut, ReserveOut, Transport, Write
 from node.array.blocking_session import CannotLogIn, DiskSession
 from node.array.disk_export import DiskExporter
@@ -38,9 +38,9 @@ def program(port: int) -> None:
         print("no new session", end="", flush=True)
 
 
-async def main(portal: int, generation: int, victim: int) -> None:
+async def main(portal: int, fencing_token: int, victim: int) -> None:
     node = NodeId(3)
-    key = ReservationKey(Generation(generation), node).encode()
+    key = ReservationKey(FencingToken(fencing_token), node).encode()
     host = Host(initiator_name("HyperV-3"), portal, transport=Transport.ISCSI)
     running = asyncio.create_task(host.initiator.run(), name="host")
     await host.ready()
@@ -52,7 +52,7 @@ async def main(portal: int, generation: int, victim: int) -> None:
             pass
         assert result == GOOD
     relay = DiskExporter(node, host.initiator, TARGET, structlog.get_logger())
-    address = relay.export("D1", Generation(generation), LUN)
+    address = relay.export("D1", FencingToken(fencing_token), LUN)
     await asyncio.to_thread(program, int(address.split("/")[2].rpartition(":")[2]))
     relay.end()
     running.cancel()

@@ -23,7 +23,7 @@ from structlog.testing import capture_logs
 from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
 from model.cluster.resources import EntryPoint, ResourceDefinition
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, LunId, NodeId, ReservationKey
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
@@ -51,7 +51,7 @@ from tests.runtime.process.other_user import as_other_user, needs_root
 from tests.san.san_process import BLOCKS, DEADLINE_S, LUN, PATH, TARGET, Host, SanProcess, host
 
 NAMES = tuple(initiator_name(name) for name in ("HyperV-1", "HyperV-2", "HyperV-3"))
-OLD, NEW = (ReservationKey(Generation(n), NodeId(n)) for n in (1, 2))
+OLD, NEW = (ReservationKey(FencingToken(n), NodeId(n)) for n in (1, 2))
 ISID = bytes.fromhex("801234560000")
 BLOCK = b"\x5a" * BLOCK_BYTES
 T = TypeVar("T")
@@ -76,7 +76,7 @@ class Owner:
     def __init__(self, san: SanProcess, one: Host, two: Host) -> None:
         self.san, self.one, self.two = san, one, two
         self.relay = DiskExporter(OLD.node, one.initiator, TARGET, structlog.get_logger())
-        self.address = self.relay.export("D1", OLD.generation, LUN)
+        self.address = self.relay.export("D1", OLD.fencing_token, LUN)
 
     async def take(self, host: Host, key: ReservationKey, victim: ReservationKey | None = None) -> None:
         """Register, then reserve the disk or preempt `victim`."""
@@ -217,11 +217,11 @@ async def test_preemption_at_any_step_of_admission_leaves_no_registration(owner:
 
     holds = OLD
     for at in range(1, 9):
-        taken = ReservationKey(Generation(2 * at), NEW.node)
+        taken = ReservationKey(FencingToken(2 * at), NEW.node)
         taking = partial(take, taken, holds)
         assert await in_thread(partial(late_write, owner.san.iscsi_port, at, OwnedDisk(LUN, holds), taking)) == CONFLICT
         assert await owner.registered() == [(NAMES[1], PATH, taken.encode())]
-        holds = ReservationKey(Generation(2 * at + 1), OLD.node)
+        holds = ReservationKey(FencingToken(2 * at + 1), OLD.node)
         await owner.take(owner.one, holds, victim=taken)
 
 
@@ -275,25 +275,25 @@ async def test_resource_fails_if_its_disk_cannot_be_exported(owner: Owner) -> No
     )  # fmt: skip
     shop = ResourceDefinition("Shop", "Database")
     with no_free_descriptors():
-        roles.call(CallResource(7, EntryPoint.ONLINE, "Shop", Generation(1), shop), lambda _: LUN)
+        roles.call(CallResource(7, EntryPoint.ONLINE, "Shop", FencingToken(1), shop), lambda _: LUN)
         assert await replies.get() == (7, False, "its disk could not be exported: Too many open files")
 
 
 async def test_newer_fencing_token_ends_the_previous_export(owner: Owner) -> None:
     program = await owner.program()
-    newer = ReservationKey(Generation(2), OLD.node)
-    address = owner.relay.export("D1", newer.generation, LUN)
+    newer = ReservationKey(FencingToken(2), OLD.node)
+    address = owner.relay.export("D1", newer.fencing_token, LUN)
     assert address != owner.address
-    assert owner.relay.export("D1", newer.generation, LUN) == address
+    assert owner.relay.export("D1", newer.fencing_token, LUN) == address
     assert await write(program) == UNKNOWN
 
 
 async def test_program_frozen_with_its_node_cannot_write_after_takeover(owner: Owner) -> None:
     """Host, exporter and program share one process, which is stopped during the takeover."""
     await owner.take(owner.two, NEW, victim=OLD)
-    key = ReservationKey(Generation(3), NodeId(3))
+    key = ReservationKey(FencingToken(3), NodeId(3))
     process = await asyncio.create_subprocess_exec(
-        *(sys.executable, "-m", "tests.node.array.lender", str(owner.san.iscsi_port), str(key.generation)),
+        *(sys.executable, "-m", "tests.node.array.lender", str(owner.san.iscsi_port), str(key.fencing_token)),
         *(str(NEW.encode()),),
         stdout=asyncio.subprocess.PIPE, cwd=Path(__file__).parents[3],
     )  # fmt: skip
@@ -303,7 +303,7 @@ async def test_program_frozen_with_its_node_cannot_write_after_takeover(owner: O
             for _ in range(20):
                 assert (await process.stdout.readline()).startswith(b"wrote")
             process.send_signal(SIGSTOP)
-            after = ReservationKey(Generation(4), NEW.node)
+            after = ReservationKey(FencingToken(4), NEW.node)
             await owner.take(owner.two, after, victim=key)
             taken = len(await owner.san.journal())
             process.send_signal(SIGCONT)

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Generic, TypeVar
 
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, LunId, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, LunId, NodeId, PathName, ReservationKey
 from model.storage.scsi import UNKNOWN, Command, FullStatus, PersistentReserveIn, ReserveIn, Result, Status, Write
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, ScsiBatch, Steps, Wait
@@ -34,8 +34,8 @@ def initiator(node: int) -> str:
     return chr(ord("a") + node - 1)
 
 
-def key(generation: int, node: int) -> ReservationKey:
-    return ReservationKey(Generation(generation), NodeId(node))
+def key(fencing_token: int, node: int) -> ReservationKey:
+    return ReservationKey(FencingToken(fencing_token), NodeId(node))
 
 
 @dataclass

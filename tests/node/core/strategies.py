@@ -14,7 +14,7 @@ from model.cluster.resources import ResourceDefinition, ResourcePolicy
 from model.cluster.vocabulary import (
     DrainStatus,
     Failback,
-    Generation,
+    FencingToken,
     GroupState,
     Incarnation,
     LunId,
@@ -50,7 +50,7 @@ numbers = st.integers(0, 12) | st.integers(0, 2**63 - 1)
 nodes = st.integers(0, 6).map(NodeId)
 stores = st.integers(0, 9).map(StoreId) | st.integers(0, 2**63 - 1).map(StoreId)
 incarnations = st.integers(0, 4).map(Incarnation) | numbers.map(Incarnation)
-generations = st.integers(0, 4).map(Generation) | st.integers(0, 2**32 - 1).map(Generation)
+fencing_tokens = st.integers(0, 4).map(FencingToken) | st.integers(0, 2**32 - 1).map(FencingToken)
 texts = st.sampled_from(("", "D1", "D2", "ONLINE", "OFFLINE", "FAILED", "leave", "ok")) | st.text(max_size=8)
 luns = st.integers(0, 255).map(LunId)
 
@@ -106,11 +106,13 @@ commands: st.SearchStrategy[cmd.Command] = st.one_of(
     st.builds(cmd.FormCluster, texts, st.booleans()),
     st.builds(cmd.NodeUp, nodes, incarnations, stores),
     st.builds(cmd.NodeDown, nodes, incarnations, texts, st.booleans(), st.booleans()),
-    st.builds(cmd.AssignGroup, texts, generations, nodes, texts, st.lists(nodes).map(tuple), texts, numbers, numbers),
+    st.builds(
+        cmd.AssignGroup, texts, fencing_tokens, nodes, texts, st.lists(nodes).map(tuple), texts, numbers, numbers
+    ),
     st.builds(
         cmd.AssignGroup,
         texts,
-        generations,
+        fencing_tokens,
         nodes,
         texts,
         st.lists(nodes).map(tuple),
@@ -120,17 +122,17 @@ commands: st.SearchStrategy[cmd.Command] = st.one_of(
         numbers,
         incarnations,
     ),
-    st.builds(cmd.BeginMove, texts, generations, nodes, texts, nodes, st.sampled_from(MoveKind)),
+    st.builds(cmd.BeginMove, texts, fencing_tokens, nodes, texts, nodes, st.sampled_from(MoveKind)),
     st.builds(
         cmd.MoveTogether,
         st.lists(
-            st.builds(cmd.BeginMove, texts, generations, nodes, texts, nodes, st.sampled_from(MoveKind)), max_size=3
+            st.builds(cmd.BeginMove, texts, fencing_tokens, nodes, texts, nodes, st.sampled_from(MoveKind)), max_size=3
         ).map(tuple),
     ),
-    st.builds(cmd.CancelMove, texts, generations, numbers, st.sampled_from(MigrationState), texts),
-    st.builds(cmd.Preempt, texts, generations, texts),
-    st.builds(cmd.ReportGroup, texts, generations, st.sampled_from(GroupState), texts, texts),
-    st.builds(cmd.ReportGroup, texts, generations, st.sampled_from(GroupState), texts, texts, numbers, states),
+    st.builds(cmd.CancelMove, texts, fencing_tokens, numbers, st.sampled_from(MigrationState), texts),
+    st.builds(cmd.Preempt, texts, fencing_tokens, texts),
+    st.builds(cmd.ReportGroup, texts, fencing_tokens, st.sampled_from(GroupState), texts, texts),
+    st.builds(cmd.ReportGroup, texts, fencing_tokens, st.sampled_from(GroupState), texts, texts, numbers, states),
     st.builds(cmd.SetResource, texts, texts, st.booleans()),
     st.builds(cmd.FailNow, texts, texts),
     st.builds(cmd.SetDesired, texts, st.booleans()),
@@ -179,16 +181,18 @@ heartbeats = st.builds(
 
 images = st.builds(
     GuestImage,
-    st.builds(Tail, st.binary(max_size=9), st.integers(-1, 2**70), generations, nodes, numbers, st.integers(0, 2**64)),
+    st.builds(
+        Tail, st.binary(max_size=9), st.integers(-1, 2**70), fencing_tokens, nodes, numbers, st.integers(0, 2**64)
+    ),
     st.integers(-5, 2**40),
 )
 of_migrations: st.SearchStrategy[msg.Message] = st.one_of(
-    st.builds(msg.OfferVm, texts, generations, numbers, numbers),
-    st.builds(msg.VmTaken, texts, generations, numbers, st.booleans(), st.booleans(), texts),
-    st.builds(msg.LastOfVm, texts, generations, numbers, images),
-    st.builds(msg.WhereIsVm, texts, generations),
-    st.builds(msg.VmServed, texts, generations, texts),
-    st.builds(msg.MoveReport, texts, generations, numbers, st.booleans(), nodes, incarnations, texts),
+    st.builds(msg.OfferVm, texts, fencing_tokens, numbers, numbers),
+    st.builds(msg.VmTaken, texts, fencing_tokens, numbers, st.booleans(), st.booleans(), texts),
+    st.builds(msg.LastOfVm, texts, fencing_tokens, numbers, images),
+    st.builds(msg.WhereIsVm, texts, fencing_tokens),
+    st.builds(msg.VmServed, texts, fencing_tokens, texts),
+    st.builds(msg.MoveReport, texts, fencing_tokens, numbers, st.booleans(), nodes, incarnations, texts),
 )
 
 installs = st.builds(msg.InstallSnapshot, numbers, numbers, numbers, configurations, st.binary(max_size=30), numbers)
@@ -205,14 +209,14 @@ messages: st.SearchStrategy[msg.Message] = st.one_of(
     installs,
     st.builds(msg.TimeoutNow, numbers),
     st.builds(msg.Nominate, appends, st.none() | installs),
-    st.builds(msg.GroupReport, texts, generations, texts, texts, texts, numbers, states),
+    st.builds(msg.GroupReport, texts, fencing_tokens, texts, texts, texts, numbers, states),
     st.builds(msg.Forward, numbers, st.binary(max_size=30)),
     st.builds(msg.Forwarded, numbers, st.booleans(), texts, texts),
 )
 
 nexuses = st.builds(Nexus, st.sampled_from(("a", "iqn.1991-05.com.microsoft:hyperv-1")), st.just(PathName("A")))
 keys = st.integers(0, 2**64 - 1) | st.builds(
-    lambda generation, node: (generation << 32) | (node << 16) | 0x734D, st.integers(0, 5), st.integers(0, 5)
+    lambda fencing_token, node: (fencing_token << 32) | (node << 16) | 0x734D, st.integers(0, 5), st.integers(0, 5)
 )
 payloads = st.one_of(
     st.none(),

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 import aiohttp
 import pytest
 
-from model.cluster.vocabulary import Generation, LunId, NodeId, PathName
+from model.cluster.vocabulary import FencingToken, LunId, NodeId, PathName
 from model.storage.journal import JOURNAL_LBA, client_capacity
 from model.storage.scsi import UNKNOWN, Command, Nexus, PersistentReserveOut, ReserveOut, Result, TestUnitReady
 from node.guest.host import VmHost
@@ -24,7 +24,7 @@ from tests.san.core import array_driver
 A, B = PathName("A"), PathName("B")
 LUN = LunId(20)
 LUN_BLOCKS = 4096
-FIRST = Generation(1)
+FIRST = FencingToken(1)
 WAIT_S = 20.0
 
 
@@ -101,8 +101,8 @@ class Lab:
 
     san: San
     host: VmHost
-    started: dict[tuple[str, Generation], str] = field(default_factory=dict)
-    stopped: list[tuple[str, Generation, str, str]] = field(default_factory=list)
+    started: dict[tuple[str, FencingToken], str] = field(default_factory=dict)
+    stopped: list[tuple[str, FencingToken, str, str]] = field(default_factory=list)
     changed: asyncio.Event = field(default_factory=asyncio.Event)
 
     async def until(self, ready: Callable[[], bool]) -> None:
@@ -112,10 +112,10 @@ class Lab:
                 self.changed.clear()
                 await self.changed.wait()
 
-    async def online(self, vm: str = "D1", generation: Generation = FIRST) -> str:
+    async def online(self, vm: str = "D1", fencing_token: FencingToken = FIRST) -> str:
         """Wait until a VM is online and return its base URL."""
-        await self.until(lambda: (vm, generation) in self.started)
-        return f"http://{self.started[(vm, generation)]}"
+        await self.until(lambda: (vm, fencing_token) in self.started)
+        return f"http://{self.started[(vm, fencing_token)]}"
 
 
 @contextlib.asynccontextmanager
@@ -123,13 +123,13 @@ async def lab(san: San, name: str = "a", node: int = 1, disk_timeout_us: int = 6
     """Run a VM host for the node called `name`."""
     made: Lab
 
-    def on_started(group: str, generation: Generation, address: str) -> None:
-        assert (group, generation) not in made.started
-        made.started[(group, generation)] = address
+    def on_started(group: str, fencing_token: FencingToken, address: str) -> None:
+        assert (group, fencing_token) not in made.started
+        made.started[(group, fencing_token)] = address
         made.changed.set()
 
-    def on_stopped(group: str, generation: Generation, cause: str, reason: str) -> None:
-        made.stopped.append((group, generation, cause, reason))
+    def on_stopped(group: str, fencing_token: FencingToken, cause: str, reason: str) -> None:
+        made.stopped.append((group, fencing_token, cause, reason))
         made.changed.set()
 
     placement = Placement(NodeId(node), f"HyperV-{node}")
@@ -172,8 +172,8 @@ async def test_vm_serves_appended_records_and_its_status() -> None:
     async with lab(San()) as node:
         node.host.start("D1", FIRST, LUN, 0, (A, B))
         base = await node.online()
-        assert await post(f"{base}/append", "grüße".encode()) == (200, {"sequence": 2, "generation": 1})
-        assert await post(f"{base}/append", b"\xff\x00") == (200, {"sequence": 3, "generation": 1})
+        assert await post(f"{base}/append", "grüße".encode()) == (200, {"sequence": 2, "fencing_token": 1})
+        assert await post(f"{base}/append", b"\xff\x00") == (200, {"sequence": 3, "fencing_token": 1})
         status, about = await get(f"{base}/")
         assert (status, about) == (
             200,
@@ -181,7 +181,7 @@ async def test_vm_serves_appended_records_and_its_status() -> None:
                 "vm": "D1",
                 "node": 1,
                 "node_name": "HyperV-1",
-                "generation": 1,
+                "fencing_token": 1,
                 "sequence": 3,
                 "boots": 1,
                 "most": client_capacity(LUN_BLOCKS),
@@ -206,12 +206,12 @@ async def test_next_owner_has_every_acknowledged_record() -> None:
         base = await one.online()
         await asyncio.gather(*(post(f"{base}/append", f"r{n}".encode()) for n in range(30)))
         one.host.kill_all("the host dies")
-        two.host.start("D1", Generation(2), LUN, 0, (A, B))
-        base = await two.online("D1", Generation(2))
+        two.host.start("D1", FencingToken(2), LUN, 0, (A, B))
+        base = await two.online("D1", FencingToken(2))
         _, records = await get(f"{base}/records")
         assert isinstance(records, list)
         assert {r["payload"] for r in records if r["kind"] == "data"} == {f"r{n}" for n in range(30)}
-        assert [(r["generation"], r["node"]) for r in records if r["kind"] == "boot"] == [(1, 1), (2, 2)]
+        assert [(r["fencing_token"], r["node"]) for r in records if r["kind"] == "boot"] == [(1, 1), (2, 2)]
 
 
 @on_both_loops
@@ -327,7 +327,7 @@ async def test_unplugged_vm_drops_requests_without_writing() -> None:
         with pytest.raises(aiohttp.ClientError):
             await get(f"{base}/")
         node.host.unplugged = frozenset({"D2"})
-        assert await post(f"{base}/append", b"b") == (200, {"sequence": 2, "generation": 1})
+        assert await post(f"{base}/append", b"b") == (200, {"sequence": 2, "fencing_token": 1})
 
 
 @on_both_loops
@@ -341,7 +341,7 @@ async def test_graceful_stop_completes_pending_appends() -> None:
         node.host.stop("D1", FIRST, graceful=True, reason="moved")
         assert node.stopped == []
         node.san.release()
-        assert await waiting == (200, {"sequence": 2, "generation": 1})
+        assert await waiting == (200, {"sequence": 2, "fencing_token": 1})
         assert node.stopped == [("D1", FIRST, "shutdown", "moved")]
 
 
@@ -398,7 +398,7 @@ async def test_bind_failure_crashes_vm_and_names_the_host() -> None:
     stopped: list[tuple[str, str]] = []
     done = asyncio.Event()
 
-    def on_stopped(group: str, generation: Generation, cause: str, reason: str) -> None:
+    def on_stopped(group: str, fencing_token: FencingToken, cause: str, reason: str) -> None:
         stopped.append((cause, reason))
         done.set()
 

@@ -16,7 +16,7 @@ import pytest
 from structlog.testing import capture_logs
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition
-from model.cluster.vocabulary import NO_NODE, Generation, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from model.formats import canonical_json
 from model.storage.journal import JOURNAL_LBA
@@ -45,7 +45,7 @@ FOUNDED = SavedState(
 SERVES = """
 import os, subprocess, sys, time
 child = subprocess.Popen(["sleep", "600"], start_new_session=True)
-print(os.environ["HVC_VM"], os.environ["HVC_GENERATION"], os.environ["HVC_DISK"], child.pid, flush=True)
+print(os.environ["HVC_VM"], os.environ["HVC_FENCING_TOKEN"], os.environ["HVC_DISK"], child.pid, flush=True)
 line = '{"ready": true, "ports": {"shop": 4711}, "details": {"child": "%d"}}' % child.pid
 os.write(int(os.environ["HVC_READY_FD"]), line.encode() + b"\\n")
 time.sleep(600)
@@ -90,8 +90,8 @@ async def test_guest_node_state_survives_failover_of_its_vm(tmp_path: Path) -> N
         with pytest.raises(CannotSave):
             await asyncio.to_thread(disk.save, [Save(vote=(99, NodeId(2)))])
         disk.close()
-        two.host.start("G1", Generation(2), LUN, 0, (A, B))
-        again = SystemDisk(await two.online("G1", Generation(2)), tmp_path / "seen")
+        two.host.start("G1", FencingToken(2), LUN, 0, (A, B))
+        again = SystemDisk(await two.online("G1", FencingToken(2)), tmp_path / "seen")
         assert await asyncio.to_thread(again.exists)
         assert await asyncio.to_thread(again.load) == expected
         again.close()
@@ -161,8 +161,8 @@ async def test_guest_node_with_restored_disk_joins_empty(tmp_path: Path) -> None
         assert (await started(url))[0] is Origin.KEPT
         node.host.stop("G1", FIRST, graceful=False, reason="to be restored")
         assert san.bench.execute(Nexus("a", A), Write(0, checkpoint, fua=True), LUN).status.name == "GOOD"
-        node.host.start("G1", Generation(2), LUN, 0, (A, B))
-        url = await node.online("G1", Generation(2))
+        node.host.start("G1", FencingToken(2), LUN, 0, (A, B))
+        url = await node.online("G1", FencingToken(2))
         origin, state = await started(url)
         assert (origin, state.snapshot, state.term) == (Origin.ROLLED_BACK, None, 0)
         assert (await started(url)) == (Origin.KEPT, replace(state, term=1, voted_for=NodeId(2)))
@@ -174,12 +174,12 @@ async def with_program(program: ProgramFile, export: Callable[..., str] = lambda
     """Run a VM host that has this program in VM G1."""
     made: Lab
 
-    def started(group: str, generation: Generation, address: str) -> None:
-        made.started[(group, generation)] = address
+    def started(group: str, fencing_token: FencingToken, address: str) -> None:
+        made.started[(group, fencing_token)] = address
         made.changed.set()
 
-    def stopped(group: str, generation: Generation, cause: str, reason: str) -> None:
-        made.stopped.append((group, generation, cause, reason))
+    def stopped(group: str, fencing_token: FencingToken, cause: str, reason: str) -> None:
+        made.stopped.append((group, fencing_token, cause, reason))
         made.changed.set()
 
     san = San()
@@ -198,8 +198,8 @@ async def test_program_and_its_children_run_only_as_long_as_the_vm(tmp_path: Pat
     async with with_program(ProgramFile("process", (sys.executable, "-c", SERVES), str(log))) as node:
         node.host.start("G1", FIRST, LUN, 0, (A, B))
         assert await node.online("G1") == "http://127.0.0.1:4711"
-        vm, generation, disk, child = log.read_text().split()
-        assert (vm, generation) == ("G1", "1")
+        vm, fencing_token, disk, child = log.read_text().split()
+        assert (vm, fencing_token) == ("G1", "1")
         assert (await get(f"{disk}/"))[0] == 200
         await wait_until_running(child)
         assert node.host.break_vm("G1", "crash")
@@ -207,11 +207,11 @@ async def test_program_and_its_children_run_only_as_long_as_the_vm(tmp_path: Pat
         assert not is_running(child)
 
 
-async def generation_of(disk: str) -> object:
+async def fencing_token_of(disk: str) -> object:
     """Return the fencing token of the VM run that serves this journal URL."""
     _, about = await get(f"{disk}/")
     assert isinstance(about, dict)
-    return about["generation"]
+    return about["fencing_token"]
 
 
 @pytest.mark.system
@@ -224,19 +224,19 @@ async def test_program_survives_live_migration_with_its_port_and_disk(tmp_path: 
         ports: asyncio.Queue[int] = asyncio.Queue()
         ends: asyncio.Queue[str] = asyncio.Queue()
         first = MigratableProgram(file, "G1", FIRST, ports.put_nowait, ends.put_nowait)
-        second = MigratableProgram(file, "G1", Generation(2), ports.put_nowait, ends.put_nowait)
+        second = MigratableProgram(file, "G1", FencingToken(2), ports.put_nowait, ends.put_nowait)
         async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
             tasks.create_task(first.run(await one.online("G1"), ""))
             assert await ports.get() == 4711
             disk, child = log.read_text().split()[2:]
-            assert await generation_of(disk) == 1
+            assert await fencing_token_of(disk) == 1
             first.freeze()
             first.release()
             san.take_over("b")
-            two.host.start("G1", Generation(2), LUN, 0, (A, B))
-            tasks.create_task(second.run(await two.online("G1", Generation(2)), "", previous=1))
+            two.host.start("G1", FencingToken(2), LUN, 0, (A, B))
+            tasks.create_task(second.run(await two.online("G1", FencingToken(2)), "", previous=1))
             assert await ports.get() == 4711
-            assert await generation_of(disk) == 2
+            assert await fencing_token_of(disk) == 2
             assert log.read_text().split()[3:] == [child], "the program must not restart"
             await wait_until_running(child)
             second.end()
@@ -251,7 +251,7 @@ async def test_another_user_can_neither_adopt_a_program_nor_offer_one(tmp_path: 
     file = ProgramFile("process", (sys.executable, "-c", SERVES), str(tmp_path / "log"))
     loop, disk = asyncio.get_running_loop(), "http://127.0.0.1:1"
     ports: asyncio.Queue[int] = asyncio.Queue()
-    program = MigratableProgram(file, "G1", Generation(2), ports.put_nowait, print)
+    program = MigratableProgram(file, "G1", FencingToken(2), ports.put_nowait, print)
     with socket.socket(socket.AF_UNIX) as listener, socket.socket(socket.AF_UNIX) as client:
         listener.setblocking(False)
         client.setblocking(False)
@@ -280,7 +280,7 @@ async def test_program_restarts_if_source_host_does_not_release_it(
     log = tmp_path / "log"
     file = ProgramFile("process", (sys.executable, "-c", SERVES), str(log))
     ports: asyncio.Queue[int] = asyncio.Queue()
-    first, second = (MigratableProgram(file, "G1", Generation(n), ports.put_nowait, pytest.fail) for n in (1, 2))
+    first, second = (MigratableProgram(file, "G1", FencingToken(n), ports.put_nowait, pytest.fail) for n in (1, 2))
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
         tasks.create_task(first.run("http://127.0.0.1:1", ""))
         assert await ports.get() == 4711

@@ -7,7 +7,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hvcluster.v1 import consensus_pb2, heartbeat_pb2
-from model.cluster.vocabulary import NO_NODE, Generation, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from node.core.interface import messages as m
 from node.core.interface.commands import AssignGroup, Command, Configure, Noop, PauseNode
@@ -29,7 +29,7 @@ commands: st.SearchStrategy[Command] = st.one_of(
     st.builds(
         AssignGroup,
         texts,
-        numbers.map(Generation),
+        numbers.map(FencingToken),
         nodes,
         texts,
         st.lists(nodes, max_size=4).map(tuple),
@@ -77,7 +77,7 @@ messages: st.SearchStrategy[m.Message] = st.one_of(
     snapshots,
     st.builds(m.TimeoutNow, numbers),
     st.builds(m.Nominate, appends(), st.none() | snapshots),
-    st.builds(m.GroupReport, texts, numbers.map(Generation), outcomes, texts, texts),
+    st.builds(m.GroupReport, texts, numbers.map(FencingToken), outcomes, texts, texts),
     st.builds(m.Forward, numbers, st.binary(max_size=99)),
     st.builds(m.Forwarded, numbers, st.booleans(), texts, texts),
 )

@@ -17,7 +17,7 @@ import pytest_asyncio
 import structlog
 
 from hvcluster.v1 import san_pb2
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId
 from model.storage.journal import JOURNAL_LBA
 from model.storage.scsi import Read
 from node.array.disk_export import DiskExporter
@@ -54,20 +54,20 @@ class Guests:
         self.serial = folder / "serial"
         self.made: list[VirtualMachine] = []
 
-    async def start(self, disk: str, generation: Generation) -> VirtualMachine:
+    async def start(self, disk: str, fencing_token: FencingToken) -> VirtualMachine:
         """Bring a new run online."""
         properties = {
             "disk": disk, "image": str(self.image), "memory_mb": "16", "serial_file": str(self.serial),
-            "generation": str(generation),
+            "fencing_token": str(fencing_token),
         }  # fmt: skip
         machine = VirtualMachine(properties)
         self.made.append(machine)
         await in_thread(machine.online)
         return machine
 
-    def counts(self, generation: Generation) -> list[int]:
+    def counts(self, fencing_token: FencingToken) -> list[int]:
         """Return the numbers that a run printed. Each is printed after it is written."""
-        serial = Path(f"{self.serial}.{generation}")
+        serial = Path(f"{self.serial}.{fencing_token}")
         return [int(line.split()[1]) for line in serial.read_text().split("\n")[:-1]] if serial.exists() else []
 
 
@@ -102,24 +102,24 @@ async def test_frozen_guest_is_fenced_and_successor_continues_its_counter(
     owner: Owner, successor: DiskExporter, guests: Guests, san: SanProcess
 ) -> None:
     await blank(owner)
-    first = await guests.start(owner.address, OLD.generation)
-    await until(lambda: len(guests.counts(OLD.generation)) > 5)
+    first = await guests.start(owner.address, OLD.fencing_token)
+    await until(lambda: len(guests.counts(OLD.fencing_token)) > 5)
     os.kill(first.pid, SIGSTOP)
-    before = guests.counts(OLD.generation)[-1]
+    before = guests.counts(OLD.fencing_token)[-1]
     await owner.take(owner.two, NEW, victim=OLD)
     left = await counter(owner)
     assert left in (before, before + 1), "the last number may be written but not yet printed"
 
-    second = await guests.start(successor.export("D1", NEW.generation, LUN), NEW.generation)
-    await until(lambda: len(guests.counts(NEW.generation)) > 5)
-    assert guests.counts(NEW.generation)[:5] == list(range(left + 1, left + 6))
+    second = await guests.start(successor.export("D1", NEW.fencing_token, LUN), NEW.fencing_token)
+    await until(lambda: len(guests.counts(NEW.fencing_token)) > 5)
+    assert guests.counts(NEW.fencing_token)[:5] == list(range(left + 1, left + 6))
 
     rows = len(await san.journal())
     os.kill(first.pid, SIGCONT)
     await until(lambda: not alive(first))
     refused = [row for row in (await san.journal())[rows:] if row.status == san_pb2.SCSI_STATUS_RESERVATION_CONFLICT]
     assert refused
-    assert guests.counts(OLD.generation)[-1] <= left
+    assert guests.counts(OLD.fencing_token)[-1] <= left
     assert alive(second)
 
 
@@ -128,12 +128,12 @@ async def vm_host(node: NodeId, host: Host, relay: DiskExporter, program: Progra
     """Run a VM host that has this program in VM D1."""
     made: Lab
 
-    def started(group: str, generation: Generation, address: str) -> None:
-        made.started[(group, generation)] = address
+    def started(group: str, fencing_token: FencingToken, address: str) -> None:
+        made.started[(group, fencing_token)] = address
         made.changed.set()
 
-    def stopped(group: str, generation: Generation, cause: str, reason: str) -> None:
-        made.stopped.append((group, generation, cause, reason))
+    def stopped(group: str, fencing_token: FencingToken, cause: str, reason: str) -> None:
+        made.stopped.append((group, fencing_token, cause, reason))
         made.changed.set()
 
     vms = VmHost(
@@ -157,20 +157,20 @@ async def test_qemu_program_crashes_when_fenced_and_continues_on_next_host(
         vm_host(OLD.node, owner.one, owner.relay, program) as one,
         vm_host(NEW.node, owner.two, successor, program) as two,
     ):
-        one.host.start("D1", OLD.generation, LUN, 0, (PATH,), True)
-        assert (await get(f"{await one.online('D1', OLD.generation)}/"))[0] == 200
-        await until(lambda: len(guests.counts(OLD.generation)) > 5)
+        one.host.start("D1", OLD.fencing_token, LUN, 0, (PATH,), True)
+        assert (await get(f"{await one.online('D1', OLD.fencing_token)}/"))[0] == 200
+        await until(lambda: len(guests.counts(OLD.fencing_token)) > 5)
         await owner.take(owner.two, NEW, victim=OLD)
         await one.until(lambda: bool(one.stopped))
         assert one.stopped[0][2] == "crashed"
         assert "the guest has stopped: io-error" in (tmp_path / "log").read_text()
         left = await counter(owner)
-        assert guests.counts(OLD.generation)[-1] == left
+        assert guests.counts(OLD.fencing_token)[-1] == left
 
-        two.host.start("D1", NEW.generation, LUN, 0, (PATH,), False)
-        await two.online("D1", NEW.generation)
-        await until(lambda: len(guests.counts(NEW.generation)) > 5)
-        assert guests.counts(NEW.generation)[:5] == list(range(left + 1, left + 6))
+        two.host.start("D1", NEW.fencing_token, LUN, 0, (PATH,), False)
+        await two.online("D1", NEW.fencing_token)
+        await until(lambda: len(guests.counts(NEW.fencing_token)) > 5)
+        assert guests.counts(NEW.fencing_token)[:5] == list(range(left + 1, left + 6))
 
 
 async def test_guest_exits_with_its_parent_process(guests: Guests) -> None:

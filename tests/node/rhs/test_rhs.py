@@ -17,7 +17,7 @@ import pytest_asyncio
 import structlog
 
 from model.cluster.resources import EntryPoint, ResourceDefinition
-from model.cluster.vocabulary import Generation
+from model.cluster.vocabulary import FencingToken
 from node.core.interface.effects import CallResource
 from node.rhs.monitor import Monitor
 from node.rhs.protocol import Call, CallReply, decode_call, decode_reply, encode
@@ -69,7 +69,7 @@ class Node:
         """Call an entry point."""
         self._token += 1
         reply = self.replies[self._token] = asyncio.get_running_loop().create_future()
-        self.monitor.call(CallResource(self._token, entry, "Shop", Generation(1), resource))
+        self.monitor.call(CallResource(self._token, entry, "Shop", FencingToken(1), resource))
         return reply
 
 

@@ -136,7 +136,7 @@ async def test_acknowledged_writes_survive_failover(owner: Owner, kind: str) -> 
             acknowledged = probe.stats.successes
             await in_thread(first.terminate)
 
-            second = TYPES[kind]({"disk": successor.export("Shop", NEW.generation, LUN), "port": port})
+            second = TYPES[kind]({"disk": successor.export("Shop", NEW.fencing_token, LUN), "port": port})
             services.append(second)
             await in_thread(second.online)
             assert await probe.until_acknowledged(20, DEADLINE_S)

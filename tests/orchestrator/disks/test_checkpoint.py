@@ -14,7 +14,7 @@ from pathlib import Path
 
 import pytest
 
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId
 from model.errors import Exit
 from model.storage.journal import JOURNAL_LBA, RecordKind, encode, genesis
 from orchestrator.disks import vhd_file
@@ -45,10 +45,10 @@ def test_restore_recovers_vm_with_corrupted_os(lab: Lab, tmp_path: Path) -> None
     """Writes acknowledged before the checkpoint are restored; later ones are gone."""
     file = tmp_path / "D1.vhd"
     lab.probe()
-    generation = lab.d1()["generation"]
+    fencing_token = lab.d1()["fencing_token"]
     kept = json.loads(lab.ok("checkpoint", "vm", "d1", str(file), "--json"))
     assert (kept["vm"], kept["file"], kept["bytes"]) == ("D1", str(file), file.stat().st_size)
-    assert lab.d1()["generation"] == generation
+    assert lab.d1()["fencing_token"] == fencing_token
     assert vhd_file.problems(file) == []
     lab.probe()
 
@@ -71,7 +71,7 @@ def test_restore_recovers_vm_with_corrupted_os(lab: Lab, tmp_path: Path) -> None
 def test_restore_accepts_disk_from_another_cluster(lab: Lab, tmp_path: Path) -> None:
     """Its fencing token may be higher than ours. Junk and another VM's disk are refused while the VM keeps running."""
     file, junk, other = tmp_path / "D1.vhd", tmp_path / "junk.vhd", tmp_path / "other.vhd"
-    elsewhere = Generation(1 << 24), NodeId(40)
+    elsewhere = FencingToken(1 << 24), NodeId(40)
     booted, tail = encode(genesis("D1"), RecordKind.BOOT, *elsewhere)
     written, _ = encode(tail, RecordKind.DATA, *elsewhere, b"kept")
     foreign, _ = encode(genesis("D9"), RecordKind.BOOT, *elsewhere)
@@ -87,7 +87,7 @@ def test_restore_accepts_disk_from_another_cluster(lab: Lab, tmp_path: Path) -> 
         assert (refused.returncode, "cannot boot from" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
     assert lab.d1() == before
     assert json.loads(lab.ok("restore", "vm", "D1", str(file), "--json"))["records_after"] == 2
-    assert lab.healthy()["generation"] < elsewhere[0]
+    assert lab.healthy()["fencing_token"] < elsewhere[0]
     lab.probe(0.2)
 
 

@@ -41,7 +41,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 def test_exported_checkpoint_has_its_records_for_qemu_and_libvhdi(lab: Lab, tmp_path: Path) -> None:
     """The VM keeps running while the checkpoint is taken and exported, and writes more records in between."""
-    generation, file, raw = lab.d1()["generation"], tmp_path / "D1.vhd", tmp_path / "D1.raw"
+    fencing_token, file, raw = lab.d1()["fencing_token"], tmp_path / "D1.vhd", tmp_path / "D1.raw"
     lab.probe(0.2)
     lab.ok("checkpoint", "vm", "D1", "--name", "monday")
     lab.probe(0.2)
@@ -50,7 +50,7 @@ def test_exported_checkpoint_has_its_records_for_qemu_and_libvhdi(lab: Lab, tmp_
     assert (monday["Name"], later["ParentSnapshotName"]) == ("monday", "monday")
     assert monday["Records"] < later["Records"]
     lab.ok("checkpoint", "export", "D1", str(tmp_path), "--name", "monday")
-    assert lab.d1()["generation"] == generation
+    assert lab.d1()["fencing_token"] == fencing_token
 
     for arguments, message in ((("--name", "monday"), "newer checkpoints"), ((str(file),), "destroy its checkpoints")):
         refused = lab.run("restore", "vm", "D1", *arguments)
@@ -81,9 +81,9 @@ def test_full_volume_pauses_vm_on_every_node_until_it_grows(lab: Lab) -> None:
     for command, message in ((("volume", "resume"), "Volume1 is full"), (("checkpoint", "vm"), "0x80070070")):
         refused = lab.run(*command, "D1")
         assert (refused.returncode, message in refused.stderr) == (Exit.REFUSED, True), refused.stderr
-    generation = lab.d1()["generation"]
+    fencing_token = lab.d1()["fencing_token"]
     lab.ok("volume", "grow", "Volume1", "32MiB")
-    assert lab.healthy()["generation"] == generation
+    assert lab.healthy()["fencing_token"] == fencing_token
     lab.ok("volume", "resume", "D1")
     lab.probe(0.2)
     (volume,) = json.loads(lab.ok("get", "sharedvolume", "-o", "json"))

@@ -8,7 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from hvcluster.v1 import node_pb2
-from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, Generation, NodeId, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, FencingToken, NodeId, ReservationKey
 from model.errors import Exit, Failure
 from model.storage import vhd
 from model.storage.scsi import PersistentReserveOut, Read, ReserveOut, Status, Write
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.system
 
 async def test_import_fails_when_owner_preempts_it(tmp_path: Path) -> None:
     """Fencing applies to an administrator's tool too, and a partial import is not a valid VHD."""
-    disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(Generation(1), NodeId(1)).encode()
+    disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(FencingToken(1), NodeId(1)).encode()
     file = tmp_path / "D1.vhd"
     vhd_file.create(file, (BLOCKS - 1) * BLOCK_BYTES)
     async with (
@@ -65,7 +65,7 @@ async def test_an_import_fences_a_host_that_is_down(
     tmp_path: Path, state: str, admission: int, shared: bool, fenced: bool
 ) -> None:
     """The host may only be frozen. If it resumes after the import, its writes must be refused."""
-    disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(Generation(1), NodeId(1)).encode()
+    disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(FencingToken(1), NodeId(1)).encode()
     best = node_pb2.StatusReply(nodes=[node_pb2.NodeRow(id=1, state=state, admission=admission)])
     observer = Mock(snapshot=AsyncMock(return_value=Mock(best=best)))
     observer.driver.definition.volumes = [Mock(lun=LUN)] * shared

@@ -52,15 +52,15 @@ def fact(at_s: float, node: int, kind: FactKind, reason: str = "because", **abou
     return RecordedFact(NodeId(node), at, at, at, kind.name, reason, reason, kind.event_id, 7, attributes)
 
 
-def assigned(at_s: float, owner: int, generation: int, reason: str = "because; the rule") -> RecordedFact:
+def assigned(at_s: float, owner: int, fencing_token: int, reason: str = "because; the rule") -> RecordedFact:
     """Return an assignment of D1 by the leader, node 3."""
-    about: dict[str, int | str] = {"group": "D1", "owner": owner, "generation": generation, "candidates": "2,3"}
+    about: dict[str, int | str] = {"group": "D1", "owner": owner, "fencing_token": fencing_token, "candidates": "2,3"}
     return fact(at_s, 3, FactKind.GROUP_ASSIGNED, reason, **about)
 
 
-def account(*facts: RecordedFact, generation: int = 0, unread: tuple[NodeId, ...] = ()) -> Account:
+def account(*facts: RecordedFact, fencing_token: int = 0, unread: tuple[NodeId, ...] = ()) -> Account:
     """Explain an assignment of D1."""
-    found = explain(facts, DEFINITION, "D1", generation, unread)
+    found = explain(facts, DEFINITION, "D1", fencing_token, unread)
     assert found is not None
     return found
 
@@ -75,7 +75,7 @@ def test_every_assignment_in_every_scenario_has_a_known_trigger(path: Path) -> N
     scenario = read(path)
     facts = recorded(played(path).facts)
     accounts = [
-        explain(facts, scenario.definition, str(fact.about["group"]), fact.number("generation"))
+        explain(facts, scenario.definition, str(fact.about["group"]), fact.number("fencing_token"))
         for fact in facts
         if fact.kind == "GROUP_ASSIGNED"
     ]
@@ -98,7 +98,7 @@ def test_every_assignment_in_every_scenario_has_a_known_trigger(path: Path) -> N
 def test_timeline_covers_cause_decision_disk_and_vm(name: str, trigger: Trigger, wanted: set[str]) -> None:
     scenario = read(find(name))
     facts = recorded(played(find(name)).facts)
-    moved = next(f for f in facts if f.kind == "GROUP_ASSIGNED" and f.number("generation") == 2)
+    moved = next(f for f in facts if f.kind == "GROUP_ASSIGNED" and f.number("fencing_token") == 2)
     found = explain(facts, scenario.definition, str(moved.about["group"]), 2)
     assert found is not None
     assert found.trigger is trigger
@@ -113,14 +113,14 @@ def lost(*more: RecordedFact) -> list[RecordedFact]:
     """Return the facts of a failover of D1 from node 1 to node 2, merged with `more`."""
     facts = [
         assigned(10, 1, 1),
-        fact(11, 1, FactKind.VM_ONLINE, group="D1", generation=1),
+        fact(11, 1, FactKind.VM_ONLINE, group="D1", fencing_token=1),
         fact(60, 2, FactKind.NODE_UNREACHABLE, "nothing heard", peer=1),
         fact(60.1, 3, FactKind.NODE_DOWN, "no heartbeats from node 1 are reaching node 2", peer=1),
         assigned(
             60.2, 2, 2, "no heartbeats from node 1 are reaching node 2; fewest groups (0), lowest id among equals"
         ),
-        fact(60.3, 2, FactKind.DISK_PREEMPTED, group="D1", victim=1, generation=1),
-        fact(61, 2, FactKind.VM_ONLINE, group="D1", generation=2),
+        fact(60.3, 2, FactKind.DISK_PREEMPTED, group="D1", victim=1, fencing_token=1),
+        fact(61, 2, FactKind.VM_ONLINE, group="D1", fencing_token=2),
         *more,
     ]
     return sorted(facts, key=lambda each: each.wall_us)
@@ -144,7 +144,7 @@ def test_killed_node_leaves_a_reported_gap_in_the_logs() -> None:
 
 
 def test_surviving_old_owner_adds_its_own_facts() -> None:
-    fenced = fact(75, 1, FactKind.VM_STOPPED, "RESERVATION CONFLICT", group="D1", generation=1, cause="fenced")
+    fenced = fact(75, 1, FactKind.VM_STOPPED, "RESERVATION CONFLICT", group="D1", fencing_token=1, cause="fenced")
     found = account(*lost(fact(62, 1, FactKind.QUORUM_LOST), fenced))
     assert found.unknown == ()
     assert kinds(found)[-2:] == [("QUORUM_LOST", Phase.OLD_OWNER), ("VM_STOPPED", Phase.OLD_OWNER)]
@@ -165,12 +165,12 @@ def test_unreadable_logs_and_missing_assignments_are_reported() -> None:
 
 def test_earlier_assignment_excludes_facts_of_the_next() -> None:
     later = [
-        fact(70, 3, FactKind.GROUP_MOVING, "an operator asked for it", group="D1", generation=2),
+        fact(70, 3, FactKind.GROUP_MOVING, "an operator asked for it", group="D1", fencing_token=2),
         assigned(71, 3, 3),
     ]
-    assert account(*lost(*later), generation=2).steps == account(*lost()).steps
+    assert account(*lost(*later), fencing_token=2).steps == account(*lost()).steps
     moved = account(*lost(*later))
-    assert (moved.generation, moved.trigger, moved.zero_us) == (3, Trigger.MOVE, 70 * S)
+    assert (moved.fencing_token, moved.trigger, moved.zero_us) == (3, Trigger.MOVE, 70 * S)
 
 
 def test_text_shows_node_names_rule_and_times() -> None:
@@ -190,7 +190,7 @@ def test_text_shows_node_names_rule_and_times() -> None:
 def test_lost_disk_is_explained_as_a_failure() -> None:
     facts = [
         assigned(10, 1, 1),
-        fact(20, 1, FactKind.DISK_LOST, "another key holds it", group="D1", lun=2, generation=1),
+        fact(20, 1, FactKind.DISK_LOST, "another key holds it", group="D1", lun=2, fencing_token=1),
         assigned(21, 2, 2, "terminated: the reservation is gone; next node by id after node 1"),
     ]
     found = account(*facts)
@@ -201,14 +201,14 @@ def test_lost_disk_is_explained_as_a_failure() -> None:
 
 
 def test_role_without_vm_is_online_when_its_owner_reports_it() -> None:
-    pending = fact(11, 3, FactKind.GROUP_REPORTED, group="D1", generation=1, state="PENDING")
+    pending = fact(11, 3, FactKind.GROUP_REPORTED, group="D1", fencing_token=1, state="PENDING")
     assert account(assigned(10, 1, 1), pending).online_us is None
-    online = fact(12, 3, FactKind.GROUP_REPORTED, group="D1", generation=1, state="ONLINE")
+    online = fact(12, 3, FactKind.GROUP_REPORTED, group="D1", fencing_token=1, state="ONLINE")
     assert account(assigned(10, 1, 1), pending, online).online_us == 12 * S
 
 
 def test_planned_offline_and_online_is_not_a_failure() -> None:
-    shut_down = fact(20, 1, FactKind.VM_STOPPED, "it is to be offline", group="D1", generation=1, cause="shutdown")
+    shut_down = fact(20, 1, FactKind.VM_STOPPED, "it is to be offline", group="D1", fencing_token=1, cause="shutdown")
     found = account(assigned(10, 1, 1), shut_down, assigned(30, 2, 2, "taken offline as planned; its last owner is up"))
     assert (found.trigger, found.zero_us) == (Trigger.ONLINE, 20 * S)
     assert "brought online on HyperV-2" in summary(found, DEFINITION)
@@ -216,7 +216,7 @@ def test_planned_offline_and_online_is_not_a_failure() -> None:
 
 
 def test_preemption_names_the_higher_priority_group() -> None:
-    preempted = fact(20, 3, FactKind.GROUP_PREEMPTED, "D9 needs its room", group="D1", generation=1)
+    preempted = fact(20, 3, FactKind.GROUP_PREEMPTED, "D9 needs its room", group="D1", fencing_token=1)
     found = account(assigned(10, 1, 1), preempted, assigned(30, 2, 2))
     assert found.trigger is Trigger.PREEMPTED
     assert "D9 needs its room" in summary(found, DEFINITION)
@@ -230,11 +230,11 @@ def test_unknown_node_keeps_its_number() -> None:
 def test_timeline_ignores_causes_that_ended_before_the_failover() -> None:
     found = account(
         assigned(1, 2, 1),
-        fact(2, 2, FactKind.VM_ONLINE, group="D1", generation=1),
+        fact(2, 2, FactKind.VM_ONLINE, group="D1", fencing_token=1),
         fact(10, 2, FactKind.PATH_DOWN, path="A"),
         fact(12, 2, FactKind.PATH_UP, path="A"),
         fact(20, 3, FactKind.GROUP_WAITING, group="D1"),
-        fact(21, 3, FactKind.GROUP_REPORTED, group="D1", generation=1, state="ONLINE"),
+        fact(21, 3, FactKind.GROUP_REPORTED, group="D1", fencing_token=1, state="ONLINE"),
         fact(100, 2, FactKind.PATH_DOWN, path="A"),
         assigned(103, 3, 2, "node 2 has lost its last path to the array; the rule"),
     )
@@ -259,15 +259,15 @@ def test_added_vm_starts_because_it_was_created() -> None:
     """The history of a removed VM with the same name, and the formation of the cluster, are not causes."""
     earlier = (fact(1, 3, FactKind.CLUSTER_FORMED), assigned(10, 1, 1), fact(50, 3, FactKind.VM_CREATED, group="D1"))
     assert explain(earlier, DEFINITION, "D1") is None
-    first = fact(51, 3, FactKind.GROUP_ASSIGNED, group="D1", owner=2, generation=4, previous=0)
+    first = fact(51, 3, FactKind.GROUP_ASSIGNED, group="D1", owner=2, fencing_token=4, previous=0)
     found = account(*earlier, first)
     assert (found.trigger, found.zero_us, found.unknown) == (Trigger.CREATED, 50 * S, ())
 
 
-@pytest.mark.parametrize("generation", [2, 3], ids=["plain", "after a storage migration"])
-def test_restore_is_the_cause_of_the_restart(generation: int) -> None:
+@pytest.mark.parametrize("fencing_token", [2, 3], ids=["plain", "after a storage migration"])
+def test_restore_is_the_cause_of_the_restart(fencing_token: int) -> None:
     earlier = (fact(1, 3, FactKind.CLUSTER_FORMED), assigned(10, 1, 1))
-    found = account(*earlier, fact(50, 3, FactKind.CHECKPOINT_RESTORED, group="D1"), assigned(50, 1, generation))
+    found = account(*earlier, fact(50, 3, FactKind.CHECKPOINT_RESTORED, group="D1"), assigned(50, 1, fencing_token))
     assert (found.trigger, found.zero_us, found.unknown) == (Trigger.RESTORED, 50 * S, ())
 
 
@@ -275,5 +275,5 @@ def test_restore_is_the_cause_of_the_restart(generation: int) -> None:
     ("kind", "trigger"), [(FactKind.GROUP_MOVING, Trigger.MOVE), (FactKind.RESOURCE_FAILED, Trigger.FAILURE)]
 )
 def test_cause_is_found_after_a_storage_migration_skipped_a_token(kind: FactKind, trigger: Trigger) -> None:
-    again = fact(51, 3, FactKind.GROUP_ASSIGNED, group="D1", owner=2, generation=3, previous=1)
-    assert account(assigned(10, 1, 1), fact(50, 1, kind, group="D1", generation=1), again).trigger is trigger
+    again = fact(51, 3, FactKind.GROUP_ASSIGNED, group="D1", owner=2, fencing_token=3, previous=1)
+    assert account(assigned(10, 1, 1), fact(50, 1, kind, group="D1", fencing_token=1), again).trigger is trigger

@@ -31,7 +31,7 @@ def test_an_online_vm_is_described_with_its_problem(
     disk_full: bool, client_errors: dict[str, str], array_replies: bool, cause: str
 ) -> None:
     """`hvc status --check` fails for each of these causes, so "online" alone would be misleading."""
-    group = node_pb2.GroupRow(name="D1", state="ONLINE", owner=1, generation=1, desired_online=True)
+    group = node_pb2.GroupRow(name="D1", state="ONLINE", owner=1, fencing_token=1, desired_online=True)
     reply = node_pb2.StatusReply(quorum=True, groups=[group])
     reply.vms.add(group="D1", phase="RUNNING", disk_full=disk_full)
     luns = () if array_replies else None
@@ -43,7 +43,7 @@ def test_a_failed_vm_is_described_with_its_failure_and_the_policy() -> None:
     """The failover threshold alone does not tell an operator what to repair before retrying."""
     failure, policy = "could not find Ethernet switch 'Prod' on A (33012)", "the group failed over 2 times"
     group = node_pb2.GroupRow(
-        name="D1", state="FAILED", owner=1, generation=3, desired_online=True, reason=failure, problem=policy
+        name="D1", state="FAILED", owner=1, fencing_token=3, desired_online=True, reason=failure, problem=policy
     )
     reply = node_pb2.StatusReply(quorum=True, groups=[group])
     snapshot = Snapshot(definition_of(lab_file.parse(LAB)), (), {NodeId(1): reply}, ())

@@ -45,7 +45,7 @@ def guests(tmp_path: Path) -> GuestLab:
 @pytest.fixture
 def machine(guests: GuestLab) -> Iterator[list[int]]:
     """The pids of a stand-in for G1 and of its child process."""
-    marks = {MARK: str(guests.hosts.directory.path), "HVC_VM": "G1", "HVC_GENERATION": "1", "HVC_LIFE": "G1:1"}
+    marks = {MARK: str(guests.hosts.directory.path), "HVC_VM": "G1", "HVC_FENCING_TOKEN": "1", "HVC_LIFE": "G1:1"}
     shell = subprocess.Popen(
         ["sh", "-c", "sleep 600 & echo $!; wait"], env={**os.environ, **marks}, stdout=subprocess.PIPE, text=True
     )

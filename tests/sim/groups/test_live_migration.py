@@ -80,7 +80,7 @@ def test_failed_live_migration_leaves_vm_running_on_source() -> None:
     world.network.cut_peers(ONE, (TWO,), "both")
     wait(world, 5)
     group = leader(world).core.replica.database.groups["D1"]
-    assert (group.owner, group.generation, group.migration) == (ONE, 1, MigrationState.FAILURE)
+    assert (group.owner, group.fencing_token, group.migration) == (ONE, 1, MigrationState.FAILURE)
     assert kinds(world, FactKind.MIGRATION_ENDED, began) == ["D1"]
     assert not leader(world).replies[TICKET].ok
     world.network.heal()

@@ -37,9 +37,9 @@ def fail(world: Lab, service: str) -> list[str]:
     return [fact.reason for fact in since(world, began, FactKind.APPLICATION_CRITICAL)]
 
 
-def generation(world: Lab) -> int:
+def fencing_token(world: Lab) -> int:
     """Return D1's fencing token, which counts its assignments."""
-    return leader(world).core.replica.database.groups["D1"].generation
+    return leader(world).core.replica.database.groups["D1"].fencing_token
 
 
 @pytest.mark.conforms("vm-monitoring")
@@ -48,7 +48,7 @@ def test_monitored_service_failure_restarts_vm() -> None:
     world = running("journal", SPOOLER)
     (reason,) = fail(world, SPOOLER)
     assert reason.endswith(": spooler")
-    assert generation(world) == 2
+    assert fencing_token(world) == 2
     assert world.checker.problems() == []
 
 
@@ -61,6 +61,6 @@ def test_unmonitored_service_failure_is_ignored() -> None:
     monitored = replace(group.definition.policy, monitored_services=(SPOOLER,))
     assert send_request(world, ev.SetGroup("D1", monitored, group.definition.preferred, group.definition.possible)).ok
     wait(world, 30)
-    assert generation(world) == 2
+    assert fencing_token(world) == 2
     assert fail(world, "journal") == []
     assert fail(running(SPOOLER, profile="ws2008r2"), SPOOLER) == []

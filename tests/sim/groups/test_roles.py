@@ -106,7 +106,7 @@ def test_or_dependency_survives_failure_of_one_provider() -> None:
     wait(world, 30)
     assert {name for name, _ in changes(world, at)} == {"Address 1"}
     assert states(world) == ALL_ONLINE
-    assert shop(world).generation == 1
+    assert shop(world).fencing_token == 1
 
 
 @pytest.mark.conforms("dependencies")
@@ -118,7 +118,7 @@ def test_dependents_go_offline_before_failed_provider_restarts() -> None:
     steps = changes(world, at)
     assert steps.index(("Web", "OFFLINE_PENDING to OFFLINE")) < steps.index(("Name", "OFFLINE to ONLINE_PENDING"))
     assert states(world) == ALL_ONLINE
-    assert shop(world).generation == 1
+    assert shop(world).fencing_token == 1
 
 
 @pytest.mark.conforms("restart-policy", "failover-budget")
@@ -130,7 +130,7 @@ def test_role_fails_over_when_restart_threshold_is_exceeded() -> None:
         inject(world, FaultKind.CRASH_RESOURCE, "Web")
         wait(world, 40)
     assert [fact.get("resource") for fact in since(world, at, FactKind.RESTARTS_SPENT)] == ["Web"]
-    assert (shop(world).owner, shop(world).generation) == (2, 2)
+    assert (shop(world).owner, shop(world).fencing_token) == (2, 2)
     assert states(world) == ALL_ONLINE
     assert world.checker.problems() == []
 
@@ -142,7 +142,7 @@ def test_dont_restart_leaves_resource_failed_and_others_online() -> None:
     inject(world, FaultKind.CRASH_RESOURCE, "Name")
     wait(world, 60)
     assert states(world) == {"Address 1": "ONLINE", "Address 2": "ONLINE", "Name": "FAILED", "Web": "OFFLINE"}
-    assert shop(world).generation == 1
+    assert shop(world).fencing_token == 1
     inject(world, FaultKind.ONLINE_RESOURCE, "Web")
     wait(world, 30)
     assert states(world) == ALL_ONLINE
@@ -163,7 +163,7 @@ def test_restart_no_notify_retries_after_retry_period() -> None:
     assert states(world)["Web"] == "FAILED"
     wait(world, 120)
     assert states(world) == ALL_ONLINE
-    assert shop(world).generation == 1
+    assert shop(world).fencing_token == 1
 
 
 def test_resource_fails_after_pending_timeout() -> None:
@@ -194,7 +194,7 @@ def test_monitor_crash_restarts_resources_on_same_node() -> None:
     wait(world, 30)
     assert since(world, at, FactKind.MONITOR_RESTARTED)
     assert not since(world, at, FactKind.NODE_DOWN)
-    assert (shop(world).owner, shop(world).generation) == (1, 1)
+    assert (shop(world).owner, shop(world).fencing_token) == (1, 1)
     assert states(world) == ALL_ONLINE
 
 
@@ -217,7 +217,7 @@ def test_role_fails_over_when_its_node_dies() -> None:
     world = lab()
     world.machines[NodeId(1)].kill()
     wait(world, 60)
-    assert (shop(world).owner, shop(world).generation) == (2, 2)
+    assert (shop(world).owner, shop(world).fencing_token) == (2, 2)
     assert states(world) == ALL_ONLINE
 
 
@@ -267,7 +267,7 @@ def test_planned_move_takes_role_offline_first() -> None:
     assert steps.index(("Address 1", "OFFLINE_PENDING to OFFLINE")) < steps.index(
         ("Address 1", "OFFLINE to ONLINE_PENDING")
     )
-    assert shop(world).generation == 2
+    assert shop(world).fencing_token == 2
     assert not since(world, at, FactKind.MIGRATION_STARTED)
     assert shop(world).resources[0].state is ResourceState.ONLINE
 

@@ -115,7 +115,7 @@ def forget_forced_owner(after: FactKind) -> Lab:
 
 
 def test_vm_of_the_unforced_side_takes_the_disk_but_writes_nothing() -> None:
-    """This gap remains. The VM reads the record of the forced side's generation and turns itself off."""
+    """This gap remains. The VM reads the record of the forced side's fencing token and turns itself off."""
     world = forget_forced_owner(FactKind.VM_ONLINE)
     began = world.now
     wait(world, 10)
@@ -126,7 +126,7 @@ def test_vm_of_the_unforced_side_takes_the_disk_but_writes_nothing() -> None:
 
 
 def test_checker_reports_a_write_behind_the_forced_side(monkeypatch: pytest.MonkeyPatch) -> None:
-    """Taking the forgotten disk is allowed; writing behind a newer generation is not."""
+    """Taking the forgotten disk is allowed; writing behind a newer token is not."""
     world = forget_forced_owner(FactKind.VM_ONLINE)
     monkeypatch.setattr(guest, "superseded_reason", lambda *_: None)
     with pytest.raises(InvariantViolation, match="goes back from fencing token"):

@@ -10,7 +10,7 @@ from dataclasses import replace
 import pytest
 
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import Generation, LunId, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import FencingToken, LunId, NodeId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.lab.scenario_file import parse
 from model.scenario.faults import Fault, FaultKind
@@ -105,14 +105,14 @@ def register_late(world: Lab, nexus: Nexus, lun: LunId, key: int) -> None:
 def owner_key(world: Lab) -> ReservationKey:
     """Return the reservation key of D1's owner."""
     group = leader(world).core.replica.database.groups["D1"]
-    return ReservationKey(group.generation, group.owner)
+    return ReservationKey(group.fencing_token, group.owner)
 
 
 def test_node_frozen_at_any_point_of_takeover_leaves_no_key() -> None:
     known = lab()
     FaultInjector(known).inject(Fault(FaultKind.KILL, "HyperV-1"))
     wait(known, 20)
-    (arbitrating,) = (f for f in known.facts if f.kind is FactKind.DISK_ARBITRATING and f.get("generation") == 2)
+    (arbitrating,) = (f for f in known.facts if f.kind is FactKind.DISK_ARBITRATING and f.get("fencing_token") == 2)
     successor, late = known.definition.node_name(arbitrating.node), 0
     for effects in range(1, 13):
         world = lab()
@@ -166,7 +166,7 @@ def test_late_key_of_rejoined_node_is_removed(has_vm: bool) -> None:
         injector.inject(Fault(FaultKind.MOVE, "D2"))  # to the node with the fewest groups
         wait(world, 30)
     assert bool(leader(world).core.replica.database.owned_by(NodeId(2))) == has_vm
-    members, key = registered(world, lun), ReservationKey(Generation(1), NodeId(2)).encode()
+    members, key = registered(world, lun), ReservationKey(FencingToken(1), NodeId(2)).encode()
     assert key in before - members
     register_late(world, Nexus(initiator_name("HyperV-2"), PathName("via-3")), lun, key)
     assert registered(world, lun) == {*members, key}

@@ -102,7 +102,7 @@ def test_vm_keeps_running_on_the_source(outcome: StorageMoveState) -> None:
         lab.do(FaultKind.MASK_LUN, seconds=3, amount=SPARE)
     database = database_of(lab)
     assert (database.disks.moves["D1"].state, database.disks.available) == (outcome, (SPARE,))
-    assert (database.groups["D1"].generation, database.groups["D1"].definition.lun) == (1, 2)
+    assert (database.groups["D1"].fencing_token, database.groups["D1"].definition.lun) == (1, 2)
     assert_serves(lab)
 
 
@@ -113,7 +113,7 @@ def test_moved_vm_can_be_live_migrated_and_move_back() -> None:
         lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=1, amount=lun)
         lab.do(FaultKind.MOVE, "D1", seconds=3)
     group = database_of(lab).groups["D1"]
-    assert (group.generation, group.definition.lun) == (5, 2)
+    assert (group.fencing_token, group.definition.lun) == (5, 2)
     assert lab.world.machines[group.owner].guests["D1"].guest.boots == 1
     assert_serves(lab)
 

@@ -71,13 +71,13 @@ def test_returning_nodes_do_not_cost_last_node_its_quorum(nodes: int, witness: b
         for machine in others:
             machine.kill()
             world.run_for(60 * US_PER_S)
-        generations = dict(world.clients.serving)
+        fencing_tokens = dict(world.clients.serving)
         for machine in others:
             machine.start()
             world.run_for(60 * US_PER_S)
         assert world.checker.problems() == []
         assert world.checker.counts.get("QUORUM_LOST", 0) == 0
-        assert world.clients.serving == generations, "no VM should have moved or restarted"
+        assert world.clients.serving == fencing_tokens, "no VM should have moved or restarted"
 
 
 def test_path_changes_cost_last_node_neither_witness_nor_quorum() -> None:
@@ -90,7 +90,7 @@ def test_path_changes_cost_last_node_neither_witness_nor_quorum() -> None:
     first.cut_out = first.cut_in = True
     world.run_for(60 * US_PER_S)
     assert world.checker.problems() == []
-    generations = dict(world.clients.serving)
+    fencing_tokens = dict(world.clients.serving)
     for back, lost in ((first, None), (None, second), (second, first)):
         if back is not None:
             back.cut_out = back.cut_in = False
@@ -103,7 +103,7 @@ def test_path_changes_cost_last_node_neither_witness_nor_quorum() -> None:
             assert node.replies.pop(TICKET).ok
     assert world.checker.counts.get("QUORUM_LOST", 0) == 0
     assert world.checker.counts.get("WITNESS_LOST", 0) == 0
-    assert world.clients.serving == generations, "the VM should not have restarted"
+    assert world.clients.serving == fencing_tokens, "the VM should not have restarted"
     assert world.checker.problems() == []
 
 
@@ -214,16 +214,18 @@ def test_late_write_during_planned_move_is_rejected() -> None:
     """A LUN is always reserved. Otherwise an owner frozen long ago could write between two later owners."""
     world = running(Plan(nodes=3, vms=1))
     group = world.definition.groups[0].name
-    generation, node = world.clients.serving[group]
+    fencing_token, node = world.clients.serving[group]
     frozen = world.machines[node]
     frozen.freeze()
-    assert frozen.cables.append(group, generation, TICKET, b"late"), "the request should be queued at the frozen node"
+    assert frozen.cables.append(group, fencing_token, TICKET, b"late"), (
+        "the request should be queued at the frozen node"
+    )
     world.run_for(60 * US_PER_S)
     successor = leader(world)
     assert successor.core.replica.database.groups[group].owner != node
     world.array.slow_us = 2 * US_PER_S  # stalls the move before the new owner reserves the disk
     successor.deliver(ev.Requested(TICKET, ev.MoveGroup(group, NO_NODE)))
-    while successor.core.replica.database.groups[group].generation == generation + 1:
+    while successor.core.replica.database.groups[group].fencing_token == fencing_token + 1:
         world.run_for(US_PER_S // 100)
     frozen.thaw()
     world.run_for(120 * US_PER_S)

@@ -106,4 +106,4 @@ def down(history: History, gaps: Sequence[Span], end_s: float) -> Span | None:
 def histories(facts: Iterable[RecordedFact]) -> list[str]:
     """Return the violations of "one leader per term" and "one owner per fencing token"."""
     recorded = [invariants.RecordedFact(fact.kind, fact.node, fact.reason, fact.about) for fact in facts]
-    return [*invariants.one_leader_per_term(recorded), *invariants.one_owner_per_generation(recorded)]
+    return [*invariants.one_leader_per_term(recorded), *invariants.one_owner_per_fencing_token(recorded)]

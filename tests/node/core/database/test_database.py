@@ -14,7 +14,7 @@ from model.cluster.resources import ResourceDefinition
 from model.cluster.vocabulary import (
     DrainStatus,
     Failback,
-    Generation,
+    FencingToken,
     GroupState,
     Incarnation,
     LunId,
@@ -55,11 +55,11 @@ def up(node: int, incarnation: int = 1) -> NodeUp:
 
 
 def assign(seen: int, owner: int = 1, group: str = "D1") -> AssignGroup:
-    return AssignGroup(group, Generation(seen), NodeId(owner), "a test", (NodeId(owner),), "a rule", 0, 0)
+    return AssignGroup(group, FencingToken(seen), NodeId(owner), "a test", (NodeId(owner),), "a rule", 0, 0)
 
 
 def report(seen: int, state: GroupState) -> ReportGroup:
-    return ReportGroup("D1", Generation(seen), state, "", "seen in a test")
+    return ReportGroup("D1", FencingToken(seen), state, "", "seen in a test")
 
 
 def database(*commands: Command) -> Database:
@@ -80,12 +80,12 @@ def test_new_cluster_has_all_nodes_down_and_groups_offline() -> None:
     made = database()
     assert not any(member.up for member in made.members.values())
     assert {group.state for group in made.groups.values()} == {GroupState.OFFLINE}
-    assert {group.generation for group in made.groups.values()} == {0}
+    assert {group.fencing_token for group in made.groups.values()} == {0}
 
 
 def test_assignment_increments_fencing_token() -> None:
     made = database(up(1), assign(0))
-    assert (made.groups["D1"].owner, made.groups["D1"].generation) == (ONE, 1)
+    assert (made.groups["D1"].owner, made.groups["D1"].fencing_token) == (ONE, 1)
     assert made.groups["D1"].state is GroupState.PENDING
 
 
@@ -131,7 +131,7 @@ def test_node_down_applies_only_to_its_incarnation() -> None:
 
 def test_groups_of_lost_node_go_offline_and_keep_fencing_token() -> None:
     made = database(up(1), assign(0), report(1, GroupState.ONLINE), NodeDown(ONE, Incarnation(1), "lost"))
-    assert (made.groups["D1"].state, made.groups["D1"].generation) == (GroupState.OFFLINE, 1)
+    assert (made.groups["D1"].state, made.groups["D1"].fencing_token) == (GroupState.OFFLINE, 1)
 
 
 @pytest.mark.conforms("form-and-join")
@@ -144,10 +144,10 @@ def test_forming_marks_nodes_down_and_groups_wait_for_last_owner() -> None:
 
 def test_move_requires_current_token_running_group_and_other_target() -> None:
     made = database(up(1), up(2), assign(0))
-    assert unchanged(made, BeginMove("D1", Generation(0), TWO, "late"))
-    assert unchanged(made, BeginMove("D1", Generation(1), ONE, "to itself"))
-    assert made.apply(BeginMove("D1", Generation(1), TWO, "an operator"))
-    assert unchanged(database(), BeginMove("D1", Generation(0), TWO, "not online"))
+    assert unchanged(made, BeginMove("D1", FencingToken(0), TWO, "late"))
+    assert unchanged(made, BeginMove("D1", FencingToken(1), ONE, "to itself"))
+    assert made.apply(BeginMove("D1", FencingToken(1), TWO, "an operator"))
+    assert unchanged(database(), BeginMove("D1", FencingToken(0), TWO, "not online"))
 
 
 def test_noop_and_configure_leave_database_unchanged() -> None:
@@ -156,7 +156,7 @@ def test_noop_and_configure_leave_database_unchanged() -> None:
 
 
 nodes = st.integers(0, 4).map(NodeId)
-generations = st.integers(0, 4).map(Generation)
+fencing_tokens = st.integers(0, 4).map(FencingToken)
 ROLE = (ResourceDefinition("name", "Network Name"), ResourceDefinition("web", "Generic Script", depends="[name]"))
 groups = st.sampled_from(("D1", "D2", "D3", "nothing"))
 incarnations = st.integers(0, 3).map(Incarnation)
@@ -168,7 +168,7 @@ commands: st.SearchStrategy[Command] = st.one_of(
     st.builds(
         AssignGroup,
         groups,
-        generations,
+        fencing_tokens,
         nodes,
         st.just("why"),
         st.just((ONE,)),
@@ -176,13 +176,13 @@ commands: st.SearchStrategy[Command] = st.one_of(
         st.integers(0, 3),
         st.integers(0, 3),
     ),
-    st.builds(BeginMove, groups, generations, nodes, st.just("why")),
-    st.builds(Preempt, groups, generations, st.just("room")),
-    st.builds(ReportGroup, groups, generations, st.sampled_from(GroupState), st.just(""), st.just("")),
+    st.builds(BeginMove, groups, fencing_tokens, nodes, st.just("why")),
+    st.builds(Preempt, groups, fencing_tokens, st.just("room")),
+    st.builds(ReportGroup, groups, fencing_tokens, st.sampled_from(GroupState), st.just(""), st.just("")),
     st.builds(
         ReportGroup,
         groups,
-        generations,
+        fencing_tokens,
         st.sampled_from(GroupState),
         st.just(""),
         st.just(""),
@@ -213,10 +213,10 @@ def test_same_log_gives_same_database_with_or_without_snapshot(log: list[Command
     for at, command in enumerate(log):
         if at == cut:
             resumed = Database.decode(resumed.encode())
-        before = {name: group.generation for name, group in straight.groups.items()}
+        before = {name: group.fencing_token for name, group in straight.groups.items()}
         assert straight.apply(command) == resumed.apply(command)
         for name, group in straight.groups.items():
-            step = group.generation - before[name]
+            step = group.fencing_token - before[name]
             assert step == (isinstance(command, AssignGroup) and command.group == name and step)
             assert step in (0, 1), "a fencing token must stay the same or increase by one"
             assert not group.runs or straight.members[group.owner].up, "a running group's owner must be up"
@@ -226,8 +226,8 @@ def test_same_log_gives_same_database_with_or_without_snapshot(log: list[Command
 
 def test_snapshot_keeps_the_move_number_of_a_removed_group() -> None:
     """A node that numbered the next move differently would ignore the handover at the end of that live migration."""
-    first, second = (BeginMove(name, Generation(1), TWO, "a test") for name in ("D1", "D2"))
-    straight = database(up(1), up(2), assign(0), assign(0, group="D2"), first, DropGroup("D1", Generation(0)))
+    first, second = (BeginMove(name, FencingToken(1), TWO, "a test") for name in ("D1", "D2"))
+    straight = database(up(1), up(2), assign(0), assign(0, group="D2"), first, DropGroup("D1", FencingToken(0)))
     resumed = Database.decode(straight.encode())
     for replica in (straight, resumed):
         assert replica.apply(second)

@@ -38,19 +38,19 @@ from tests.san.core.array_driver import LUN, Bench, nexus
 ENOUGH = 40  # more commands than the procedure ever sends
 
 
-def start_online(bench: Bench, node: int, generation: int, *paths: str) -> ProcedureRun[DiskOutcome]:
+def start_online(bench: Bench, node: int, fencing_token: int, *paths: str) -> ProcedureRun[DiskOutcome]:
     """Start the procedure for a node and fencing token."""
 
     def outcome() -> Steps[DiskOutcome]:
         return (yield from bring_online(outbox(node), usable, initiator(node), "D1", LUN, mine, lambda _: True))[0]
 
-    usable, mine = paths_up(*(paths or ("A",))), key(generation, node)
+    usable, mine = paths_up(*(paths or ("A",))), key(fencing_token, node)
     return ProcedureRun(bench, node, outcome())
 
 
-def online(bench: Bench, node: int, generation: int, *paths: str) -> None:
+def online(bench: Bench, node: int, fencing_token: int, *paths: str) -> None:
     """Bring the LUN online on a node."""
-    assert start_online(bench, node, generation, *paths).run() is DiskOutcome.ONLINE
+    assert start_online(bench, node, fencing_token, *paths).run() is DiskOutcome.ONLINE
 
 
 def test_free_lun_is_reserved_with_the_node_as_only_registrant() -> None:
@@ -92,8 +92,8 @@ def test_older_owner_cannot_write_once_a_newer_one_is_online() -> None:
 
 def test_all_stale_keys_are_removed() -> None:
     bench = Bench()
-    for node, generation in ((1, 1), (2, 2)):
-        bench.register(nexus(initiator(node)), key(generation, node).encode())
+    for node, fencing_token in ((1, 1), (2, 2)):
+        bench.register(nexus(initiator(node)), key(fencing_token, node).encode())
     online(bench, 3, 3)
     assert registrations(bench) == {("c", "A", key(3, 3).encode())}
 
@@ -108,7 +108,7 @@ def test_preempt_names_the_holders_key() -> None:
     assert [(c.key, c.service_key) for c in preempted] == [(key(2, 2).encode(), key(1, 1).encode())]
 
 
-@pytest.mark.parametrize("newer", [(2, 2), (1, 2)], ids=["newer generation", "same generation, other node"])
+@pytest.mark.parametrize("newer", [(2, 2), (1, 2)], ids=["newer token", "same token, other node"])
 def test_superseded_node_unregisters(newer: tuple[int, int]) -> None:
     bench = Bench()
     online(bench, newer[1], newer[0])

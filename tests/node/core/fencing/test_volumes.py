@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from model.cluster.definition import Extent
-from model.cluster.vocabulary import Generation, Incarnation, LunId, NodeId, PathName, StoreId
+from model.cluster.vocabulary import FencingToken, Incarnation, LunId, NodeId, PathName, StoreId
 from model.storage.scsi import Nexus, PersistentReserveOut, Read, ReserveOut, Status
 from node.core.database.database import Database, Image, Member, Volume
 from node.core.fencing.disk_online import ROUNDS, DiskOutcome
@@ -50,7 +50,7 @@ EXTENT = Extent(8, 16)
 def database(*admissions: int, down: tuple[int, ...] = ()) -> Database:
     """Return a database whose nodes 1, 2, ... have the given admission numbers."""
     members = tuple(
-        Member(NodeId(n), f"N{n}", 1, StoreId(n), Incarnation(1), n not in down, False, admission=Generation(number))
+        Member(NodeId(n), f"N{n}", 1, StoreId(n), Incarnation(1), n not in down, False, admission=FencingToken(number))
         for n, number in enumerate(admissions, 1)
     )
     return Database(Image(members, (), False, False))
@@ -66,12 +66,12 @@ def join(
     return ProcedureRun(bench, node, steps).run()[0], known
 
 
-def start(bench: Bench, node: int, generation: int, says: Database, *paths: str) -> ProcedureRun[DiskOutcome]:
+def start(bench: Bench, node: int, fencing_token: int, says: Database, *paths: str) -> ProcedureRun[DiskOutcome]:
     """Start bringing D1's extent online on a node, using the given database."""
     ports = tuple(PathName(path) for path in paths or ("A",))
     at = VolumeKey(key(says.members[NodeId(node)].admission, node).encode(), ports)
-    claim = claim_for("D1", Generation(generation), NodeId(node))
-    wanted = ExtentRequest("D1", key(generation, node), LUN, EXTENT, claim)
+    claim = claim_for("D1", FencingToken(fencing_token), NodeId(node))
+    wanted = ExtentRequest("D1", key(fencing_token, node), LUN, EXTENT, claim)
 
     def classify(one: int) -> KeyKind:
         return classify_key(says, NodeId(node), one)
@@ -196,7 +196,7 @@ def test_older_assignment_is_superseded() -> None:
 def test_claim_without_a_reply_is_resolved_by_reading() -> None:
     bench = Bench()
     join(bench, 1, 1)
-    claim = claim_for("D1", Generation(1), NodeId(1))
+    claim = claim_for("D1", FencingToken(1), NodeId(1))
     unanswered = ProcedureRun(bench, 1, stake(PathName("A"), LUN, EXTENT.first, claim), once(1, Delivery.RESPONSE_LOST))
     while unanswered.step():
         pass
@@ -213,7 +213,7 @@ def test_blocks_of_another_vm_are_not_claimed() -> None:
     bench = Bench()
     join(bench, 1, 1)
     assert start(bench, 1, 1, database(1)).run() is DiskOutcome.ONLINE
-    other = stake(PathName("A"), LUN, EXTENT.first, claim_for("D2", Generation(7), NodeId(1)))
+    other = stake(PathName("A"), LUN, EXTENT.first, claim_for("D2", FencingToken(7), NodeId(1)))
     assert ProcedureRun(bench, 1, other).run() == "foreign"
 
 
@@ -258,7 +258,7 @@ def test_reassignment_and_restart_change_the_admission_number() -> None:
     assert world.members[NodeId(1)].admission == 1
 
     def assign(group: str, seen: int) -> bool:
-        return world.apply(AssignGroup(group, Generation(seen), NodeId(1), "", (), "", 0, 0))
+        return world.apply(AssignGroup(group, FencingToken(seen), NodeId(1), "", (), "", 0, 0))
 
     assert assign("D1", 0)
     assert world.members[NodeId(1)].admission == 1, "the VM had no previous owner"

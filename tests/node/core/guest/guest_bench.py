@@ -9,7 +9,7 @@ import heapq
 from collections.abc import Callable
 from dataclasses import dataclass, field
 
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, Instant, LunId, NodeId, PathName
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, Instant, LunId, NodeId, PathName
 from model.storage.journal import JOURNAL_LBA, Chain, check, genesis
 from model.storage.scsi import GOOD, Capacity, Command, Read, ReadCapacity, Result, Status, Write
 from node.core.guest.guest import Guest
@@ -61,7 +61,7 @@ class Bench:
     """One guest and its LUN. `answer` can replace the array's reply, or return None to delay it."""
 
     lun: Lun = field(default_factory=Lun)
-    generation: int = 1
+    fencing_token: int = 1
     node: int = 1
     boot_delay_us: int = 0
     paths: tuple[PathName, ...] = (A,)
@@ -75,7 +75,7 @@ class Bench:
         self.guest = Guest(
             "D1",
             LunId(2),
-            Generation(self.generation),
+            FencingToken(self.fencing_token),
             NodeId(self.node),
             self.boot_delay_us,
             DISK_TIMEOUT_US,

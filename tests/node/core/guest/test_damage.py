@@ -6,7 +6,7 @@ from dataclasses import replace
 
 import pytest
 
-from model.cluster.vocabulary import BLOCK_BYTES, Generation, NodeId, VmHealth
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId, VmHealth
 from model.formats import canonical_json
 from model.storage.damage import DAMAGES, DESCRIPTIONS, Damage, describe_damage
 from model.storage.journal import RecordKind, decode, encode, follow_problem, genesis
@@ -28,9 +28,9 @@ def harmed(bench: Bench) -> list[int]:
     return [effect.damage for effect in bench.seen if isinstance(effect, Damaged)]
 
 
-def later(lun: Lun, generation: int) -> Bench:
+def later(lun: Lun, fencing_token: int) -> Bench:
     """Return a bench with the same disk and a later owner."""
-    return Bench(lun=lun, generation=generation, node=generation).power_on()
+    return Bench(lun=lun, fencing_token=fencing_token, node=fencing_token).power_on()
 
 
 @pytest.mark.parametrize("damage", sorted(set(Damage) - {Damage.SYSTEM}))
@@ -79,7 +79,7 @@ def test_damage_during_migration_is_deferred_until_resume() -> None:
     bench.feed(Pause(8))
     images = [effect.image for effect in bench.seen if isinstance(effect, Paused)]
     image = canonical_json.load(GuestImage, canonical_json.dump(images[-1]))  # as sent to the target
-    target = Bench(lun=bench.lun, generation=2, node=2, image=image).power_on()
+    target = Bench(lun=bench.lun, fencing_token=2, node=2, image=image).power_on()
     assert (kinds(bench.lun), harmed(target)) == (
         [RecordKind.BOOT, RecordKind.DAMAGE, RecordKind.RESUME],
         [Damage.DISK_FULL],
@@ -122,10 +122,10 @@ def test_damaged_vm_refuses_clients() -> None:
 
 
 def test_only_a_damage_record_may_change_the_damage() -> None:
-    _, booted = encode(genesis("D1"), RecordKind.BOOT, Generation(1), NodeId(1))
-    _, broken = encode(booted, RecordKind.DAMAGE, Generation(1), NodeId(1), b"virus", Damage.VIRUS)
+    _, booted = encode(genesis("D1"), RecordKind.BOOT, FencingToken(1), NodeId(1))
+    _, broken = encode(booted, RecordKind.DAMAGE, FencingToken(1), NodeId(1), b"virus", Damage.VIRUS)
     for tail, damage in ((booted, Damage.VIRUS), (broken, 0)):
-        block, _ = encode(replace(tail, damage=damage), RecordKind.DATA, Generation(1), NodeId(1), b"x")
+        block, _ = encode(replace(tail, damage=damage), RecordKind.DATA, FencingToken(1), NodeId(1), b"x")
         record = decode(block)
         assert record is not None
         assert "different damage flags" in str(follow_problem(tail, record))
@@ -133,7 +133,7 @@ def test_only_a_damage_record_may_change_the_damage() -> None:
 
 def test_restored_disk_boots_despite_higher_fencing_tokens() -> None:
     """Fencing tokens from another cluster are meaningless here, but the journal continues."""
-    old = Bench(generation=900, node=7, format_blank=True).power_on()
+    old = Bench(fencing_token=900, node=7, format_blank=True).power_on()
     old.append("kept")
     refused = later(old.lun, 2)
     assert refused.stopped is not None
@@ -144,7 +144,7 @@ def test_restored_disk_boots_despite_higher_fencing_tokens() -> None:
     here.append("new")
     assert here.acknowledged == {1: 4}
     records = old.lun.journal().records
-    assert [(r.kind, r.generation, r.after_restore) for r in records] == [
+    assert [(r.kind, r.fencing_token, r.after_restore) for r in records] == [
         (RecordKind.BOOT, 900, False), (RecordKind.DATA, 900, False),
         (RecordKind.BOOT, 2, True), (RecordKind.DATA, 2, False),
     ]  # fmt: skip
@@ -156,11 +156,11 @@ def test_restored_disk_boots_despite_higher_fencing_tokens() -> None:
 
 
 def test_interrupted_first_boot_of_a_restored_disk_is_repeated() -> None:
-    old = Bench(generation=900, node=7, format_blank=True).power_on()
+    old = Bench(fencing_token=900, node=7, format_blank=True).power_on()
     old.feed(Save("checkpoint", 0))
     old.next_timer()
     old.lun.data[-BLOCK_BYTES:] = mark_restored(bytes(old.lun.data[-BLOCK_BYTES:]))
-    first = Bench(lun=old.lun, generation=2, node=2)
+    first = Bench(lun=old.lun, fencing_token=2, node=2)
     first.answer = lambda submit: None
     first.power_on()
     while kinds(old.lun)[-1] is not RecordKind.RESTORED:

@@ -30,9 +30,9 @@ def held(bench: Bench) -> Bench:
 def test_first_run_formats_a_blank_disk_and_writes_a_boot_record() -> None:
     bench = Bench().power_on()
     assert bench.online
-    ((kind, generation, payload),) = [(r.kind, r.generation, r.payload) for r in bench.lun.journal().records]
-    assert (kind, generation, payload) == (RecordKind.BOOT, 1, b"")
-    again = Bench(bench.lun, generation=2, node=2).power_on()
+    ((kind, fencing_token, payload),) = [(r.kind, r.fencing_token, r.payload) for r in bench.lun.journal().records]
+    assert (kind, fencing_token, payload) == (RecordKind.BOOT, 1, b"")
+    again = Bench(bench.lun, fencing_token=2, node=2).power_on()
     assert again.online
     assert again.guest.boots == 2
     assert bench.lun.journal().broken is None
@@ -40,7 +40,7 @@ def test_first_run_formats_a_blank_disk_and_writes_a_boot_record() -> None:
 
 def test_later_run_does_not_format_a_blank_disk() -> None:
     """A disk with data may have been replaced, which the operator must notice."""
-    bench = Bench(generation=2).power_on()
+    bench = Bench(fencing_token=2).power_on()
     assert bench.stopped is not None
     assert bench.stopped.cause == "boot"
     assert bench.lun.writes == []
@@ -48,8 +48,8 @@ def test_later_run_does_not_format_a_blank_disk() -> None:
 
 def test_later_run_formats_when_explicitly_allowed() -> None:
     """The cluster database knows whether the first run failed before it could format the disk."""
-    assert Bench(generation=3, format_blank=True).power_on().online
-    assert Bench(generation=1, format_blank=False).power_on().stopped is not None
+    assert Bench(fencing_token=3, format_blank=True).power_on().online
+    assert Bench(fencing_token=1, format_blank=False).power_on().stopped is not None
 
 
 @pytest.mark.parametrize("blocks", [0, 1, JOURNAL_LBA + 1, (1 << 37) + 1])
@@ -65,7 +65,7 @@ def test_a_disk_that_lost_only_its_footer_is_not_formatted() -> None:
     """A journal without a footer is still data."""
     lun = Bench().power_on().lun
     lun.data[-BLOCK_BYTES:] = bytes(BLOCK_BYTES)
-    bench = Bench(lun, generation=1).power_on()
+    bench = Bench(lun, fencing_token=1).power_on()
     assert bench.stopped is not None
     assert bench.stopped.cause == "boot"
 
@@ -74,7 +74,7 @@ def test_damaged_journal_fails_the_boot() -> None:
     bench = Bench().power_on()
     bench.append("a", "b")
     bench.lun.data[(JOURNAL_LBA + 1) * BLOCK_BYTES + 99] ^= 1
-    again = Bench(bench.lun, generation=2).power_on()
+    again = Bench(bench.lun, fencing_token=2).power_on()
     assert again.stopped is not None
     assert again.stopped.cause == "boot"
     assert f"block {JOURNAL_LBA + 1} is damaged" in again.stopped.reason
@@ -82,8 +82,8 @@ def test_damaged_journal_fails_the_boot() -> None:
 
 def test_older_run_stops_on_finding_a_newer_owners_record() -> None:
     lun = Bench().power_on().lun
-    assert Bench(lun, generation=7, node=3).power_on().online
-    late = Bench(lun, generation=5, node=2).power_on()
+    assert Bench(lun, fencing_token=7, node=3).power_on().online
+    late = Bench(lun, fencing_token=5, node=2).power_on()
     assert late.stopped is not None
     assert late.stopped.cause == "fenced"
     assert "node 3 has already written to the disk with fencing token 7" in late.stopped.reason
@@ -105,7 +105,7 @@ def test_a_journal_of_any_length_boots_with_few_reads(records: int) -> None:
     for number in range(records):
         first.feed(Append(number, b"x"))
     lun.reads.clear()
-    second = Bench(lun, generation=2).power_on()
+    second = Bench(lun, fencing_token=2).power_on()
     assert second.online
     assert len(lun.reads) <= 28
     assert max(read.blocks for read in lun.reads) <= 128
@@ -130,7 +130,7 @@ def test_remains_of_a_torn_write_do_not_hide_the_end(before: int, missing: int) 
     lun.execute(group)
     hole = group.lba + missing
     lun.data[hole * BLOCK_BYTES : (hole + 1) * BLOCK_BYTES] = bytes(BLOCK_BYTES)
-    again = Bench(lun, generation=2, node=2).power_on()
+    again = Bench(lun, fencing_token=2, node=2).power_on()
     assert again.online
     assert again.guest.sequence == hole - JOURNAL_LBA + 1
     again.append("on")
@@ -174,9 +174,9 @@ def test_a_full_journal_refuses_but_still_boots() -> None:
     bench.append(*["x"] * 100)
     assert len(bench.acknowledged) == 69
     assert set(bench.refused.values()) == {"full"}
-    for generation in range(2, 12):
-        assert Bench(lun, generation=generation).power_on().online
-    last = Bench(lun, generation=12).power_on()
+    for fencing_token in range(2, 12):
+        assert Bench(lun, fencing_token=fencing_token).power_on().online
+    last = Bench(lun, fencing_token=12).power_on()
     assert last.stopped is not None
     assert last.stopped.cause == "boot"
     assert lun.journal().broken is None
@@ -381,7 +381,7 @@ def test_a_record_that_was_damaged_on_the_disk_is_reported() -> None:
 # Crashes
 
 
-def run_until_crash(lun: Lun, generation: int, crash_at: int, kept: int | None) -> Bench:
+def run_until_crash(lun: Lun, fencing_token: int, crash_at: int, kept: int | None) -> Bench:
     """Run ten appends in bursts, and crash at command `crash_at` after writing `kept` of its blocks."""
     steps = 0
 
@@ -394,16 +394,16 @@ def run_until_crash(lun: Lun, generation: int, crash_at: int, kept: int | None) 
             lun.execute(submit.command, kept)
         return None
 
-    bench = Bench(lun, generation=generation, node=1 + generation % 3, answer=answer, format_blank=True)
+    bench = Bench(lun, fencing_token=fencing_token, node=1 + fencing_token % 3, answer=answer, format_blank=True)
     bench.power_on()
     sent = 0
     while bench.open and steps <= crash_at:
         if bench.guest.state is GuestState.ONLINE and sent < 10:
-            bench.append(*(f"g{generation}-{n}" for n in range(sent, sent + 5)), first=sent + 1)
+            bench.append(*(f"g{fencing_token}-{n}" for n in range(sent, sent + 5)), first=sent + 1)
             sent += 5
         bench.reply()
         if bench.online and not bench.open and sent < 10:
-            bench.append(f"g{generation}-{sent}", first=sent + 1)
+            bench.append(f"g{fencing_token}-{sent}", first=sent + 1)
             sent += 1
     return bench
 
@@ -413,12 +413,12 @@ def test_every_acknowledged_record_survives_a_crash_at_every_step(kept: int | No
     for crash_at in range(16):
         lun = Lun(600)
         promised: dict[int, bytes] = {}
-        for generation in range(1, 6):
-            bench = run_until_crash(lun, generation, crash_at, kept)
+        for fencing_token in range(1, 6):
+            bench = run_until_crash(lun, fencing_token, crash_at, kept)
             for ticket, sequence in bench.acknowledged.items():
                 assert sequence not in promised
-                promised[sequence] = f"g{generation}-{ticket - 1}".encode()
-        final = Bench(lun, generation=9, node=2, format_blank=True).power_on()
+                promised[sequence] = f"g{fencing_token}-{ticket - 1}".encode()
+        final = Bench(lun, fencing_token=9, node=2, format_blank=True).power_on()
         assert final.online
         found = lun.journal()
         assert found.broken is None

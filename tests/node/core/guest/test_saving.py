@@ -7,7 +7,7 @@ import pytest
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy, Priority
 from model.cluster.properties import Properties, defaults
-from model.cluster.vocabulary import Generation, GroupState, LunId, MoveKind, NodeId, OfflineAction
+from model.cluster.vocabulary import FencingToken, GroupState, LunId, MoveKind, NodeId, OfflineAction
 from model.storage.journal import RecordKind, decode, encode, follow_problem, genesis
 from node.core.database.records import Group
 from node.core.guest.interface import Fetch, Online, Pause, PowerOff, Save, ShutDown
@@ -36,9 +36,9 @@ def saved() -> Lun:
     return bench.lun
 
 
-def again(lun: Lun, generation: int, restore_us: int = 0, boot_delay_us: int = 0) -> Bench:
+def again(lun: Lun, fencing_token: int, restore_us: int = 0, boot_delay_us: int = 0) -> Bench:
     return Bench(
-        lun=lun, generation=generation, node=generation, restore_us=restore_us, boot_delay_us=boot_delay_us
+        lun=lun, fencing_token=fencing_token, node=fencing_token, restore_us=restore_us, boot_delay_us=boot_delay_us
     ).power_on()
 
 
@@ -152,12 +152,12 @@ def test_forced_shutdown_finishes_only_the_outstanding_write() -> None:
 
 
 def test_only_a_restore_or_boot_record_may_follow_a_saved_state() -> None:
-    _, booted = encode(genesis("D1"), RecordKind.BOOT, Generation(1), NodeId(1))
-    _, end = encode(booted, RecordKind.SAVED, Generation(1), NodeId(1))
+    _, booted = encode(genesis("D1"), RecordKind.BOOT, FencingToken(1), NodeId(1))
+    _, end = encode(booted, RecordKind.SAVED, FencingToken(1), NodeId(1))
 
-    def fits(kind: RecordKind, generation: int, behind: bool) -> bool:
+    def fits(kind: RecordKind, fencing_token: int, behind: bool) -> bool:
         tail = end if behind else booted
-        block, _ = encode(tail, kind, Generation(generation), NodeId(generation))
+        block, _ = encode(tail, kind, FencingToken(fencing_token), NodeId(fencing_token))
         found = decode(block)
         assert found is not None
         return follow_problem(tail, found) is None
@@ -175,7 +175,7 @@ def test_only_a_restore_or_boot_record_may_follow_a_saved_state() -> None:
 def group(action: OfflineAction = OfflineAction.SAVE, target: int = 0, kind: MoveKind = MoveKind.LIVE) -> Group:
     definition = GroupDefinition("D1", LunId(2), memory_mb=1000, policy=Policy(offline_action=action))
     return Group(
-        definition, NodeId(1), Generation(1), GroupState.ONLINE, True, NodeId(target), False, True, "", "",
+        definition, NodeId(1), FencingToken(1), GroupState.ONLINE, True, NodeId(target), False, True, "", "",
         move_kind=kind,
     )  # fmt: skip
 

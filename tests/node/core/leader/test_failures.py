@@ -9,7 +9,7 @@ import pytest
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy, RestartAction
 from model.cluster.properties import Properties, Timing
-from model.cluster.vocabulary import NO_NODE, US_PER_MS, US_PER_S, Generation, GroupState, Instant, LunId, NodeId
+from model.cluster.vocabulary import NO_NODE, US_PER_MS, US_PER_S, FencingToken, GroupState, Instant, LunId, NodeId
 from node.core.database.records import Group
 from node.core.database.settings import Settings
 from node.core.leader.failures import FailureAction, Failures
@@ -27,12 +27,12 @@ class FailingGroup:
         self.nodes = nodes
         definition = GroupDefinition("D1", LunId(2), policy=replace(Policy(), **policy))  # type: ignore[arg-type]
         self.group = Group(
-            definition, NodeId(1), Generation(0), GroupState.FAILED, True, NO_NODE, False, True, "vm", "it died"
+            definition, NodeId(1), FencingToken(0), GroupState.FAILED, True, NO_NODE, False, True, "vm", "it died"
         )
 
     def fails(self, at: int, *, here: bool = True, wait_us: int = US_PER_S) -> FailureAction:
         """Fail the group at the given time, then apply and return the leader's action."""
-        self.group = replace(self.group, generation=Generation(self.group.generation + 1))
+        self.group = replace(self.group, fencing_token=FencingToken(self.group.fencing_token + 1))
         action, due, _ = self.failures.next(Instant(at), self.group, self.nodes, here=here)
         if action is FailureAction.WAIT and due - at <= wait_us:
             action, due, _ = self.failures.next(due, self.group, self.nodes, here=here)
@@ -146,7 +146,7 @@ class Outage(FailingGroup):
 
     def falls(self, at: int) -> FailureAction:
         """Fail the group's next run."""
-        self.group = replace(self.group, generation=Generation(self.group.generation + 1))
+        self.group = replace(self.group, fencing_token=FencingToken(self.group.fencing_token + 1))
         return self.next(at)
 
 

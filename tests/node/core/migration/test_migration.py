@@ -9,7 +9,7 @@ import pytest
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import Properties, defaults
 from model.cluster.vocabulary import (
-    Generation,
+    FencingToken,
     GroupState,
     Incarnation,
     LunId,
@@ -41,17 +41,17 @@ def database(groups: int = 1) -> Database:
     for node in (ONE, TWO, THREE):
         made.apply(NodeUp(node, LIFE, StoreId(node)))
     for name in names:
-        made.apply(AssignGroup(name, Generation(0), ONE, "start", (ONE,), "only one", 0, 0))
-        made.apply(ReportGroup(name, Generation(1), GroupState.ONLINE, "", ""))
+        made.apply(AssignGroup(name, FencingToken(0), ONE, "start", (ONE,), "only one", 0, 0))
+        made.apply(ReportGroup(name, FencingToken(1), GroupState.ONLINE, "", ""))
     return made
 
 
 def live(name: str = "D1", target: NodeId = TWO) -> BeginMove:
-    return BeginMove(name, Generation(1), target, "requested", kind=MoveKind.LIVE)
+    return BeginMove(name, FencingToken(1), target, "requested", kind=MoveKind.LIVE)
 
 
 def handed(move: int, holder: Incarnation = LIFE) -> AssignGroup:
-    return AssignGroup("D1", Generation(1), TWO, "requested", (TWO,), "it has the memory", 0, 0, move, holder)
+    return AssignGroup("D1", FencingToken(1), TWO, "requested", (TWO,), "it has the memory", 0, 0, move, holder)
 
 
 def test_handover_assigns_the_next_fencing_token_to_the_target() -> None:
@@ -62,7 +62,7 @@ def test_handover_assigns_the_next_fencing_token_to_the_target() -> None:
     assert (group.migrates, group.migration) == (True, MigrationState.SETUP)
     assert made.apply(handed(group.moves))
     after = made.groups["D1"]
-    assert (after.owner, after.generation, after.resumes, after.holder) == (TWO, 2, group.moves, LIFE)
+    assert (after.owner, after.fencing_token, after.resumes, after.holder) == (TWO, 2, group.moves, LIFE)
     assert (after.migrates, after.migration) == (False, MigrationState.NO_MIGRATION)
 
 
@@ -71,7 +71,7 @@ def test_cancelled_move_cannot_be_handed_over() -> None:
     made = database()
     made.apply(live())
     move = made.groups["D1"].moves
-    assert made.apply(CancelMove("D1", Generation(1), move, MigrationState.CANCELED, "an operator"))
+    assert made.apply(CancelMove("D1", FencingToken(1), move, MigrationState.CANCELED, "an operator"))
     assert made.groups["D1"].migration is MigrationState.CANCELED
     assert not made.apply(handed(move))
     made.apply(live())
@@ -84,8 +84,8 @@ def test_move_cannot_be_cancelled_after_the_handover() -> None:
     made.apply(live())
     move = made.groups["D1"].moves
     made.apply(handed(move))
-    assert not made.apply(CancelMove("D1", Generation(1), move, MigrationState.CANCELED, "too late"))
-    assert not made.apply(CancelMove("D1", Generation(2), move, MigrationState.CANCELED, "too late"))
+    assert not made.apply(CancelMove("D1", FencingToken(1), move, MigrationState.CANCELED, "too late"))
+    assert not made.apply(CancelMove("D1", FencingToken(2), move, MigrationState.CANCELED, "too late"))
 
 
 @pytest.mark.parametrize("holder", [Incarnation(0), Incarnation(2)])
@@ -116,7 +116,7 @@ def test_migrations_are_admitted_oldest_first() -> None:
     assert names(made, defaults("ws2012r2")) == {"D1", "D3"}
     assert names(made, defaults("ws2022")) == {"D3"}
     assert names(made, replace(defaults("ws2012r2"), maximum_virtual_machine_migrations=3)) == {"D1", "D2", "D3"}
-    made.apply(CancelMove("D3", Generation(1), made.groups["D3"].moves, MigrationState.CANCELED, "an operator"))
+    made.apply(CancelMove("D3", FencingToken(1), made.groups["D3"].moves, MigrationState.CANCELED, "an operator"))
     assert names(made, defaults("ws2022")) == {"D1"}
 
 
@@ -168,7 +168,7 @@ def test_migrated_guest_returns_queued_requests_for_redirection() -> None:
 
 
 def moved(lun: Lun, image: GuestImage) -> Bench:
-    return Bench(lun=lun, generation=2, node=2, image=image).power_on()
+    return Bench(lun=lun, fencing_token=2, node=2, image=image).power_on()
 
 
 def test_guest_resumes_from_memory_without_booting() -> None:

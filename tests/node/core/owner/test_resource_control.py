@@ -16,7 +16,7 @@ from model.cluster.dependencies import is_satisfied
 from model.cluster.policy import RestartAction
 from model.cluster.properties import Timing, defaults
 from model.cluster.resources import EntryPoint, ResourceDefinition, ResourcePolicy, disk_name
-from model.cluster.vocabulary import NO_NODE, US_PER_S, Generation, GroupState, Instant, LunId, NodeId, ResourceState
+from model.cluster.vocabulary import NO_NODE, US_PER_S, FencingToken, GroupState, Instant, LunId, NodeId, ResourceState
 from model.history.facts import FactKind
 from node.core.database.records import Group, fresh
 from node.core.interface.commands import FailNow, ReportGroup, SetResource
@@ -34,7 +34,7 @@ def role(*resources: ResourceDefinition) -> Group:
     """Return a group with these resources, assigned to node 1."""
     definition = GroupDefinition("Shop", LunId(2), resources=resources)
     return Group(
-        definition, NodeId(1), Generation(1), GroupState.PENDING, True, NO_NODE, False, False, "", "",
+        definition, NodeId(1), FencingToken(1), GroupState.PENDING, True, NO_NODE, False, False, "", "",
         resources=fresh(definition),
     )  # fmt: skip
 
@@ -49,8 +49,8 @@ class Bench:
         self.work = Workloads(Timing.of(defaults("ws2012r2")), self.out)
         self.ended: list[tuple[str, str]] = []
         self.online_at: Instant | None = None
-        self.work.stopped = lambda _now, _name, _generation, cause, reason: self.ended.append((cause, reason))
-        self.work.started = lambda now, _name, _generation: setattr(self, "online_at", now)
+        self.work.stopped = lambda _now, _name, _fencing_token, cause, reason: self.ended.append((cause, reason))
+        self.work.started = lambda now, _name, _fencing_token: setattr(self, "online_at", now)
         self.calls: list[CallResource] = []
         self.up: set[str] = set()
         self.terminated: dict[str, int] = {}
@@ -126,7 +126,7 @@ class Bench:
 
     def states(self) -> dict[str, ResourceState]:
         """Return the states of all resources."""
-        return dict(self.work.role_status("Shop", Generation(1))[2])
+        return dict(self.work.role_status("Shop", FencingToken(1))[2])
 
 
 def chain(*names: str, action: RestartAction = RestartAction.RESTART_NOTIFY) -> tuple[ResourceDefinition, ...]:
@@ -270,7 +270,7 @@ def test_failure_caused_by_an_array_outage_uses_no_restart() -> None:
         bench.wish(FailNow("Shop", "Web"))
         bench.calm()
     assert bench.states() == {"Web": ResourceState.ONLINE}
-    assert bench.work.problems("Shop", Generation(1)) == {}
+    assert bench.work.problems("Shop", FencingToken(1)) == {}
     for _ in range(2):
         bench.wish(FailNow("Shop", "Web"))
         bench.calm()
@@ -281,11 +281,11 @@ def test_failed_resource_reports_its_reason_and_retry_time() -> None:
     bench = Bench(role(*chain("Web", action=RestartAction.DONT_RESTART)))
     bench.calm()
     bench.wish(FailNow("Shop", "Web"))
-    assert bench.work.problems("Shop", Generation(1)) == {"Web": ("an administrator simulated a failure", None)}
+    assert bench.work.problems("Shop", FencingToken(1)) == {"Web": ("an administrator simulated a failure", None)}
     bench = Bench(role(*chain("Web")))
     bench.calm()
     bench.wish(FailNow("Shop", "Web"))
-    assert bench.work.problems("Shop", Generation(1))["Web"][1] == bench.now + US_PER_S // 2
+    assert bench.work.problems("Shop", FencingToken(1))["Web"][1] == bench.now + US_PER_S // 2
 
 
 def test_resource_does_not_start_on_a_provider_that_is_stopping() -> None:
@@ -326,7 +326,7 @@ def test_reply_after_pending_timeout_is_ignored() -> None:
 def test_stale_report_is_ignored() -> None:
     """Reports can be duplicated or delayed. `revision` orders them, and PENDING never follows ONLINE."""
     group = replace(role(*chain("Web")), state=GroupState.ONLINE, revision=5)
-    old = ReportGroup("Shop", Generation(1), GroupState.ONLINE, "", "", 4, (("Web", ResourceState.FAILED),))
+    old = ReportGroup("Shop", FencingToken(1), GroupState.ONLINE, "", "", 4, (("Web", ResourceState.FAILED),))
     assert not group.is_new_report(old)
     assert not group.is_new_report(replace(old, state=GroupState.PENDING, revision=9))
     newer = replace(old, revision=6)

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from model.cluster.definition import GroupDefinition, NodeDefinition
 from model.cluster.policy import Policy, Priority
 from model.cluster.properties import Properties, Timing
-from model.cluster.vocabulary import NO_NODE, Generation, GroupState, Instant, LunId, NodeId
+from model.cluster.vocabulary import NO_NODE, FencingToken, GroupState, Instant, LunId, NodeId
 from node.core.database.records import Group
 from node.core.database.settings import Settings
 from node.core.placement.balancer import Balancer
@@ -24,7 +24,7 @@ A, B, C = NodeId(1), NodeId(2), NodeId(3)
 def group(name: str, owner: NodeId, memory_mb: int, priority: Priority = Priority.MEDIUM) -> Group:
     """Return an online group."""
     definition = GroupDefinition(name, LunId(2), policy=Policy(priority), memory_mb=memory_mb)
-    return Group(definition, owner, Generation(1), GroupState.ONLINE, True, NO_NODE, False, True, "", "")
+    return Group(definition, owner, FencingToken(1), GroupState.ONLINE, True, NO_NODE, False, True, "", "")
 
 
 groups_of_nodes = st.lists(

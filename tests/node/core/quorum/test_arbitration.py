@@ -34,7 +34,7 @@ ENOUGH = 40
 
 
 def taker(
-    bench: Bench, node: int, generation: int, *paths: str, needed: Sequence[bool] = (True,)
+    bench: Bench, node: int, fencing_token: int, *paths: str, needed: Sequence[bool] = (True,)
 ) -> ProcedureRun[ArbitrationResult]:
     """Start acquiring the witness. `needed` gives successive results of that callback; the last one repeats."""
     up = paths_up(*(paths or ("A",)))
@@ -44,21 +44,21 @@ def taker(
         return results.pop(0) if len(results) > 1 else results[0]
 
     def outcome() -> Steps[ArbitrationResult]:
-        held, registered = yield from hold(outbox(node), up, LUN, key(generation, node), CHALLENGE_US, still)
+        held, registered = yield from hold(outbox(node), up, LUN, key(fencing_token, node), CHALLENGE_US, still)
         assert held is not ArbitrationResult.YES or registered
         return held
 
     return ProcedureRun(bench, node, outcome())
 
 
-def defender(bench: Bench, node: int, generation: int) -> ProcedureRun[tuple[ArbitrationResult, Instant]]:
+def defender(bench: Bench, node: int, fencing_token: int) -> ProcedureRun[tuple[ArbitrationResult, Instant]]:
     """Start one defence of the witness."""
-    return ProcedureRun(bench, node, defend(outbox(node), paths_up("A"), paths_up("A"), LUN, key(generation, node)))
+    return ProcedureRun(bench, node, defend(outbox(node), paths_up("A"), paths_up("A"), LUN, key(fencing_token, node)))
 
 
-def held(bench: Bench, node: int, generation: int) -> None:
+def held(bench: Bench, node: int, fencing_token: int) -> None:
     """Make the node the owner of the witness."""
-    assert taker(bench, node, generation).run() is ArbitrationResult.YES
+    assert taker(bench, node, fencing_token).run() is ArbitrationResult.YES
 
 
 def until_challenge(challenger: ProcedureRun[ArbitrationResult]) -> None:

@@ -9,11 +9,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from model.cluster.force_epochs import (
-    GENERATION_BITS,
+    FENCING_TOKEN_BITS,
     MAX_ROUND,
     TERM_BITS,
     epoch_of,
-    first_generation,
+    first_fencing_token,
     first_term,
     forced_node,
     format_epoch,
@@ -23,7 +23,7 @@ from model.cluster.force_epochs import (
     round_of,
 )
 from model.cluster.properties import PROFILES, defaults
-from model.cluster.vocabulary import MAX_NODES, NO_NODE, Generation, GroupState, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import MAX_NODES, NO_NODE, FencingToken, GroupState, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import Fact, FactKind
 from node.core.database.bootstrap import founded, wiped
 from node.core.database.database import Database
@@ -51,7 +51,7 @@ def test_new_epoch_exceeds_earlier_terms_and_fencing_tokens(history: list[NodeId
         epoch = next_epoch(epoch, node)
     newest = next_epoch(epoch, last)
     assert first_term(newest) > first_term(epoch) + 2**TERM_BITS - 2
-    assert first_generation(newest) > first_generation(epoch) + 2**GENERATION_BITS - 1
+    assert first_fencing_token(newest) > first_fencing_token(epoch) + 2**FENCING_TOKEN_BITS - 1
     assert (forced_node(newest), round_of(newest)) == (last, len(history) + 1)
     assert epoch_of(first_term(newest)) == newest
 
@@ -68,7 +68,7 @@ def test_fencing_tokens_of_last_epoch_fit_in_32_bits() -> None:
     """A reservation key has 32 bits for the token."""
     last = next_epoch(MAX_ROUND - 1 << 6, NodeId(MAX_NODES))
     assert round_of(last) == MAX_ROUND
-    assert first_generation(last) + 2**GENERATION_BITS - 1 == 2**32 - 1
+    assert first_fencing_token(last) + 2**FENCING_TOKEN_BITS - 1 == 2**32 - 1
 
 
 def test_tag_is_formatted_as_epoch_term_index() -> None:
@@ -96,7 +96,7 @@ def test_forced_node_saves_epoch_then_leads_and_commits_alone() -> None:
     view = harness.core.view(harness.now)
     assert view.forced
     assert [row.id for row in view.nodes if row.needs_prevent_quorum] == [1, 3, 4, 5]
-    assert all(group.generation > first_generation(epoch) or group.owner != 2 for group in view.groups)
+    assert all(group.fencing_token > first_fencing_token(epoch) or group.owner != 2 for group in view.groups)
 
 
 def test_forced_node_commits_its_uncommitted_entries() -> None:
@@ -142,10 +142,10 @@ def test_force_quorum_marks_nodes_down_and_raises_fencing_tokens() -> None:
     group = database.groups["D1"]
     assert database.apply(ForceQuorum(EPOCH, "forced"))
     raised = database.groups["D1"]
-    assert raised.generation == first_generation(EPOCH) > group.generation
+    assert raised.fencing_token == first_fencing_token(EPOCH) > group.fencing_token
     assert (raised.state, raised.waiting) == (GroupState.OFFLINE, True)
     assert not any(member.up for member in database.members.values())
-    assert not database.apply(AssignGroup("D1", Generation(0), NodeId(1), "", (), "", 0, 0)), "stale token"
+    assert not database.apply(AssignGroup("D1", FencingToken(0), NodeId(1), "", (), "", 0, 0)), "stale token"
     again = Database.decode(database.encode())
     assert (again.epoch, again.forced) == (EPOCH, True)
     assert again.apply(EndForced("enough"))

@@ -45,10 +45,10 @@ def clearing(
     return ProcedureRun(bench, node, clear(usable, initiator(node), OURS, lun, NodeId(node), idle, shared=shared))
 
 
-def starting(bench: Bench, node: int, generation: int, *paths: str) -> ProcedureRun[tuple[DiskOutcome, object]]:
+def starting(bench: Bench, node: int, fencing_token: int, *paths: str) -> ProcedureRun[tuple[DiskOutcome, object]]:
     """Start bringing the disk online on a node."""
     usable = paths_up(*(paths or ("A",)))
-    steps = bring_online(outbox(node), usable, initiator(node), "D1", LUN, key(generation, node), lambda _: True)
+    steps = bring_online(outbox(node), usable, initiator(node), "D1", LUN, key(fencing_token, node), lambda _: True)
     return ProcedureRun(bench, node, steps)
 
 
@@ -195,5 +195,5 @@ def test_disk_stays_reserved_under_races_and_lost_replies(data: st.DataObject) -
                 newest = int(who)
                 wrote.add(newest)
                 left = {ReservationKey.decode(row[2]) for row in registrations(bench)}
-                assert not [key for key in left if key and SPARE < key.generation < newest and key.node in wrote]
+                assert not [key for key in left if key and SPARE < key.fencing_token < newest and key.node in wrote]
         assert holder(bench), "the disk is unreserved"
