@@ -25,7 +25,7 @@ from runtime.process import logs, loop, parent, ports, ready, termination
 from runtime.rpc import servers
 from runtime.security import credentials
 
-from .core.interface import AdminError, AdminEvent, CreateLun, ResizeLun, Unmask
+from .core.interface import AdminEvent, AdminReply, CreateLun, ResizeLun, Unmask
 from .iscsi.portal import MAX_PORTALS, Portals, address_text
 from .services import CHAOS_SERVICES, GRPC, SERVICES, Admin, Chaos, Paths, counter_rows
 from .target.backing_store import Media, MediaError
@@ -154,9 +154,9 @@ def _unmask(text: str) -> tuple[list[LunId], str]:
 async def _make_luns(target: Target, media: Media, options: argparse.Namespace) -> None:
     """Create, grow and unmask LUNs as the options specify. Never removes anything. Raises SetupError."""
 
-    def check(what: str, error: AdminError | None) -> None:
-        if error is not None:
-            raise SetupError(f"{what}: {error.value}")
+    def check(what: str, reply: AdminReply) -> None:
+        if reply.error is not None:
+            raise SetupError(f"{what}: {reply.error.value}")
 
     for lun, blocks in options.lun:
         if lun in media.images and options.keep_sizes:

@@ -21,7 +21,7 @@ from runtime.process.logs import OncePerSender
 from runtime.rpc import guard, scsi_codec
 from runtime.security import credentials, storage
 
-from .core.interface import AdminError, AdminEvent, CreateLun, DeleteLun, LunImage, Mask, ResizeLun, Unmask
+from .core.interface import AdminEvent, CreateLun, DeleteLun, LunImage, Mask, ResizeLun, Unmask
 from .core.reservations import ALL_REGISTRANTS
 from .iscsi.portal import Portals
 from .target.backing_store import Media
@@ -177,9 +177,10 @@ class Admin(san_pb2_grpc.SanAdminServicer):
         """List all LUNs, sorted by number."""
         return san_pb2.LunList(luns=[_lun_row(image) for image in self._target.image().luns])
 
-    async def CreateLun(self, request: san_pb2.LunSizeRequest, context: Context) -> san_pb2.LunReply:
-        """Create a LUN, masked from all initiators."""
-        return await self._administer(lambda number: CreateLun(number, LunId(request.lun), request.blocks))
+    async def CreateLun(self, request: san_pb2.LunCreateRequest, context: Context) -> san_pb2.LunReply:
+        """Create a LUN and present it to the initiators."""
+        lun = LunId(request.lun) if request.HasField("lun") else None
+        return await self._administer(lambda number: CreateLun(number, lun, request.blocks, tuple(request.initiators)))
 
     async def ResizeLun(self, request: san_pb2.LunSizeRequest, context: Context) -> san_pb2.LunReply:
         """Grow a LUN."""
@@ -187,7 +188,7 @@ class Admin(san_pb2_grpc.SanAdminServicer):
 
     async def DeleteLun(self, request: san_pb2.LunDeleteRequest, context: Context) -> san_pb2.LunReply:
         """Delete a LUN and its data."""
-        return await self._administer(lambda number: DeleteLun(number, LunId(request.lun), request.force))
+        return await self._administer(lambda number: DeleteLun(number, LunId(request.lun), request.force, request.undo))
 
     async def MaskLun(self, request: san_pb2.LunMaskRequest, context: Context) -> san_pb2.LunReply:
         """Hide a LUN from an initiator."""
@@ -242,10 +243,10 @@ class Admin(san_pb2_grpc.SanAdminServicer):
                 return
 
     async def _administer(self, make: Callable[[int], AdminEvent]) -> san_pb2.LunReply:
-        error: AdminError | None = await self._target.administer(make)
-        if error is None:
-            return san_pb2.LunReply(ok=True)
-        return san_pb2.LunReply(code=error.name, text=error.value)
+        reply = await self._target.administer(make)
+        if reply.error is None:
+            return san_pb2.LunReply(ok=True, lun=reply.lun or 0)
+        return san_pb2.LunReply(code=reply.error.name, text=reply.error.value)
 
 
 def _tally(tally: Counters) -> san_pb2.SanTally:

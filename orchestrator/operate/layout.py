@@ -52,13 +52,13 @@ def refuse_guest_node(observer: Observer, vm: str) -> None:
         raise Failure(Exit.REFUSED, f"{vm} is a node of a guest cluster", "change the lab file instead")
 
 
-def lun_of(snapshot: Snapshot, storage: str) -> LunId:
-    """Return the LUN that a value of `Storage` names. The LUN may not exist yet."""
+def lun_of(snapshot: Snapshot, storage: str) -> LunId | None:
+    """Return the LUN that a value of `Storage` names, or None for `new`. The LUN may not exist yet."""
     volumes = {each.name: each.lun for each in snapshot.definition.volumes}
     name = match[1] if (match := _VOLUME_PATH.fullmatch(storage)) else storage
     if name.lower() not in map(str.lower, volumes):
         if name.lower() == "new":
-            return luns.unused_number(snapshot)
+            return None
         if _LUN.fullmatch(name.strip()):
             return LunId(lun_number(name))
     return volumes[find("disk or shared volume", name, volumes)]
@@ -100,10 +100,10 @@ async def add_vm(
     owner = 0 if node is None else (await member(observer.driver, node, Role.NODE)).node
     spaces = snapshot.spaces()
     lun = lun_of(snapshot, storage or max(spaces, key=lambda volume: spaces[volume].free, default="new"))
-    request = node_pb2.AddVmRequest(
-        name=name, lun=lun, blocks=blocks, memory_mb=memory_mb, node=owner, dynamic_disk=dynamic_disk
-    )
-    async with luns.provided(observer, snapshot, lun, blocks):
+    async with luns.provided(observer, snapshot, lun, blocks) as lun:
+        request = node_pb2.AddVmRequest(
+            name=name, lun=lun, blocks=blocks, memory_mb=memory_mb, node=owner, dynamic_disk=dynamic_disk
+        )
         text = await send(observer, node_pb2.OperatorRequest(add_vm=request))
     if not start:
         return Done(text, "start it", f"hvc online {shlex.quote(name)}")
@@ -175,12 +175,12 @@ async def add_volume(
 async def _add(observer: Observer, disk: str, size: str, volume: str | None) -> Done:
     blocks, snapshot = luns.blocks_of(size), await current(observer)
     lun = lun_of(snapshot, disk)
-    blocks = luns.sizes(snapshot).get(lun, blocks)
+    blocks = blocks if lun is None else luns.sizes(snapshot).get(lun, blocks)
     if volume == "":
         taken = {each.name.lower() for each in snapshot.definition.volumes}
         volume = next(f"Volume{n}" for n in range(1, len(taken) + 2) if f"volume{n}" not in taken)
-    request = node_pb2.AddDiskRequest(lun=lun, volume=volume or "", blocks=blocks)
-    async with luns.provided(observer, snapshot, lun, blocks):
+    async with luns.provided(observer, snapshot, lun, blocks) as lun:
+        request = node_pb2.AddDiskRequest(lun=lun, volume=volume or "", blocks=blocks)
         text = await send(observer, node_pb2.OperatorRequest(add_disk=request))
     return Done(f"{text} ({format_size(blocks * BLOCK_BYTES)})")
 
@@ -196,5 +196,7 @@ async def remove_disk(
         REFUSED: A VM, a role or the witness uses the disk, or the cluster has no quorum or is a guest cluster.
         USAGE: The LUN number is invalid.
     """
-    request = node_pb2.RemoveDiskRequest(lun=lun_of(await current(observer), disk))
+    if (lun := lun_of(await current(observer), disk)) is None:
+        raise Failure(Exit.NOT_FOUND, f"there is no disk or shared volume {disk!r}", "see `hvc get luns`")
+    request = node_pb2.RemoveDiskRequest(lun=lun)
     return Done(await send(observer, node_pb2.OperatorRequest(remove_disk=request)))

@@ -7,7 +7,7 @@ from collections.abc import AsyncIterator
 
 from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, MAX_LUNS, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, LunId
 from model.errors import Exit, Failure
 from model.formats.sizes import parse_size
 from model.lab.lab import MIN_LUN_BYTES
@@ -34,43 +34,44 @@ def sizes(snapshot: Snapshot) -> dict[int, int]:
     return {row.lun: row.blocks for row in snapshot.luns}
 
 
-def unused_number(snapshot: Snapshot) -> LunId:
-    """Return the lowest LUN number that the array does not use. Raises Failure."""
-    free = set(range(1, MAX_LUNS)) - set(sizes(snapshot))
-    if not free:
-        raise Failure(Exit.REFUSED, "the array has no free LUN number", "name a LUN that nothing uses")
-    return LunId(min(free))
+async def create(observer: Observer, blocks: int, lun: LunId | None = None) -> LunId:
+    """Create a LUN, present it to every node, and return its number, which the array chooses by default.
 
-
-async def create(observer: Observer, lun: LunId, blocks: int) -> None:
-    """Create a LUN and present it to every node. Raises Failure."""
+    A LUN that the nodes already have is left as it is if its size is `blocks`. Raises Failure.
+    """
     admin = observer.san_stub(await observer.san_address())
-    result = await channels.unary(admin.CreateLun, san_pb2.LunSizeRequest(lun=lun, blocks=blocks), TIMEOUT_S)
-    for node in observer.driver.definition.nodes:
-        if result.reply is not None and result.reply.ok:
-            mask = san_pb2.LunMaskRequest(lun=lun, initiator=initiator_name(node.name))
-            result = await channels.unary(admin.UnmaskLun, mask, TIMEOUT_S)
+    initiators = [initiator_name(node.name) for node in observer.driver.definition.nodes]
+    request = san_pb2.LunCreateRequest(lun=lun, blocks=blocks, initiators=initiators)
+    result = await channels.unary(admin.CreateLun, request, TIMEOUT_S)
     if result.reply is None or not result.reply.ok:
         reason = result.detail if result.reply is None else result.reply.text
-        raise Failure(Exit.REFUSED, f"cannot create LUN {lun}: {reason}", "see `hvc get luns`")
+        what = "a LUN" if lun is None else f"LUN {lun}"
+        raise Failure(Exit.REFUSED, f"cannot create {what}: {reason}", "see `hvc get luns`")
+    return LunId(result.reply.lun)
+
+
+async def ensure(observer: Observer, snapshot: Snapshot, lun: LunId | None, blocks: int) -> LunId:
+    """Return `lun`, after creating it with `blocks` if it is missing or None. Raises Failure if other hosts own it.
+
+    The array is asked even for an existing LUN, so that the operator who has just created it cannot delete it again.
+    """
+    row = snapshot.lun(lun) if lun in sizes(snapshot) and lun is not None else None
+    if row is not None and {initiator_name(node.name) for node in snapshot.definition.nodes}.isdisjoint(row.initiators):
+        raise Failure(Exit.REFUSED, f"LUN {lun} is not presented to this cluster's nodes", "see `hvc get luns`")
+    return await create(observer, blocks if row is None else row.blocks, lun)
 
 
 @contextlib.asynccontextmanager
-async def provided(observer: Observer, snapshot: Snapshot, lun: LunId, blocks: int) -> AsyncIterator[None]:
-    """Provide a LUN for a request to the cluster. Raises Failure if the LUN belongs to other hosts.
+async def provided(observer: Observer, snapshot: Snapshot, lun: LunId | None, blocks: int) -> AsyncIterator[LunId]:
+    """Yield the LUN that `ensure` returns, for a request to the cluster.
 
-    A missing LUN is created with `blocks`, and deleted again if the cluster definitely refuses the request.
+    If the cluster definitely refuses the request, a new LUN is deleted, unless another operator has also asked for it.
     """
-    row = snapshot.lun(lun) if lun in sizes(snapshot) else None
-    ours = {initiator_name(node.name) for node in snapshot.definition.nodes}
-    if row is None:
-        await create(observer, lun, blocks)
-    elif ours.isdisjoint(row.initiators):
-        raise Failure(Exit.REFUSED, f"LUN {lun} is not presented to this cluster's nodes", "see `hvc get luns`")
+    lun = await ensure(observer, snapshot, lun, blocks)
     try:
-        yield
+        yield lun
     except Failure as error:
-        if row is None and error.code not in ("", "timeout", "no-leader", "restarted"):
+        if error.code not in ("", "timeout", "no-leader", "restarted"):
             admin = observer.san_stub(await observer.san_address())
-            await channels.unary(admin.DeleteLun, san_pb2.LunDeleteRequest(lun=lun), TIMEOUT_S)
+            await channels.unary(admin.DeleteLun, san_pb2.LunDeleteRequest(lun=lun, undo=True), TIMEOUT_S)
         raise

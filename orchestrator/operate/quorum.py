@@ -34,6 +34,7 @@ from .settings import lun_number, set_label
 Witness: TypeAlias = Literal["none", "disk", "disk-only", "file-share", "cloud"]
 DEFAULT_NAME: Final = "default"
 SWITCH_TIMEOUT_S: Final = 120.0
+WITNESS_BLOCKS: Final = LARGE_LUN_BYTES // BLOCK_BYTES
 
 
 async def set_quorum(
@@ -65,7 +66,8 @@ async def set_quorum(
         return Done((await observer.request_with_retry(request)).text)
     snapshot = await observer.poll_all()
     if witness.startswith("disk"):
-        resource = WitnessResource(_choose_lun(snapshot) if disk is None else LunId(lun_number(disk)))
+        lun = snapshot.definition.witness_lun if disk is None else LunId(lun_number(disk))
+        resource = WitnessResource(await luns.create(observer, WITNESS_BLOCKS) if lun is None else lun)
     else:
         resource = _file_witness(observer.driver, FileWitnessKind(witness), name)
     done = await use_witness(observer, resource, only=witness == "disk-only")
@@ -94,13 +96,6 @@ def _is_in_use(snapshot: Snapshot, resource: WitnessResource) -> bool:
     wanted = (resource.lun, "", "disk") if resource.kind is None else (-1, resource.name, resource.kind.value)
     voting = health.NO_WITNESS_VOTE not in health.problems(snapshot.lab_state())
     return voting and (row.witness_lun, row.witness_name, row.witness) == wanted
-
-
-def _choose_lun(snapshot: Snapshot) -> LunId:
-    """Return the configured disk witness, or else the lowest LUN number that the array does not use."""
-    if snapshot.definition.witness_lun is not None:
-        return snapshot.definition.witness_lun
-    return luns.unused_number(snapshot)
 
 
 def _file_witness(driver: Driver, kind: FileWitnessKind, given: str | None) -> WitnessResource:
@@ -137,7 +132,6 @@ async def _provide(observer: Observer, resource: WitnessResource) -> str:
 
 async def _provide_lun(observer: Observer, lun: LunId) -> str:
     """Create a missing LUN and present it to the nodes. An existing LUN is left as it is."""
-    if lun in luns.sizes(await observer.poll_all()):
-        return ""
-    await luns.create(observer, lun, LARGE_LUN_BYTES // BLOCK_BYTES)
-    return f"created LUN {lun}"
+    snapshot = await observer.poll_all()
+    await luns.ensure(observer, snapshot, lun, WITNESS_BLOCKS)
+    return "" if lun in luns.sizes(snapshot) else f"created LUN {lun}"

@@ -50,13 +50,13 @@ async def move_storage(
     snapshot = await current(observer)
     group, lun, sizes = find_vm(observer, vm), lun_of(snapshot, to), luns.sizes(snapshot)
     name, blocks = group.name, sizes.get(group.lun, 0) if group.extent is None else group.extent.disk_blocks
-    if sizes.get(lun, blocks) < blocks:
+    if lun is not None and sizes.get(lun, blocks) < blocks:
         need, has = format_size(blocks * BLOCK_BYTES), format_size(sizes[lun] * BLOCK_BYTES)
         text = f"the disk of {name} has {need}, but LUN {lun} has only {has}: {DISK_FULL}"
         raise Failure(Exit.REFUSED, text, "choose a larger disk or volume, or `new`", code="no-space")
     before = snapshot.storage_move(name).token
-    request = node_pb2.MoveStorageRequest(group=name, lun=lun, blocks=blocks)
-    async with luns.provided(observer, snapshot, lun, blocks):
+    async with luns.provided(observer, snapshot, lun, blocks) as lun:
+        request = node_pb2.MoveStorageRequest(group=name, lun=lun, blocks=blocks)
         text = await send(observer, node_pb2.OperatorRequest(move_storage=request))
     if wait_s == 0:
         return Done(text, "see its progress", f"hvc get vm {shlex.quote(name)} -o wide")

@@ -337,7 +337,7 @@ class FaultInjector:
         snapshot = await layout.current(self._observer)
         request, blocks = layout_action(fault, snapshot.definition, luns.sizes(snapshot))
         if blocks:
-            await luns.create(self._observer, LunId(int(fault.amount)), max(blocks, LUN_BYTES // BLOCK_BYTES))
+            await luns.create(self._observer, max(blocks, LUN_BYTES // BLOCK_BYTES), LunId(int(fault.amount)))
         if fault.kind is FaultKind.ADD_VM:
             self.clients.adding(fault.target, snapshot)
         elif fault.kind is FaultKind.REMOVE_VM:

@@ -1,14 +1,14 @@
 """Create temporary LUNs for the storage tests, with one session for each node and path.
 
-Validation uses its own initiator names, so it does not affect the cluster's sessions or disks. If a validation run is
-interrupted, the next run removes the leftover LUNs.
+Each run uses its own initiator names, so it does not affect the cluster's sessions or disks, or another run's. If
+a run is interrupted, the next run removes the leftover LUNs.
 """
 
 from __future__ import annotations
 
 import contextlib
 import secrets
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import AsyncIterator, Container, Iterable
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, TypeVar
 
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
 
 
 PREFIX: Final = "iqn.2026-01.lab.hvcluster:validation-"
-"""The initiator name that validation uses for a node is this prefix followed by the node's name."""
+"""The initiator name that validation uses for a node is this prefix followed by the run's id and the node's name."""
 DISKS: Final = 2
 """The number of scratch disks. Most tests use one; Validate Simultaneous Failover uses two."""
 BLOCKS: Final = 2_048
@@ -81,53 +81,47 @@ async def scratch(
     nodes = [(node.id, node.name) for node in definition.nodes]
     if len(nodes) == 1:
         nodes.append((NodeId(nodes[0][0] + 1), "a-second-host"))
-    names = {node: f"{PREFIX}{name.lower()}" for node, name in nodes}
+    run = secrets.token_hex(4)
+    names = {node: f"{PREFIX}{run}-{name.lower()}" for node, name in nodes}
     created: list[LunId] = []
     async with contextlib.AsyncExitStack() as stack:
-        stack.push_async_callback(_remove, admin, created)
-        rows = await _rows(admin)
-        await _remove(admin, [LunId(row.lun) for row in rows if is_left_over(row)])
-        taken = {row.lun for row in rows if not is_left_over(row)}
-        for lun in [LunId(number) for number in range(MAX_LUNS - 1, -1, -1) if number not in taken][:DISKS]:
-            await _call(admin.CreateLun, san_pb2.LunSizeRequest(lun=lun, blocks=BLOCKS), f"create LUN {lun}")
-            created.append(lun)
-            for initiator in names.values():
-                mask = san_pb2.LunMaskRequest(lun=lun, initiator=initiator)
-                await _call(admin.UnmaskLun, mask, f"unmask LUN {lun} for {initiator}")
-        if len(created) < DISKS:
-            raise Failure(Exit.REFUSED, "the array has no free LUN numbers for scratch disks", "delete a LUN")
+        rows = (await _call(admin.ListLuns, san_pb2.LunListRequest())).luns
+        sessions = (await _call(admin.ListSessions, san_pb2.SanSessionsRequest())).sessions
+        logged_in = {each.nexus.initiator for each in sessions}
+        await _remove(admin, [LunId(row.lun) for row in rows if is_left_over(row, logged_in)])
         hosts = []
         for node, name in nodes:
-            sessions = [
+            paths = [
                 await stack.enter_async_context(ArraySession(address, names[node], str(path)))
                 for path in definition.paths
             ]
-            hosts.append(NodeInitiator(name, key_of(node), tuple(sessions)))
+            hosts.append(NodeInitiator(name, key_of(node), tuple(paths)))
+        stack.push_async_callback(_remove, admin, created)
+        for lun in range(MAX_LUNS - 1, -1, -1):  # from the top, so that the cluster's next LUN gets a low number
+            request = san_pb2.LunCreateRequest(lun=lun, blocks=BLOCKS, initiators=names.values())
+            if (await _call(admin.CreateLun, request)).ok:
+                created.append(LunId(lun))
+            if len(created) == DISKS:
+                break
+        else:
+            raise Failure(Exit.REFUSED, "the array has no free LUN numbers for scratch disks", "delete a LUN")
         yield Scratch(tuple(created), tuple(hosts))
 
 
-def is_left_over(row: san_pb2.LunRow) -> bool:
-    """Return True if only validation initiators can access a LUN, meaning that an interrupted run left it behind."""
-    return bool(row.initiators) and all(name.startswith(PREFIX) for name in row.initiators)
-
-
-async def _rows(admin: san_pb2_grpc.SanAdminAsyncStub) -> list[san_pb2.LunRow]:
-    result = await channels.unary(admin.ListLuns, san_pb2.LunListRequest(), TIMEOUT_S)
-    if result.reply is None:
-        raise Failure(Exit.UNREACHABLE, "the array is not responding", "start it with `hvc start san`")
-    return list(result.reply.luns)
+def is_left_over(row: san_pb2.LunRow, logged_in: Container[str]) -> bool:
+    """Return True if a LUN belongs to a validation run that has no session. A run logs in before it creates LUNs."""
+    return bool(row.initiators) and all(name.startswith(PREFIX) and name not in logged_in for name in row.initiators)
 
 
 RequestT = TypeVar("RequestT")
+ReplyT = TypeVar("ReplyT")
 
 
-async def _call(
-    method: grpc.aio.UnaryUnaryMultiCallable[RequestT, san_pb2.LunReply], request: RequestT, what: str
-) -> None:
+async def _call(method: grpc.aio.UnaryUnaryMultiCallable[RequestT, ReplyT], request: RequestT) -> ReplyT:
     result = await channels.unary(method, request, TIMEOUT_S)
-    if result.reply is None or not result.reply.ok:
-        reason = result.detail if result.reply is None else result.reply.text
-        raise Failure(Exit.REFUSED, f"cannot {what}: {reason}", "see `hvc status`")
+    if result.reply is None:
+        raise Failure(Exit.UNREACHABLE, "the array is not responding", "start it with `hvc start san`")
+    return result.reply
 
 
 async def _remove(admin: san_pb2_grpc.SanAdminAsyncStub, luns: Iterable[LunId]) -> None:

@@ -45,9 +45,9 @@ class Administration:
         self._make = make
 
     def handle(self, event: AdminEvent) -> Effects:
-        lun = self._luns.get(event.lun)
         if isinstance(event, CreateLun):
             return self._create(event)
+        lun = self._luns.get(event.lun)
         if lun is None:
             return (AdminReply(event.request, AdminError.NO_SUCH_LUN),)
         match event:
@@ -68,17 +68,29 @@ class Administration:
         return lun.save(), AdminReply(event.request)
 
     def _create(self, event: CreateLun) -> Effects:
+        free = (LunId(each) for each in range(1, MAX_LUNS) if each not in self._luns)
+        number = next(free, None) if event.lun is None else event.lun
+        if number is None:
+            return (AdminReply(event.request, AdminError.NO_FREE_LUN),)
+        if (lun := self._luns.get(number)) is not None:
+            if lun.blocks != event.blocks or lun.initiators.isdisjoint(event.initiators):
+                return (AdminReply(event.request, AdminError.LUN_EXISTS),)
+            lun.shared = True
+            return (AdminReply(event.request, lun=number),)
         error = None
-        if not 0 <= event.lun < MAX_LUNS:
+        if not 0 <= number < MAX_LUNS:
             error = AdminError.BAD_LUN
-        elif event.lun in self._luns:
-            error = AdminError.LUN_EXISTS
         elif not 0 < event.blocks <= MAX_LUN_BLOCKS:
             error = AdminError.BAD_SIZE
+        elif not all(0 < len(each) <= MAX_INITIATOR_NAME for each in event.initiators):
+            error = AdminError.BAD_INITIATOR
+        elif len(event.initiators) > MAX_INITIATORS:
+            error = AdminError.TOO_MANY_INITIATORS
         if error is not None:
             return (AdminReply(event.request, error),)
-        lun = self._luns[event.lun] = self._make(LunImage(event.lun, event.blocks))
-        return AllocateBlocks(lun.id, lun.blocks, True), lun.save(), AdminReply(event.request)
+        lun = self._luns[number] = self._make(LunImage(number, event.blocks, event.initiators))
+        lun.shared = False
+        return AllocateBlocks(number, lun.blocks, True), lun.save(), AdminReply(event.request, lun=number)
 
     def _resize(self, event: ResizeLun, lun: LogicalUnit) -> Effects:
         if not 0 < event.blocks <= MAX_LUN_BLOCKS:
@@ -94,6 +106,8 @@ class Administration:
     def _delete(self, event: DeleteLun, lun: LogicalUnit) -> Effects:
         if lun.reservations.parts()[1] and not event.force:
             return (AdminReply(event.request, AdminError.REGISTERED),)
+        if event.undo and lun.shared:
+            return (AdminReply(event.request, AdminError.SHARED),)
         del self._luns[lun.id]
         self._attentions.forget(lun.id)
         return SaveImage(lun.id, None), DiscardBlocks(lun.id), AdminReply(event.request)

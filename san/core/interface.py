@@ -71,11 +71,15 @@ class ResetUnit:
 
 @value
 class CreateLun:
-    """Create a LUN of `blocks` zeroed blocks. The LUN is initially masked from all initiators."""
+    """Create a LUN of `blocks` zeroed blocks for `initiators`. If `lun` is None, take the lowest free number from 1.
+
+    If the LUN exists with this size and one of `initiators` has access to it, the request succeeds and shares that LUN.
+    """
 
     request: int
-    lun: LunId
+    lun: LunId | None
     blocks: int
+    initiators: tuple[str, ...] = ()
 
 
 @value
@@ -89,11 +93,15 @@ class ResizeLun:
 
 @value
 class DeleteLun:
-    """Delete a LUN and its data. The request is refused if the LUN has registrations, unless `force` is set."""
+    """Delete a LUN and its data. The request is refused if the LUN has registrations, unless `force` is set.
+
+    With `undo`, the request takes back a CreateLun. It is refused if another caller may rely on the LUN.
+    """
 
     request: int
     lun: LunId
     force: bool = False
+    undo: bool = False
 
 
 @value
@@ -152,11 +160,13 @@ class AdminError(Enum):
     """Why an administrative request was refused."""
 
     LUN_EXISTS = "A LUN with this number already exists."
+    NO_FREE_LUN = "All LUN numbers are in use."
     NO_SUCH_LUN = "No LUN with this number exists."
     BAD_LUN = "LUN numbers must be between 0 and 255."
     BAD_SIZE = "A LUN must have between 1 and 2^37 blocks of 512 bytes (64 TiB)."
     SHRINK = "A LUN cannot be shrunk."
     REGISTERED = "Initiators are registered with this LUN; force the deletion if they no longer use it."
+    SHARED = "Another request may rely on this LUN."
     BAD_INITIATOR = "An initiator name must have 1 to 223 characters."
     TOO_MANY_INITIATORS = "This LUN is already unmasked for the maximum number of initiators."
 
@@ -260,10 +270,11 @@ class EndSession:
 
 @value
 class AdminReply:
-    """The outcome of one administrative request."""
+    """The outcome of one administrative request. `lun` is the number that a successful CreateLun returns."""
 
     request: int
     error: AdminError | None = None
+    lun: LunId | None = None
 
 
 @value

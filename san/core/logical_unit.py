@@ -104,6 +104,8 @@ class LogicalUnit:
         self.ejected = False
         self.prevented_by: set[Nexus] = set()
         self.reserved_by: Nexus | None = None
+        self.shared = True
+        """Whether anyone but the LUN's creator may rely on it. After a power loss, the array assumes so."""
 
     def image(self) -> LunImage:
         return LunImage(self.id, self.blocks, tuple(sorted(self.initiators)), *self.reservations.parts())

@@ -22,7 +22,6 @@ from runtime.rpc import scsi_codec
 from san.core.array import Array
 from san.core.command_checks import MAX_OUTSTANDING_COMMANDS
 from san.core.interface import (
-    AdminError,
     AdminEvent,
     AdminReply,
     AllocateBlocks,
@@ -151,7 +150,7 @@ class Target:
         self._scheduled = False
         self._after_commit: list[Callable[[], object]] = []
         self._sessions: dict[int, GrpcSession] = {}
-        self._requests: dict[int, asyncio.Future[AdminError | None]] = {}
+        self._requests: dict[int, asyncio.Future[AdminReply]] = {}
         self._numbers = 0
         self._ended: dict[int, Callable[[str], None]] = {}
         self._result = _BUSY
@@ -270,10 +269,10 @@ class Target:
 
     # -- administration --------------------------------------------------------------------------------------------
 
-    async def administer(self, make: Callable[[int], AdminEvent]) -> AdminError | None:
-        """Execute one request, which `make` builds from a request number. Return the error, or None on success."""
+    async def administer(self, make: Callable[[int], AdminEvent]) -> AdminReply:
+        """Execute one request, which `make` builds from a request number."""
         self._numbers += 1
-        response: asyncio.Future[AdminError | None] = self._loop.create_future()
+        response: asyncio.Future[AdminReply] = self._loop.create_future()
         self._requests[self._numbers] = response
         self._post(make(self._numbers))
         return await response
@@ -407,4 +406,4 @@ class Target:
     def _complete_request(self, effect: AdminReply) -> None:
         response = self._requests.pop(effect.request)
         if not response.done():
-            response.set_result(effect.error)
+            response.set_result(effect)

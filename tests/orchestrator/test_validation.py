@@ -117,14 +117,24 @@ async def test_dead_array_fails_the_storage_tests_without_hanging(san: SanProces
 @pytest.mark.system
 async def test_luns_of_an_interrupted_validation_are_removed(san: SanProcess) -> None:
     admin = san.admin()
-    assert (await admin.CreateLun(san_pb2.LunSizeRequest(lun=200, blocks=8), timeout=20)).ok
+    assert (await admin.CreateLun(san_pb2.LunCreateRequest(lun=200, blocks=8), timeout=20)).ok
     assert (await admin.UnmaskLun(san_pb2.LunMaskRequest(lun=200, initiator=f"{PREFIX}x"), timeout=20)).ok
-    assert (await admin.CreateLun(san_pb2.LunSizeRequest(lun=201, blocks=8), timeout=20)).ok
+    assert (await admin.CreateLun(san_pb2.LunCreateRequest(lun=201, blocks=8), timeout=20)).ok
     async with scratch(admin, where(san), DEFINITION):
         assert 200 not in await luns(san)
     assert await luns(san) == [2, 201], "a LUN without initiators is not a leftover"
-    assert not is_left_over(san_pb2.LunRow(lun=1, initiators=[initiator_name("HyperV-1"), f"{PREFIX}x"]))
-    assert not is_left_over(san_pb2.LunRow(lun=1))
+    assert not is_left_over(san_pb2.LunRow(lun=1, initiators=[initiator_name("HyperV-1"), f"{PREFIX}x"]), ())
+    assert not is_left_over(san_pb2.LunRow(lun=1), ())
+
+
+@pytest.mark.system
+async def test_two_validations_at_once_keep_their_own_scratch_disks(san: SanProcess) -> None:
+    async with scratch(san.admin(), where(san), DEFINITION) as first:
+        async with scratch(san.admin(), where(san), DEFINITION) as second:
+            assert set(first.luns).isdisjoint(second.luns)
+            assert outcome(await storage.simultaneous(second)) is CheckStatus.SUCCESS
+        assert outcome(await storage.simultaneous(first)) is CheckStatus.SUCCESS
+    assert await luns(san) == [2]
 
 
 @pytest.mark.system

@@ -358,7 +358,7 @@ class TestAdministration:
         """Create, unmask, write, grow, list and delete."""
         admin, lun = san.admin(), LunId(9)
         async with host("a", san) as a:
-            assert (await admin.CreateLun(san_pb2.LunSizeRequest(lun=lun, blocks=8))).ok
+            assert (await admin.CreateLun(san_pb2.LunCreateRequest(lun=lun, blocks=8))).ok
             assert (await a.execute(Read(0, 1), lun)).sense is not None
             assert (await admin.UnmaskLun(san_pb2.LunMaskRequest(lun=lun, initiator="a"))).ok
             assert await a.execute(Write(0, block(1)), lun) == GOOD

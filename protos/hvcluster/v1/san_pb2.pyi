@@ -817,6 +817,37 @@ class LunRow(_message.Message):
 Global___LunRow: _TypeAlias = LunRow  # noqa: Y015
 
 @_typing.final
+class LunCreateRequest(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    LUN_FIELD_NUMBER: _builtins.int
+    BLOCKS_FIELD_NUMBER: _builtins.int
+    INITIATORS_FIELD_NUMBER: _builtins.int
+    lun: _builtins.int
+    """default: the lowest free number from 1"""
+    blocks: _builtins.int
+    @_builtins.property
+    def initiators(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """the initiators that get access"""
+
+    def __init__(
+        self,
+        *,
+        lun: _builtins.int | None = ...,
+        blocks: _builtins.int = ...,
+        initiators: _abc.Iterable[_builtins.str] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_lun", b"_lun", "lun", b"lun"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_lun", b"_lun", "blocks", b"blocks", "initiators", b"initiators", "lun", b"lun"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__lun: _TypeAlias = _typing.Literal["lun"]  # noqa: Y015
+    _WhichOneofArgType__lun: _TypeAlias = _typing.Literal["_lun", b"_lun"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__lun) -> _WhichOneofReturnType__lun | None: ...
+
+Global___LunCreateRequest: _TypeAlias = LunCreateRequest  # noqa: Y015
+
+@_typing.final
 class LunSizeRequest(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -844,18 +875,22 @@ class LunDeleteRequest(_message.Message):
 
     LUN_FIELD_NUMBER: _builtins.int
     FORCE_FIELD_NUMBER: _builtins.int
+    UNDO_FIELD_NUMBER: _builtins.int
     lun: _builtins.int
     force: _builtins.bool
     """delete even if initiators are registered"""
+    undo: _builtins.bool
+    """delete only if one CreateLun request, and no other, has returned this LUN since the array started"""
     def __init__(
         self,
         *,
         lun: _builtins.int = ...,
         force: _builtins.bool = ...,
+        undo: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["force", b"force", "lun", b"lun"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["force", b"force", "lun", b"lun", "undo", b"undo"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -890,21 +925,25 @@ class LunReply(_message.Message):
     OK_FIELD_NUMBER: _builtins.int
     CODE_FIELD_NUMBER: _builtins.int
     TEXT_FIELD_NUMBER: _builtins.int
+    LUN_FIELD_NUMBER: _builtins.int
     ok: _builtins.bool
     code: _builtins.str
     """empty, or the name of an AdminError"""
     text: _builtins.str
     """the error message"""
+    lun: _builtins.int
+    """after CreateLun, the number of the LUN"""
     def __init__(
         self,
         *,
         ok: _builtins.bool = ...,
         code: _builtins.str = ...,
         text: _builtins.str = ...,
+        lun: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "ok", b"ok", "text", b"text"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "lun", b"lun", "ok", b"ok", "text", b"text"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -116,7 +116,7 @@ class SanAdminStub:
                 _registered_method=True)
         self.CreateLun = channel.unary_unary(
                 '/hvcluster.v1.SanAdmin/CreateLun',
-                request_serializer=hvcluster_dot_v1_dot_san__pb2.LunSizeRequest.SerializeToString,
+                request_serializer=hvcluster_dot_v1_dot_san__pb2.LunCreateRequest.SerializeToString,
                 response_deserializer=hvcluster_dot_v1_dot_san__pb2.LunReply.FromString,
                 _registered_method=True)
         self.ResizeLun = channel.unary_unary(
@@ -172,7 +172,9 @@ class SanAdminServicer:
         raise NotImplementedError('Method not implemented!')
 
     def CreateLun(self, request, context):
-        """Missing associated documentation comment in .proto file."""
+        """Create a LUN and present it. The request also succeeds, and changes no data or mask, if the LUN exists with this
+        size and one of the initiators has access to it.
+        """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
@@ -191,7 +193,7 @@ class SanAdminServicer:
         raise NotImplementedError('Method not implemented!')
 
     def MaskLun(self, request, context):
-        """Hide a LUN from an initiator, or give it access. A new LUN is masked from all initiators.
+        """Hide a LUN from an initiator, or give it access.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -240,7 +242,7 @@ def add_SanAdminServicer_to_server(servicer, server):
             ),
             'CreateLun': grpc.unary_unary_rpc_method_handler(
                     servicer.CreateLun,
-                    request_deserializer=hvcluster_dot_v1_dot_san__pb2.LunSizeRequest.FromString,
+                    request_deserializer=hvcluster_dot_v1_dot_san__pb2.LunCreateRequest.FromString,
                     response_serializer=hvcluster_dot_v1_dot_san__pb2.LunReply.SerializeToString,
             ),
             'ResizeLun': grpc.unary_unary_rpc_method_handler(
@@ -336,7 +338,7 @@ class SanAdmin:
             request,
             target,
             '/hvcluster.v1.SanAdmin/CreateLun',
-            hvcluster_dot_v1_dot_san__pb2.LunSizeRequest.SerializeToString,
+            hvcluster_dot_v1_dot_san__pb2.LunCreateRequest.SerializeToString,
             hvcluster_dot_v1_dot_san__pb2.LunReply.FromString,
             options,
             channel_credentials,

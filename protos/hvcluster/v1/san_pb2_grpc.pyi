@@ -67,12 +67,15 @@ class SanAdminStub:
     def __new__(cls, channel: _aio.Channel) -> SanAdminAsyncStub: ...
     ListLuns: _grpc.UnaryUnaryMultiCallable[_san_pb2.LunListRequest, _san_pb2.LunList]
     """List all LUNs with their masks, registrations and reservation."""
-    CreateLun: _grpc.UnaryUnaryMultiCallable[_san_pb2.LunSizeRequest, _san_pb2.LunReply]
+    CreateLun: _grpc.UnaryUnaryMultiCallable[_san_pb2.LunCreateRequest, _san_pb2.LunReply]
+    """Create a LUN and present it. The request also succeeds, and changes no data or mask, if the LUN exists with this
+    size and one of the initiators has access to it.
+    """
     ResizeLun: _grpc.UnaryUnaryMultiCallable[_san_pb2.LunSizeRequest, _san_pb2.LunReply]
     """Grow a LUN. Shrinking is refused."""
     DeleteLun: _grpc.UnaryUnaryMultiCallable[_san_pb2.LunDeleteRequest, _san_pb2.LunReply]
     MaskLun: _grpc.UnaryUnaryMultiCallable[_san_pb2.LunMaskRequest, _san_pb2.LunReply]
-    """Hide a LUN from an initiator, or give it access. A new LUN is masked from all initiators."""
+    """Hide a LUN from an initiator, or give it access."""
     UnmaskLun: _grpc.UnaryUnaryMultiCallable[_san_pb2.LunMaskRequest, _san_pb2.LunReply]
     ListSessions: _grpc.UnaryUnaryMultiCallable[_san_pb2.SanSessionsRequest, _san_pb2.SanSessions]
     ListTargets: _grpc.UnaryUnaryMultiCallable[_san_pb2.SanTargetsRequest, _san_pb2.SanTargets]
@@ -87,12 +90,15 @@ class SanAdminAsyncStub(SanAdminStub):
     def __init__(self, channel: _aio.Channel) -> None: ...
     ListLuns: _aio.UnaryUnaryMultiCallable[_san_pb2.LunListRequest, _san_pb2.LunList]  # type: ignore[assignment]
     """List all LUNs with their masks, registrations and reservation."""
-    CreateLun: _aio.UnaryUnaryMultiCallable[_san_pb2.LunSizeRequest, _san_pb2.LunReply]  # type: ignore[assignment]
+    CreateLun: _aio.UnaryUnaryMultiCallable[_san_pb2.LunCreateRequest, _san_pb2.LunReply]  # type: ignore[assignment]
+    """Create a LUN and present it. The request also succeeds, and changes no data or mask, if the LUN exists with this
+    size and one of the initiators has access to it.
+    """
     ResizeLun: _aio.UnaryUnaryMultiCallable[_san_pb2.LunSizeRequest, _san_pb2.LunReply]  # type: ignore[assignment]
     """Grow a LUN. Shrinking is refused."""
     DeleteLun: _aio.UnaryUnaryMultiCallable[_san_pb2.LunDeleteRequest, _san_pb2.LunReply]  # type: ignore[assignment]
     MaskLun: _aio.UnaryUnaryMultiCallable[_san_pb2.LunMaskRequest, _san_pb2.LunReply]  # type: ignore[assignment]
-    """Hide a LUN from an initiator, or give it access. A new LUN is masked from all initiators."""
+    """Hide a LUN from an initiator, or give it access."""
     UnmaskLun: _aio.UnaryUnaryMultiCallable[_san_pb2.LunMaskRequest, _san_pb2.LunReply]  # type: ignore[assignment]
     ListSessions: _aio.UnaryUnaryMultiCallable[_san_pb2.SanSessionsRequest, _san_pb2.SanSessions]  # type: ignore[assignment]
     ListTargets: _aio.UnaryUnaryMultiCallable[_san_pb2.SanTargetsRequest, _san_pb2.SanTargets]  # type: ignore[assignment]
@@ -114,9 +120,12 @@ class SanAdminServicer(metaclass=_abc_1.ABCMeta):
     @_abc_1.abstractmethod
     def CreateLun(
         self,
-        request: _san_pb2.LunSizeRequest,
+        request: _san_pb2.LunCreateRequest,
         context: _ServicerContext,
-    ) -> _typing.Union[_san_pb2.LunReply, _abc.Awaitable[_san_pb2.LunReply]]: ...
+    ) -> _typing.Union[_san_pb2.LunReply, _abc.Awaitable[_san_pb2.LunReply]]:
+        """Create a LUN and present it. The request also succeeds, and changes no data or mask, if the LUN exists with this
+        size and one of the initiators has access to it.
+        """
 
     @_abc_1.abstractmethod
     def ResizeLun(
@@ -139,7 +148,7 @@ class SanAdminServicer(metaclass=_abc_1.ABCMeta):
         request: _san_pb2.LunMaskRequest,
         context: _ServicerContext,
     ) -> _typing.Union[_san_pb2.LunReply, _abc.Awaitable[_san_pb2.LunReply]]:
-        """Hide a LUN from an initiator, or give it access. A new LUN is masked from all initiators."""
+        """Hide a LUN from an initiator, or give it access."""
 
     @_abc_1.abstractmethod
     def UnmaskLun(

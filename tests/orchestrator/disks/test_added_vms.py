@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import pytest
@@ -50,5 +51,21 @@ def test_changes_survive_a_restart_and_expose_no_old_data(tmp_path: Path) -> Non
         assert [(vm["Name"], vm["State"], vm["Lun"]) for vm in vms] == [("D1", "Online", 3), ("Web", "Online", 2)]
         assert len(json.loads(lab.ok("get", "luns", "-o", "json"))) == 4, "the refused VM left no LUN behind"
         lab.ok("probe", "D1", "Web", "--seconds", "0.2")
+    finally:
+        lab.run("down", "--purge")
+
+
+def test_vms_added_in_parallel_get_different_luns_and_a_refusal_deletes_only_its_own(tmp_path: Path) -> None:
+    """Two of the commands name the same missing LUN. The one that is refused must leave that LUN to the other."""
+    lab = Lab(Hvc(tmp_path), "GROWS")
+    (lab.hvc.folder / "GROWS.toml").write_text(LAB)
+    storage = {"A": "new", "B": "new", "C": "new", "D": "new", "E": "20", "F": "20"}
+    try:
+        lab.up()
+        with ThreadPoolExecutor(len(storage)) as pool:
+            ends = pool.map(lambda vm: lab.run("add", "vm", vm, "--storage", storage[vm], "--no-start"), storage)
+            assert sorted(each.returncode for each in ends) == [0, 0, 0, 0, 0, Exit.REFUSED]
+        assert sorted(vm["Lun"] for vm in json.loads(lab.ok("get", "vm", "-o", "json"))) == [2, 3, 4, 5, 6, 20]
+        assert len(json.loads(lab.ok("get", "luns", "-o", "json"))) == 7
     finally:
         lab.run("down", "--purge")

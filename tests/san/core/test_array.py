@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from model.cluster.vocabulary import BLOCK_BYTES, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, LunId
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
@@ -28,6 +28,7 @@ from san.core import sense
 from san.core.command_checks import MAX_LUN_BLOCKS, MAX_NEXUSES
 from san.core.interface import (
     AdminError,
+    AdminReply,
     AllocateBlocks,
     CreateLun,
     DeleteLun,
@@ -254,6 +255,26 @@ class TestAdministration:
         bench.administer(Unmask(2, LunId(3), "a"))
         assert bench.execute(A, ReadCapacity(), LunId(3)).payload == Capacity(10)
 
+    def test_lun_without_a_number_gets_the_lowest_free_one_and_is_presented(self) -> None:
+        bench = Bench()
+        replies = [bench.feed(CreateLun(7, None, 10, ("a",)))[-1] for _ in range(MAX_LUNS - 1)]
+        free = [LunId(number) for number in range(1, MAX_LUNS) if number != LUN]
+        assert replies == [*(AdminReply(7, lun=lun) for lun in free), AdminReply(7, AdminError.NO_FREE_LUN)]
+        assert bench.execute(A, ReadCapacity(), free[0]).payload == Capacity(10)
+        assert bench.images[free[0]].initiators == ("a",)
+
+    def test_creation_can_be_undone_only_until_another_request_shares_the_lun(self) -> None:
+        bench, lun = Bench(), LunId(9)
+        assert bench.administer(CreateLun(1, lun, 10, ("a",))) is None
+        assert bench.administer(CreateLun(2, lun, 11, ("a",))) is AdminError.LUN_EXISTS
+        assert bench.administer(CreateLun(3, lun, 10, ("b",))) is AdminError.LUN_EXISTS
+        assert bench.administer(DeleteLun(4, lun, undo=True)) is None
+        assert bench.administer(CreateLun(5, lun, 10, ("a",))) is None
+        bench.execute(A, Write(0, ONE), lun)
+        assert bench.administer(CreateLun(6, lun, 10, ("a",))) is None
+        assert bench.administer(DeleteLun(7, lun, undo=True)) is AdminError.SHARED
+        assert bench.execute(A, Read(0, 1), lun).payload == ONE
+
     def test_growing_a_lun_reports_capacity_changed_once(self) -> None:
         """Existing blocks are kept and new ones read as zeros."""
         bench = Bench()
@@ -288,6 +309,7 @@ class TestAdministration:
             (CreateLun(2, LunId(256), 5), AdminError.BAD_LUN),
             (CreateLun(3, LunId(3), 0), AdminError.BAD_SIZE),
             (CreateLun(4, LunId(3), MAX_LUN_BLOCKS + 1), AdminError.BAD_SIZE),
+            (CreateLun(4, None, 5, ("",)), AdminError.BAD_INITIATOR),
             (ResizeLun(5, LUN, BLOCKS - 1), AdminError.SHRINK),
             (ResizeLun(6, LunId(3), 5), AdminError.NO_SUCH_LUN),
             (DeleteLun(7, LunId(3)), AdminError.NO_SUCH_LUN),

@@ -20,8 +20,8 @@ async def test_session_and_lun_counters_agree(tmp_path: Path) -> None:
     """Fast, normal and refused commands are all counted, and a LUN keeps the counts of closed sessions."""
     media, journal = Media(tmp_path, power_loss_safe=False), Journal(tmp_path)
     target = Target(media, journal)
-    assert await target.administer(lambda number: CreateLun(number, LUN, 64)) is None
-    assert await target.administer(lambda number: Unmask(number, LUN, "*")) is None
+    assert (await target.administer(lambda number: CreateLun(number, LUN, 64))).error is None
+    assert (await target.administer(lambda number: Unmask(number, LUN, "*"))).error is None
     one, two = (target.log_in(Nexus(name, PathName("A")), 64, lambda _why: None) for name in "ab")
     assert one is not None
     assert two is not None
@@ -48,7 +48,7 @@ async def test_session_and_lun_counters_agree(tmp_path: Path) -> None:
     target.log_out(one)
     assert target.counters.session(one).commands == 0
     assert target.counters.luns()[LUN].commands == 9
-    assert await target.administer(lambda number: DeleteLun(number, LUN, True)) is None
+    assert (await target.administer(lambda number: DeleteLun(number, LUN, True))).error is None
     assert target.counters.luns() == {}
     journal.close()
     media.close()
