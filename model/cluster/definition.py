@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import hashlib
 import re
+from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import Enum
 from typing import Final, TypeAlias
@@ -15,7 +16,7 @@ from typing import Final, TypeAlias
 from .policy import AffinityRule, GroupSet, Policy
 from .properties import Distance, Properties, Timing
 from .resources import ResourceDefinition
-from .vocabulary import MAX_LUNS, LunId, NodeId, PathName, StoreId
+from .vocabulary import INITIAL_ID, MAX_LUNS, LunId, NodeId, ObjectId, PathName, StoreId
 
 EXTENT_BLOCKS: Final = 2_049
 """The default size of a VM's extent on a volume: one claim block plus a 1 MiB VHD."""
@@ -113,12 +114,23 @@ class Extent:
 class VolumeDefinition:
     """A Cluster Shared Volume: a LUN that holds the VHDs of several VMs and that every node writes to.
 
-    `blocks` is the size of its file system in 512-byte blocks, which is at most the size of the LUN.
+    `folder` is its mount point in C:\\ClusterStorage, which never changes. `blocks` is the size of its file system in
+    512-byte blocks, which is at most the size of the LUN.
     """
 
     name: str
     lun: LunId
+    folder: str
     blocks: int = VOLUME_BLOCKS
+    id: ObjectId = INITIAL_ID
+
+
+@dataclass(frozen=True, slots=True)
+class DiskDefinition:
+    """A Physical Disk resource: the LUN of one group or of a witness, or a LUN in Available Storage."""
+
+    lun: LunId
+    id: ObjectId = INITIAL_ID
 
 
 @dataclass(frozen=True, slots=True)
@@ -133,6 +145,7 @@ class GroupDefinition:
     - `network`: the network that the VM is connected to, or "". Its virtual switch has the same name.
     - `iso`, `iso_hosts`: the file in the DVD drive, and the hosts that have it; empty means all hosts.
     - `dynamic_disk`: the VHD on a volume is dynamically expanding: it takes only the space that the VM has written.
+    - `id`: the fencing token with which the database created the group.
     """
 
     name: str
@@ -155,6 +168,7 @@ class GroupDefinition:
     iso: str = ""
     iso_hosts: tuple[NodeId, ...] = ()
     dynamic_disk: bool = False
+    id: ObjectId = INITIAL_ID
 
     def may_run_on(self, node: NodeId) -> bool:
         """Return True if `node` is a possible owner."""
@@ -249,6 +263,10 @@ class ClusterDefinition:
     """The LUNs in Available Storage, which an operator has added or a VM has left."""
     former_witness_luns: tuple[LunId, ...] = ()
     """The disks of replaced witnesses. They can become the witness again, but cannot hold a VM or a volume."""
+    disks: tuple[DiskDefinition, ...] = ()
+    """The cluster's disks, once its layout has changed. Read them with `disk`."""
+    initial_networks: tuple[str, ...] = ()
+    """The VM networks that the cluster was created with. They outlive the VMs that use them."""
 
     @property
     def witness(self) -> WitnessResource | None:
@@ -258,12 +276,20 @@ class ClusterDefinition:
     @property
     def networks(self) -> tuple[str, ...]:
         """The VM networks. Every node has a link to each of them."""
-        return tuple(sorted({group.network for group in self.groups if group.network}))
+        return tuple(sorted({*self.initial_networks, *(group.network for group in self.groups if group.network)}))
 
     @property
     def has_witness(self) -> bool:
         """True if the cluster has a witness of any kind."""
         return self.witness_lun is not None or self.file_witness is not None
+
+    def disk(self, lun: int) -> DiskDefinition:
+        """Return the cluster's disk on a LUN."""
+        return next((each for each in self.disks if each.lun == lun), DiskDefinition(LunId(lun)))
+
+    def volume_on(self, lun: int) -> VolumeDefinition | None:
+        """Return the Cluster Shared Volume on a LUN, if there is one."""
+        return next((each for each in self.volumes if each.lun == lun), None)
 
     def timing(self) -> Timing:
         """Return the scaled durations for this cluster's properties, sites and subnets."""
@@ -295,7 +321,14 @@ def resource_group(
 
 def make_volumes(count: int, first: LunId) -> tuple[VolumeDefinition, ...]:
     """Return `count` volumes on consecutive LUNs, starting at `first`."""
-    return tuple(VolumeDefinition(f"Volume{n}", LunId(first + n - 1)) for n in range(1, count + 1))
+    return tuple(VolumeDefinition(f"Volume{n}", LunId(first + n - 1), f"Volume{n}") for n in range(1, count + 1))
+
+
+def free_folder(name: str, taken: Iterable[str]) -> str:
+    """Return the folder of a new volume: its name if that is a free one such as Volume2, or else the first free one."""
+    used = set(taken)
+    own = [name.capitalize()] if re.fullmatch(r"volume[1-9][0-9]*", name, re.IGNORECASE) else []
+    return next(each for each in (*own, *(f"Volume{n}" for n in range(1, len(used) + 2))) if each not in used)
 
 
 def on_volume(group: GroupDefinition, at: int, volumes: tuple[VolumeDefinition, ...]) -> GroupDefinition:

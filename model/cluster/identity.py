@@ -1,21 +1,27 @@
 """The GUIDs, addresses and paths that identify a cluster's objects to scripts.
 
-All values follow from the cluster definition, so they stay the same when nodes or the lab restart. The addresses are
-labels from the documentation ranges of RFC 5737: nothing listens on them.
+A VM, volume or disk is identified by its name and its id. The objects of the lab file have the id 0, and the cluster
+database gives each later one an id that it has never used. A GUID follows from both, so it stays the same through moves
+and restarts, and an object that is removed and created again gets a new one.
+
+The addresses are from the documentation ranges of RFC 5737: nothing listens on them.
 """
 
 from __future__ import annotations
 
 import hashlib
+import re
+from collections.abc import Iterable
 from typing import Final
 
-from .definition import ClusterDefinition
+from .definition import ClusterDefinition, VolumeDefinition
 
 CORE_GROUP: Final = "Cluster Group"
 AVAILABLE_STORAGE: Final = "Available Storage"
 CLUSTER_NAME: Final = "Cluster Name"
 CLUSTER_ADDRESS: Final = "Cluster IP Address"
 VOLUMES_ROOT: Final = "C:\\ClusterStorage"
+VOLUME_PATH: Final = re.compile(r"[A-Za-z]:[\\/]ClusterStorage[\\/]([^\\/]+).*", re.IGNORECASE)
 SUBNET_MASK: Final = "255.255.255.0"
 CLIENT_BUS: Final = "A"
 """The network that has the cluster's own address."""
@@ -24,9 +30,9 @@ _FIRST_NODE: Final = 10
 _CLUSTER_HOST: Final = 200
 
 
-def guid(definition: ClusterDefinition, kind: str, name: object = "") -> str:
-    """Return the GUID of the object of this `kind` and `name`, in lower case and without braces."""
-    digits = hashlib.sha256(f"{definition.id}/{kind}/{name}".encode()).hexdigest()
+def guid(definition: ClusterDefinition, kind: str, *key: object) -> str:
+    """Return the GUID of the object of this `kind` that `key` identifies, in lower case and without braces."""
+    digits = hashlib.sha256("/".join(map(str, (definition.id, kind, *key))).encode()).hexdigest()
     return f"{digits[:8]}-{digits[8:12]}-8{digits[13:16]}-8{digits[17:20]}-{digits[20:32]}"  # RFC 9562, version 8
 
 
@@ -47,15 +53,24 @@ def cluster_address() -> str:
 
 def disk_path(definition: ClusterDefinition, lun: int) -> str:
     """Return where a LUN is mounted: a folder in C:\\ClusterStorage for a shared volume, otherwise its volume name."""
-    for number, volume in enumerate(definition.volumes, 1):
-        if volume.lun == lun:
-            return f"{VOLUMES_ROOT}\\Volume{number}"
-    return volume_name(definition, lun).rstrip("\\")
+    volume = definition.volume_on(lun)
+    return volume_name(definition, lun).rstrip("\\") if volume is None else f"{VOLUMES_ROOT}\\{volume.folder}"
+
+
+def volume_at(volumes: Iterable[VolumeDefinition], path: str) -> VolumeDefinition | None:
+    """Return the volume whose folder in C:\\ClusterStorage is or contains `path`, or None if there is none."""
+    match = VOLUME_PATH.fullmatch(path)
+    return next((each for each in volumes if match and each.folder.lower() == match[1].lower()), None)
+
+
+def volume_guid(definition: ClusterDefinition, lun: int) -> str:
+    """Return the GUID of the file system on a LUN."""
+    return guid(definition, "volume", lun, (definition.volume_on(lun) or definition.disk(lun)).id)
 
 
 def volume_name(definition: ClusterDefinition, lun: int) -> str:
     """Return the volume GUID path of the file system on a LUN."""
-    return f"\\\\?\\Volume{{{guid(definition, 'volume', lun)}}}\\"
+    return f"\\\\?\\Volume{{{volume_guid(definition, lun)}}}\\"
 
 
 def vhd_path(definition: ClusterDefinition, vm: str, lun: int) -> str:

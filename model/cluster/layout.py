@@ -12,7 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, replace
 from typing import TypeAlias
 
-from .definition import ClusterDefinition, FileWitnessKind, GroupDefinition, Labels, VolumeDefinition
+from .definition import ClusterDefinition, DiskDefinition, FileWitnessKind, GroupDefinition, Labels, VolumeDefinition
 from .policy import GroupSet
 from .vocabulary import LunId, NodeId
 
@@ -40,6 +40,7 @@ class Layout:
     """The disks in Available Storage, which nothing uses."""
     missing_switches: MissingSwitches = ()
     former_witness_luns: tuple[LunId, ...] = ()
+    disks: tuple[DiskDefinition, ...] = ()
 
     def apply_to(self, initial: ClusterDefinition) -> ClusterDefinition:
         """Return the current definition of the cluster that was created as `initial`.
@@ -60,6 +61,8 @@ class Layout:
             labels=self.labels,
             available_disks=self.available,
             former_witness_luns=self.former_witness_luns,
+            disks=self.disks,
+            initial_networks=initial.networks,
             nodes=tuple(
                 replace(node, missing_switches=tuple(name for at, name in self.missing_switches if at == node.id))
                 for node in initial.nodes

@@ -31,10 +31,15 @@ StoreId = NewType("StoreId", int)
 LunId = NewType("LunId", int)
 """Logical unit number, 0..255."""
 
+ObjectId = NewType("ObjectId", int)
+"""Tells a VM, volume or disk from every other one that has had its name. See `identity`."""
+
 PathName = NewType("PathName", str)
 """An initiator port of a node, such as "A". Each path is one I_T nexus."""
 
 NO_NODE: Final = NodeId(0)
+INITIAL_ID: Final = ObjectId(0)
+"""The id of the objects that the cluster was created with."""
 NO_INCARNATION: Final = Incarnation(0)
 """The incarnation of a node that has never started."""
 MAX_NODES: Final = 64  # Windows Server 2012 and later; 16 in 2008 R2

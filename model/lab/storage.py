@@ -7,7 +7,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
-from model.cluster.definition import Extent, GroupDefinition, VolumeDefinition
+from model.cluster.definition import Extent, GroupDefinition, VolumeDefinition, free_folder
 from model.cluster.resources import ON_DISK
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, LunId
 from model.formats.counts import count
@@ -99,7 +99,8 @@ def read_volumes(top: Table, luns: Sequence[LabLun], witness: LunId | None) -> d
         size = _read_size(table, MIN_VOLUME_BYTES, size) if "size" in table else size
         if lun == witness:
             table.error("lun", f"LUN {lun} is in use by the witness", "give the volume its own LUN")
-        volumes[name] = VolumeDefinition(name, lun, size // BLOCK_BYTES)
+        folder = free_folder(name or "", (each.folder for each in volumes.values()))
+        volumes[name] = VolumeDefinition(name, lun, folder, size // BLOCK_BYTES)
     return volumes
 
 

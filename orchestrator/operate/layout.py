@@ -11,6 +11,7 @@ import shlex
 from typing import Annotated, Final, TypeAlias
 
 from hvcluster.v1 import node_pb2
+from model.cluster.identity import volume_at
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.errors import NOT_EMULATED, Exit, Failure, find
 from model.lab.lab import format_size
@@ -29,7 +30,6 @@ from .vm import bring_online
 DEFAULT_SIZE: Final = "64 MiB"
 ADDRESS_TIMEOUT_S: Final = 5.0
 """How long to wait for the switch to open a new VM's port. It polls the nodes every two seconds."""
-_VOLUME_PATH: Final = re.compile(r"[A-Za-z]:[\\/]ClusterStorage[\\/]([^\\/]+).*", re.IGNORECASE)
 _LUN: Final = re.compile(r"(?:cluster disk|lun)?\s*[0-9]+", re.IGNORECASE)
 
 Storage: TypeAlias = Annotated[
@@ -55,7 +55,7 @@ def refuse_guest_node(observer: Observer, vm: str) -> None:
 def lun_of(snapshot: Snapshot, storage: str) -> LunId | None:
     """Return the LUN that a value of `Storage` names, or None for `new`. The LUN may not exist yet."""
     volumes = {each.name: each.lun for each in snapshot.definition.volumes}
-    name = match[1] if (match := _VOLUME_PATH.fullmatch(storage)) else storage
+    name = volume.name if (volume := volume_at(snapshot.definition.volumes, storage)) else storage
     if name.lower() not in map(str.lower, volumes):
         if name.lower() == "new":
             return None

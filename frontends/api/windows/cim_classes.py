@@ -115,7 +115,7 @@ def _partitions(view: View) -> list[Object]:
     return [
         {
             "Path": details["Name"],
-            "VolumeGuid": view.guid("volume", lun),
+            "VolumeGuid": identity.volume_guid(view.definition, lun),
             "VolumeLabel": labels.get(lun, ""),
             "FileSystem": details["FileSystem"],
             "TotalSize": details["Size"] // MB,

@@ -112,7 +112,7 @@ def _groups(view: View) -> list[Object]:
         found.append(
             {
                 "Name": name,
-                "Id": view.guid("group", name),
+                "Id": view.group_guid("group", name),
                 "Cluster": view.definition.name,
                 "OwnerNode": each["OwnerNode"],
                 "State": enums.GROUP_STATES[str(each["State"])],
@@ -134,7 +134,7 @@ def _groups(view: View) -> list[Object]:
                 "DefaultOwner": NONE if row is None else row.owner or NONE,
                 "Description": "",
                 "owner_nodes": each.get("PreferredOwners", []),
-                "vm_id": view.guid("vm", name) if each["GroupType"] == "VirtualMachine" else None,
+                "vm_id": view.group_guid("vm", name) if each["GroupType"] == "VirtualMachine" else None,
                 "parameters": [],
             }
         )
@@ -143,6 +143,15 @@ def _groups(view: View) -> list[Object]:
 
 def _or_none(value: int) -> int:
     return value if value >= 0 else NONE
+
+
+def _resource_guid(view: View, name: str, kind: str, group: str) -> str:
+    """Return the id of a resource. A disk keeps its id when it goes to another group."""
+    if kind == PHYSICAL_DISK:
+        return view.guid("resource", name, view.disk_of(group).id)
+    if kind.endswith(" Witness"):
+        return view.guid("resource", name, view.definition.witness_name)
+    return view.group_guid("resource", group, name)
 
 
 def _resources(view: View) -> list[Object]:
@@ -161,7 +170,7 @@ def _resources(view: View) -> list[Object]:
         found.append(
             {
                 "Name": name,
-                "Id": view.guid("resource", name),
+                "Id": _resource_guid(view, name, kind, group),
                 "Cluster": view.definition.name,
                 "State": enums.RESOURCE_STATES[str(row["State"])],
                 "StatusInformation": 0x40 * (row["State"] == "Unmonitored"),
@@ -186,7 +195,7 @@ def _resources(view: View) -> list[Object]:
                 "Description": "",
                 "owner_nodes": owners.get(name, everyone),
                 "dependency": depends.get(name, ""),
-                "vm_id": view.guid("vm", group) if kind == VIRTUAL_MACHINE else None,
+                "vm_id": view.group_guid("vm", group) if kind == VIRTUAL_MACHINE else None,
                 "parameters": parameters.of_resource(view, name, kind, group, policies.get(group) or Policy()),
             }
         )
@@ -213,7 +222,7 @@ def partition(view: View, lun: int) -> Object | None:
     if space is None:
         return None
     size, free = space
-    shared = any(volume.lun == lun for volume in view.definition.volumes)
+    shared = view.definition.volume_on(lun) is not None
     return {
         "Name": identity.volume_name(view.definition, lun),
         "Size": size,
@@ -251,7 +260,7 @@ def _shared_volumes(view: View) -> list[Object]:
         found.append(
             {
                 "Name": row["Name"],
-                "Id": view.guid("resource", row["Name"]),
+                "Id": view.guid("resource", volume.name, volume.id),
                 "State": enums.RESOURCE_STATES[str(row["State"])],
                 "OwnerNode": row["Node"],
                 "SharedVolumeInfo": [info],

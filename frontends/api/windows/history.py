@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import dataclass
 from datetime import UTC, datetime
 from typing import Final
 
@@ -40,12 +42,26 @@ def boot_us(facts: Sequence[RecordedFact], node: NodeId) -> int | None:
     return booted
 
 
-def vm_boots_us(facts: Sequence[RecordedFact]) -> dict[str, int]:
-    """Return when each VM last booted. A migration or a restore from a saved state is not a boot."""
-    return {fact.about["group"]: fact.wall_us for fact in facts if fact.kind == "VM_ONLINE" and "booted" in fact.reason}
+@dataclass(slots=True)
+class VmHistory:
+    """When a VM was created and last booted, if that is recorded, and whether it was saved when it last stopped.
+
+    A migration or a restore from a saved state is not a boot.
+    """
+
+    created_us: int | None = None
+    booted_us: int | None = None
+    saved: bool = False
 
 
-def saved_vms(facts: Sequence[RecordedFact]) -> set[str]:
-    """Return the VMs that were saved when they last stopped."""
-    causes = {fact.about["group"]: fact.about["cause"] for fact in facts if fact.kind == "VM_STOPPED"}
-    return {name for name, cause in causes.items() if cause == "saved"}
+def of_vms(facts: Sequence[RecordedFact]) -> defaultdict[str, VmHistory]:
+    """Return the history of each VM, without that of an earlier VM of the same name."""
+    found: defaultdict[str, VmHistory] = defaultdict(VmHistory)
+    for fact in facts:
+        if fact.kind == "VM_CREATED":
+            found[fact.about["group"]] = VmHistory(fact.wall_us)
+        elif fact.kind == "VM_ONLINE" and "booted" in fact.reason:
+            found[fact.about["group"]].booted_us = fact.wall_us
+        elif fact.kind == "VM_STOPPED":
+            found[fact.about["group"]].saved = fact.about["cause"] == "saved"
+    return found

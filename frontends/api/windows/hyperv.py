@@ -74,7 +74,7 @@ def _heartbeat(run: node_pb2.VmRow | None, error: str) -> int | None:
 
 def _part(view: View, vm: GroupDefinition, name: str) -> Object:
     """Return the properties that every component of a VM has."""
-    vm_id = view.guid("vm", vm.name)
+    vm_id = view.group_guid("vm", vm.name)
     return {
         "Name": name,
         "Id": f"Microsoft:{vm_id.upper()}\\{view.guid('component', name).upper()}",
@@ -194,7 +194,7 @@ def _snapshots(view: View) -> dict[str, list[Object]]:
             older.append(
                 {
                     **_part(view, vm, each.name),
-                    "Id": view.guid("checkpoint", f"{vm.name}/{each.name}/{each.checksum}"),
+                    "Id": view.group_guid("checkpoint", vm.name, each.name, each.created_s, each.checksum),
                     "SnapshotType": 0,
                     "CreationTime": history.timestamp(each.created_s * US_PER_S),
                     "IsAutomaticCheckpoint": False,
@@ -208,12 +208,12 @@ def _snapshots(view: View) -> dict[str, list[Object]]:
 def vms(view: View) -> list[Object]:
     """Return the VirtualMachine objects of the host."""
     log, best, running = view.lab.fact_log, view.snapshot.best, runs(view)
-    boots, saved, now_us = history.vm_boots_us(log.facts), history.saved_vms(log.facts), time.time_ns() // 1000
+    pasts, now_us = history.of_vms(log.facts), time.time_ns() // 1000
     moving = {row.name for row in best.groups if row.moving_to and not row.queued} if best is not None else set()
     found: list[Object] = []
     snapshots = _snapshots(view)
     for vm in registered(view):
-        run = running.get(vm.name)
+        run, past = running.get(vm.name), pasts[vm.name]
         heartbeat = _heartbeat(run, view.guest_errors.get(vm.name, ""))
         statuses = [(32795, "Disk(s) encountered critical IO errors")] if heartbeat == _PAUSED else []
         statuses = [*(statuses or [(2, "Operating normally")]), *[(32774, "Migrating")] * (vm.name in moving)]
@@ -222,15 +222,15 @@ def vms(view: View) -> list[Object]:
         found.append(
             {
                 "Name": vm.name,
-                "Id": view.guid("vm", vm.name),
+                "Id": view.group_guid("vm", vm.name),
                 "ComputerName": view.host.name,
-                "State": _STATES[run.phase] if run is not None else _SAVED if vm.name in saved else _OFF,
+                "State": _STATES[run.phase] if run is not None else _SAVED if past.saved else _OFF,
                 "Status": statuses[-1][1],
                 "OperationalStatus": [number for number, _ in statuses],
                 "PrimaryOperationalStatus": statuses[0][0],
                 "PrimaryStatusDescription": statuses[0][1],
                 "Heartbeat": heartbeat,
-                "Uptime": round(max(0, now_us - boots.get(vm.name, log.origin_us)) / US_PER_S, 3) * is_on,
+                "Uptime": round(max(0, now_us - (past.booted_us or log.origin_us)) / US_PER_S, 3) * is_on,
                 "CPUUsage": min(100, vm.processor_load // max(1, view.host.processors)) * is_on,
                 "MemoryAssigned": vm.memory_mb * MB * is_on,
                 "MemoryDemand": min(vm.active_mb, vm.memory_mb) * MB * is_on,
@@ -238,7 +238,7 @@ def vms(view: View) -> list[Object]:
                 "IsClustered": True,
                 "Generation": 1,
                 "Version": _VERSIONS.get(view.properties.profile),
-                "CreationTime": history.timestamp(log.origin_us),
+                "CreationTime": history.timestamp(past.created_us or log.origin_us),
                 "Notes": view.label("vm", vm.name, "Notes"),
                 **dict.fromkeys(("Path", "ConfigurationLocation", "SnapshotFileLocation", "SmartPagingFilePath"), path),
                 **dict.fromkeys(("ReplicationState", "ReplicationMode", "ReplicationHealth", "AutomaticStartDelay"), 0),
@@ -334,12 +334,12 @@ def _vhds(view: View) -> list[Object]:
                 "PhysicalSectorSize": BLOCK_BYTES,
                 "BlockSize": 0,
                 "ParentPath": "",
-                "DiskIdentifier": view.guid("vhd", vm.name).upper(),
+                "DiskIdentifier": view.group_guid("vhd", vm.name).upper(),
                 "FragmentationPercentage": 0,
                 "Alignment": 1,
                 "Attached": vm.name in attached,
                 "DiskNumber": None,
-                "vm_id": view.guid("vm", vm.name) if vm.name in own else None,
+                "vm_id": view.group_guid("vm", vm.name) if vm.name in own else None,
             }
         )
     return found

@@ -42,13 +42,13 @@ def of_resource(view: View, name: str, kind: str, group: str, policy: Policy) ->
     """Return the private properties of a resource. `policy` is the policy of its group."""
     definition = view.groups.get(group)
     if kind == PHYSICAL_DISK:
-        return of_disk(view, view.definition.witness_lun or 0 if definition is None else definition.lun)
+        return of_disk(view, view.disk_of(group).lun)
     if definition is None:
         return _listed(_of_core_resource(view, kind))
     if definition.resources:
         own = next((each.properties for each in definition.resources if each.name == name), ())
         return _listed({key.title().replace("_", ""): value for key, value in own})
-    values: dict[str, str | int] = {"VmID": view.guid("vm", group)}
+    values: dict[str, str | int] = {"VmID": view.group_guid("vm", group)}
     if kind == VIRTUAL_MACHINE:
         values["CheckHeartbeat"] = int(policy.check_heartbeat)
         values["OfflineAction"] = policy.offline_action

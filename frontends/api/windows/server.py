@@ -91,7 +91,7 @@ def disks(view: View) -> list[Object]:
                 "PhysicalSectorSize": BLOCK_BYTES,
                 "IsClustered": used,
                 "IsHighlyAvailable": used,
-                "IsScaleOut": any(volume.lun == row.lun for volume in view.definition.volumes),
+                "IsScaleOut": view.definition.volume_on(row.lun) is not None,
                 "IsOffline": not online,
                 **dict.fromkeys(("IsBoot", "IsSystem", "IsReadOnly"), False),
             }
@@ -110,7 +110,7 @@ def partitions(view: View) -> list[Object]:
             "Offset": PARTITION_OFFSET,
             "Size": disk["Size"],
             "Type": "Basic",
-            "Guid": f"{{{view.guid('volume', lun)}}}",
+            "Guid": f"{{{identity.volume_guid(definition, lun)}}}",
             "AccessPaths": [*{f"{identity.disk_path(definition, lun)}\\": 0, identity.volume_name(definition, lun): 0}],
             "IsOffline": disk["IsOffline"],
             **dict.fromkeys(("IsBoot", "IsSystem", "IsReadOnly"), False),

@@ -12,9 +12,9 @@ from fastapi import Query
 
 from frontends.api.live.monitor import LiveLab
 from model.cluster import identity
-from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
+from model.cluster.definition import ClusterDefinition, DiskDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import Properties
-from model.cluster.vocabulary import NO_NODE, NodeId
+from model.cluster.vocabulary import INITIAL_ID, NO_NODE, NodeId
 from model.errors import Exit, Failure
 from orchestrator.driver.driver import Addresses
 from orchestrator.observe import inventory, records
@@ -76,9 +76,18 @@ class View:
         """Return a value that the lab file or a script has stored for an object, or ""."""
         return inventory.label(self.snapshot, kind, name, field)
 
-    def guid(self, kind: str, name: object = "") -> str:
+    def guid(self, kind: str, *key: object) -> str:
         """Return the GUID of an object."""
-        return identity.guid(self.definition, kind, name)
+        return identity.guid(self.definition, kind, *key)
+
+    def group_guid(self, kind: str, group: str, *part: object) -> str:
+        """Return the GUID of a group or of something that it owns. A later group of the same name has other GUIDs."""
+        return self.guid(kind, group, self.groups[group].id if group in self.groups else INITIAL_ID, *part)
+
+    def disk_of(self, group: str) -> DiskDefinition:
+        """Return the disk of a group that has a Physical Disk resource. That of the core group is the witness."""
+        definition = self.definition
+        return definition.disk(self.groups[group].lun if group in self.groups else definition.witness_lun or 0)
 
 
 def _resolve(definition: ClusterDefinition, name: str | None, code: str) -> NodeId:

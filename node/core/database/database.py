@@ -70,7 +70,7 @@ from node.core.interface.storage_commands import AddCheckpoint, ChangeVolume, Dr
 
 from . import hardware
 from .disks import Disks
-from .records import NO_MEMORY, Group, Image, Member, Volume, fresh
+from .records import NO_MEMORY, DisksImage, Group, Image, Member, Volume, fresh
 from .storage import Storage
 
 __all__ = ["Database", "Group", "Image", "Member", "Volume"]
@@ -158,11 +158,11 @@ class Database:
     def _set_layout(self, version: int) -> None:
         self.definitions = tuple(group.definition for group in self.groups.values())
         """All group definitions. The same tuple object is reused until the layout changes."""
-        volumes = tuple(VolumeDefinition(volume.name, volume.lun, volume.blocks) for volume in self.volumes.values())
+        volumes = tuple(VolumeDefinition(v.name, v.lun, v.folder, v.blocks, v.id) for v in self.volumes.values())
         self.layout = Layout(
             version, self.definitions, volumes, self.witness_lun, self.file_witness, sets=self.sets, labels=self.labels,
             witness_name=self.witness_name, available=self.disks.available, missing_switches=self.missing_switches,
-            former_witness_luns=self.former_witness_luns,
+            former_witness_luns=self.former_witness_luns, disks=tuple(self.disks.definitions.values()),
         )  # fmt: skip
         """The current groups, volumes and witness. The object is replaced only when they change."""
 
@@ -194,12 +194,14 @@ class Database:
                 )
             )  # fmt: skip
         dynamic = definition.properties.dynamic_quorum and definition.properties.dynamic_witness
-        volumes = tuple(Volume(volume.name, volume.lun, blocks=volume.blocks) for volume in definition.volumes)
+        volumes = tuple(Volume(v.name, v.lun, blocks=v.blocks, folder=v.folder) for v in definition.volumes)
+        luns = (definition.witness_lun, *(group.lun for group in definition.groups if group.extent is None))
+        disks = DisksImage(definitions=tuple(definition.disk(lun) for lun in luns if lun is not None))
         image = Image(
             members, tuple(groups), definition.has_witness, dynamic, rules=definition.rules, volumes=volumes,
             witness_lun=definition.witness_lun, file_witness=definition.file_witness,
             sets=definition.sets, labels=definition.labels,
-            witness_name=definition.witness_name,
+            witness_name=definition.witness_name, disks=disks,
             missing_switches=tuple(sorted((n.id, name) for n in definition.nodes for name in n.missing_switches)),
         )  # fmt: skip
         return Database(image)
@@ -381,7 +383,8 @@ class Database:
                 return False
             luns = {*self.former_witness_luns, self.witness_lun} - {new.lun}
             self.former_witness_luns = tuple(sorted(lun for lun in luns if lun is not None))
-            self.disks.available = tuple(lun for lun in self.disks.available if lun != new.lun)
+            if new.lun is not None:
+                self.disks.take_witness(new.lun)
             self.witness_lun, self.file_witness, self.witness_name = new.lun, new.kind, new.name
             self.layout_changed()
         self._witness = command.used

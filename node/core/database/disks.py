@@ -5,6 +5,9 @@ Three rules make it safe to reuse a name, a LUN or an extent:
 1. Each new user of a location gets a fencing token above `retired`, so it outranks every earlier user.
 2. An extent is reused only from its first block, so a claim block remains a claim block.
 3. A LUN that held a whole disk never becomes a volume, nor the reverse, because their keys are not comparable.
+
+The token with which a VM, volume or disk enters the cluster is also its id. No token is issued twice, even by two
+partitions that have each forced quorum.
 """
 
 from __future__ import annotations
@@ -13,9 +16,9 @@ from dataclasses import replace
 from itertools import pairwise
 from typing import Final
 
-from model.cluster.definition import Extent, GroupDefinition
+from model.cluster.definition import DiskDefinition, Extent, GroupDefinition, free_folder
 from model.cluster.force_epochs import first_fencing_token
-from model.cluster.vocabulary import MAX_LUNS, NO_NODE, FencingToken, GroupState, LunId
+from model.cluster.vocabulary import MAX_LUNS, NO_NODE, FencingToken, GroupState, LunId, ObjectId
 from model.storage.location import Location, StorageMoveState
 from node.core.interface.disk_commands import (
     AddGroup,
@@ -45,7 +48,8 @@ class Disks:
         self._released = image.released
         self.available = image.available
         """The LUNs in Available Storage."""
-        self._created = dict(image.created)
+        self.definitions = {each.lun: each for each in image.definitions}
+        """The cluster's disks. Volumes are not among them."""
         self.moves = dict(image.moves)
         """Each VM's latest storage migration."""
         self.unverified = image.unverified
@@ -54,14 +58,15 @@ class Disks:
     def image(self) -> DisksImage:
         """Return this part of the database as an immutable value."""
         moves = tuple(sorted(self.moves.items(), key=lambda item: item[0]))
-        created = tuple(sorted(self._created.items()))
-        return DisksImage(self._retired, self._released, self.available, created, moves, self.unverified)
+        disks = tuple(self.definitions.values())
+        return DisksImage(self._retired, self._released, self.available, disks, moves, self.unverified)
 
     # Queries
 
     def created(self, name: str) -> FencingToken:
         """Return the token with which a VM was created, or 0 if it comes from the lab file."""
-        return self._created.get(name, NO_TOKEN)
+        group = self._database.groups.get(name)
+        return NO_TOKEN if group is None else FencingToken(group.definition.id)
 
     def moving(self, name: str) -> StorageMove | None:
         """Return a VM's storage migration if its outcome is still open."""
@@ -184,8 +189,19 @@ class Disks:
         self._retired = FencingToken(1 + max(self._retired, above, first_fencing_token(self._database.epoch)))
         return self._retired
 
-    def _take(self, location: Location) -> None:
+    def take_witness(self, lun: LunId) -> None:
+        """Make a LUN the witness's disk."""
+        self._take(Location(lun), self._next_token())
+
+    def _take(self, location: Location, token: FencingToken) -> None:
+        """Take a location out of Available Storage. A LUN that is new to the cluster becomes a disk with this id."""
         self.available = tuple(lun for lun in self.available if lun != location.lun)
+        if location.extent is None:
+            self.definitions.setdefault(location.lun, DiskDefinition(location.lun, ObjectId(token)))
+
+    def _forget(self, lun: LunId) -> None:
+        self.available = tuple(each for each in self.available if each != lun)
+        self.definitions.pop(lun, None)
 
     def _release(self, location: Location, group: Group) -> None:
         """Free a location. On a volume, the group's owner gets a new key, so that its delayed writes are rejected."""
@@ -206,10 +222,11 @@ class Disks:
         if vm.name in database.groups or vm.owner not in database.members or not self._is_free(Location.of(vm)):
             return False
         assert vm.owner is not None, "it is a member"
-        token = self._created[vm.name] = self._next_token()
-        self._take(Location.of(vm))
+        token = self._next_token()
+        self._take(Location.of(vm), token)
         off, reason = GroupState.OFFLINE, "an operator created it"
-        database.add(Group(vm, vm.owner, token, off, command.online, NO_NODE, False, False, "created", reason))
+        new = replace(vm, id=ObjectId(token))
+        database.add(Group(new, vm.owner, token, off, command.online, NO_NODE, False, False, "created", reason))
         return True
 
     def _drop_group(self, group: Group) -> bool:
@@ -217,7 +234,6 @@ class Disks:
             self._release(move.target, group)
         self._release(Location.of(group.definition), group)
         self.moves.pop(group.name, None)
-        self._created.pop(group.name, None)
         self.verified(group.name)
         self._database.drop(group)
         return True
@@ -228,11 +244,14 @@ class Disks:
             return False
         if command.volume in database.volumes or (not command.volume and lun in self.available):
             return False
+        token = self._next_token()
         if command.volume:
-            self._take(Location(lun))
-            added = Volume(command.volume, lun, blocks=command.blocks)
+            self._forget(lun)
+            folder = free_folder(command.volume, (each.folder for each in database.volumes.values()))
+            added = Volume(command.volume, lun, blocks=command.blocks, folder=folder, id=ObjectId(token))
             database.volumes = dict(sorted({**database.volumes, added.name: added}.items()))
         else:
+            self._take(Location(lun), token)
             self.available = tuple(sorted((*self.available, lun)))
         database.layout_changed()
         return True
@@ -241,7 +260,7 @@ class Disks:
         volume = self.volume_on(lun)
         if self.users(lun) or (volume is None and lun not in self.available):
             return False
-        self._take(Location(lun))
+        self._forget(lun)
         if volume is not None:
             del self._database.volumes[volume.name]
             self._remember(Location(lun, _BLOCK_ZERO))
@@ -256,8 +275,9 @@ class Disks:
             return False
         offline = self._offline_instance(group) if group.is_off else NO_TOKEN
         fencing_token = offline or group.fencing_token
-        self.moves[group.name] = StorageMove(self._next_token(fencing_token), fencing_token, target, offline=offline)
-        self._take(target)
+        token = self._next_token(fencing_token)
+        self.moves[group.name] = StorageMove(token, fencing_token, target, offline=offline)
+        self._take(target, token)
         self._database.layout_changed()
         return True
 
@@ -304,7 +324,7 @@ class Disks:
             self._release(move.target, group)
         if moved:
             self._release(Location.of(group.definition), group)
-            self._take(report.target)
+            self._take(report.target, report.token)
             group = replace(
                 group, definition=replace(group.definition, lun=report.target.lun, extent=report.target.extent)
             )

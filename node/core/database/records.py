@@ -8,12 +8,13 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 
-from model.cluster.definition import VOLUME_BLOCKS, FileWitnessKind, GroupDefinition, Labels
+from model.cluster.definition import VOLUME_BLOCKS, DiskDefinition, FileWitnessKind, GroupDefinition, Labels
 from model.cluster.dependencies import resource_names
 from model.cluster.layout import MissingSwitches
 from model.cluster.policy import AffinityRule, GroupSet, Priority
 from model.cluster.properties import Changes
 from model.cluster.vocabulary import (
+    INITIAL_ID,
     NO_INCARNATION,
     NO_NODE,
     DrainStatus,
@@ -25,6 +26,7 @@ from model.cluster.vocabulary import (
     MigrationState,
     MoveKind,
     NodeId,
+    ObjectId,
     ResourceState,
     StoreId,
 )
@@ -358,6 +360,7 @@ class Volume:
 
     `coordinator` is NO_NODE until the first assignment, `changes` counts the assignments, and `chosen` means that an
     operator picked the coordinator. `blocks` is the volume's size, and `filler` that of a file that fills it, or 0.
+    For `folder` and `id`, see `VolumeDefinition`.
     """
 
     name: str
@@ -368,6 +371,8 @@ class Volume:
     chosen: bool = False
     blocks: int = VOLUME_BLOCKS
     filler: int = 0
+    folder: str = ""
+    id: ObjectId = INITIAL_ID
 
 
 @dataclass(frozen=True, slots=True)
@@ -396,7 +401,7 @@ class DisksImage:
         retired: The highest fencing token that may have been used on a location that is free now.
         released: The locations that had a user before. They may have a new one.
         available: The LUNs in Available Storage.
-        created: The creation token of each VM that was added at run time.
+        definitions: The cluster's disks, by LUN. Volumes are not among them.
         moves: Each VM's latest storage migration.
         unverified: The VMs that have not been online since quorum was forced.
     """
@@ -404,7 +409,7 @@ class DisksImage:
     retired: FencingToken = NEVER_ADMITTED
     released: tuple[Location, ...] = ()
     available: tuple[LunId, ...] = ()
-    created: tuple[tuple[str, FencingToken], ...] = ()
+    definitions: tuple[DiskDefinition, ...] = ()
     moves: tuple[tuple[str, StorageMove], ...] = ()
     unverified: tuple[str, ...] = ()
 

@@ -140,7 +140,7 @@ def _add_vm(database: Database, nodes: Candidates, request: AddVm) -> Decision:
         return location
     vm = replace(vm, extent=location.extent, active_mb=min(vm.active_mb, vm.memory_mb))
     text = f"{name} is created, with its disk on {describe(database, vm.lun)}"
-    watch = _once(lambda now: name in now.groups and now.groups[name].definition == vm, text)
+    watch = _once(lambda now: name in now.groups and now.groups[name].definition.lun == vm.lun, text)
     return Decision(None, (AddGroup(vm, request.online),), watch)
 
 

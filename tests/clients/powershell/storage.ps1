@@ -7,20 +7,30 @@ Assert-Equal 'Cluster Disk 4' $disk.Name
 Assert-Equal '' (Get-ClusterAvailableDisk)
 Assert-Equal 'Volume1' ($disk | Add-ClusterSharedVolume).Name
 
-$vm = New-VM Shop 512MB -NewVHDPath C:\ClusterStorage\Volume1\Shop.vhdx -NewVHDSizeBytes 8MB
+# The folder Volume1 belongs to CSV1.
+$vm = New-VM Shop 512MB -NewVHDPath C:\ClusterStorage\Volume2\Shop.vhdx -NewVHDSizeBytes 8MB
 Assert-Objects VirtualMachine Shop $vm
+Assert-Equal 'C:\ClusterStorage\Volume2\Shop' $vm.Path
 Assert-Error '*already exists*' { New-VM shop }
 Assert-Equal 'Shop,Offline' (Add-ClusterVirtualMachineRole Shop | ForEach-Object { $_.Name, $_.State })
 Assert-Equal 'Running' (Start-VM Shop -Passthru).State
 Assert-Error '*in use*' { Remove-ClusterSharedVolume Volume1 }
 Move-VMStorage Shop CSV1
+Assert-Equal $vm.Id (Get-VM Shop).Id
 Remove-ClusterSharedVolume Volume1
 Assert-Equal 'CSV1' (Get-ClusterSharedVolume).Name
 Assert-Error '*correct state*' { Remove-VM Shop -Force }
 Stop-VM Shop
+function Get-ShopId {
+    $group = Get-ClusterGroup Shop
+    (Get-VM Shop).Id, $group.Id, (Get-VMNetworkAdapter Shop).MacAddress, (Get-VHD (Get-VM Shop).Id).DiskIdentifier
+    ($group | Get-ClusterResource).Id
+}
+$ids = Get-ShopId
 Remove-VM Shop -Force
 
 New-VM Shop | Start-VM
+Assert-Equal '' (Get-ShopId | Where-Object { $_ -in $ids })
 Assert-Error '*-RemoveResources*' { Remove-ClusterGroup Shop -Force }
 Remove-ClusterGroup Shop -RemoveResources -Force
 Assert-Equal 'Solo,Web' (Get-VM | Sort-Object Name).Name
