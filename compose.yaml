@@ -9,7 +9,7 @@
 #   docker compose pause hyperv-2               freeze a node; after `unpause`, its late writes are refused
 #   docker network disconnect hvcluster_storage hvcluster-hyperv-3-1
 #
-# `HVC_SECURE=1 docker compose up -d` adds mutual TLS (docs/how-to/secure-lab.md).
+# `HVC_SECURE=1 docker compose up -d` adds mutual TLS, which stays on until HVC_SECURE=0 (docs/how-to/secure-lab.md).
 #
 # `hvc` injects the same faults with --compose: hvc kill --compose HyperV-1, hvc cut --compose HyperV-1 array.
 #
@@ -79,7 +79,7 @@ services:
   definition:
     <<: *image
     depends_on: {}
-    environment: {HVC_SECURE: "${HVC_SECURE:-0}"}
+    environment: {HVC_SECURE: "${HVC_SECURE:-}"}
     pull_policy: missing
     build:
       context: .

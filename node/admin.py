@@ -25,6 +25,7 @@ from model.cluster.vocabulary import (
 )
 from model.formats import canonical_json, packed_layout
 from model.formats.toml_groups import MOVE_KINDS
+from model.formats.version import FORMAT
 from model.storage.scsi import Transport
 
 from .admin_requests import parse_request
@@ -115,6 +116,7 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         for (reason, _), count in self._ignored().items():
             rejected[reason] += count
         return node_pb2.StatusReply(
+            format=FORMAT,
             cluster=self._definition.name,
             cluster_id=self._definition.id,
             node=self._node,

@@ -22,6 +22,7 @@ from frontends.api.live.monitor import LabMonitor
 from frontends.api.metrics import route as metrics
 from frontends.api.tokens import DEFAULT_PORT, ServerAccess
 from model.errors import Failure
+from orchestrator import waiting
 from runtime.process.connections import raise_open_file_limit
 from runtime.security.credentials import Credentials
 
@@ -148,6 +149,7 @@ async def serve(
     uses the same port and serves only /metrics, always over plain HTTP.
     """
     with contextlib.ExitStack() as stack:
+        stack.enter_context(waiting.reporting(None))  # the callers are waiting, not the user of this terminal
         bound = stack.enter_context(_listen(host, port))
         port = bound.getsockname()[1]
         servers = {(server := _server(app, tls)): bound}

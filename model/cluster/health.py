@@ -36,10 +36,14 @@ class Health(Enum):
 
 @dataclass(frozen=True, slots=True)
 class HealthProblem:
-    """One reason why a lab is not healthy. `subject` names a process, node or group, or is empty for the cluster."""
+    """One reason why a lab is not healthy. `subject` names a process, node or group, or is empty for the cluster.
+
+    `needs_operator` is set if the cluster does not solve the problem by itself. The text then has the remedy.
+    """
 
     subject: str
     text: str
+    needs_operator: bool = False
 
 
 NO_WITNESS_VOTE: Final = HealthProblem("", "the witness has no vote")
@@ -142,7 +146,7 @@ def problems(lab: LabState) -> list[HealthProblem]:
     found += list(_node_problems(lab, view, evicted)) or _vote_problems(view)
     if not lab.array_replies and "san" not in lab.stopped:
         found.append(HealthProblem("san", "the array is not responding"))
-    found += [_is(name, f"full, and a failover does not help ({remedy})") for name, remedy in view.full_volumes]
+    found += [_lasts(name, "full, and a failover does not help", remedy) for name, remedy in view.full_volumes]
     found += _group_problems(lab, view)
     return list(dict.fromkeys(found))
 
@@ -156,13 +160,17 @@ def _is(name: str, state: str) -> HealthProblem:
     return HealthProblem(name, f"{name} is {state}")
 
 
+def _lasts(name: str, state: str, remedy: str) -> HealthProblem:
+    return HealthProblem(name, f"{name} is {state} ({remedy})", needs_operator=True)
+
+
 def _node_problems(lab: LabState, view: ClusterView, evicted: set[str]) -> Iterator[HealthProblem]:
     records = {node.name: node for node in view.nodes}
     for name in (node.name for node in lab.definition.nodes if node.name not in evicted):
         record, report = records.get(name), lab.reports.get(name)
         if record is not None and record.quarantined:
             remedy = f"end it with `hvc start {name} --clear-quarantine`"
-            yield _is(name, f"in quarantine after repeated failures ({remedy})")
+            yield _lasts(name, "in quarantine after repeated failures", remedy)
         elif report is None:
             yield _is(name, lab.stopped.get(name, "not responding"))
         elif report.service != "UP":
@@ -200,7 +208,7 @@ def _group_problems(lab: LabState, view: ClusterView) -> Iterator[HealthProblem]
             yield HealthProblem(name, f"{name} {text}")
         if any(name in report.full_disks for report in lab.reports.values()):
             remedy = "restore an earlier checkpoint, or export the VM and restore it in a lab with a larger disk"
-            yield HealthProblem(name, f"the disk of {name} is full ({remedy})")
+            yield HealthProblem(name, f"the disk of {name} is full ({remedy})", needs_operator=True)
 
 
 def _group_problem(lab: LabState, group: GroupRecord | None, hosts: list[str]) -> str:

@@ -16,6 +16,7 @@ from typing import Any, Final
 
 from model.cluster.vocabulary import MAX_NODES, Incarnation, NodeId, StoreId
 from model.formats import canonical_json
+from model.formats.version import FORMAT, KEEP_DISKS
 from node.core.interface.commands import COMMANDS, Command, Configuration
 from node.core.interface.effects import Save
 from node.core.interface.messages import Entry
@@ -25,7 +26,6 @@ from runtime.process import durable_files, sqlite_files
 FILE_NAME: Final = "clusdb.sqlite"
 APPLICATION_ID: Final = 0x68766364
 """Written to the file header ("hvcd"), so that another program's database is rejected."""
-FORMAT: Final = 1
 CHECKPOINT_PAGES: Final = 1_000
 """Checkpoint the write-ahead log at 4 MiB. This is SQLite's default, and its cost per save is negligible."""
 REMEDY: Final = (
@@ -111,7 +111,8 @@ class Store:
         """
         path = folder / FILE_NAME
         if (damage := sqlite_files.find_damage(path, FORMAT)) is not None:
-            raise CorruptState(path, damage)
+            is_foreign = damage.startswith(sqlite_files.OTHER_VERSION)
+            raise CorruptState(path, damage, f"use that version; {KEEP_DISKS}" if is_foreign else REMEDY)
         try:
             # check_same_thread stays on: all saves happen on the loop's thread.
             db = sqlite3.connect(path, isolation_level=None, timeout=1.0)

@@ -26,6 +26,7 @@ from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.lab import lab_file
 from model.lab.lab import BUS_NAMES, Lab
+from orchestrator.waiting import waiting_for
 from runtime.security.access import AccessRole
 from runtime.security.credentials import Credentials
 
@@ -218,12 +219,12 @@ class Compose:
         await self._engine.control(found.id, "start")
         loop = asyncio.get_running_loop()
         end = loop.time() + START_TIMEOUT_S
-        while loop.time() < end:
-            now = await self._container(name)
-            host = now.address()
-            if host is not None and await accepts(Address(host, port_of(found.service))):
-                return
-            await asyncio.sleep(0.1)
+        with waiting_for(f"{name} to start"):
+            while loop.time() < end:
+                host = (await self._container(name)).address()
+                if host is not None and await accepts(Address(host, port_of(found.service))):
+                    return
+                await asyncio.sleep(0.1)
         raise Failure(
             Exit.TIMEOUT,
             f"{name} did not accept connections within {START_TIMEOUT_S:g} s",

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from model.errors import Exit, Failure
+from orchestrator.waiting import waiting_for
 from runtime.process import log_rotation, parent, python_child, ready, termination
 from runtime.process.fork_server import Forked, ForkServer
 
@@ -188,9 +189,10 @@ async def start(
             raise
         on_recorded()
         try:
-            async with asyncio.TaskGroup() as group:
-                for spec, announcement in announced:
-                    group.create_task(until_ready(spec, announcement), name=f"start {spec.name}")
+            with waiting_for(f"{', '.join(spec.name for spec in specs)} to start"):
+                async with asyncio.TaskGroup() as group:
+                    for spec, announcement in announced:
+                        group.create_task(until_ready(spec, announcement), name=f"start {spec.name}")
         except ExceptionGroup as error:
             raise error.exceptions[0] from None
     return children

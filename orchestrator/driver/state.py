@@ -20,6 +20,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition, FileWitnessKind, WitnessResource
 from model.errors import Exit, Failure
 from model.formats import canonical_json
+from orchestrator.waiting import waiting_for
 from runtime.process.durable_files import boot_id
 from runtime.security.authority import Authority
 
@@ -165,6 +166,11 @@ class LabDir:
         return self.path / "format"
 
     @property
+    def options(self) -> Path:
+        """The file that records the options of the last `hvc up`. `reset` keeps it."""
+        return self.path / "options.json"
+
+    @property
     def authority(self) -> Authority:
         """The issuer of the lab's credentials. A guest cluster shares that of its host lab."""
         return Authority((self.hosts or self).path / "credentials")
@@ -273,16 +279,18 @@ class LabDir:
         Raises Failure: TIMEOUT after LOCK_TIMEOUT_S, or NOT_FOUND if the directory is missing.
         """
         deadline = time.monotonic() + LOCK_TIMEOUT_S
-        while time.monotonic() < deadline:
-            if create:
-                self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
-            try:
-                if (lock := self.try_lock()) is not None:
-                    return lock
-            except FileNotFoundError:
-                if not create:
-                    raise Failure(Exit.NOT_FOUND, f"lab {self.name!r} was removed", "start it with `hvc up`") from None
-            await asyncio.sleep(_LOCK_POLL_S)
+        with waiting_for(f"another command to finish starting or stopping lab {self.name!r}"):
+            while time.monotonic() < deadline:
+                if create:
+                    self.path.mkdir(parents=True, exist_ok=True, mode=0o700)
+                try:
+                    if (lock := self.try_lock()) is not None:
+                        return lock
+                except FileNotFoundError:
+                    if not create:
+                        text = f"lab {self.name!r} was removed"
+                        raise Failure(Exit.NOT_FOUND, text, "start it with `hvc up`") from None
+                await asyncio.sleep(_LOCK_POLL_S)
         text = f"another command has been starting or stopping lab {self.name!r} for {LOCK_TIMEOUT_S:g} s"
         raise Failure(Exit.TIMEOUT, text, "stop that command, then try again")
 

@@ -1,6 +1,7 @@
 """Check that the data of a stopped lab is readable and matches its lab file, before anything is started or written.
 
-    format        the version of this layout and of the cluster database
+    format        the version that wrote the lab (see `model.formats.version`)
+    options.json  the options of the last `hvc up`
     cluster.json  the initial cluster definition, with the cluster id that all saved state belongs to
     layout        a cache of the groups, volumes and witness, if they have changed since (see `known_layout`)
     luns.json     the size of every LUN that the lab has ever had
@@ -21,6 +22,7 @@ from typing import Final, TypeVar
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure
 from model.formats import canonical_json
+from model.formats.version import FORMAT, KEEP_DISKS
 from model.lab.lab import Lab, format_size
 from runtime.process import durable_files
 from runtime.witness import witness_file
@@ -29,8 +31,6 @@ from .state import LabDir, Unreadable, labs
 
 T = TypeVar("T")
 
-FORMAT: Final = 3
-"""Increment this when `ClusterDefinition`, `LunSizes`, the cluster database, its commands or the layout changes."""
 MAX_DIFFERENCES: Final = 10
 _START_OVER: Final = "start over with `hvc up --fresh` (its VMs' data is lost)"
 _RESTORE: Final = f"restore the file, use the version of hvcluster that wrote it, or {_START_OVER}"
@@ -41,6 +41,13 @@ class LunSizes:
     """Every LUN that the lab has ever had, as (LUN number, size in bytes)."""
 
     sizes: tuple[tuple[int, int], ...] = ()
+
+
+@dataclass(frozen=True, slots=True)
+class UpOptions:
+    """The options of `hvc up` that the next start keeps or mentions."""
+
+    options: tuple[str, ...] = ()
 
 
 def check_location(directory: LabDir) -> None:
@@ -56,14 +63,39 @@ def check_location(directory: LabDir) -> None:
             raise Failure(Exit.REFUSED, text, f"write {other.name!r} in the lab file, or choose another name")
 
 
-def check(lab: Lab, directory: LabDir) -> None:
-    """Raise Failure REFUSED unless `lab` may start with the data in `directory`. Changes no file."""
+def check_format(directory: LabDir) -> None:
+    """Raise Unreadable if another version of hvcluster wrote the lab."""
     version = _load(int, directory.format, "restore the file, or remove it if this version of hvcluster wrote the lab")
     if version not in (None, FORMAT):
         text = f"another version of hvcluster wrote lab {directory.title!r} in format {version}"
-        keep = "to keep a VM's disk, run `hvc vhd export` with that version and `hvc vhd import` with this one"
         problem = f"{text}, and this version reads format {FORMAT}; nothing was changed"
-        raise Unreadable(directory.format, problem, f"use that version, or {_START_OVER}; {keep}")
+        raise Unreadable(directory.format, problem, f"use that version, or {_START_OVER}; {KEEP_DISKS}")
+
+
+def claim_volume(definition: Path) -> None:
+    """Record the format next to a compose project's `definition`. Raises Unreadable if another version wrote that."""
+    file = definition.with_name(f"{definition.name}.format")
+    start_over = "start over with `docker compose down --volumes` (the VMs' data is lost)"
+    if definition.exists() and _load(int, file, start_over) != FORMAT:
+        problem = "another version of hvcluster wrote the project's volumes; nothing was changed"
+        raise Unreadable(definition, problem, f"use that version's image, or {start_over}; {KEEP_DISKS}")
+    _save(file, FORMAT)
+
+
+def last_options(directory: LabDir) -> tuple[str, ...]:
+    """Return the options of the lab's last `hvc up`, such as "--secure". Raises Unreadable."""
+    found = _load(UpOptions, directory.options, "remove the file, and give `hvc up` every option that the lab needs")
+    return () if found is None else found.options
+
+
+def save_options(directory: LabDir, options: tuple[str, ...]) -> None:
+    """Store the options of `hvc up`. Raises OSError."""
+    _save(directory.options, UpOptions(options))
+
+
+def check(lab: Lab, directory: LabDir) -> None:
+    """Raise Failure REFUSED unless `lab` may start with the data in `directory`. Changes no file."""
+    check_format(directory)
     known, sizes = cluster(directory), _lun_sizes(directory)
     if not (directory.hosts or directory).has_data:
         return

@@ -20,6 +20,13 @@ BROKER_COMMAND: Final = (
 """Runs Mosquitto, and makes it reload its credentials when they change. A compose file writes `$` as `$$`."""
 
 
+def are_secure(root: Path) -> bool:
+    """Return True if the credentials below `root` were issued for a secure lab. Raises Failure."""
+    with owner.reporting():
+        roster = authority.Authority(root).roster()
+    return roster is not None and roster.secure
+
+
 def issue(root: Path, definition: ClusterDefinition, *, secure: bool) -> None:
     """Write a folder of credentials for each service below `root`, with the brokers' configuration. Raises Failure."""
     issuer, buses = authority.Authority(root), [authority.bus(name) for name in BUS_NAMES]

@@ -67,6 +67,8 @@ class StartOptions:
     chaos: bool = True
     fresh: bool = False
     lab_file: str = ""
+    recorded: tuple[str, ...] = ()
+    """The command-line options to record for the next start."""
 
 
 def secured(lab: Lab, *, requested: bool = False) -> Lab:
@@ -174,6 +176,7 @@ def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
         raise Failure(Exit.REFUSED, str(error)) from None
     for level, there in levels:
         stored.remember(level, there)
+    stored.save_options(directory, options.recorded)
     plan.make_directories(directory, runtime)
     if lab.witness_directory is not None:
         _make_share(lab.witness_directory, runtime.definition.id)
@@ -184,6 +187,7 @@ def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
 def _require_stopped(directory: LabDir, *, fresh: bool) -> None:
     """Raise Failure REFUSED if the lab has running processes, or if its record is unreadable and `fresh` is not set."""
     if not fresh:
+        stored.check_format(directory)
         directory.load()
     runtime = _record(directory)
     running = [f"{p.spec.name} (pid {p.pid})" for p in alive(runtime)]

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Mapping
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from types import TracebackType
 from typing import Final
@@ -22,13 +22,15 @@ from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.formats import packed_layout
-from model.formats.canonical_json import Malformed
+from model.formats.version import FORMAT, KEEP_DISKS
 from orchestrator.driver import owner
-from orchestrator.driver.driver import Address, Driver
+from orchestrator.driver.driver import Address, Driver, Member
 from orchestrator.driver.state import ProcessState
+from orchestrator.waiting import waiting_for
 from runtime.rpc import channels
 
 from .client_check import client_errors
+from .obstacles import Blocked, Obstacles, to_health, to_quorum
 from .snapshot import Snapshot
 
 STATUS_TIMEOUT_S: Final = 1.0
@@ -42,6 +44,10 @@ POLL_S: Final = 0.05
 """The initial polling interval."""
 SLOW_POLL_S: Final = 0.2
 """The polling interval during long waits. It is longer because each poll takes CPU time away from the lab."""
+OBSTACLE_S: Final = 3.0
+"""How long an obstacle must last to end a wait. Its remedy may already be under way, as during a restart."""
+NO_QUORUM_S: Final = 60.0
+"""How long a wait for an operation outlasts the loss of quorum."""
 POLL_PER_ROUTE_S: Final = 0.0005
 """The minimum polling interval per pair of nodes. The total size of the replies grows with the number of pairs."""
 MAX_GROUP_ROWS: Final = 500
@@ -85,6 +91,7 @@ class Observer:
         self.driver = driver
         self._channels: dict[tuple[object, ...], grpc.aio.Channel] = {}
         self._reading = asyncio.Semaphore(MAX_PARALLEL_READS)
+        self._has_run = False
 
     async def __aenter__(self) -> Observer:
         if self.driver.known_layout.file is None:
@@ -194,17 +201,23 @@ class Observer:
         )
         reply = (await channels.unary(call, request, BUSY_TIMEOUT_S)).reply
         if reply is not None and reply.cluster_id == newest.cluster_id:
-            with contextlib.suppress(Malformed):  # the node runs another version of hvcluster
-                self.driver.known_layout.update(packed_layout.unpack(reply.layout))
+            self.driver.known_layout.update(packed_layout.unpack(reply.layout))
 
     async def _query_nodes(
         self, targets: Mapping[NodeId, Address], deadline_s: float, *, brief: bool
     ) -> dict[NodeId, node_pb2.StatusReply]:
-        """Return the status replies that arrive in time, ignoring any that come from the wrong cluster or node."""
+        """Return the status replies that arrive in time, ignoring any that come from the wrong cluster or node.
+
+        Raises Failure REFUSED if a node runs another version, which might misread a request.
+        """
         request, cluster = node_pb2.StatusRequest(brief=brief), self.driver.definition.id
         calls = (channels.unary(self.node_stub(address).Status, request, deadline_s) for address in targets.values())
         replies = zip(targets, (result.reply for result in await asyncio.gather(*calls)), strict=True)
-        return {node: r for node, r in replies if r is not None and r.cluster_id == cluster and r.node == node}
+        found = {node: r for node, r in replies if r is not None and r.cluster_id == cluster and r.node == node}
+        if others := [reply.name for reply in found.values() if reply.format != FORMAT]:
+            text = f"another version of hvcluster runs {', '.join(others)}; nothing was changed"
+            raise Failure(Exit.REFUSED, text, f"use that version; {KEEP_DISKS}")
+        return found
 
     async def _luns(self, address: Address | None) -> tuple[san_pb2.LunRow, ...] | None:
         if address is None:
@@ -232,37 +245,63 @@ class Observer:
         on_snapshot: Callable[[Snapshot], None] | None = None,
         *,
         clients: bool = False,
+        obstacles: Obstacles = to_quorum,
+        needs_quorum: bool = False,
     ) -> Snapshot:
         """Poll until `condition` is true, and return the snapshot that satisfied it.
 
-        If `clients` is set, the condition must also hold after the client check that `snapshot` performs. Raises
-        Failure TIMEOUT; its message reads "timed out ... waiting for `description`" and lists the lab's problems.
-        """
-        loop = asyncio.get_running_loop()
-        end = loop.time() + deadline_s
-        while True:
-            snapshot = await self.poll()
-            if clients and condition(snapshot):
-                snapshot = await self._with_clients(snapshot)
-            if on_snapshot is not None:
-                on_snapshot(snapshot)
-            if condition(snapshot):
-                return snapshot
-            if loop.time() >= end:
-                problems = health.summarize(snapshot.unhealthy())
-                raise Failure(
-                    Exit.TIMEOUT,
-                    f"timed out after {deadline_s:g} s waiting for {description}{problems and f' ({problems})'}",
-                    "see `hvc log`",
-                )
-            waited_s = deadline_s - (end - loop.time())
-            await asyncio.sleep(
-                max(POLL_S, min(waited_s / 10, SLOW_POLL_S), POLL_PER_ROUTE_S * len(snapshot.replies) ** 2)
-            )
+        Meanwhile the user is told "waiting for `description`", with the lab's problems. If `clients` is set, the
+        condition must also hold after the client check that `snapshot` performs.
 
-    async def until_healthy(self, deadline_s: float, on_snapshot: Callable[[Snapshot], None] | None = None) -> Snapshot:
-        """Wait until the lab is healthy, as `model.cluster.health` defines it. Raises Failure TIMEOUT."""
-        return await self.until(lambda now: not now.unhealthy(), "a healthy lab", deadline_s, on_snapshot, clients=True)
+        Raises:
+            NOT_FOUND: The lab was stopped.
+            REFUSED: `obstacles` has found something for OBSTACLE_S seconds. The Failure is a `Blocked`.
+            UNREACHABLE: `needs_quorum` is set, and the cluster has had no quorum for NO_QUORUM_S seconds.
+            TIMEOUT: The time is up.
+        """
+        clock = asyncio.get_running_loop().time
+        began = had_quorum = unobstructed = clock()
+        with waiting_for(description) as wait:
+            while True:
+                asked = clock()
+                snapshot = await self.poll()
+                if clients and condition(snapshot):
+                    snapshot = await self._with_clients(snapshot)
+                if on_snapshot is not None:
+                    on_snapshot(snapshot)
+                if condition(snapshot):
+                    return snapshot
+                self.require_running(snapshot.members, description)
+                now, wait.reason = clock(), _reason(snapshot)
+                found = obstacles(snapshot, began + deadline_s - now)
+                had_quorum, unobstructed = now if snapshot.quorum else had_quorum, unobstructed if found else now
+                if found and asked - unobstructed >= OBSTACLE_S:
+                    raise Blocked(description, found, snapshot)
+                if needs_quorum and asked - had_quorum >= NO_QUORUM_S:
+                    text = f"the cluster has had no quorum for {NO_QUORUM_S:g} s; stopped {wait}"
+                    raise Failure(Exit.UNREACHABLE, text, "see `hvc status`")
+                if now - began >= deadline_s:
+                    raise Failure(Exit.TIMEOUT, f"timed out after {deadline_s:g} s {wait}", "see `hvc log`")
+                await asyncio.sleep(
+                    max(POLL_S, min((now - began) / 10, SLOW_POLL_S), POLL_PER_ROUTE_S * len(snapshot.replies) ** 2)
+                )
+
+    def require_running(self, members: Sequence[Member], goal: str) -> None:
+        """Raise Failure NOT_FOUND if every process of the lab has ended. A lab that is only about to start passes."""
+        if any(each.state is not ProcessState.DEAD for each in members):
+            self._has_run = True
+        elif self._has_run or any(each.pid for each in members):
+            text = f"lab {self.driver.definition.name!r} was stopped while this command was waiting for {goal}"
+            raise Failure(Exit.NOT_FOUND, text, "start it again; `hvc status` then shows where it stands")
+
+    async def until_healthy(
+        self, deadline_s: float, on_snapshot: Callable[[Snapshot], None] | None = None, obstacles: Obstacles = to_health
+    ) -> Snapshot:
+        """Wait until the lab is healthy, as `model.cluster.health` defines it. Raises Failure as `until` does."""
+        goal = "a healthy lab"
+        return await self.until(
+            lambda now: not now.unhealthy(), goal, deadline_s, on_snapshot, clients=True, obstacles=obstacles
+        )
 
     async def until_online_after(self, vm: str, fencing_token: int, deadline_s: float) -> Snapshot:
         """Wait until a VM is online with a token above `fencing_token`. Raises Failure TIMEOUT."""
@@ -383,6 +422,12 @@ class Observer:
             text = f"cannot read the array's journal: {error.details()}"
             raise Failure(Exit.UNREACHABLE, text, "start it with `hvc start san`") from None
         return rows
+
+
+def _reason(snapshot: Snapshot) -> str:
+    """Return the lab's problems as one line, with the cluster's explanation for each group that is not online."""
+    why = {each.name: f": {each.reason}" for each in snapshot.problems()}
+    return health.summarize([each.text + why.get(each.subject, "") for each in health.problems(snapshot.lab_state())])
 
 
 def _drop_unknown(reply: node_pb2.StatusReply, definition: ClusterDefinition) -> None:

@@ -5,7 +5,6 @@ Every function resolves all names before it changes anything, and raises Failure
 
 from __future__ import annotations
 
-import asyncio
 import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
@@ -23,6 +22,7 @@ from .done import Done, Node, Vm
 
 if TYPE_CHECKING:
     from orchestrator.observe.observer import Observer
+    from orchestrator.observe.snapshot import Snapshot
 
 Process: TypeAlias = Annotated[str, "A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive)."]
 ProcessOrDomain: TypeAlias = Annotated[
@@ -235,18 +235,20 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
         return found
     request = node_pb2.OperatorRequest(stop_node=node_pb2.StopNodeRequest(node=found.node, shutdown=shutdown))
     await observer.request_with_retry(request, via or found.node)
-    loop = asyncio.get_running_loop()
-    end = loop.time() + STOP_S
-    while loop.time() < end:
-        reply = (await observer.snapshot()).replies.get(found.node)
-        now = await member(observer.driver, found.name)
-        if now.state is ProcessState.DEAD or now.pid != found.pid:  # a guest node restarts together with its VM
-            return found
-        if reply is not None and reply.service == "STOPPED":
-            await observer.driver.end(found.name, found.pid or 0)
-            return found
-        await asyncio.sleep(0.05)
-    raise Failure(Exit.TIMEOUT, f"{found.name} did not stop within {STOP_S:g} s", f"force it: `hvc kill {found.name}`")
+
+    def has_stopped(snapshot: Snapshot) -> bool:
+        now = next(each for each in snapshot.members if each.node == found.node)
+        reply = snapshot.replies.get(found.node)
+        ended = now.state is ProcessState.DEAD or now.pid != found.pid  # a guest node restarts together with its VM
+        return ended or (reply is not None and reply.service == "STOPPED")
+
+    try:
+        stopped = await observer.until(has_stopped, f"{found.name} to stop", STOP_S)
+    except Failure as error:
+        raise Failure(error.status, error.text, f"force it: `hvc kill {found.name}`") from None
+    if found in stopped.members:
+        await observer.driver.end(found.name, found.pid)
+    return found
 
 
 async def cut(driver: Driver, name: NodeOrDomain, links: Links = (), direction: Direction = CutDirection.BOTH) -> Done:

@@ -16,7 +16,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
-from orchestrator.driver import chaos, processes
+from orchestrator.driver import chaos, processes, stored
 from orchestrator.driver.driver import Address, Addresses, Cut, LinkQuality, Member, StartMode
 from orchestrator.driver.known_layout import KnownLayout
 from orchestrator.driver.local import Local
@@ -33,6 +33,7 @@ class GuestLab:
     """A `Driver` for one guest cluster. Its methods raise Failure for operations that a guest node does not support."""
 
     def __init__(self, directory: LabDir) -> None:
+        stored.check_format(directory)
         hosts, runtime = directory.hosts, directory.load()
         if hosts is None or runtime is None:
             raise Failure(Exit.NOT_FOUND, f"guest cluster {directory.name!r} is not running", "start it with `hvc up`")

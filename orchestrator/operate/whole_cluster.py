@@ -14,6 +14,7 @@ from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.inventory import witness_name
 from orchestrator.observe.json_views import witness_holder
 from orchestrator.observe.observer import REQUEST_S, Observer
+from orchestrator.observe.obstacles import to_health, to_start
 from orchestrator.observe.snapshot import Snapshot
 
 from . import faults, groups, nodes
@@ -73,7 +74,8 @@ async def wait(
     """Wait until the lab is healthy, or until the given VMs are online and their owners confirm it.
 
     Raises:
-        NOT_FOUND: The lab has no such VM.
+        NOT_FOUND: The lab has no such VM, or was stopped.
+        REFUSED: Only an operator can help, for example because a node is paused or a VM was taken offline.
         TIMEOUT: The time is up. The message lists the lab's problems.
         USAGE: `timeout_s` is negative or more than a day.
     """
@@ -84,7 +86,9 @@ async def wait(
         await observer.until_healthy(timeout_s)
         return Done(f"{definition.name} is healthy")
     goal = f"{', '.join(names)} to come online"
-    snapshot = await observer.until(lambda now: all(_running_on(now, name) for name in names), goal, timeout_s)
+    snapshot = await observer.until(
+        lambda now: all(_running_on(now, name) for name in names), goal, timeout_s, obstacles=to_start(names)
+    )
     return Done("\n".join(f"{name} is online on {_running_on(snapshot, name)}" for name in names))
 
 
@@ -96,7 +100,7 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> Done:
 
     Raises:
         TIMEOUT: The lab did not recover. The message lists its problems.
-        REFUSED: The cluster refused to bring back a node or a group.
+        REFUSED: The cluster refused to bring back a node or a group, or a problem remains that this cannot repair.
         USAGE: `timeout_s` is negative or more than a day.
     """
     _check(timeout_s)
@@ -114,6 +118,7 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> Done:
             "a healthy lab",
             max(0.0, end - time.monotonic()),
             clients=True,
+            obstacles=to_health,
         )
         witness = _failed_witness(snapshot)
         if witness is None:

@@ -11,6 +11,7 @@ import struct
 from pathlib import Path
 from typing import Final
 
+OTHER_VERSION: Final = "another version of hvcluster wrote it"
 _MAGIC: Final = b"SQLite format 3\0"
 _HEADER: Final = struct.Struct(">16sH10xI28xI36x")  # magic, page size, pages, user_version
 _INDEX: Final = struct.Struct("=12x?3xI12x8s8x")  # initialized, frames in the log, salt; stored twice
@@ -33,7 +34,7 @@ def find_damage(path: Path, version: int) -> str | None:
         return "the file is not a database"
     _, page_bytes, pages, found = _HEADER.unpack(header)
     if found not in (0, version):
-        return f"another version of hvcluster wrote it (format {found}; this version reads format {version})"
+        return f"{OTHER_VERSION} (format {found}; this version reads format {version})"
     log = path.with_name(f"{path.name}-wal")
     log_header, log_size = _head(log, _LOG_HEADER.size)
     page_bytes = 65_536 if page_bytes <= 1 else page_bytes

@@ -1760,7 +1760,8 @@ class Calls(ABC):
             What happened, and a suggested next step.
 
         Raises:
-            NotFoundError: The lab has no such VM.
+            NotFoundError: The lab has no such VM, or was stopped.
+            RefusedError: Only an operator can help, for example because a node is paused or a VM was taken offline.
             LabTimeoutError: The time is up. The message lists the lab's problems.
             UnreachableError: The API, or a process that it needs, does not respond.
             LabError: `timeout_s` is negative or more than a day.
@@ -1784,7 +1785,8 @@ class Calls(ABC):
             What happened, and a suggested next step.
 
         Raises:
-            RefusedError: The cluster refused to bring back a node or a group.
+            RefusedError: The cluster refused to bring back a node or a group, or a problem remains that this cannot
+                repair.
             LabTimeoutError: The lab did not recover. The message lists its problems.
             UnreachableError: The API, or a process that it needs, does not respond.
             LabError: `timeout_s` is negative or more than a day.

@@ -255,6 +255,7 @@ async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncItera
             async for entry in observer.facts(number, addresses.nodes[number], follow=True):
                 pending.append(entry)
                 arrived.set()
+            observer.require_running(await driver.members(), "more of the log")
             await asyncio.sleep(RECONNECT_S)
 
     async with asyncio.TaskGroup() as group:

@@ -33,7 +33,7 @@ REFRESH_S = 0.5
 def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json: bool, selector: LabSelector) -> int:
     """Show health, problems, quorum, nodes, VMs and LUNs.
 
-    Exit status: 0 if any node responds, 8 if none does, 5 if --wait times out.
+    Exit status: 0 if any node responds, 8 if none does, 5 if --wait times out, 4 if waiting cannot help.
 
     If you pass --check, the exit status follows the convention of monitoring plugins: 0 healthy, 1 degraded, 2 down
     (no quorum), 3 no lab found.
@@ -92,7 +92,7 @@ def wait(vms: tuple[str, ...], timeout: float, selector: LabSelector) -> None:
     """Wait until the lab is healthy, or until the given VMs are running.
 
     A VM counts as running when it is Online and its owner confirms that it is hosting the VM. Exits with status 5 on
-    timeout.
+    timeout, and with 4 as soon as only an operator can help, for example because a node is paused or the VM is off.
 
     \b
     hvc kill HyperV-1 && hvc wait D1     wait for the failover

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import os
 from pathlib import Path
 
 import click
@@ -28,6 +29,7 @@ def compose() -> None:
 @trust_option
 def definition(lab: Path, output: Path, root: Path | None, trust: bool) -> None:
     """Convert a lab file to the JSON cluster definition that nodes read."""
+    from orchestrator.driver import stored
     from orchestrator.driver.compose import definition_of
     from orchestrator.launch import container_credentials, launcher
 
@@ -35,8 +37,10 @@ def definition(lab: Path, output: Path, root: Path | None, trust: bool) -> None:
         raise Failure(Exit.USAGE, f"{output} is the lab file and would be overwritten", "choose another file name")
     parsed = launcher.secured(read_lab(lab, trusted=trust))
     cluster = definition_of(parsed)
+    stored.claim_volume(output)
     if root is not None:
-        container_credentials.issue(root, cluster, secure=parsed.secure)
+        kept = not os.environ.get(launcher.SECURE_VARIABLE) and container_credentials.are_secure(root)
+        container_credentials.issue(root, cluster, secure=parsed.secure or kept)
     durable_files.write(output, canonical_json.dump(cluster), mode=0o644)
     sizes = f"{count(len(cluster.nodes), 'node')}, {count(len(cluster.groups), 'VM')}"
     click.echo(f"{output}: cluster {cluster.name} ({cluster.id}), {sizes}")

@@ -55,9 +55,11 @@ def renew(selector: LabSelector) -> None:
 
     A certificate is valid for 90 days. A running lab renews it by itself 30 days before it expires.
     """
+    from orchestrator.driver import stored
     from orchestrator.operate import access
 
     if not selector.compose and not os.environ.get("HVC_INSIDE"):  # repair the files that a driver would need
+        stored.check_format(selector.directory())
         access.apply(selector.directory().authority.root, access.AccessChange.RENEW_DUE)
     operate(selector, access.renew)
 

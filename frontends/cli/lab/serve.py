@@ -19,11 +19,12 @@ from frontends.cli.terminal.options import SECONDS, trust_option
 from model.errors import Exit
 from model.lab.lab import Lab
 from orchestrator.driver.state import LabDir
+from orchestrator.waiting import reporting
 from runtime.process import logs, loop, ports
 from runtime.process.loop import Stop
 
 from .lab_files import DEFAULT_LAB, read_lab
-from .setup import STARTUP_TIMEOUT_S, print_progress, wait_until_healthy
+from .setup import STARTUP_TIMEOUT_S, print_progress
 
 
 @click.command()
@@ -52,6 +53,7 @@ def serve(file: Path, port: int, timeout: float, trust: bool) -> int:
 
 async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
     from orchestrator.launch import launcher
+    from orchestrator.observe.observer import Observer
 
     directory = LabDir(home / lab.name)
     stop = loop.install()
@@ -60,7 +62,9 @@ async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
     async def work() -> None:
         loading = asyncio.create_task(asyncio.to_thread(_import_api))
         async with launcher.tied(lab, directory, progress=print_progress) as driver:
-            await wait_until_healthy(driver, timeout_s)
+            with reporting(print_progress):
+                async with Observer(driver) as observer:
+                    await observer.until_healthy(timeout_s)
             await loading
             from frontends.api import service
             from frontends.api.live.monitor import LabMonitor

@@ -10,26 +10,29 @@ import click
 
 from frontends.cli.terminal.examples import FileOrExample
 from frontends.cli.terminal.extras import require_extra
-from frontends.cli.terminal.options import SECONDS, LabSelector, lab_options, secure_option, state_option, trust_option
-from model.cluster import health
+from frontends.cli.terminal.options import SECONDS, LabSelector, lab_options, state_option, trust_option
 from model.errors import Exit, Failure
 from model.formats.counts import count
 from model.lab.lab import Lab
 from orchestrator import safe_output
 from orchestrator.driver import state as states
-from orchestrator.driver.driver import Driver
+from orchestrator.driver import stored
 from orchestrator.driver.state import LabDir, ProcessState, Unreadable, marked, process_state
 from orchestrator.driver.state_home import state_home
+from orchestrator.waiting import reporting
 from runtime.process import loop
 
 from .lab_files import DEFAULT_LAB, print_guest_clusters, read_lab
 
 if TYPE_CHECKING:
     from orchestrator.driver.driver import Addresses
+    from orchestrator.driver.local import Local
     from orchestrator.launch.launcher import StartOptions
+    from orchestrator.observe.obstacles import Blocked
     from orchestrator.observe.snapshot import Snapshot
 
 STARTUP_TIMEOUT_S = 60.0
+_STILL_RUNNING = "the lab is still running: see `hvc status` and `hvc log`, or stop it with `hvc down`"
 
 
 @click.command()
@@ -37,7 +40,9 @@ STARTUP_TIMEOUT_S = 60.0
 @click.option("--foreground", is_flag=True, help="Stay in the foreground, and stop the lab when this command exits.")
 @click.option("--fresh", is_flag=True, help="Discard the data from earlier runs of this lab.")
 @click.option(
-    "--no-chaos", is_flag=True, help="Make the lab's processes reject fault injection commands such as `hvc cut`."
+    "--chaos/--no-chaos",
+    default=None,
+    help="Whether the lab's processes accept faults such as `hvc cut`. Default: as at the last start, or yes.",
 )
 @click.option("--console", is_flag=True, help="Also start the web console; it stops with the lab.")
 @click.option(
@@ -48,15 +53,19 @@ STARTUP_TIMEOUT_S = 60.0
     "--timeout", type=SECONDS, default=STARTUP_TIMEOUT_S, show_default=True, help="Seconds to wait for a healthy lab."
 )
 @state_option
-@secure_option
+@click.option(
+    "--secure/--no-secure",
+    default=None,
+    help="Use certificates and mutual TLS. HVC_SECURE=1 does the same. Default: as at the last start.",
+)
 @trust_option
 def up(
     file: Path,
-    secure: bool,
+    secure: bool | None,
     trust: bool,
     foreground: bool,
     fresh: bool,
-    no_chaos: bool,
+    chaos: bool | None,
     console: bool,
     winrm: bool,
     winrm_https: bool,
@@ -68,6 +77,9 @@ def up(
     FILE is a lab file (default: lab.toml) or the name of an example: two-nodes, two-sites or guest-cluster. The lab
     runs in the background until you run `hvc down`. Labs with different cluster names can run side by side.
 
+    A restarted lab keeps --secure and --no-chaos. If a problem needs an operator, the command names it once the other
+    VMs run, and exits with status 4, or with 0 for a paused node. The lab keeps running.
+
     \b
     hvc up
     hvc up two-sites --console
@@ -75,11 +87,26 @@ def up(
     """
     from orchestrator.launch.launcher import StartOptions, secured
 
-    lab = secured(read_lab(file, trusted=trust), requested=secure)
-    selector = LabSelector(lab.name, state, False, "")
-    directory = LabDir(selector.home() / lab.name)
-    start = StartOptions(tied=foreground, chaos=not no_chaos, fresh=fresh, lab_file=str(file.absolute()))
+    lab = read_lab(file, trusted=trust)
+    directory = LabDir(LabSelector(lab.name, state, False, "").home() / lab.name)
+    last = stored.last_options(directory)
+    lab = secured(lab, requested="--secure" in last if secure is None else secure)
+    allow_faults = "--no-chaos" not in last if chaos is None else chaos
     scheme = "https" if winrm_https else "http" if winrm else ""
+    chosen = {
+        "--secure": lab.secure,
+        "--no-chaos": not allow_faults,
+        "--console": console,
+        "--winrm": scheme == "http",
+        "--winrm-https": scheme == "https",
+    }
+    recorded = tuple(option for option, is_set in chosen.items() if is_set)
+    given = {"--secure": secure, "--no-chaos": chaos}
+    if kept := [option for option, value in given.items() if value is None and option in last]:
+        print_progress(f"keeping {' and '.join(kept)} from the last start")
+    if dropped := [option for option in last if option not in recorded]:
+        print_progress(f"starting without {' and '.join(dropped)}, unlike the last start")
+    start = StartOptions(foreground, allow_faults, fresh, str(file.absolute()), recorded)
     return asyncio.run(bring_up(lab, directory.path, start, timeout, console=console, winrm=scheme))
 
 
@@ -91,7 +118,6 @@ async def bring_up(
     `winrm` is "http", "https", or "" for no WinRM. Raises Failure if the lab does not start or does not become healthy.
     """
     from orchestrator.launch import launcher
-    from orchestrator.operate.guest_lab import GuestLab
 
     from .console import start_console
     from .winrm import prepare_winrm, start_winrm
@@ -111,32 +137,30 @@ async def bring_up(
         started = True
         try:
             endpoints = await start_winrm(directory, https=winrm == "https", tied=start.tied) if winrm else ""
-            snapshot = await wait_until_healthy(driver, timeout_s)
-            for guest in lab.guests:
-                await wait_until_healthy(GuestLab(directory.guest(guest.name)), timeout_s)
+            snapshot, blocked = await _settle(lab, driver, timeout_s)
         except asyncio.CancelledError:
             await launcher.down(directory, progress=print_progress)
             raise
         except Failure as error:
-            if start.tied and error.status is Exit.REFUSED:  # the lab is degraded, but running
-                click.echo(f"hvc: {error.text}", err=True)
-                return True
             if start.tied or not directory.is_started:
                 raise
-            raise Failure(
-                error.status,
-                error.text,
-                "the lab is still running: see `hvc status` and `hvc log`, or stop it with `hvc down`",
-            ) from None
+            raise Failure(error.status, error.text, _STILL_RUNNING) from None
         _print_summary(lab, snapshot, await driver.addresses())
         if endpoints:
             click.echo(endpoints)
         if console:
             click.echo(await asyncio.to_thread(start_console, directory, tied=start.tied))
+        texts = [text for each in blocked for text in each.obstacles.values()]
+        if not start.tied and not all(_only_paused(each) for each in blocked):
+            raise Failure(Exit.REFUSED, "\n".join(texts), _STILL_RUNNING)
+        for text in texts:
+            click.echo(f"hvc: {text}", err=True)
         return True
 
     try:
-        if await loop.until_stopped(stop, work(), "up") is None:
+        with reporting(print_progress):
+            finished = await loop.until_stopped(stop, work(), "up")
+        if finished is None:
             click.echo("hvc: interrupted; the lab was stopped", err=True)
             return 130
         if start.tied:
@@ -148,41 +172,32 @@ async def bring_up(
     return Exit.OK
 
 
-async def wait_until_healthy(driver: Driver, timeout_s: float) -> Snapshot:
-    """Wait until a lab is healthy, printing the remaining problems in the meantime.
+async def _settle(lab: Lab, driver: Local, timeout_s: float) -> tuple[Snapshot, list[Blocked]]:
+    """Wait until a lab and its guest clusters are as healthy as they can become without an operator.
 
-    Raises Failure with TIMEOUT if time runs out, NOT_FOUND if another command stops the lab, or REFUSED if a process
-    has failed or a volume is full. REFUSED is raised only after the remaining nodes have brought all groups online.
+    Return the lab's snapshot, and the obstacles of each cluster that has any. Raises Failure as `Observer.until` does.
     """
     from orchestrator.observe.observer import Observer
+    from orchestrator.observe.obstacles import Blocked, remaining
+    from orchestrator.operate.guest_lab import GuestLab
 
-    summary = ""
-
-    def show(snapshot: Snapshot) -> None:
-        nonlocal summary
-        text = health.summarize(snapshot.unhealthy(), 4)
-        if text and text != summary:
-            print_progress(f"waiting: {text}")
-        summary = text
-        if all(member.state is ProcessState.DEAD for member in snapshot.members):
-            raise Failure(Exit.NOT_FOUND, "the lab was stopped before it became healthy", "start it with `hvc up`")
-        failed = [f"{member.name} is {member.condition}" for member in snapshot.members if member.reason]
-        view = snapshot.lab_state().view
-        for name, remedy in view.full_volumes if view is not None else ():
-            failed.append(f"{name} is full, so its VMs are Paused-Critical; {remedy}")
-        if failed and _all_groups_served(snapshot):
-            raise Failure(Exit.REFUSED, "\n".join(failed))
-
-    async with Observer(driver) as observer:
-        return await observer.until_healthy(timeout_s, show)
+    snapshots, blocked = [], []
+    for cluster in (driver, *(GuestLab(driver.directory.guest(guest.name)) for guest in lab.guests)):
+        try:
+            async with Observer(cluster) as observer:
+                snapshots.append(await observer.until_healthy(timeout_s, obstacles=remaining))
+        except Blocked as error:
+            snapshots.append(error.snapshot)
+            blocked.append(error)
+            if not _only_paused(error):  # a guest cluster may lack the VMs that it needs
+                break
+    return snapshots[0], blocked
 
 
-def _all_groups_served(snapshot: Snapshot) -> bool:
-    """Return True if every group that should run is online on a node that responds."""
-    best = snapshot.best
-    if best is None or not snapshot.has_leader:
-        return False
-    return all(row.state == "ONLINE" and row.owner in snapshot.replies for row in best.groups if row.desired_online)
+def _only_paused(blocked: Blocked) -> bool:
+    """Return True if the only obstacles are paused nodes. Like an offline VM, they are an operator's choice."""
+    view = blocked.snapshot.lab_state().view
+    return view is not None and set(blocked.obstacles) <= {node.name for node in view.nodes if node.state == "PAUSED"}
 
 
 def print_progress(text: str) -> None:
@@ -191,11 +206,12 @@ def print_progress(text: str) -> None:
 
 def _print_summary(lab: Lab, snapshot: Snapshot, addresses: Addresses) -> None:
     """Print what runs now, which includes the VMs that were added since the lab was created."""
-    off = [row.name for row in (snapshot.best.groups if snapshot.best is not None else ()) if not row.desired_online]
-    groups = [group for group in snapshot.definition.groups if group.name not in off]
+    running = {name for node in snapshot.replies for name in snapshot.running(node)}
+    groups = [group for group in snapshot.definition.groups if group.name in running]
+    off = len(snapshot.definition.groups) - len(groups)
     vms = [group.name for group in groups if not group.resources]
     roles = f", {count(len(groups) - len(vms), 'role')}" if len(groups) > len(vms) else ""
-    online = f"{count(len(vms), 'VM')}{roles} online" + (f", {len(off)} offline" if off else "")
+    online = f"{count(len(vms), 'VM')}{roles} online" + (f", {off} offline" if off else "")
     click.echo(f"{lab.name} is up: {count(len(lab.nodes), 'node')}, {online}.")
     guests = {node.name for guest in lab.guests for node in guest.nodes}
     for vm in vms[:8]:
@@ -243,6 +259,10 @@ def down(purge: bool, keep_data: bool, selector: LabSelector) -> None:
     stopped = asyncio.run(launcher.down(directory, purge, print_progress))
     data = "gone" if purge else f"in {directory.path}"
     click.echo(f"{directory.name} is down ({count(stopped, 'process', 'processes')} stopped); its data is {data}.")
+    try:
+        stored.check_format(directory)
+    except Unreadable as error:
+        click.echo(f"This version cannot start it again: {error}", err=True)
 
 
 def _require_intended(directory: LabDir) -> None:
@@ -284,6 +304,7 @@ def labs(state: Path | None) -> None:
 
 def _lab_line(directory: LabDir) -> str:
     try:
+        stored.check_format(directory)
         runtime = directory.load()
     except Unreadable:
         return f"unknown  its state file is damaged or from another version; data in {directory.path}"

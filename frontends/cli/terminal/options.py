@@ -176,12 +176,18 @@ def _alive(directory: LabDir) -> bool:
 
 
 def lab_options(command: F) -> F:
-    """Add `--lab`, `--state`, `--compose` and `--project` to a command, and pass them to it as `selector`."""
+    """Add `--lab`, `--state`, `--compose` and `--project` to a command, and pass them to it as `selector`.
+
+    The command's waits are reported on standard error.
+    """
 
     def wrapper(*args: Any, lab: str | None, state: Path | None, compose: bool, project: str, **kwargs: Any) -> Any:
+        from orchestrator.waiting import reporting
+
         selector = LabSelector(lab, state, compose, project)
         try:
-            return command(*args, selector=selector, **kwargs)
+            with reporting(progress):
+                return command(*args, selector=selector, **kwargs)
         except Failure as error:
             raise Failure(error.status, error.text, selector.qualify(error.remedy)) from None
 

@@ -111,6 +111,7 @@ class StatusReply(_message.Message):
     LAYOUT_VERSION_FIELD_NUMBER: _builtins.int
     LAYOUT_FIELD_NUMBER: _builtins.int
     LAST_FACT_FIELD_NUMBER: _builtins.int
+    FORMAT_FIELD_NUMBER: _builtins.int
     cluster: _builtins.str
     cluster_id: _builtins.str
     node: _builtins.int
@@ -131,6 +132,8 @@ class StatusReply(_message.Message):
     """the groups, volumes and witness (see model/formats/packed_layout.py), if requested"""
     last_fact: _builtins.int
     """the sequence number of the node's newest fact"""
+    format: _builtins.int
+    """the node's version of stored data and requests (see model/formats/version.py)"""
     @_builtins.property
     def nodes(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeRow]: ...
     @_builtins.property
@@ -183,10 +186,11 @@ class StatusReply(_message.Message):
         layout_version: _builtins.int = ...,
         layout: _builtins.bytes = ...,
         last_fact: _builtins.int = ...,
+        format: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["quorum_row", b"quorum_row"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "cluster", b"cluster", "cluster_id", b"cluster_id", "commit", b"commit", "groups", b"groups", "incarnation", b"incarnation", "last_fact", b"last_fact", "last_index", b"last_index", "layout", b"layout", "layout_version", b"layout_version", "leader", b"leader", "monotonic_us", b"monotonic_us", "name", b"name", "node", b"node", "nodes", b"nodes", "paths", b"paths", "quorum", b"quorum", "quorum_row", b"quorum_row", "rejected_messages", b"rejected_messages", "routes", b"routes", "rules", b"rules", "service", b"service", "term", b"term", "vms", b"vms", "volumes", b"volumes"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["changes", b"changes", "cluster", b"cluster", "cluster_id", b"cluster_id", "commit", b"commit", "format", b"format", "groups", b"groups", "incarnation", b"incarnation", "last_fact", b"last_fact", "last_index", b"last_index", "layout", b"layout", "layout_version", b"layout_version", "leader", b"leader", "monotonic_us", b"monotonic_us", "name", b"name", "node", b"node", "nodes", b"nodes", "paths", b"paths", "quorum", b"quorum", "quorum_row", b"quorum_row", "rejected_messages", b"rejected_messages", "routes", b"routes", "rules", b"rules", "service", b"service", "term", b"term", "vms", b"vms", "volumes", b"volumes"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

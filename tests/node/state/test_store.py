@@ -148,7 +148,6 @@ def damaged(folder: Path, statement: str) -> None:
         ("DELETE FROM snapshot", "does not follow"),
         ("DELETE FROM vote", "table vote is empty"),
         ("DROP TABLE log", "damaged"),
-        ("PRAGMA user_version = 99", "format"),
     ],
 )
 def test_damaged_state_is_rejected_with_path_and_remedy(tmp_path: Path, statement: str, what: str) -> None:
@@ -159,6 +158,15 @@ def test_damaged_state_is_rejected_with_path_and_remedy(tmp_path: Path, statemen
         load_initial_state(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
     assert caught.value.path == tmp_path / FILE_NAME
     assert "--rejoin-empty" in str(caught.value)
+
+
+def test_state_of_another_version_is_refused_untouched_with_a_way_to_keep_the_disks(tmp_path: Path) -> None:
+    Store.create(tmp_path, SavedState(StoreId(1), Incarnation(1), 2, NO_NODE, snapshot(4), ())).close()
+    damaged(tmp_path, "PRAGMA user_version = 1")
+    before = (tmp_path / FILE_NAME).read_bytes()
+    with pytest.raises(CorruptState, match=r"another version.*hvc vhd export"):
+        load_initial_state(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
+    assert (tmp_path / FILE_NAME).read_bytes() == before
 
 
 @pytest.mark.parametrize("keep", [0, 50, 4096, 9000])

@@ -9,14 +9,17 @@ import pytest
 from model.lab import lab_file
 from model.lab.template import render
 from orchestrator.driver import state, stored
+from orchestrator.driver.local import Local
 
 
 def test_lab_in_an_earlier_format_is_refused_with_a_way_to_keep_its_disks(tmp_path: Path) -> None:
     directory = state.LabDir(tmp_path)
-    directory.format.write_text("1")
-    with pytest.raises(state.Unreadable, match="in format 1, and this version reads format 2") as refused:
+    directory.format.write_text("2")
+    with pytest.raises(state.Unreadable, match="in format 2, and this version reads format 3") as refused:
         stored.check(lab_file.parse(render("HVCLUSTER", "x")), directory)
     assert "hvc vhd export" in refused.value.remedy
+    with pytest.raises(state.Unreadable, match="in format 2"):  # every command for a running lab needs a driver
+        Local(directory)
 
 
 def test_a_definition_of_format_2_is_read(tmp_path: Path) -> None:

@@ -11,6 +11,7 @@ from hvcluster.v1 import node_pb2, node_pb2_grpc
 from model.cluster.definition import ClusterDefinition, NodeDefinition
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
+from model.formats.version import FORMAT
 from orchestrator.driver.driver import Address, Addresses, Driver, Member
 from orchestrator.driver.known_layout import KnownLayout
 from orchestrator.driver.state import ProcessState, Role
@@ -36,7 +37,7 @@ class Node(node_pb2_grpc.NodeAdminServicer):
         self.joined = self.polls >= 3
         service = "UP" if self.joined else "JOINING"
         return node_pb2.StatusReply(
-            cluster_id="c", node=1, service=service, quorum=self.joined, leader=int(self.joined)
+            format=FORMAT, cluster_id="c", node=1, service=service, quorum=self.joined, leader=int(self.joined)
         )
 
     async def Request(self, request: node_pb2.OperatorRequest, context: object) -> node_pb2.OperatorReply:

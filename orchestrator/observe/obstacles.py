@@ -1,0 +1,122 @@
+"""Find the problems that waiting cannot solve, because only an operator can.
+
+Each function returns the problems by the name of their process, node, volume or group. Each text has the remedy.
+`within_s` is the time that the wait has left: an automatic retry after that does not help.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Callable, Collection, Iterable
+from typing import TypeAlias
+
+from model.cluster import health
+from model.cluster.vocabulary import US_PER_S
+from model.errors import Exit, Failure
+from orchestrator.driver.driver import Member
+from orchestrator.driver.state import ProcessState
+
+from .snapshot import Snapshot
+
+Obstacles: TypeAlias = Callable[[Snapshot, float], dict[str, str]]
+
+
+class Blocked(Failure):
+    """A wait has ended early, because its goal cannot be reached without an operator."""
+
+    def __init__(self, goal: str, obstacles: dict[str, str], snapshot: Snapshot) -> None:
+        text = health.summarize([*obstacles.values()])
+        super().__init__(Exit.REFUSED, f"stopped waiting for {goal}: {text}")
+        self.obstacles = obstacles
+        self.snapshot = snapshot
+
+
+def to_health(snapshot: Snapshot, within_s: float) -> dict[str, str]:
+    """Return what keeps the lab from becoming healthy."""
+    state, outside = snapshot.lab_state(), snapshot.outside()
+    stopped = _processes(each for each in snapshot.members if each.is_needed and each.node not in outside)
+    if state.view is None or not snapshot.has_leader:  # without a leader, the database may be out of date
+        return stopped
+    found = {problem.subject: problem.text for problem in health.problems(state) if problem.needs_operator}
+    for node in state.view.nodes:
+        if node.quarantined and snapshot.definition.timing().quarantine < within_s * US_PER_S:
+            found.pop(node.name, None)
+        elif node.state == "PAUSED":
+            found[node.name] = f"{node.name} is paused (resume it with `hvc resume {node.name}`)"
+    return found | stopped | _not_starting(snapshot, within_s)
+
+
+def remaining(snapshot: Snapshot, within_s: float) -> dict[str, str]:
+    """Return what keeps the lab from becoming healthy, but only once every other node and group has settled."""
+    found, state = to_health(snapshot, within_s), snapshot.lab_state()
+    if state.view is None or not snapshot.has_leader:
+        return to_quorum(snapshot, within_s)
+    paused = {name for report in state.reports.values() for name in report.paused}
+    unsettled = {problem.subject for problem in health.problems(state)} - {"", *found, *paused}
+    failed_roles = {g.name for g in snapshot.definition.groups if any(each.name in found for each in g.resources)}
+    return {} if unsettled - failed_roles else found
+
+
+def to_start(names: Collection[str]) -> Obstacles:
+    """Return a function that finds what keeps the named groups from coming online."""
+
+    def find(snapshot: Snapshot, within_s: float) -> dict[str, str]:
+        found = to_quorum(snapshot, within_s)
+        state = snapshot.lab_state()
+        if state.view is None or not snapshot.has_leader:
+            return found
+        desired = {group.name: group.desired_online for group in state.view.groups}
+        failed = _not_starting(snapshot, within_s)
+        for name in names:
+            if name not in desired:
+                found[name] = f"{name} was removed"
+            elif not desired[name]:
+                found[name] = f"{name} was taken offline (start it with `hvc online {shlex.quote(name)}`)"
+            elif name in failed:
+                found[name] = failed[name]
+        return found
+
+    return find
+
+
+def to_quorum(snapshot: Snapshot, _within_s: float) -> dict[str, str]:
+    """Return the nodes if every one of them is stopped. Whether fewer nodes can form the cluster is not predicted."""
+    nodes = [each for each in snapshot.members if each.node]
+    stopped = _processes(nodes)
+    return stopped if len(stopped) == len(nodes) else {}
+
+
+def _processes(members: Iterable[Member]) -> dict[str, str]:
+    """Return the frozen and dead processes. One without a pid may be about to start, as a container or in a VM."""
+    found = {}
+    for each in members:
+        if each.state is ProcessState.FROZEN:
+            found[each.name] = f"{each.name} is frozen (resume it with `hvc thaw {each.name}`)"
+        elif each.state is ProcessState.DEAD and each.reason:
+            found[each.name] = f"{each.name} is {each.condition}"
+        elif each.state is ProcessState.DEAD and each.pid:
+            found[each.name] = f"{each.name} is dead (start it with `hvc start {each.name}`)"
+    return found
+
+
+def _not_starting(snapshot: Snapshot, within_s: float) -> dict[str, str]:
+    """Return the groups and resources that the cluster will not try again in time."""
+    at_rest = _is_at_rest(snapshot)
+    return {
+        each.name: f"{each.name} is not online: {each.reason} (try again with `{each.remedy}`)"
+        for each in snapshot.problems()
+        if each.retry_s is None or each.retry_s > within_s or (each.retry_s == 0 and at_rest)
+    }
+
+
+def _is_at_rest(snapshot: Snapshot) -> bool:
+    """Return True if no node is joining or reconnecting and no group is on its way, so that no room will appear."""
+    assert snapshot.best is not None, "there is a leader"
+    outside = snapshot.outside()
+    replies = [reply for node, reply in snapshot.replies.items() if node not in outside]
+    ready = all(reply.service == "UP" and any(path.up for path in reply.paths) for reply in replies)
+    busy = any(
+        row.moving_to or (not row.problem and (row.state == "ONLINE") != row.desired_online)
+        for row in snapshot.best.groups
+    )
+    return not snapshot.silent and not busy and (ready or "san" in _processes(snapshot.members))

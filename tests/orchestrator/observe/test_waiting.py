@@ -1,0 +1,169 @@
+"""A wait shows what it waits for, and ends with the reason when that can no longer happen."""
+
+from __future__ import annotations
+
+import asyncio
+import math
+from collections.abc import Callable
+from dataclasses import replace
+from types import SimpleNamespace
+from typing import cast
+
+import pytest
+
+from hvcluster.v1 import node_pb2
+from model.cluster.vocabulary import NodeId
+from model.errors import Exit, Failure
+from orchestrator import waiting
+from orchestrator.driver.driver import Driver
+from orchestrator.driver.state import ProcessState
+from orchestrator.observe import observer, obstacles
+from orchestrator.observe.observer import Observer
+from orchestrator.observe.snapshot import Snapshot
+from tests.frontends.cli.test_tables import answer, snapshot
+
+Change = Callable[[node_pb2.StatusReply], None]
+
+
+class Scripted(Observer):
+    """Returns the given snapshots in turn, and repeats the last."""
+
+    def __init__(self, *snapshots: Snapshot) -> None:
+        super().__init__(cast("Driver", SimpleNamespace(definition=snapshots[0].definition)))
+        self._snapshots = list(snapshots)
+
+    async def poll(self, seen_by: NodeId | None = None) -> Snapshot:
+        return self._snapshots.pop(0) if len(self._snapshots) > 1 else self._snapshots[0]
+
+
+@pytest.fixture(autouse=True)
+def no_patience(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(observer, "OBSTACLE_S", 0.0)
+    monkeypatch.setattr(observer, "NO_QUORUM_S", 0.0)
+    monkeypatch.setattr(waiting, "INTERVAL_S", 0.0)
+
+
+def lab(*changes: Change) -> Snapshot:
+    """Return a healthy lab, with `changes` applied to every node's reply."""
+    replies = [answer(node, []) for node in (1, 2, 3)]
+    replies[1].vms.add(group="D1", phase="RUNNING")
+    for reply in replies:
+        reply.groups[0].desired_online = True
+        reply.paths.add(name="A", up=True)
+        for row in reply.nodes:
+            row.weight = 1
+        for change in changes:
+            change(reply)
+    return snapshot(*replies)
+
+
+def with_processes(state: ProcessState, pid: int, *nodes: int) -> Snapshot:
+    healthy = lab()
+    members = tuple(replace(each, state=state, pid=pid) if each.node in nodes else each for each in healthy.members)
+    return replace(healthy, members=members, replies={n: r for n, r in healthy.replies.items() if n not in nodes})
+
+
+def paused(reply: node_pb2.StatusReply) -> None:
+    reply.nodes[2].state = "PAUSED"
+
+
+def quarantined(reply: node_pb2.StatusReply) -> None:
+    reply.nodes[2].status = "QUARANTINED"
+
+
+def no_quorum(reply: node_pb2.StatusReply) -> None:
+    reply.quorum = False
+
+
+def no_path(reply: node_pb2.StatusReply) -> None:
+    reply.paths[0].up = False
+
+
+def starting(reply: node_pb2.StatusReply) -> None:
+    reply.groups[0].state = "PENDING"
+
+
+def offline(reply: node_pb2.StatusReply) -> None:
+    reply.groups[0].state, reply.groups[0].desired_online = "OFFLINE", False
+
+
+def removed(reply: node_pb2.StatusReply) -> None:
+    del reply.groups[:]
+
+
+def failed(retry_in_ms: int | None) -> Change:
+    def change(reply: node_pb2.StatusReply) -> None:
+        del reply.groups[:]
+        reply.groups.add(name="D1", state="FAILED", desired_online=True, problem="why", retry_in_ms=retry_in_ms)
+
+    return change
+
+
+@pytest.mark.parametrize(
+    ("state", "remedy"),
+    [
+        (lab(paused), "hvc resume HyperV-3"),
+        (lab(quarantined), "hvc start HyperV-3 --clear-quarantine"),
+        (lab(failed(None)), "hvc online D1"),
+        (lab(failed(3_600_000)), "hvc online D1"),
+        (lab(failed(0)), "hvc online D1"),
+        (with_processes(ProcessState.FROZEN, 7, 3), "hvc thaw HyperV-3"),
+        (with_processes(ProcessState.DEAD, 7, 3), "hvc start HyperV-3"),
+    ],
+)
+async def test_wait_for_health_ends_with_the_remedy_if_only_an_operator_can_help(state: Snapshot, remedy: str) -> None:
+    with pytest.raises(obstacles.Blocked, match=f"`{remedy}`"):
+        await Scripted(state).until_healthy(60)
+
+
+@pytest.mark.parametrize(
+    "state",
+    [
+        pytest.param(lab(failed(5_000)), id="a retry is due in time"),
+        pytest.param(lab(failed(0), no_path), id="the nodes are reconnecting to the array"),
+        pytest.param(lab(paused, no_quorum), id="the database may be out of date"),
+        pytest.param(with_processes(ProcessState.DEAD, 0, 3), id="a process has not been started yet"),
+    ],
+)
+def test_problem_that_may_pass_is_no_obstacle(state: Snapshot) -> None:
+    assert state.unhealthy()
+    assert obstacles.to_health(state, 60) == {}
+
+
+def test_paused_node_ends_a_start_only_once_the_vms_run() -> None:
+    assert obstacles.remaining(lab(paused, starting), 60) == {}
+    assert list(obstacles.remaining(lab(paused), 60)) == ["HyperV-3"]
+
+
+@pytest.mark.parametrize(("change", "text"), [(offline, "taken offline"), (removed, "removed"), (failed(None), "why")])
+def test_wait_for_a_vm_is_obstructed_only_by_that_vm(change: Change, text: str) -> None:
+    assert obstacles.to_start(["D1"])(lab(paused, starting), 60) == {}
+    assert text in obstacles.to_start(["D1"])(lab(change), 60)["D1"]
+
+
+@pytest.mark.parametrize("pid", [7, 0], ids=["processes", "containers"])
+async def test_wait_ends_when_the_lab_is_stopped(pid: int) -> None:
+    stopped = with_processes(ProcessState.DEAD, pid, 1, 2, 3)
+    with pytest.raises(Failure, match="was stopped while this command was waiting for the move") as raised:
+        await Scripted(lab(), stopped).until(lambda _: False, "the move", math.inf)
+    assert raised.value.status is Exit.NOT_FOUND
+
+
+async def test_lab_that_is_about_to_start_is_waited_for() -> None:
+    planned = with_processes(ProcessState.DEAD, 0, 1, 2, 3)
+    assert (await Scripted(planned, lab()).until(lambda now: now.quorum, "quorum", 60)).quorum
+
+
+async def test_wait_for_an_operation_ends_without_quorum() -> None:
+    with pytest.raises(Failure, match="no quorum") as raised:
+        await Scripted(lab(no_quorum)).until(lambda _: False, "the drain", math.inf, needs_quorum=True)
+    assert raised.value.status is Exit.UNREACHABLE
+
+
+async def test_each_reason_is_shown_once() -> None:
+    shown: list[str] = []
+    states = Scripted(lab(no_quorum), lab(no_quorum), lab(starting), lab(starting), lab())
+    with waiting.reporting(shown.append):
+        await states.until(lambda now: not now.unhealthy(), "D1", 60)
+        await asyncio.sleep(0.01)  # a timer that outlived the wait would fire now
+    assert shown == ["waiting for D1 (no quorum)", "waiting for D1 (D1 is pending)"]
