@@ -43,6 +43,7 @@ def reporting(report: Callable[[str], None] | None) -> Iterator[None]:
 def waiting_for(goal: str) -> Iterator[Wait]:
     """Report "waiting for `goal`" if the block lasts for INTERVAL_S, and again whenever the reason has changed."""
     wait, report, loop = Wait(goal), _REPORT.get(), asyncio.get_running_loop()
+    timer: asyncio.TimerHandle
 
     def show(shown: str) -> None:
         nonlocal timer

@@ -25,7 +25,7 @@ from runtime.process import loop
 from .lab_files import DEFAULT_LAB, print_guest_clusters, read_lab
 
 if TYPE_CHECKING:
-    from orchestrator.driver.driver import Addresses
+    from orchestrator.driver.driver import Addresses, Driver
     from orchestrator.driver.local import Local
     from orchestrator.launch.launcher import StartOptions
     from orchestrator.observe.obstacles import Blocked
@@ -182,7 +182,8 @@ async def _settle(lab: Lab, driver: Local, timeout_s: float) -> tuple[Snapshot, 
     from orchestrator.operate.guest_lab import GuestLab
 
     snapshots, blocked = [], []
-    for cluster in (driver, *(GuestLab(driver.directory.guest(guest.name)) for guest in lab.guests)):
+    clusters: list[Driver] = [driver, *(GuestLab(driver.directory.guest(guest.name)) for guest in lab.guests)]
+    for cluster in clusters:
         try:
             async with Observer(cluster) as observer:
                 snapshots.append(await observer.until_healthy(timeout_s, obstacles=remaining))
