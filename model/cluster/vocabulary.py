@@ -46,6 +46,7 @@ MAX_NODES: Final = 64  # Windows Server 2012 and later; 16 in 2008 R2
 MAX_LUNS: Final = 256  # single-level LUN addressing stops at 255
 MAX_LUN_BYTES: Final = 64 << 40  # the size limit of a VHDX
 BLOCK_BYTES: Final = 512
+MAX_LUN_BLOCKS: Final = MAX_LUN_BYTES // BLOCK_BYTES
 
 US_PER_MS: Final = 1_000
 US_PER_S: Final = 1_000_000

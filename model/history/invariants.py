@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from itertools import pairwise
 
 from model.cluster.definition import ClusterDefinition, Extent
-from model.cluster.vocabulary import NO_NODE, FencingToken, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import MAX_LUN_BLOCKS, NO_NODE, FencingToken, LunId, NodeId, ReservationKey
 
 from .facts import FactKind
 
@@ -79,7 +79,7 @@ def claimed_extents(
     claims = current | {(row.lun, row.lba) for row in executed if row.command == "COMPARE AND WRITE"}
     for volume in definition.volumes:
         starts = sorted(first for lun, first in claims if lun == volume.lun)
-        for first, end in pairwise((*starts, volume.blocks)):
+        for first, end in pairwise((*starts, MAX_LUN_BLOCKS)):
             if (volume.lun, first) not in current:
                 found[f"the former disk at block {first} of {volume.name}"] = (volume.lun, Extent(first, end - first))
     return found

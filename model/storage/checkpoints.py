@@ -75,8 +75,8 @@ class DiskHistory:
         return 0 if self.revert is None else self.revert.since
 
     def grows(self, vm: GroupDefinition) -> bool:
-        """Return True if the VM's writes take free space on a volume."""
-        return vm.extent is not None and (vm.dynamic_disk or bool(self.checkpoints))
+        """Return True if the VM's writes take free space on a volume, or would if its disk moved to one."""
+        return vm.dynamic_disk or bool(self.checkpoints)
 
     def find(self, name: str) -> Checkpoint | None:
         """Return the checkpoint with this name, ignoring case, or the latest one if `name` is empty."""

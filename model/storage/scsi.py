@@ -135,6 +135,13 @@ class SynchronizeCache:
 
 
 @value
+class SetCapacity:
+    """MODE SELECT with a block descriptor (SBC-3 6.4.2): grow the logical unit to `blocks`. It cannot shrink."""
+
+    blocks: int
+
+
+@value
 class CompareAndWrite:
     """COMPARE AND WRITE: atomically replace `expected` with `data`, or fail with MISCOMPARE."""
 
@@ -271,6 +278,7 @@ class Describe:
 Command: TypeAlias = (
     TestUnitReady
     | ReadCapacity
+    | SetCapacity
     | Read
     | Write
     | SynchronizeCache

@@ -35,6 +35,7 @@ from model.storage.scsi import (
     Result,
     Sense,
     SenseKey,
+    SetCapacity,
     Status,
     SynchronizeCache,
     TestUnitReady,
@@ -174,6 +175,8 @@ _LISTS: Final[dict[ReserveIn, Callable[[int, bytes], Payload]]] = {
 ALLOCATION: Final = 65_532
 """The allocation length for PERSISTENT RESERVE IN, whose field is two bytes wide."""
 _FUA: Final = 0x08
+_LONG_LBA: Final = 0x01
+_PAGE_FORMAT: Final = 0x10
 _APTPL: Final = 0x01
 _UNREGISTER: Final = 0x02
 _BLOCKS: Final = struct.Struct(">BBQIxx")
@@ -210,6 +213,9 @@ def encode_command(command: Command) -> Request:
             return _TEST_UNIT_READY
         case ReadCapacity():
             return _READ_CAPACITY
+        case SetCapacity():  # MODE SELECT (10) with one long LBA block descriptor and no page
+            data = struct.pack(">4xBxHQ4xI", _LONG_LBA, 16, command.blocks, BLOCK_BYTES)
+            return Request(struct.pack(">BB5xH7x", 0x55, _PAGE_FORMAT, len(data)), data)
         case SynchronizeCache():
             return _SYNCHRONIZE_CACHE
         case GetLbaStatus():

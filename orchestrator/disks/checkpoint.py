@@ -20,13 +20,13 @@ from model.errors import Exit, Failure
 from model.storage import vhd
 from model.storage.checkpoints import Checkpoint
 from model.storage.damage import Damage, describe_damage
-from model.storage.journal import JournalBroken, TailSearch, capacity, genesis
+from model.storage.journal import JournalBroken
 from orchestrator.clients.probe import Probe
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.checkpoints import lookup, require_no_checkpoints
 from orchestrator.operate.guest_quorum import require_quorum_without
 from orchestrator.operate.vm import bring_online, state, take_offline
-from orchestrator.operate.vm_disk import VmDisk, find_vm, locate_disk, session
+from orchestrator.operate.vm_disk import VmDisk, find_vm, locate_disk
 
 from . import vhd_copy
 from .vhd_file import Image, new, opened
@@ -82,10 +82,7 @@ async def export(
 
 async def _current(observer: Observer, disk: VmDisk) -> Checkpoint:
     """Return the current end of a VM's journal as a checkpoint that the cluster does not store. Raises Failure."""
-    search, found = TailSearch(genesis(disk.vm), capacity(disk.blocks)), None
-    async with session(observer, disk.lun) as path:
-        while found is None:
-            found = search.feed(await vhd_copy.read(path, disk, *search.next_read()))
+    found = await vhd_copy.journal_on(observer, disk)
     if isinstance(found, JournalBroken) or not found.tail.sequence:
         why = found.reason if isinstance(found, JournalBroken) else "it has never started from this disk"
         raise Failure(Exit.REFUSED, f"cannot save {disk.vm}: {why}", "take it offline and use `hvc vhd export`")
@@ -113,6 +110,7 @@ async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> 
             raise Failure(
                 Exit.REFUSED, text, f"use a file written by `hvc checkpoint vm {shlex.quote(group.name)} FILE`"
             )
+        await vhd_copy.require_room(observer, disk, image)
     await require_no_checkpoints(observer, group.name)
     await require_quorum_without(observer, group.name)
     begun = False
@@ -138,12 +136,7 @@ async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> 
 
 def _start_problem(image: Image, vm: str) -> str | None:
     """Return why a VM could not boot from `image`, or None if it could. The VM runs the same checks when it boots."""
-    records = capacity(image.blocks + 1)  # the footer follows the image
-    if not records:
-        return None  # the journal starts beyond the image, where the disk is blank
-    search, found = TailSearch(genesis(vm), records), None
-    while found is None:
-        found = search.feed(image.read(*search.next_read()))
+    found = vhd_copy.journal_in(image, vm)
     if isinstance(found, JournalBroken):
         return found.reason
     return describe_damage(found.tail.damage) if found.tail.damage & Damage.SYSTEM else None

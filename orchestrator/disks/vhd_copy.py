@@ -24,7 +24,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, ReservationKey
 from model.errors import Exit, Failure
 from model.storage import vhd
 from model.storage.checkpoints import Checkpoint
-from model.storage.journal import MAGIC, is_blank, lba_of
+from model.storage.journal import MAGIC, JournalBroken, TailFound, TailSearch, capacity, genesis, is_blank, lba_of
 from model.storage.location import created_by, stamped
 from model.storage.scsi import (
     Command,
@@ -37,18 +37,24 @@ from model.storage.scsi import (
     Reservation,
     ReserveIn,
     ReserveOut,
+    Sense,
+    SenseKey,
     Status,
     SynchronizeCache,
     Unmap,
     Write,
 )
+from model.storage.space import DISK_FULL, remedy, whole_clusters
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.observe.observer import Observer
+from orchestrator.operate import luns
 from orchestrator.operate.checkpoints import require_no_checkpoints
 from orchestrator.operate.guest_quorum import require_quorum_without
-from orchestrator.operate.vm_disk import CHUNK_BLOCKS, VmDisk, offline_disk, require_offline, session
+from orchestrator.operate.vm_disk import CHUNK_BLOCKS, VmDisk, find_vm, offline_disk, require_offline, session
 
 from .vhd_file import Image, new, opened
+
+_OUT_OF_RANGE: Final = Sense(SenseKey.ILLEGAL_REQUEST, 0x21, 0x00)
 
 
 async def export(observer: Observer, vm: str, file: Path, report: Callable[[int], None]) -> int:
@@ -153,6 +159,8 @@ async def _mapped(session: ArraySession, disk: VmDisk, at: int, end: int, limit:
 async def read(session: ArraySession, disk: VmDisk, at: int, count: int) -> bytes:
     """Read `count` blocks of a disk, starting at block `at`. Raises Failure."""
     result = await session.do(disk.lun, Read(disk.first + at, count))
+    if result.sense == _OUT_OF_RANGE:  # a volume's LUN grows to hold a new disk only when that disk is first used
+        return bytes(count * BLOCK_BYTES)
     data = result.payload
     if result.status is not Status.GOOD or not isinstance(data, bytes) or len(data) != count * BLOCK_BYTES:
         raise Failure(Exit.REFUSED, f"LUN {disk.lun} cannot be read at block {disk.first + at}: {result.status.value}")
@@ -177,7 +185,9 @@ async def load(observer: Observer, vm: str, file: Path, report: Callable[[int], 
     with opened(file) as image:
         fit(disk, image, file)
         await require_no_checkpoints(observer, disk.vm)
+        await require_room(observer, disk, image)
         await require_quorum_without(observer, disk.vm)
+        await luns.grow(observer, disk.lun, disk.first + disk.blocks)
         async with session(observer, disk.lun) as path, registered(path, disk):
             await require_offline(observer, vm)  # a node that started before we registered may have missed our key
             await fence(observer, path, disk)
@@ -187,13 +197,48 @@ async def load(observer: Observer, vm: str, file: Path, report: Callable[[int], 
 
 def fit(disk: VmDisk, image: Image, file: Path) -> None:
     """Raise Failure if `image` does not fit on `disk`. An excess of up to 1 MiB is allowed if it is all zeros."""
-    capacity = disk.blocks - 1
-    more = image.blocks - capacity
-    if more > MIB // BLOCK_BYTES or (more > 0 and image.read(capacity, more).strip(b"\0")):
+    room = disk.blocks - 1
+    more = image.blocks - room
+    if more > MIB // BLOCK_BYTES or (more > 0 and image.read(room, more).strip(b"\0")):
         need = -(-(image.blocks + 1) * BLOCK_BYTES // MIB)
-        has, fits = image.blocks * BLOCK_BYTES, capacity * BLOCK_BYTES
+        has, fits = image.blocks * BLOCK_BYTES, room * BLOCK_BYTES
         text = f"the disk in {file} is {has} bytes, but the disk of {disk.vm} holds only {fits}"
         raise Failure(Exit.REFUSED, text, f"use a lab in which the disk has {need} MiB, or import a smaller disk")
+
+
+async def require_room(observer: Observer, disk: VmDisk, image: Image) -> None:
+    """Raise Failure if the records of `image` would make a dynamically expanding disk fill its volume."""
+    snapshot = await observer.snapshot()
+    volume = next((each.name for each in snapshot.definition.volumes if each.lun == disk.lun), "")
+    if not find_vm(observer, disk.vm).dynamic_disk or (space := snapshot.spaces().get(volume)) is None:
+        return
+    before, after = (
+        whole_clusters(found.tail.sequence) if isinstance(found, TailFound) else 0
+        for found in (await journal_on(observer, disk), journal_in(image, disk.vm))
+    )
+    if after > before and after - before >= space.free:
+        text = f"{volume} has no room for the new contents of the disk of {disk.vm}: {DISK_FULL}"
+        raise Failure(Exit.REFUSED, text, remedy(volume, space), code="no-space")
+
+
+async def journal_on(observer: Observer, disk: VmDisk) -> TailFound | JournalBroken:
+    """Find the end of the journal on a VM's disk. Raises Failure."""
+    search, found = TailSearch(genesis(disk.vm), capacity(disk.blocks)), None
+    async with session(observer, disk.lun) as path:
+        while found is None:
+            found = search.feed(await read(path, disk, *search.next_read()))
+    return found
+
+
+def journal_in(image: Image, vm: str) -> TailFound | JournalBroken:
+    """Find the end of a VM's journal in an image."""
+    records = capacity(image.blocks + 1)  # the footer follows the image
+    if not records:
+        return TailFound(genesis(vm))  # the journal starts beyond the image, where the disk is blank
+    search, found = TailSearch(genesis(vm), records), None
+    while found is None:
+        found = search.feed(image.read(*search.next_read()))
+    return found
 
 
 @contextlib.asynccontextmanager

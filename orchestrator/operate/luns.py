@@ -1,4 +1,4 @@
-"""Create and delete the LUNs that a running cluster needs for a new disk, volume or witness."""
+"""Create, grow and delete the LUNs that a running cluster needs for a new disk, volume or witness."""
 
 from __future__ import annotations
 
@@ -48,6 +48,15 @@ async def create(observer: Observer, blocks: int, lun: LunId | None = None) -> L
         what = "a LUN" if lun is None else f"LUN {lun}"
         raise Failure(Exit.REFUSED, f"cannot create {what}: {reason}", "see `hvc get luns`")
     return LunId(result.reply.lun)
+
+
+async def grow(observer: Observer, lun: LunId, blocks: int) -> None:
+    """Grow a LUN to `blocks`, unless it is larger already. Raises Failure."""
+    admin = observer.san_stub(await observer.san_address())
+    result = await channels.unary(admin.ResizeLun, san_pb2.LunSizeRequest(lun=lun, blocks=blocks), TIMEOUT_S)
+    if result.reply is None or result.reply.code not in ("", "SHRINK"):
+        reason = result.detail if result.reply is None else result.reply.text
+        raise Failure(Exit.REFUSED, f"cannot grow LUN {lun}: {reason}", "see `hvc get luns`")
 
 
 async def ensure(observer: Observer, snapshot: Snapshot, lun: LunId | None, blocks: int) -> LunId:

@@ -35,6 +35,7 @@ from model.storage.scsi import (
     Result,
     Sense,
     SenseKey,
+    SetCapacity,
     Status,
     SynchronizeCache,
     TestUnitReady,
@@ -106,6 +107,8 @@ def command_to_wire(tag: int, lun: LunId, command: Command) -> san_pb2.ScsiComma
             return san_pb2.ScsiCommand(tag=tag, lun=lun, test_unit_ready=san_pb2.ScsiTestUnitReady())
         case ReadCapacity():
             return san_pb2.ScsiCommand(tag=tag, lun=lun, read_capacity=san_pb2.ScsiReadCapacity())
+        case SetCapacity():
+            return san_pb2.ScsiCommand(tag=tag, lun=lun, set_capacity=san_pb2.ScsiSetCapacity(blocks=command.blocks))
         case SynchronizeCache():
             return san_pb2.ScsiCommand(tag=tag, lun=lun, synchronize_cache=san_pb2.ScsiSynchronizeCache())
         case CompareAndWrite():
@@ -151,6 +154,8 @@ def command_from_wire(wire: san_pb2.ScsiCommand) -> Command | Result:
             return _TEST_UNIT_READY
         case "read_capacity":
             return _READ_CAPACITY
+        case "set_capacity":
+            return SetCapacity(wire.set_capacity.blocks)
         case "synchronize_cache":
             return _SYNCHRONIZE_CACHE
         case "compare_and_write":

@@ -8,13 +8,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import assert_never
 
-from model.cluster.vocabulary import MAX_LUNS, LunId
+from model.cluster.vocabulary import MAX_LUN_BLOCKS, MAX_LUNS, LunId
 from model.storage.scsi import (
     MAX_INITIATOR_NAME,
 )
 
 from . import sense
-from .command_checks import MAX_INITIATORS, MAX_LUN_BLOCKS
+from .command_checks import MAX_INITIATORS
 from .interface import (
     AdminError,
     AdminEvent,
@@ -97,11 +97,15 @@ class Administration:
             return (AdminReply(event.request, AdminError.BAD_SIZE),)
         if event.blocks < lun.blocks:
             return (AdminReply(event.request, AdminError.SHRINK),)
-        if event.blocks == lun.blocks:
-            return (AdminReply(event.request),)
-        lun.blocks = event.blocks
+        return *self.grow(lun, event.blocks), AdminReply(event.request)
+
+    def grow(self, lun: LogicalUnit, blocks: int) -> Effects:
+        """Grow a LUN to a valid size, and notify its initiators."""
+        if blocks == lun.blocks:
+            return ()
+        lun.blocks = blocks
         self._attentions.add_for_all(lun.id, sense.CAPACITY_CHANGED)
-        return AllocateBlocks(lun.id, lun.blocks, False), lun.save(), AdminReply(event.request)
+        return AllocateBlocks(lun.id, blocks, False), lun.save()
 
     def _delete(self, event: DeleteLun, lun: LogicalUnit) -> Effects:
         if lun.reservations.parts()[1] and not event.force:

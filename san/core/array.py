@@ -11,7 +11,7 @@ from __future__ import annotations
 
 from typing import Final, assert_never
 
-from model.cluster.vocabulary import Instant, LunId
+from model.cluster.vocabulary import MAX_LUN_BLOCKS, Instant, LunId
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
@@ -31,6 +31,7 @@ from model.storage.scsi import (
     ReserveUnit,
     Result,
     Sense,
+    SetCapacity,
     StartStop,
     Status,
     SynchronizeCache,
@@ -231,6 +232,10 @@ class Array:
                 result = GOOD
             case ReadCapacity():
                 result = Result(Status.GOOD, None, Capacity(lun.blocks))
+            case SetCapacity():
+                if not lun.blocks <= command.blocks <= MAX_LUN_BLOCKS:
+                    return refuse(now, session, event, key, sense.INVALID_PARAMETER)
+                return *self._administration.grow(lun, command.blocks), Respond(event.session, event.tag, GOOD)
             case PersistentReserveIn():
                 result = Result(Status.GOOD, None, lun.reservations.read(command.action))
             case SynchronizeCache():

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES
+from model.cluster.vocabulary import BLOCK_BYTES
 from model.storage.scsi import (
     MAX_TRANSFER_BLOCKS,
     CompareAndWrite,
@@ -22,6 +22,7 @@ from model.storage.scsi import (
     ReserveOut,
     ReserveUnit,
     Result,
+    SetCapacity,
     StartStop,
     SynchronizeCache,
     TestUnitReady,
@@ -33,7 +34,6 @@ from model.storage.scsi import (
 
 from .sense import INVALID_FIELD, OUT_OF_RANGE
 
-MAX_LUN_BLOCKS: Final = MAX_LUN_BYTES // BLOCK_BYTES
 MAX_WRITE_SAME_BLOCKS: Final = 32_768  # 16 MiB per command
 MAX_UNMAP_EXTENTS: Final = 256  # per command
 MAX_OUTSTANDING_COMMANDS: Final = 1_024  # per session, enough for 20 VMs on a node; further commands get BUSY
@@ -43,6 +43,7 @@ MAX_INITIATORS: Final = 256  # per LUN: 64 nodes, each renamed a few times
 _NAMES: Final[dict[type[DeviceCommand], str]] = {
     TestUnitReady: "TEST UNIT READY",
     ReadCapacity: "READ CAPACITY",
+    SetCapacity: "MODE SELECT",
     Read: "READ",
     Write: "WRITE",
     SynchronizeCache: "SYNCHRONIZE CACHE",
@@ -63,6 +64,7 @@ NEEDS_MEDIUM: Final = frozenset(
     {
         TestUnitReady,
         ReadCapacity,
+        SetCapacity,
         Read,
         Write,
         SynchronizeCache,

@@ -32,6 +32,7 @@ from model.storage.scsi import (
     ReserveOut,
     ReserveUnit,
     Result,
+    SetCapacity,
     StartStop,
     SynchronizeCache,
     TestUnitReady,
@@ -192,6 +193,7 @@ Decode: TypeAlias = Callable[[bytes, Data], Decoded]
 
 _FUA: Final = 0x08
 _U32: Final = struct.Struct(">I")
+_LONG_DESCRIPTOR: Final = struct.Struct(">4xBxHQ4xI")  # with the mode parameter header
 _U64: Final = struct.Struct(">Q")
 _LBA32_16: Final = struct.Struct(">2xIxH")
 _LBA32_32: Final = struct.Struct(">2xII")
@@ -380,6 +382,15 @@ def _lba_status(cdb: bytes, _data: Data) -> Decoded:
     return GetLbaStatus(_U64.unpack_from(cdb, 2)[0])
 
 
+def _mode_select(cdb: bytes, data: bytes | memoryview) -> DeviceCommand:
+    """Decode MODE SELECT (10). A long LBA block descriptor without mode pages sets the capacity (SBC-3 6.4.2.3)."""
+    if len(data) == _LONG_DESCRIPTOR.size:
+        long_lba, length, blocks, block_bytes = _LONG_DESCRIPTOR.unpack(data)
+        if (long_lba, length, block_bytes) == (1, 16, BLOCK_BYTES) and blocks:
+            return SetCapacity(blocks)
+    return Describe(Topic.MODE_SELECT)
+
+
 def _prefetch(unpack: struct.Struct) -> Decode:
     return lambda cdb, _data: Prefetch(*unpack.unpack_from(cdb))
 
@@ -421,9 +432,7 @@ _TABLE: Final = (
     ),
     Operation(0x41, None, "WRITE SAME (10)", _bits("41 18 ff ff ff ff 1f ff ff 00"), _write_same10),
     Operation(0x42, None, "UNMAP", _bits("42 00 00 00 00 00 1f ff ff 00"), _unmap),
-    Operation(
-        0x55, None, "MODE SELECT (10)", _bits("55 11 00 00 00 00 00 ff ff 00"), _fixed(Describe(Topic.MODE_SELECT))
-    ),
+    Operation(0x55, None, "MODE SELECT (10)", _bits("55 11 00 00 00 00 00 ff ff 00"), _mode_select),
     Operation(
         0x5A,
         None,

@@ -192,7 +192,10 @@ class SimArray:
         self.feed(array_io.BlocksRead(effect.token, self.media[effect.lun].read(effect.lba, effect.blocks)))
 
     def _allocate(self, effect: array_io.AllocateBlocks) -> None:
-        self.media[effect.lun] = Medium(effect.blocks)
+        if effect.fresh:
+            self.media[effect.lun] = Medium(effect.blocks)
+        else:
+            self.media[effect.lun].blocks = effect.blocks
 
     def _end(self, effect: array_io.EndSession) -> None:
         self.links.pop(effect.session, None)

@@ -6,9 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from model.cluster.vocabulary import Instant, LunId, PathName
+from model.cluster.vocabulary import MAX_LUN_BLOCKS, Instant, LunId, PathName
 from model.storage.scsi import Nexus, ReservationType, Status
-from san.core.command_checks import MAX_LUN_BLOCKS
 from san.core.interface import JournalEntry, LunImage
 from san.target import command_journal as journal_module
 from san.target.backing_store import Media, MediaError

@@ -18,7 +18,7 @@ from typing import Final
 
 from model.cluster.definition import DiskDefinition, Extent, GroupDefinition, free_folder
 from model.cluster.force_epochs import first_fencing_token
-from model.cluster.vocabulary import MAX_LUNS, NO_NODE, FencingToken, GroupState, LunId, ObjectId
+from model.cluster.vocabulary import MAX_LUN_BLOCKS, MAX_LUNS, NO_NODE, FencingToken, GroupState, LunId, ObjectId
 from model.storage.location import Location, StorageMoveState
 from node.core.interface.disk_commands import (
     AddGroup,
@@ -121,13 +121,16 @@ class Disks:
         return "was the disk of a VM, role or volume" if any(each.lun == lun for each in self._released) else ""
 
     def find_extent(self, volume: Volume, blocks: int) -> Extent | None:
-        """Return the first unused extent for a disk of `blocks` on a volume, or None if there is none."""
+        """Return the first unused extent for a disk of `blocks` on a volume, or None if no LUN could hold one.
+
+        Extents are only addresses. They do not depend on the volume's size, and the VM's owner grows the LUN for them.
+        """
         taken = [each.extent for each in self.users(volume.lun) if each.extent is not None]
         known = [*taken, *(each.extent for each in self._released if each.lun == volume.lun and each.extent)]
         starts = sorted({each.first for each in known} - {_BLOCK_ZERO.first})
         unused = max((each.end for each in known), default=_BLOCK_ZERO.end)
         in_use = {each.first for each in taken}
-        for first, end in (*pairwise((*starts, volume.blocks)), (unused, volume.blocks)):
+        for first, end in (*pairwise((*starts, MAX_LUN_BLOCKS)), (unused, MAX_LUN_BLOCKS)):
             if first not in in_use and first + 1 + blocks <= end:
                 return Extent(first, 1 + blocks)
         return None

@@ -40,10 +40,10 @@ class Storage:
         """Return the history of a VM's disk."""
         return self.histories.get(vm, NO_HISTORY)
 
-    def space(self, volume: str) -> Space:
-        """Return the use of a volume, including the disks that are moving to it."""
-        found = self._database.volumes[volume]
-        disks = ((each, self.of(each.name)) for each in self._disks.users(found.lun))
+    def space(self, volume: str, newer: dict[str, DiskHistory] | None = None) -> Space:
+        """Return the use of a volume, including the disks that are moving to it. `newer` overrides histories, by VM."""
+        found, histories = self._database.volumes[volume], self.histories | newer if newer else self.histories
+        disks = ((each, histories.get(each.name, NO_HISTORY)) for each in self._disks.users(found.lun))
         return volume_space(found.blocks, disks, found.filler)
 
     def volume_of(self, group: Group) -> str | None:

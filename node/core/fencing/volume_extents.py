@@ -26,7 +26,7 @@ from model.cluster.definition import Extent
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, LunId, NodeId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.journal import digest, is_blank
-from model.storage.scsi import CompareAndWrite, FullStatus, Nexus, Read, Status
+from model.storage.scsi import Capacity, CompareAndWrite, FullStatus, Nexus, Read, ReadCapacity, SetCapacity, Status
 from model.values import value
 from node.core.database.database import Database
 from node.core.interface.outbox import Outbox
@@ -100,6 +100,16 @@ def stake(path: PathName, lun: LunId, lba: int, claim: Claim, reused: bool = Fal
         return "newer"
     (answer,) = yield from send_scsi(path, lun, CompareAndWrite(lba, answer.payload, claim.encode()))
     return "ours" if answer.status is Status.GOOD else None
+
+
+def _make_room(path: PathName, lun: LunId, extent: Extent) -> Steps[bool]:
+    """Grow a LUN until it holds an extent (decision 0035). Return False if the caller should retry."""
+    (answer,) = yield from send_scsi(path, lun, ReadCapacity())
+    if not isinstance(answer.payload, Capacity):
+        return False
+    if answer.payload.blocks < extent.end:
+        (answer,) = yield from send_scsi(path, lun, SetCapacity(extent.end))
+    return answer.status is Status.GOOD
 
 
 KnownPaths = dict[PathName, tuple[int, ...]]
@@ -280,7 +290,7 @@ def bring_extent_online(
         if at is None:
             return DiskOutcome.NO_PATH, ()
         path = at.paths[0]
-        if not claimed:
+        if not claimed and (not wanted.reused or (yield from _make_room(path, wanted.lun, wanted.extent))):
             verdict = yield from stake(path, wanted.lun, wanted.extent.first, wanted.claim, wanted.reused)
             if verdict == "newer":
                 return DiskOutcome.SUPERSEDED, ()

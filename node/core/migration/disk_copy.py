@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, PathName
+from model.storage.journal import JournalBroken, TailSearch, capacity, genesis
 from model.storage.location import Location
 from model.storage.scsi import (
     MAX_TRANSFER_BLOCKS,
@@ -65,6 +66,13 @@ class OpenDisk:
         if not isinstance(data, bytes) or len(data) != blocks * BLOCK_BYTES:
             raise CopyFailed(f"LUN {self.location.lun} returned malformed data")
         return data
+
+    def journal_length(self, vm: str, blocks: int) -> Steps[int | None]:
+        """Return the number of records on a disk of `blocks`, or None if it does not hold an intact journal of `vm`."""
+        search, found = TailSearch(genesis(vm), capacity(blocks)), None
+        while found is None:
+            found = search.feed((yield from self.read(*search.next_read())))
+        return None if isinstance(found, JournalBroken) else found.tail.sequence
 
     def write(self, lba: int, data: bytes, *, fua: bool) -> Steps[None]:
         """Write blocks of the disk."""

@@ -3,7 +3,7 @@
 1. Fence the target with the migration's token, as for a failover, and erase it.
 2. Copy the allocated blocks while the VM runs.
 3. Mirror the records that the VM has appended since, in rounds, until few are left. The VM never waits for the target.
-4. Pause the VM, mirror the rest, write the footer and flush the target.
+4. Pause the VM, mirror the rest, write the footer and flush the target. Give up if the target volume is now full.
 5. Replace the source's footer with a `Forwarding` block. **This write commits the migration.**
 6. Resume the VM on the target, erase the source, and report to the leader.
 
@@ -17,6 +17,7 @@ skips the mirroring and the pauses. Starting the VM supersedes it like any other
 from __future__ import annotations
 
 from collections.abc import Callable
+from dataclasses import replace
 from enum import Enum
 from functools import partial
 from typing import Final
@@ -28,7 +29,7 @@ from model.storage import vhd
 from model.storage.journal import digest, is_blank, lba_of
 from model.storage.location import Forwarding, Location, Origin, StorageMoveState, created_by, stamped
 from model.storage.scsi import Status, SynchronizeCache, Write
-from model.storage.space import DISK_FULL
+from model.storage.space import DISK_FULL, remedy
 from node.core.database.database import Database
 from node.core.database.records import StorageMove
 from node.core.fencing.disk_online import PAUSE_US, ROUNDS, DiskOutcome, bring_online
@@ -264,6 +265,7 @@ class StorageMoves:
             raise CopyFailed("the VHD footer of the source is damaged")
         yield from target.erase(room)
         yield from self._copy(job, source, target, blocks - 1)
+        yield from self._check_free_space(job, source, blocks)
         new_footer = vhd.make_footer(room - 1, footer.unique_id, footer.created_s)
         if vhd.is_restored(old_footer):
             new_footer = vhd.mark_restored(new_footer)
@@ -273,6 +275,18 @@ class StorageMoves:
         source = yield from self._commit(job, blocks - 1)
         self._switch(job, room, grown=room > blocks)
         yield from source.erase(blocks - 1)
+
+    def _check_free_space(self, job: Job, source: OpenDisk, blocks: int) -> Steps[None]:
+        """Raise CopyFailed if the copy would leave its volume full. The leader knew only the last reported length."""
+        vm, lun = job.run.assigned.definition, job.move.target.lun
+        if job.move.target.extent is None or not self._database().storage.of(vm.name).grows(vm):
+            return
+        records = job.records if job.run.boots else (yield from source.journal_length(vm.name, blocks))
+        storage, volume = self._database().storage, self._database().disks.volume_on(lun)
+        if records is not None and volume is not None:
+            space = storage.space(volume.name, {vm.name: replace(storage.of(vm.name), records=records)})
+            if space.full:
+                raise CopyFailed(f"{volume.name} has no room for the disk: {DISK_FULL}; {remedy(volume.name, space)}")
 
     def _open(self, location: Location, paths: tuple[PathName, ...]) -> OpenDisk:
         if not paths:

@@ -114,7 +114,7 @@ def _place(database: Database, vm: GroupDefinition, lun: LunId, blocks: int) -> 
     space, extent = database.storage.space(volume.name), database.disks.find_extent(volume, blocks)
     what = f"{volume.name} has no room for the {size} disk of {vm.name}: {DISK_FULL}"
     if extent is None:
-        return refused("no-space", f"{what}; {remedy(volume.name, replace(space, filler=0, checkpoints=0))}")
+        return refused("no-space", f"{what}; its disks may add up to 64 TiB, so choose another volume")
     needed = volume_space(space.free, [(replace(vm, extent=extent), database.storage.of(vm.name))])
     if needed.used > space.free or (needed.used == space.free and (needed.grows or space.grows)):
         return refused("no-space", f"{what}; {remedy(volume.name, space)}")

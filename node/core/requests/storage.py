@@ -94,6 +94,8 @@ def _find_end(
     if not isinstance(result.payload, Capacity):
         return _UNREADABLE
     blocks = result.payload.blocks if vm.extent is None else vm.extent.disk_blocks
+    if vm.extent is not None and vm.extent.end > result.payload.blocks:  # its owner has not grown the LUN yet
+        return RequestOutcome(False, "refused", f"{vm.name} has never started from this disk; bring it online first")
     if not capacity(blocks):
         return _UNREADABLE
     search, found = TailSearch(genesis(vm.name), capacity(blocks)), None

@@ -163,6 +163,7 @@ class ScsiCommand(_message.Message):
     RESERVE_IN_FIELD_NUMBER: _builtins.int
     GET_LBA_STATUS_FIELD_NUMBER: _builtins.int
     UNMAP_FIELD_NUMBER: _builtins.int
+    SET_CAPACITY_FIELD_NUMBER: _builtins.int
     tag: _builtins.int
     """chosen by the initiator; unique among its outstanding commands"""
     lun: _builtins.int
@@ -187,6 +188,8 @@ class ScsiCommand(_message.Message):
     def get_lba_status(self) -> Global___ScsiGetLbaStatus: ...
     @_builtins.property
     def unmap(self) -> Global___ScsiUnmap: ...
+    @_builtins.property
+    def set_capacity(self) -> Global___ScsiSetCapacity: ...
     def __init__(
         self,
         *,
@@ -202,12 +205,13 @@ class ScsiCommand(_message.Message):
         reserve_in: Global___ScsiPersistentReserveIn | None = ...,
         get_lba_status: Global___ScsiGetLbaStatus | None = ...,
         unmap: Global___ScsiUnmap | None = ...,
+        set_capacity: Global___ScsiSetCapacity | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "get_lba_status", b"get_lba_status", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "synchronize_cache", b"synchronize_cache", "test_unit_ready", b"test_unit_ready", "unmap", b"unmap", "write", b"write"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "get_lba_status", b"get_lba_status", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "set_capacity", b"set_capacity", "synchronize_cache", b"synchronize_cache", "test_unit_ready", b"test_unit_ready", "unmap", b"unmap", "write", b"write"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "get_lba_status", b"get_lba_status", "lun", b"lun", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "synchronize_cache", b"synchronize_cache", "tag", b"tag", "test_unit_ready", b"test_unit_ready", "unmap", b"unmap", "write", b"write"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "get_lba_status", b"get_lba_status", "lun", b"lun", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "set_capacity", b"set_capacity", "synchronize_cache", b"synchronize_cache", "tag", b"tag", "test_unit_ready", b"test_unit_ready", "unmap", b"unmap", "write", b"write"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["test_unit_ready", "read_capacity", "read", "write", "synchronize_cache", "compare_and_write", "reserve_out", "reserve_in", "get_lba_status", "unmap"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["test_unit_ready", "read_capacity", "read", "write", "synchronize_cache", "compare_and_write", "reserve_out", "reserve_in", "get_lba_status", "unmap", "set_capacity"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_command) -> _WhichOneofReturnType_command | None: ...
 
@@ -242,6 +246,26 @@ class ScsiReadCapacity(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ScsiReadCapacity: _TypeAlias = ScsiReadCapacity  # noqa: Y015
+
+@_typing.final
+class ScsiSetCapacity(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    BLOCKS_FIELD_NUMBER: _builtins.int
+    blocks: _builtins.int
+    """at least the current capacity"""
+    def __init__(
+        self,
+        *,
+        blocks: _builtins.int = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocks", b"blocks"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScsiSetCapacity: _TypeAlias = ScsiSetCapacity  # noqa: Y015
 
 @_typing.final
 class ScsiRead(_message.Message):

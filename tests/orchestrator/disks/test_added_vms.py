@@ -69,3 +69,39 @@ def test_vms_added_in_parallel_get_different_luns_and_a_refusal_deletes_only_its
         assert len(json.loads(lab.ok("get", "luns", "-o", "json"))) == 7
     finally:
         lab.run("down", "--purge")
+
+
+def test_dynamic_disk_that_is_larger_than_its_volume_works_like_any_other(tmp_path: Path) -> None:
+    """The owner grows the LUN over iSCSI. The disk is saved, moved to a second volume, and used after a restart."""
+    lab, saved = Lab(Hvc(tmp_path), "GROWS"), str(tmp_path / "saved.vhd")
+    (lab.hvc.folder / "GROWS.toml").write_text(LAB)
+    add = ("add", "vm", "Web", "--dynamic-disk", "--size", "40GiB", "--no-start", "--storage")
+    try:
+        lab.up()
+        for size in ("1GiB", "16MiB", "1MiB"):
+            lab.ok("add", "volume", "--size", size)
+        lab.ok(*add, "Volume1")
+        assert "has no VHD yet" in lab.run("vhd", "export", "Web", saved).stderr
+        assert "bring it online first" in lab.run("checkpoint", "vm", "Web").stderr
+        lab.ok("online", "Web")
+        lab.ok("probe", "Web", "--seconds", "0.2")
+        lab.ok("checkpoint", "vm", "Web")
+        lab.ok("volume", "grow", "Volume1", "2GiB")
+        lab.ok("storage", "move", "Web", "Volume2")
+        lab.ok("down")
+        lab.up()
+        lab.ok("probe", "Web", "--seconds", "0.2")
+        lab.ok("checkpoint", "vm", "Web", saved)
+        lab.ok("remove", "vm", "Web", "--force")
+
+        lab.ok(*add, "Volume3")
+        lab.ok("volume", "fill", "Volume3")
+        refused = lab.run("restore", "vm", "Web", saved)
+        assert (refused.returncode, "0x80070070" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
+        lab.ok("volume", "grow", "Volume3", "16MiB")
+        lab.ok("restore", "vm", "Web", saved)
+        lab.ok("probe", "Web", "--seconds", "0.2")
+        sizes = [volume["Size"] for volume in json.loads(lab.ok("get", "sharedvolume", "-o", "json"))]
+        assert sizes == [2 << 30, 16 << 20, 16 << 20]
+    finally:
+        lab.run("down", "--purge")

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BLOCKS, MAX_LUNS, LunId
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
@@ -19,13 +19,14 @@ from model.storage.scsi import (
     ReadCapacity,
     ReserveOut,
     Result,
+    SetCapacity,
     Status,
     SynchronizeCache,
     Write,
 )
 from model.storage.scsi import TestUnitReady as UnitReady
 from san.core import sense
-from san.core.command_checks import MAX_LUN_BLOCKS, MAX_NEXUSES
+from san.core.command_checks import MAX_NEXUSES
 from san.core.interface import (
     AdminError,
     AdminReply,
@@ -283,6 +284,13 @@ class TestAdministration:
         assert bench.execute(A, UnitReady()) == sense.attention(sense.CAPACITY_CHANGED)
         assert bench.execute(A, Read(0, 1)).payload == ONE
         assert bench.execute(A, Read(BLOCKS, 1)).payload == bytes(BLOCK_BYTES)
+
+    def test_initiator_can_grow_a_lun_but_not_shrink_it(self) -> None:
+        bench = Bench()
+        for blocks in (BLOCKS - 1, MAX_LUN_BLOCKS + 1):
+            assert bench.execute(A, SetCapacity(blocks)) == sense.INVALID_PARAMETER
+        assert bench.execute(A, SetCapacity(BLOCKS + 1)).status is Status.GOOD
+        assert bench.images[LUN].blocks == BLOCKS + 1
 
     def test_deleting_a_lun_with_registrations_requires_force(self) -> None:
         bench = Bench()

@@ -17,6 +17,7 @@ from model.storage.scsi import (
     ReservationType,
     ReserveIn,
     ReserveOut,
+    SetCapacity,
     SynchronizeCache,
     Write,
 )
@@ -39,6 +40,7 @@ MEDIUM: list[tuple[Command, str]] = [
     (Write(0, BLOCK), "xx.xx"),
     (CompareAndWrite(0, BLOCK, BLOCK), "xx.xx"),
     (SynchronizeCache(), "xx.xx"),
+    (SetCapacity(1 << 20), "xx.xx"),
 ]
 
 

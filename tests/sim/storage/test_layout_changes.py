@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
-from model.cluster.vocabulary import US_PER_MS, LunId
+from model.cluster.definition import Extent
+from model.cluster.vocabulary import BLOCK_BYTES, US_PER_MS, GroupState, LunId
 from model.history.facts import FactKind
 from model.scenario.faults import LEADER, OWNER_OF, Fault, FaultKind
 from model.storage.location import StorageMoveState
+from model.storage.space import volume_space
 from model.storage.vhd import footer_problem
 from node.core.database.database import Database
 from node.core.interface import events as ev
@@ -131,6 +135,70 @@ def test_moving_off_a_full_volume_frees_it_and_resumes_the_vm() -> None:
     assert_serves(lab)
     lab.do(FaultKind.FILL_VOLUME, volume.name, seconds=2)
     assert lab.send(MoveStorage("D1", volume.lun, BLOCKS)).code == "no-space"
+
+
+def test_owner_grows_the_lun_for_dynamic_disks_that_exceed_their_volume() -> None:
+    """The volume is added at run time. Two disks arrive at once, and one of them then moves to the other volume."""
+    lab, large = Operator(volumes=1), (40 << 30) // BLOCK_BYTES
+    lab.do(FaultKind.ADD_VOLUME, "Spare", seconds=1, amount=SPARE)
+    lab.faults.send_request(lab.faults.machine("HyperV-1"), AddVm("Web", SPARE, large, dynamic_disk=True))
+    assert lab.send(AddVm("Shop", SPARE, large, dynamic_disk=True), 10).ok
+    assert lab.send(AddVm("Fixed", SPARE, large)).code == "no-space"
+    assert lab.world.array.images[SPARE].blocks == 1 + 2 * (1 + large)
+    home = database_of(lab).groups["D1"].definition.lun
+    lab.do(FaultKind.MOVE_STORAGE, "Web", seconds=2, amount=home)
+    lab.do(FaultKind.SAN_POWER_LOSS)
+    lab.do(FaultKind.REPAIR, seconds=15)
+    groups = database_of(lab).groups
+    assert {name: (group.definition.lun, group.state) for name, group in groups.items()} == {
+        "D1": (home, GroupState.ONLINE),
+        "Web": (home, GroupState.ONLINE),
+        "Shop": (SPARE, GroupState.ONLINE),
+    }
+    assert_serves(lab)
+
+
+@pytest.mark.parametrize("checkpoint", [False, True], ids=["dynamic disk", "fixed disk with a checkpoint"])
+def test_disk_that_grew_on_its_own_lun_is_refused_by_a_volume_that_it_would_fill(checkpoint: bool) -> None:
+    """The volume has room for the disk as it was when it left, and for 64 KiB more."""
+    lab = Operator() if checkpoint else Operator(volumes=1, volume_kib=512)
+    if checkpoint:
+        assert lab.send(ev.TakeCheckpoint("D1")).ok
+    else:
+        lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
+    small = add_volume_with_room(lab, 128)
+    wait(lab.world, 20)
+    assert lab.send(MoveStorage("D1", small, BLOCKS)).code == "no-space"
+    assert_serves(lab)
+
+
+@pytest.mark.parametrize("off", [False, True])
+def test_migration_fails_if_records_that_were_not_reported_would_fill_the_volume(off: bool) -> None:
+    """The leader accepts the migration, because the VM has written for 3 s since its last health check."""
+    lab = Operator(volumes=1, volume_kib=512)
+    reported = database_of(lab).storage.of("D1").records
+    while database_of(lab).storage.of("D1").records == reported:
+        wait(lab.world, 0.1)
+    small = add_volume_with_room(lab, 16)
+    wait(lab.world, 2)
+    if off:
+        lab.do(FaultKind.OFFLINE, "D1", seconds=20)
+    assert lab.send(MoveStorage("D1", small, BLOCKS), 1).ok
+    move = database_of(lab).disks.moves["D1"]
+    assert (move.state, "0x80070070" in move.reason) == (StorageMoveState.FAILED, True)
+    assert lab.count(FactKind.VM_OUT_OF_SPACE) == 0
+
+
+def add_volume_with_room(lab: Operator, spare_blocks: int) -> LunId:
+    """Add a volume that has `spare_blocks` free after taking the disk of D1, as far as the leader knows that disk."""
+    lun, database = LunId(10), database_of(lab)
+    vm = replace(database.groups["D1"].definition, extent=Extent(1, 1 + BLOCKS))
+    needed = volume_space(0, [(vm, database.storage.of("D1"))]).used
+    filler = 1 + BLOCKS  # a volume has at least 1 MiB, so a fixed disk takes the rest
+    lab.world.array.create_lun(lun, needed + spare_blocks + filler)
+    assert lab.send(AddDisk(lun, "Small", needed + spare_blocks + filler), 0.5).ok
+    assert lab.send(AddVm("Filler", lun, BLOCKS, online=False), 0.5).ok
+    return lun
 
 
 @pytest.mark.parametrize("volumes", [0, 1])
