@@ -23,6 +23,7 @@ from model.cluster.vocabulary import NO_NODE, NodeId
 from model.errors import Exit, Failure, find
 from model.formats.control_characters import escape_controls
 from model.history.facts import FactKind
+from model.history.recorded import RecordedFact
 from model.lab.lab import BUS_NAMES
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import Role
@@ -30,7 +31,6 @@ from orchestrator.observe import array_status, explanation, json_models, json_vi
 from orchestrator.observe.inventory import NOUNS, network_state, properties_of
 from orchestrator.observe.json_models import Doc
 from orchestrator.observe.observer import Observer
-from orchestrator.observe.records import RecordedFact
 
 from . import computers, reference, validation
 from .problems import MEDIA_TYPE, ProblemDetails

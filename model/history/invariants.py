@@ -14,6 +14,7 @@ from model.cluster.definition import ClusterDefinition, Extent
 from model.cluster.vocabulary import MAX_LUN_BLOCKS, NO_NODE, FencingToken, LunId, NodeId, ReservationKey
 
 from .facts import FactKind
+from .recorded import RecordedFact
 
 WRITES = ("WRITE", "COMPARE AND WRITE")
 TAKES = ("PERSISTENT RESERVE OUT RESERVE", "PERSISTENT RESERVE OUT PREEMPT", "PERSISTENT RESERVE OUT PREEMPT AND ABORT")
@@ -28,16 +29,6 @@ class ExecutedCommand:
     initiator: str
     key: int | None
     lba: int = 0
-
-
-@dataclass(frozen=True, slots=True)
-class RecordedFact:
-    """A fact that a node recorded, with its attributes as text."""
-
-    kind: str
-    node: NodeId
-    reason: str
-    about: Mapping[str, str]
 
 
 def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -> list[str]:

@@ -118,7 +118,7 @@ async def _show_downtime(stage: Stage, lost: Owner, recovery: Recovery) -> None:
     narrator, properties = stage.narrator, stage.hosts.driver.definition.properties
     timing = Timing.of(properties)
     narrator.note(f"The client got no reply for {recovery.gap.seconds * 1000:.0f} ms. The downtime by phase:")
-    facts = [text.line for text in await stage.hosts.all_facts()]
+    facts = await stage.hosts.all_facts()
     parts = split_downtime(facts, VM, recovery.owner.fencing_token, lost.node, recovery.fault_us, recovery.gap.end_s)
     boot_ms = stage.hosts.driver.definition.groups[0].boot_delay_ms * properties.time_scale
     detection = f"{timing.threshold} missed heartbeats, {timing.delay / 1000:.0f} ms apart, on every network"

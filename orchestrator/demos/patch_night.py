@@ -39,7 +39,7 @@ async def _without_reboot(stage: Stage, title: str, reaction: str, operation: Ca
         narrator.action((await operation()).text)
     for name in names:
         moves = await stage.recorded(FactKind.GROUP_ASSIGNED, name, began_us)
-        cold = [move for move in moves if "resumes" not in move.line.about]
+        cold = [move for move in moves if "resumes" not in move.about]
         served = await stage.probe.until_acknowledged(name, time.monotonic(), TAKEOVER_S)
         where = f"{name} runs on {(await stage.owner(name)).name}"
         narrator.check(

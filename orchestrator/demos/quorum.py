@@ -147,9 +147,9 @@ async def _check_quorum_lost(stage: Stage, names: set[str], since_us: int) -> No
     """Check that each of these nodes has logged event 1177."""
     definition = stage.hosts.driver.definition
     reasons = {
-        definition.node_name(fact.node): with_node_names(fact.line.reason, definition)
+        definition.node_name(fact.node): with_node_names(fact.reason, definition)
         for fact in await stage.hosts.all_facts()
-        if fact.line.kind == FactKind.QUORUM_LOST.name and fact.line.monotonic_us >= since_us
+        if fact.kind == FactKind.QUORUM_LOST.name and fact.monotonic_us >= since_us
     }
     for name in sorted(names):
         stage.narrator.check(

@@ -16,6 +16,7 @@ from typing import Final
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.history.facts import FactKind
+from model.history.recorded import RecordedFact
 from model.lab import guest_clusters
 from model.lab.lab import Lab
 from orchestrator.clients.journal_check import JournalVerdict
@@ -24,7 +25,7 @@ from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.narrator import Narrator
-from orchestrator.observe.observer import POLL_S, NodeFact, Observer
+from orchestrator.observe.observer import POLL_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import Done
 from orchestrator.operate.guest_lab import GuestLab
@@ -144,12 +145,12 @@ class Stage:
             return None
         return Recovery(owner_in(after, group), gap, fault_us)
 
-    async def recorded(self, kind: FactKind, group: str, since_us: int, wait_s: float = 0.0) -> list[NodeFact]:
+    async def recorded(self, kind: FactKind, group: str, since_us: int, wait_s: float = 0.0) -> list[RecordedFact]:
         """Return a group's facts of one kind since `since_us`, waiting up to `wait_s` for the first one."""
         end = time.monotonic() + wait_s
         while True:
-            facts = [fact for fact in await self.level(group).all_facts() if fact.line.monotonic_us >= since_us]
-            found = [t for t in facts if t.line.kind == kind.name and t.line.about.get("group") == group]
+            facts = [fact for fact in await self.level(group).all_facts() if fact.monotonic_us >= since_us]
+            found = [t for t in facts if t.kind == kind.name and t.about.get("group") == group]
             if found or time.monotonic() >= end:
                 return found
             await asyncio.sleep(POLL_S)

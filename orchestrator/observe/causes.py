@@ -14,8 +14,9 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE, NodeId
+from model.history.recorded import RecordedFact, in_time_order
 
-from .records import RecordedFact, with_node_names
+from .records import with_node_names
 
 
 class Trigger(Enum):
@@ -350,7 +351,7 @@ class _Analysis:
             shared = fact.kind in _CLUSTER_WIDE and fact.wall_us <= end_us
             if own or old or shared or (taking and fact.wall_us <= end_us):
                 picked[id(fact)] = fact
-        ordered = sorted(picked.values(), key=lambda f: (f.wall_us, f.node, f.sequence))
+        ordered = sorted(picked.values(), key=in_time_order)
         return tuple(TimelineEntry(self._phase(fact, assignment, previous), fact) for fact in ordered)
 
     def _phase(self, fact: RecordedFact, assignment: RecordedFact, previous: NodeId) -> Phase:

@@ -8,8 +8,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass
 
-from hvcluster.v1 import node_pb2
 from model.history.facts import FactKind
+from model.history.recorded import RecordedFact
 
 _DETECTED = (FactKind.NODE_UNREACHABLE.name, FactKind.CONNECTION_LOST.name)
 
@@ -40,7 +40,7 @@ def _minus(later: float | None, earlier: float | None) -> float | None:
 
 
 def split_downtime(
-    facts: Iterable[node_pb2.FactLine], vm: str, fencing_token: int, lost: int, fault_us: int, client_s: float | None
+    facts: Iterable[RecordedFact], vm: str, fencing_token: int, lost: int, fault_us: int, client_s: float | None
 ) -> DowntimeParts:
     """Return the milestones of the failover that gave `vm` `fencing_token`.
 

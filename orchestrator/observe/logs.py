@@ -18,11 +18,12 @@ from model.cluster.properties import PROFILES
 from model.cluster.resources import disk_name
 from model.cluster.vocabulary import NodeId
 from model.history.event_ids import LOG_LEVEL, Level, WindowsEvent, event_of, level_of
+from model.history.recorded import RecordedFact
 from model.lab.lab import BUS_NAMES
 
 from . import json_models
 from .json_views import fact_attributes
-from .records import RecordedFact, with_node_names
+from .records import with_node_names
 
 WITH_SECTIONS: Final = frozenset(PROFILES[PROFILES.index("ws2016") :])
 """The profiles whose cluster log starts with summary sections and marks verbose lines with a prefix."""

@@ -11,12 +11,13 @@ from typing import TYPE_CHECKING, Final
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
+from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Address
 
 from .downtime import DowntimeParts
 
 if TYPE_CHECKING:
-    from .observer import NodeFact, Observer
+    from .observer import Observer
 
 
 FAILOVER_FACTS: Final = frozenset(
@@ -83,7 +84,7 @@ class Narrator(ABC):
         """Show the result of a check."""
 
     @abstractmethod
-    def fact(self, fact: NodeFact, cluster: ClusterDefinition) -> None:
+    def fact(self, fact: RecordedFact, cluster: ClusterDefinition) -> None:
         """Show a fact recorded by a node of `cluster`."""
 
     @abstractmethod
@@ -119,13 +120,13 @@ class Narrator(ABC):
 
     async def follow(self, *levels: Observer) -> None:
         """Show new facts from all nodes of the given clusters until cancelled. Reconnect to nodes that restart."""
-        pending: list[tuple[NodeFact, ClusterDefinition]] = []
+        pending: list[tuple[RecordedFact, ClusterDefinition]] = []
         arrived = asyncio.Event()
 
         async def listen(observer: Observer, node: NodeId, address: Address) -> None:
             while True:
                 async for fact in observer.facts(node, address, follow=True):
-                    if fact.line.kind in FAILOVER_FACTS and fact.line.monotonic_us >= self._zero_us:
+                    if fact.kind in FAILOVER_FACTS and fact.monotonic_us >= self._zero_us:
                         pending.append((fact, observer.driver.definition))
                         arrived.set()
                 await asyncio.sleep(SETTLE_S)
@@ -139,9 +140,9 @@ class Narrator(ABC):
                 await arrived.wait()
                 arrived.clear()
                 await asyncio.sleep(SETTLE_S)
-                now, pending[:] = sorted(pending, key=lambda t: (t[0].line.monotonic_us, t[1].name, t[0].node)), []
+                now, pending[:] = sorted(pending, key=lambda t: (t[0].monotonic_us, t[1].name, t[0].node)), []
                 for fact, cluster in now:
-                    identity = (cluster.node_name(fact.node), fact.line.sequence, fact.line.monotonic_us)
-                    if identity not in seen and fact.line.monotonic_us >= self._zero_us:
+                    identity = (cluster.node_name(fact.node), fact.sequence, fact.monotonic_us)
+                    if identity not in seen and fact.monotonic_us >= self._zero_us:
                         seen.add(identity)
                         self.fact(fact, cluster)

@@ -7,9 +7,9 @@ from typing import Final
 
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
+from model.history.recorded import RecordedFact
 
 from .json_views import node_state
-from .records import RecordedFact
 from .snapshot import Snapshot
 
 MAX_CHANGES: Final = 10

@@ -9,7 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from types import TracebackType
 from typing import Final
 
@@ -23,6 +23,7 @@ from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.formats import packed_layout
 from model.formats.version import FORMAT, KEEP_DISKS
+from model.history.recorded import RecordedFact
 from orchestrator.driver import owner
 from orchestrator.driver.driver import Address, Driver, Member
 from orchestrator.driver.state import ProcessState
@@ -65,14 +66,6 @@ MAX_PARALLEL_READS: Final = 4
 """How many nodes' facts are read at once. If dozens of nodes were read in parallel, every read would time out."""
 MAX_FACTS: Final = 200_000
 """The maximum number of facts read per node, enough for a long test run. The rest are dropped to limit memory use."""
-
-
-@dataclass(frozen=True, slots=True)
-class NodeFact:
-    """A fact and the node that recorded it."""
-
-    node: NodeId
-    line: node_pb2.FactLine
 
 
 async def refresh_layout(driver: Driver) -> None:
@@ -380,23 +373,26 @@ class Observer:
 
     async def facts(
         self, node: NodeId, address: Address, follow: bool = False, start: int = 0
-    ) -> AsyncIterator[NodeFact]:
+    ) -> AsyncIterator[RecordedFact]:
         """Yield a node's facts from sequence number `start`. Stop without an error if the node is unreachable."""
         request = node_pb2.FactsRequest(from_sequence=start, follow=follow)
         try:
             async with contextlib.nullcontext() if follow else self._reading:
                 async for line in self.node_stub(address).Facts(request, timeout=None if follow else READ_S):
-                    yield NodeFact(node, line)
+                    yield RecordedFact(
+                        node, line.sequence, line.wall_us, line.monotonic_us, line.kind, line.reason, line.line,
+                        line.event_id, about=dict(line.about),
+                    )  # fmt: skip
         except grpc.aio.AioRpcError:
             return
 
-    async def all_facts(self) -> list[NodeFact]:
+    async def all_facts(self) -> list[RecordedFact]:
         """Return the facts of all responding nodes, ordered by this machine's monotonic clock."""
         addresses = await self.driver.addresses()
         running = {m.node for m in await self.driver.members() if m.state is ProcessState.RUNNING}
 
-        async def read(node: NodeId, address: Address) -> list[NodeFact]:
-            facts: list[NodeFact] = []
+        async def read(node: NodeId, address: Address) -> list[RecordedFact]:
+            facts: list[RecordedFact] = []
             async for fact in self.facts(node, address):
                 facts.append(fact)
                 if len(facts) >= MAX_FACTS:
@@ -406,9 +402,7 @@ class Observer:
         lists = await asyncio.gather(
             *(read(node, address) for node, address in addresses.nodes.items() if node in running)
         )
-        return sorted(
-            (fact for facts in lists for fact in facts), key=lambda f: (f.line.monotonic_us, f.node, f.line.sequence)
-        )
+        return sorted((fact for facts in lists for fact in facts), key=lambda f: (f.monotonic_us, f.node, f.sequence))
 
     async def journal(self, start: int = 1) -> list[san_pb2.SanJournalRow]:
         """Return the array's journal of state-changing and rejected commands. Raises Failure UNREACHABLE."""

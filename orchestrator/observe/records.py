@@ -10,47 +10,24 @@ import asyncio
 import contextlib
 import json
 import re
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass, field
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
+from model.history.recorded import RecordedFact, in_time_order
 from orchestrator.driver.driver import Address, Driver, Member
 from orchestrator.driver.state import ProcessState, Role
 
 from . import json_models
 from .json_views import fact_attributes
-from .observer import MAX_FACTS, NodeFact, Observer
-
-if TYPE_CHECKING:
-    from hvcluster.v1 import node_pb2
+from .observer import MAX_FACTS, Observer
 
 _NUMBERED: Final = re.compile(r"\bnode (\d+)\b")
 FILES: Final = ("facts.jsonl.1", "facts.jsonl")
 """The fact log files, oldest first. A node rotates its log when the log grows large."""
-
-
-@dataclass(frozen=True, slots=True)
-class RecordedFact:
-    """A fact from a node's log. `wall_us` is microseconds since the epoch; `pid` is 0 if unknown."""
-
-    node: NodeId
-    sequence: int
-    wall_us: int
-    monotonic_us: int
-    kind: str
-    reason: str
-    line: str
-    event_id: int = 0
-    pid: int = 0
-    about: Mapping[str, str] = field(default_factory=dict)
-
-    def number(self, name: str) -> int:
-        """Return an attribute as an integer, or 0 if it is missing or not a number."""
-        text = self.about.get(name, "")
-        return int(text) if text.isdigit() else 0
 
 
 @dataclass(frozen=True, slots=True)
@@ -82,46 +59,21 @@ async def read(observer: Observer) -> Records:
     lists = await asyncio.gather(*(read_node(node) for node in numbers))
     facts = [fact for node_facts in lists for fact in node_facts or ()]
     unread = tuple(node for node, node_facts in zip(numbers, lists, strict=True) if node_facts is None)
-    return Records(tuple(sorted(facts, key=_order)), unread)
+    return Records(tuple(sorted(facts, key=in_time_order)), unread)
 
 
-def as_node_fact(fact: RecordedFact) -> NodeFact:
-    """Convert a recorded fact to its protobuf form."""
-    from hvcluster.v1 import node_pb2
-
-    return NodeFact(
-        fact.node,
-        node_pb2.FactLine(
-            sequence=fact.sequence,
-            wall_us=fact.wall_us,
-            monotonic_us=fact.monotonic_us,
-            kind=fact.kind,
-            node=fact.node,
-            event_id=fact.event_id,
-            reason=fact.reason,
-            line=fact.line,
-            about=fact.about,
-        ),
-    )
-
-
-def as_model(fact: NodeFact, definition: ClusterDefinition) -> json_models.Fact:
+def as_model(fact: RecordedFact, definition: ClusterDefinition) -> json_models.Fact:
     """Return a fact as a JSON document."""
-    line = fact.line
     return {
         "node": definition.node_name(fact.node),
-        "sequence": line.sequence,
-        "wall_us": line.wall_us,
-        "monotonic_us": line.monotonic_us,
-        "kind": line.kind,
-        "event_id": line.event_id,
-        "reason": line.reason,
-        "attributes": fact_attributes(line.about, definition),
+        "sequence": fact.sequence,
+        "wall_us": fact.wall_us,
+        "monotonic_us": fact.monotonic_us,
+        "kind": fact.kind,
+        "event_id": fact.event_id,
+        "reason": fact.reason,
+        "attributes": fact_attributes(fact.about, definition),
     }
-
-
-def _order(fact: RecordedFact) -> tuple[int, int, int]:
-    return fact.wall_us, fact.node, fact.sequence
 
 
 def merged(facts: Iterable[RecordedFact]) -> list[RecordedFact]:
@@ -139,25 +91,10 @@ async def _query(observer: Observer, member: Member | None, address: Address | N
         return None
     node_facts: list[RecordedFact] = []
     async for fact in observer.facts(member.node, address):
-        node_facts.append(_from_proto(fact.node, member.pid, fact.line))
+        node_facts.append(replace(fact, pid=member.pid))
         if len(node_facts) >= MAX_FACTS:
             break
     return node_facts or None
-
-
-def _from_proto(node: NodeId, pid: int, line: node_pb2.FactLine) -> RecordedFact:
-    return RecordedFact(
-        node=node,
-        sequence=line.sequence,
-        wall_us=line.wall_us,
-        monotonic_us=line.monotonic_us,
-        kind=line.kind,
-        reason=line.reason,
-        line=line.line,
-        event_id=line.event_id,
-        pid=pid,
-        about=dict(line.about),
-    )
 
 
 def from_folder(node: NodeId, folder: Path | None) -> list[RecordedFact] | None:

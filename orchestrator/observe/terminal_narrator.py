@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from model.cluster.definition import ClusterDefinition
+from model.history.recorded import RecordedFact
 from orchestrator.safe_output import Styled, echo, rich_console, styled
 
 from .downtime import DowntimeParts
@@ -18,8 +19,6 @@ from .records import with_node_names
 
 if TYPE_CHECKING:
     from rich.console import RenderableType
-
-    from .observer import NodeFact
 
 
 MAX_LINE: Final = 150
@@ -67,14 +66,13 @@ class TerminalNarrator(Narrator):
         verdict = styled("PASS", fg="green") if passed else styled("FAIL", fg="red", bold=True)
         echo("   ", verdict, f"  {text}")
 
-    def fact(self, fact: NodeFact, cluster: ClusterDefinition) -> None:
+    def fact(self, fact: RecordedFact, cluster: ClusterDefinition) -> None:
         """Print a fact's cluster log message, with node names in place of ids."""
-        line = fact.line
-        text = with_node_names(line.line, cluster)
+        text = with_node_names(fact.line, cluster)
         if len(text) > MAX_LINE:
             text = text[: MAX_LINE - 3] + "..."
-        colour = _COLOURS.get(line.kind)
-        self._timed(line.monotonic_us, cluster.node_name(fact.node), styled(text, fg=colour) if colour else text)
+        colour = _COLOURS.get(fact.kind)
+        self._timed(fact.monotonic_us, cluster.node_name(fact.node), styled(text, fg=colour) if colour else text)
 
     def action(self, text: str) -> None:
         """Print an action in the timeline of facts."""

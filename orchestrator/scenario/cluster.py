@@ -10,7 +10,6 @@ from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import MigrationState
 from model.history.facts import FactKind
 from model.history.invariants import (
-    RecordedFact,
     claimed_extents,
     one_leader_per_term,
     one_owner_per_fencing_token,
@@ -79,7 +78,7 @@ class ClusterUnderTest:
         self, groups: dict[str, GroupObservation], snapshot: Snapshot
     ) -> dict[str, GroupObservation]:
         """Add what each VM's owner reports about its migrations."""
-        online = (fact.line for fact in await self.observer.all_facts() if fact.line.kind == FactKind.VM_ONLINE.name)
+        online = (fact for fact in await self.observer.all_facts() if fact.kind == FactKind.VM_ONLINE.name)
         reasons = {(line.about["group"], int(line.about["fencing_token"])): line.reason for line in online}
         return groups | {
             row.name: replace(
@@ -112,10 +111,7 @@ class ClusterUnderTest:
         volumes = {volume.lun: volume.name for volume in definition.volumes}
         rows = executed(await self.observer.journal())
         extents = claimed_extents(rows, definition)
-        facts = [
-            RecordedFact(fact.line.kind, fact.node, fact.line.reason, dict(fact.line.about))
-            for fact in await self.observer.all_facts()
-        ]
+        facts = await self.observer.all_facts()
         return iter(
             [
                 *one_writer(rows, groups),
@@ -129,7 +125,7 @@ class ClusterUnderTest:
         """Return the latest facts as (monotonic time in microseconds, text). A repeated fact appears only once."""
         last: dict[str, int] = {}
         for fact in await self.observer.all_facts():
-            line = f"{self.driver.definition.node_name(fact.node)}  {fact.line.line}"
+            line = f"{self.driver.definition.node_name(fact.node)}  {fact.line}"
             last.pop(line, None)
-            last[line] = fact.line.monotonic_us
+            last[line] = fact.monotonic_us
         return [(at_us, line) for line, at_us in last.items()][-LAST_FACTS:]

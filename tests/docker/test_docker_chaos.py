@@ -6,7 +6,7 @@ import pytest
 
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
-from orchestrator.observe.records import RecordedFact
+from model.history.recorded import RecordedFact
 from tools.bench.docker_chaos import plan
 from tools.bench.docker_chaos.liveness import History, Span, Votes, longest
 from tools.bench.docker_chaos.schedule import HEALTHY, Act, ProjectState

@@ -6,12 +6,12 @@ from model.cluster.definition import Extent
 from model.cluster.vocabulary import FencingToken, LunId, NodeId, ReservationKey
 from model.history.invariants import (
     ExecutedCommand,
-    RecordedFact,
     one_leader_per_term,
     one_owner_per_fencing_token,
     one_writer,
     one_writer_per_extent,
 )
+from model.history.recorded import RecordedFact
 
 D1 = {LunId(2): "D1"}
 
@@ -45,7 +45,7 @@ def test_unregistered_write_is_reported() -> None:
 
 
 def test_two_leaders_in_one_term_are_reported() -> None:
-    facts = [RecordedFact("LEADER_ELECTED", NodeId(node), "votes", {"term": "4"}) for node in (1, 2)]
+    facts = [RecordedFact(NodeId(node), 1, 0, 0, "LEADER_ELECTED", "votes", "", about={"term": "4"}) for node in (1, 2)]
     assert one_leader_per_term(facts)
     assert one_leader_per_term(facts[:1] * 2) == []
 
@@ -54,7 +54,7 @@ def test_assignment_with_two_owners_or_no_reason_is_reported() -> None:
 
     def assigned(owner: str, reason: str = "fewest groups", candidates: str = "1,2") -> RecordedFact:
         about = {"group": "D1", "fencing_token": "3", "owner": owner, "candidates": candidates}
-        return RecordedFact("GROUP_ASSIGNED", NodeId(1), reason, about)
+        return RecordedFact(NodeId(1), 1, 0, 0, "GROUP_ASSIGNED", reason, "", about=about)
 
     assert one_owner_per_fencing_token([assigned("1"), assigned("1")]) == []
     assert one_owner_per_fencing_token([assigned("1"), assigned("2")])

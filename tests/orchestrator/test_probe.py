@@ -8,7 +8,7 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from hvcluster.v1 import node_pb2
+from model.history.recorded import RecordedFact, observed
 from orchestrator.clients import probe
 from orchestrator.clients.journal_check import JournalCheck, JournalVerdict, RecordJson
 from orchestrator.clients.probe import ClientStats, Gap, Probe
@@ -175,8 +175,8 @@ async def test_probe_forgets_verified_writes_and_still_finds_a_rollback(
 def test_downtime_is_split_by_recorded_facts() -> None:
     """The parts add up to the client's wait. A part whose fact is missing is None."""
 
-    def fact(kind: str, at_ms: int, **about: str) -> node_pb2.FactLine:
-        return node_pb2.FactLine(kind=kind, monotonic_us=1_000_000 + at_ms * 1000, about=about)
+    def fact(kind: str, at_ms: int, **about: str) -> RecordedFact:
+        return observed(kind, 1_000_000 + at_ms * 1000, "", about)
 
     facts = [
         fact("VM_ONLINE", 1300, group="D1", fencing_token="2"),

@@ -24,7 +24,7 @@ from frontends.console.pages import overview
 from model.cluster import health
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.vocabulary import LunId, NodeId
-from orchestrator.observe.records import RecordedFact
+from model.history.recorded import RecordedFact
 from tools.page_checks import chromium, settle
 
 from .harness import Run, entry, option, require

@@ -12,9 +12,10 @@ from collections.abc import Sequence
 
 from hvcluster.v1 import node_pb2
 from model.cluster.vocabulary import NodeId
+from model.history.recorded import RecordedFact
 from orchestrator.clients.probe import Probe
 from orchestrator.driver.driver import Driver
-from orchestrator.observe.observer import NodeFact, Observer
+from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 
@@ -46,7 +47,7 @@ async def timed_kill(driver: Driver, observer: Observer, probe: Probe, victim: N
     return _phases(await observer.all_facts(), probe, killed_us, victim)
 
 
-def _phases(facts: Sequence[NodeFact], probe: Probe, killed_us: int, victim: NodeId) -> dict[str, float]:
+def _phases(facts: Sequence[RecordedFact], probe: Probe, killed_us: int, victim: NodeId) -> dict[str, float]:
     detected = times_us(facts, killed_us, "NODE_UNREACHABLE", peer=str(victim))[0]
     decided, reserved, online = (
         times_us(facts, killed_us, kind)[-1] for kind in ("GROUP_ASSIGNED", "DISK_ONLINE", "VM_ONLINE")

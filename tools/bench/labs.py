@@ -14,11 +14,12 @@ from typing import Final
 from hvcluster.v1 import node_pb2
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
+from model.history.recorded import RecordedFact
 from model.lab.lab import Lab, LabLun, LabNode, LabVm
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
-from orchestrator.observe.observer import NodeFact, Observer
+from orchestrator.observe.observer import Observer
 from runtime.process import parent, ready
 
 DEADLINE_S: Final = 60.0
@@ -78,9 +79,9 @@ def now_us() -> int:
     return time.monotonic_ns() // 1000
 
 
-def times_us(facts: Iterable[NodeFact], since_us: int, kind: str, **about: str) -> list[int]:
+def times_us(facts: Iterable[RecordedFact], since_us: int, kind: str, **about: str) -> list[int]:
     """Return the times of the matching facts since `since_us`, in order. There must be at least one."""
-    lines = (fact.line for fact in facts if fact.line.kind == kind and fact.line.monotonic_us >= since_us)
+    lines = (fact for fact in facts if fact.kind == kind and fact.monotonic_us >= since_us)
     times = [line.monotonic_us for line in lines if all(line.about.get(key) == value for key, value in about.items())]
     assert times, f"no node recorded {kind} {about}"
     return sorted(times)

@@ -70,7 +70,7 @@ async def migrate(run: Run, observer: Observer, loads: Sequence[Load]) -> None:
     paused, online = (times_us(facts, began, kind)[0] for kind in ("MIGRATION_PAUSED", "VM_ONLINE"))
     blackout_ms = max(load.longest_ms(began) for load in loads)
     run.sample("migration", total_ms=(ended - began) / 1000, pause_ms=(online - paused) / 1000, blackout_ms=blackout_ms)
-    starts = [t.line.reason for t in facts if t.line.kind == "VM_ONLINE" and t.line.monotonic_us >= began]
+    starts = [t.reason for t in facts if t.kind == "VM_ONLINE" and t.monotonic_us >= began]
     run.check(any("memory" in reason for reason in starts), f"the VM booted instead of resuming: {starts}")
 
 

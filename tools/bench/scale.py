@@ -14,10 +14,11 @@ from dataclasses import replace
 
 from model.cluster.definition import EXTENT_BLOCKS, Extent, make_volumes
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, LunId, NodeId
+from model.history.recorded import RecordedFact
 from model.lab.lab import Lab, LabLun, LabVm
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import ProcessState
-from orchestrator.observe.observer import NodeFact, Observer
+from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 
 from .harness import Run, entry, option, progress
@@ -53,7 +54,7 @@ async def _idle(run: Run, driver: Local, seconds: float) -> None:
     run.record("idle lab", cpu_percent=sum(cpu.values()), memory_mib=sum(map(memory_mib, cpu)))
 
 
-async def _kill(driver: Local, observer: Observer, victims: Collection[int]) -> tuple[int, list[NodeFact]]:
+async def _kill(driver: Local, observer: Observer, victims: Collection[int]) -> tuple[int, list[RecordedFact]]:
     """Kill hosts at once and wait until every VM is online elsewhere. Return the time of the kill, and all facts."""
 
     def all_back(now: Snapshot) -> bool:
@@ -96,7 +97,7 @@ async def _half_die(run: Run, driver: Local, observer: Observer) -> None:
         "half of the hosts die",
         vms_moved=sum(group.owner in victims for group in status.groups),
         last_vm_s=(times_us(facts, killed_us, "VM_ONLINE")[-1] - killed_us) / US_PER_S,
-        quorum_lost=sum(each.line.kind == "QUORUM_LOST" for each in facts),
+        quorum_lost=sum(each.kind == "QUORUM_LOST" for each in facts),
     )
 
 

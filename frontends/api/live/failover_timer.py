@@ -11,12 +11,8 @@ from typing import Final
 
 from typing_extensions import TypedDict
 
-from orchestrator.observe.records import RecordedFact
+from model.history.recorded import RecordedFact
 
-PROCESS: Final = "PROCESS"
-"""The kind of fact that the monitor creates when a process changes state. Attributes: `process`, `state`, `node`."""
-CLIENT: Final = "CLIENT"
-"""The kind of fact that the monitor creates when a group replies to a client. Attributes: `group`, `fencing_token`."""
 MAX_FAULT_AGE_US: Final = 600_000_000
 """A fault older than this is not considered the cause of a failover."""
 

@@ -19,19 +19,19 @@ import aiohttp
 from pydantic import BaseModel
 
 from frontends.api.live.actions import Action
-from frontends.api.live.failover_timer import CLIENT, PROCESS, FailoverTimer
+from frontends.api.live.failover_timer import FailoverTimer
 from frontends.api.live.playback import LIVE_FACTS, FactLog, Playback
 from frontends.api.live.scene import Scene, from_snapshot
 from model.cluster.definition import ClusterDefinition
 from model.cluster.health import LabState
-from model.cluster.vocabulary import NO_NODE, NodeId
+from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
+from model.history.recorded import CLIENT, RecordedFact, in_time_order, observed, process_changed
 from orchestrator.driver.driver import Address, Driver
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir, ProcessState
 from orchestrator.observe import json_models, json_views, records
-from orchestrator.observe.observer import NodeFact, Observer
-from orchestrator.observe.records import RecordedFact
+from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import Done
 from orchestrator.operate.guest_lab import GuestLab
@@ -183,10 +183,10 @@ class LiveLab:
             address = (await self.driver.addresses()).nodes.get(node)
             if address is not None:
                 async for fact in self.observer.facts(node, address, follow=True, start=start):
-                    when = fact.line.wall_us, fact.line.sequence
+                    when = fact.wall_us, fact.sequence
                     if when > seen:
                         seen = when
-                        self._enqueue(_recorded(fact))
+                        self._enqueue(fact)
                 start = 0
                 await self._check_processes(_now_us())
             await asyncio.sleep(RETRY_S)
@@ -201,7 +201,7 @@ class LiveLab:
             await self._arrived.wait()
             self._arrived.clear()
             await asyncio.sleep(REORDER_S)
-            facts, self._waiting = sorted(self._waiting, key=lambda fact: (fact.wall_us, fact.node, fact.sequence)), []
+            facts, self._waiting = sorted(self._waiting, key=in_time_order), []
             self._apply(facts)
             self._stale.set()
             self._notify()
@@ -276,9 +276,8 @@ class LiveLab:
             before = self._process_states.get(member.name)
             self._process_states[member.name] = member.state
             if before is not None and before is not member.state:
-                about = {"process": member.name, "state": member.state.value, "node": str(member.node or 0)}
-                text = f"{member.name} is {member.state.value}"
-                self._enqueue(_observed(PROCESS, text, about, self._injecting_us or at_us))
+                changed_us = self._injecting_us or at_us or _now_us()
+                self._enqueue(process_changed(changed_us, member.name, member.state.value, member.node))
         return any(member.state is not ProcessState.DEAD for member in members)
 
     async def _refresh(self) -> None:
@@ -327,7 +326,7 @@ class LiveLab:
                 while True:
                     if await _served_fencing_token(session, address) >= fencing_token:
                         about = {"group": group, "fencing_token": str(fencing_token)}
-                        self._enqueue(_observed(CLIENT, f"{group} is serving clients again", about))
+                        self._enqueue(observed(CLIENT, _now_us(), f"{group} is serving clients again", about))
                         return
                     await asyncio.sleep(PROBE_INTERVAL_S)
 
@@ -349,19 +348,6 @@ def _places(definition: ClusterDefinition) -> Sequence[tuple[str, int]]:
 
 def _now_us() -> int:
     return time.time_ns() // 1000
-
-
-def _observed(kind: str, text: str, about: dict[str, str], at_us: int = 0) -> RecordedFact:
-    """Return a fact that the monitor itself observed."""
-    return RecordedFact(NO_NODE, 0, at_us or _now_us(), time.monotonic_ns() // 1000, kind, text, text, about=about)
-
-
-def _recorded(fact: NodeFact) -> RecordedFact:
-    line = fact.line
-    return RecordedFact(
-        fact.node, line.sequence, line.wall_us, line.monotonic_us, line.kind, line.reason, line.line, line.event_id,
-        about=dict(line.about),
-    )  # fmt: skip
 
 
 class LabMonitor:

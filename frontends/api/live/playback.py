@@ -10,12 +10,11 @@ import copy
 from collections.abc import Callable, Sequence
 from typing import Final
 
-from frontends.api.live.failover_timer import PROCESS
 from frontends.api.live.scene import Scene, empty, is_last_running
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.cluster.votes import majority
-from orchestrator.observe.records import RecordedFact
+from model.history.recorded import PROCESS, RecordedFact
 
 KEYFRAME: Final = 2_000
 """The number of facts between saved copies of the scene. Seeking to any point replays at most this many facts."""

@@ -14,8 +14,8 @@ from typing import Final
 
 from frontends.api.live.failover_timer import FailoverTimer
 from model.cluster.definition import ClusterDefinition
+from model.history.recorded import RecordedFact
 from orchestrator.observe.causes import previous_token
-from orchestrator.observe.records import RecordedFact
 
 PHASES: Final = ("detection", "decision", "reservation", "start", "client")
 """The phases of a failover, as in the console."""

@@ -9,7 +9,7 @@ from datetime import UTC, datetime
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_S, NodeId
-from orchestrator.observe.records import RecordedFact
+from model.history.recorded import RecordedFact
 
 _SERVICE_FACTS: Final = ("SERVICE_STARTED", "SERVICE_STOPPED", "NODE_REMOVED", "QUORUM_YIELDED")
 

@@ -16,6 +16,7 @@ from model.cluster.definition import ClusterDefinition, DiskDefinition, GroupDef
 from model.cluster.properties import Properties
 from model.cluster.vocabulary import INITIAL_ID, NO_NODE, NodeId
 from model.errors import Exit, Failure
+from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Addresses
 from orchestrator.observe import inventory, records
 from orchestrator.observe.inventory import Row
@@ -146,7 +147,7 @@ async def host_view(lab: LiveLab, name: str | None) -> View:
     return view
 
 
-async def last_facts(lab: LiveLab, node: NodeId, name: str) -> Sequence[records.RecordedFact]:
+async def last_facts(lab: LiveLab, node: NodeId, name: str) -> Sequence[RecordedFact]:
     """Return the facts of a silent node. It may have exited before it streamed them, so its own file is preferred."""
     return await asyncio.to_thread(records.from_folder, node, lab.driver.data_directory(name)) or lab.fact_log.facts
 

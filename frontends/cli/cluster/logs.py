@@ -22,7 +22,8 @@ from orchestrator.driver.driver import Driver, member
 from orchestrator.driver.state import Role
 
 if TYPE_CHECKING:
-    from orchestrator.observe.observer import NodeFact, Observer
+    from model.history.recorded import RecordedFact
+    from orchestrator.observe.observer import Observer
     from orchestrator.observe.records import Records
 
 RECONNECT_S = 0.5
@@ -230,22 +231,22 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
         ids = {(await member(driver, name, Role.NODE)).node for name in nodes}
         async with Observer(driver) as observer:
             async for entry in _facts(observer, driver, follow):
-                if (not ids or entry.node in ids) and (not wanted or entry.line.kind in wanted):
+                if (not ids or entry.node in ids) and (not wanted or entry.kind in wanted):
                     name = driver.definition.node_name(entry.node)
                     click.echo(json.dumps(as_model(entry, driver.definition)) if as_json else _log_line(entry, name))
 
     asyncio.run(work(selector.driver()))
 
 
-async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncIterator[NodeFact]:
+async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncIterator[RecordedFact]:
     if not follow:
         from orchestrator.observe import records
 
         for fact in (await records.read(observer)).facts:
-            yield records.as_node_fact(fact)
+            yield fact
         return
     addresses = await driver.addresses()
-    pending: list[NodeFact] = []
+    pending: list[RecordedFact] = []
     arrived = asyncio.Event()
 
     async def listen(node: int) -> None:
@@ -265,18 +266,18 @@ async def _facts(observer: Observer, driver: Driver, follow: bool) -> AsyncItera
             await arrived.wait()
             arrived.clear()
             await asyncio.sleep(SETTLE_S)
-            ready, pending[:] = sorted(pending, key=lambda t: (t.line.monotonic_us, t.node, t.line.sequence)), []
+            ready, pending[:] = sorted(pending, key=lambda t: (t.monotonic_us, t.node, t.sequence)), []
             for entry in ready:
                 yield entry
 
 
-def _log_line(entry: NodeFact, name: str) -> str:
+def _log_line(entry: RecordedFact, name: str) -> str:
     """Format the time, node, level, component, text and event id."""
-    seconds, micros = divmod(entry.line.wall_us, 1_000_000)
+    seconds, micros = divmod(entry.wall_us, 1_000_000)
     stamp = time.strftime("%Y/%m/%d-%H:%M:%S", time.gmtime(seconds))
-    event = f" event {entry.line.event_id}" if entry.line.event_id else ""
-    level = level_of(entry.line.kind, entry.line.event_id).column
-    return f"{stamp}.{micros // 1000:03d} {name:<12} {level:<5} {entry.line.line}{event}"
+    event = f" event {entry.event_id}" if entry.event_id else ""
+    level = level_of(entry.kind, entry.event_id).column
+    return f"{stamp}.{micros // 1000:03d} {name:<12} {level:<5} {entry.line}{event}"
 
 
 @click.command()

@@ -12,8 +12,9 @@ from frontends.api.live.scene import Scene, changes, copy_scene
 from frontends.console.state.viewable import Viewable
 from model.cluster.health import Health
 from model.history.facts import FactKind
+from model.history.recorded import RecordedFact
 from orchestrator.observe.narrator import FAILOVER_FACTS
-from orchestrator.observe.records import RecordedFact, with_node_names
+from orchestrator.observe.records import with_node_names
 
 
 def pill(text: str, tone: str) -> str:

@@ -10,7 +10,6 @@ from dataclasses import dataclass
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from frontends.api.live.failover_timer import PROCESS
 from frontends.api.live.monitor import LiveLab
 from frontends.api.live.playback import FactLog
 from frontends.console.state.items import title
@@ -19,7 +18,8 @@ from model.cluster.vocabulary import NodeId
 from model.formats.counts import count
 from model.history.event_ids import Level, level_of
 from model.history.facts import FactKind
-from orchestrator.observe.records import RecordedFact, with_node_names
+from model.history.recorded import PROCESS, RecordedFact
+from orchestrator.observe.records import with_node_names
 
 MAX_EVENTS: Final = 5_000
 SAME_EVENT_US: Final = 5_000_000

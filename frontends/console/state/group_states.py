@@ -13,7 +13,7 @@ from typing import Final
 from frontends.api.live.scene import Scene
 from frontends.console.state.bars import DownPhase, State
 from model.cluster.definition import ClusterDefinition, GroupDefinition
-from orchestrator.observe.records import RecordedFact
+from model.history.recorded import RecordedFact
 
 _STARTING: Final = (DownPhase.RESERVATION, DownPhase.START)
 _HOST_GONE: Final = (DownPhase.DETECTION, DownPhase.RESILIENCY)

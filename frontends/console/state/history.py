@@ -8,7 +8,6 @@ from dataclasses import dataclass, field
 from typing import Final
 from weakref import WeakKeyDictionary
 
-from frontends.api.live.failover_timer import PROCESS
 from frontends.api.live.playback import FactLog, Playback
 from frontends.api.live.scene import NodeView
 from frontends.console.state.bars import DownPhase, Row, State
@@ -16,7 +15,7 @@ from frontends.console.state.group_states import GroupStates
 from frontends.console.state.items import link_titles
 from model.cluster.vocabulary import US_PER_S
 from model.formats.counts import count
-from orchestrator.observe.records import RecordedFact
+from model.history.recorded import PROCESS, RecordedFact
 
 QUIET_S: Final = 30
 """An incident ends after this many seconds of Windows time without a change, unless the cluster is still reacting."""

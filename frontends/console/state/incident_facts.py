@@ -20,7 +20,7 @@ from model.cluster.definition import ClusterDefinition, FileWitnessKind, GroupDe
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import LunId, NodeId
 from model.history.facts import FactKind
-from orchestrator.observe.records import RecordedFact
+from model.history.recorded import RecordedFact
 
 FACT_KINDS: Final = {
     Kind.SERVICE_STARTED: FactKind.SERVICE_STARTED,

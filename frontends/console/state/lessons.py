@@ -21,6 +21,7 @@ from frontends.api.live.scene import Scene, nested
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure, unexpected
 from model.history.facts import FactKind
+from model.history.recorded import RecordedFact
 from orchestrator.demos import catalogue, lab_files
 from orchestrator.demos.outcomes import FaultOutcome
 from orchestrator.demos.stage import Stage, open_stage
@@ -28,7 +29,6 @@ from orchestrator.demos.steps import DemoStep, Plan
 from orchestrator.launch import launcher
 from orchestrator.observe.downtime import DowntimeParts
 from orchestrator.observe.narrator import Narrator
-from orchestrator.observe.observer import NodeFact
 from orchestrator.observe.records import with_node_names
 
 FOLDER: Final = ".lessons"
@@ -111,13 +111,13 @@ class LessonNarrator(Narrator):
     def check_result(self, passed: bool, text: str) -> None:
         self._part.lines.append(ReportLine(text, passed))
 
-    def fact(self, fact: NodeFact, cluster: ClusterDefinition) -> None:
-        kind = FactKind.__members__.get(fact.line.kind)
-        reason = with_node_names(fact.line.reason, cluster)
+    def fact(self, fact: RecordedFact, cluster: ClusterDefinition) -> None:
+        kind = FactKind.__members__.get(fact.kind)
+        reason = with_node_names(fact.reason, cluster)
         text = reason if kind is None else f"{kind.meaning}: {reason}"
-        group = f"{fact.line.about['group']}: " if "group" in fact.line.about else ""
+        group = f"{fact.about['group']}: " if "group" in fact.about else ""
         self._part.events.append(
-            LessonEvent(self.elapsed_s(fact.line.monotonic_us), cluster.node_name(fact.node), group + text)
+            LessonEvent(self.elapsed_s(fact.monotonic_us), cluster.node_name(fact.node), group + text)
         )
 
     def action(self, text: str) -> None:

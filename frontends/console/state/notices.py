@@ -10,13 +10,13 @@ from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
-from frontends.api.live.failover_timer import PROCESS
 from frontends.api.live.monitor import LiveLab
 from frontends.console.state.commands import Command, command, restarts
 from frontends.console.state.items import STOPPED, link_titles, node_state, title
 from model.cluster import health
 from model.cluster.properties import resiliency_us
 from model.formats.counts import count
+from model.history.recorded import PROCESS
 from orchestrator.observe.records import with_node_names
 
 MAX_NAMES: Final = 3

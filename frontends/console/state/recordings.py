@@ -8,20 +8,21 @@ import contextlib
 import math
 import secrets
 from collections.abc import Callable, Iterable, Iterator, Sequence
+from dataclasses import replace
 from typing import Final
 
 from analysis.explain.cause import Cause
 from analysis.explain.correlation import Incident
-from frontends.api.live.failover_timer import PROCESS, FailoverTimer
+from frontends.api.live.failover_timer import FailoverTimer
 from frontends.api.live.playback import FactLog
 from frontends.api.live.scene import Scene
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE
 from model.history.facts import Fact
+from model.history.recorded import RecordedFact, from_simulator, in_time_order, process_changed
 from model.lab.lab import BUS_NAMES
 from model.scenario.fault_domains import expand
 from model.scenario.faults import Fault, FaultKind
-from orchestrator.observe.records import RecordedFact
 from sim.faults.schedule import ScheduledFault
 
 from . import incident_facts
@@ -96,28 +97,13 @@ def recorded(
 ) -> list[RecordedFact]:
     """Convert simulator facts to recorded facts, and add a PROCESS fact for each process fault. Times are virtual."""
     ids = {node.name: node.id for node in definition.nodes}
-    found = [
-        RecordedFact(
-            node=fact.node,
-            sequence=number,
-            wall_us=fact.at,
-            monotonic_us=fact.at,
-            kind=fact.kind.name,
-            reason=fact.reason,
-            line=fact.line(),
-            event_id=fact.kind.event_id,
-            about={name: str(value) for name, value in fact.about},
-        )
-        for number, fact in enumerate(facts, 1)
-    ]
+    found = [from_simulator(fact, number, fact.at) for number, fact in enumerate(facts, 1)]
     for scheduled in performed:
         parts = expand(definition, scheduled.fault)
         for process, state in (change for part in parts for change in _process_changes(part, list(ids))):
-            about = {"process": process, "state": state, "node": str(ids.get(process, 0))}
-            text = f"{process} is {state}"
-            at = scheduled.at_us
-            found.append(RecordedFact(NO_NODE, len(found) + 1, at, at, PROCESS, text, text, about=about))
-    return sorted(found, key=lambda fact: (fact.wall_us, fact.node, fact.sequence))
+            change = process_changed(scheduled.at_us, process, state, ids.get(process, NO_NODE))
+            found.append(replace(change, sequence=len(found) + 1))
+    return sorted(found, key=in_time_order)
 
 
 def _process_changes(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]]:

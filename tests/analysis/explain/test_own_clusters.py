@@ -10,9 +10,9 @@ import pytest
 
 from analysis.explain.cause import STAYED_DOWN, Cause, Confidence
 from analysis.explain.correlation import incidents
+from model.history.recorded import RecordedFact
 from model.scenario.faults import Fault, FaultKind
 from orchestrator.observe import logs
-from orchestrator.observe.records import RecordedFact
 from tests.analysis.explain.inline_logs import read_lines
 from tests.scenarios.files import ALL, find, read
 from tests.scenarios.test_in_simulator import played

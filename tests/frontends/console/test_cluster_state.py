@@ -11,7 +11,6 @@ import click
 import pytest
 
 from frontends.api.live.actions import ACTIONS
-from frontends.api.live.failover_timer import PROCESS
 from frontends.api.live.monitor import LiveLab
 from frontends.api.metrics.emulator import from_snapshot
 from frontends.cli import cli
@@ -39,8 +38,8 @@ from model.cluster.properties import defaults
 from model.cluster.vocabulary import LunId, NodeId
 from model.errors import Exit, Failure
 from model.history.facts import FactKind
+from model.history.recorded import PROCESS, RecordedFact
 from model.storage.location import StorageMoveState
-from orchestrator.observe.records import RecordedFact
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import Done
 

@@ -17,7 +17,7 @@ from frontends.api.windows.properties import property_values
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import LunId, NodeId
-from orchestrator.observe.records import RecordedFact
+from model.history.recorded import RecordedFact
 from orchestrator.observe.snapshot import Snapshot
 from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.console.conftest import Console, link_of, start_console, stop_console

@@ -12,12 +12,12 @@ from frontends.api.live.monitor import LabMonitor, LiveLab
 from frontends.api.routes import router
 from model.cluster.vocabulary import NodeId
 from model.errors import Failure
+from model.history.recorded import RecordedFact
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
 from orchestrator.observe.observer import Observer
-from orchestrator.observe.records import RecordedFact
 from tests.frontends.console.conftest import Console
 
 pytestmark = pytest.mark.system

@@ -10,11 +10,12 @@ import pytest
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.history.facts import Fact, FactKind
+from model.history.recorded import RecordedFact
 from model.lab import lab_file
 from model.lab.template import render
 from orchestrator.observe.causes import Account, Phase, Trigger, explain
 from orchestrator.observe.explanation import format_lines, summary
-from orchestrator.observe.records import RecordedFact, with_node_names
+from orchestrator.observe.records import with_node_names
 from tests.scenarios.files import ALL, find, read
 from tests.scenarios.test_in_simulator import played
 

@@ -12,10 +12,11 @@ import pytest
 from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import PROFILES, defaults
 from model.cluster.vocabulary import NodeId
+from model.history.recorded import RecordedFact
 from model.lab import lab_file
 from model.lab.template import render
 from orchestrator.observe import logs
-from orchestrator.observe.records import RecordedFact, from_folder, merged
+from orchestrator.observe.records import from_folder, merged
 
 BEGAN_US = 1_402_386_874_099_000
 """2014/06/10-07:54:34.099 GMT."""

@@ -17,11 +17,11 @@ from typing import Final
 from model.errors import Failure
 from model.history.facts import FactKind
 from model.history.invariants import one_writer
+from model.history.recorded import RecordedFact
 from orchestrator.clients.probe import Probe
 from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.observe.array_status import executed
 from orchestrator.observe.observer import Observer
-from orchestrator.observe.records import RecordedFact
 from runtime.process import ports
 from tools.bench.harness import ROOT, progress
 

@@ -12,10 +12,10 @@ from typing import Any, Final
 
 from model.cluster.vocabulary import NodeId
 from model.errors import Failure
+from model.history.recorded import RecordedFact
 from orchestrator.driver import compose
 from orchestrator.driver.compose import PAUSES, docker
 from orchestrator.observe import records
-from orchestrator.observe.records import RecordedFact
 
 from .liveness import ARRAY, STORAGE
 from .schedule import Act, ProjectState

@@ -9,7 +9,7 @@ from typing import Final
 from model.cluster.vocabulary import US_PER_S
 from model.history import invariants
 from model.history.facts import FactKind
-from orchestrator.observe.records import RecordedFact
+from model.history.recorded import RecordedFact
 
 from .liveness import History, Span, Votes, longest
 
@@ -103,7 +103,6 @@ def down(history: History, gaps: Sequence[Span], end_s: float) -> Span | None:
     return longest(gaps, history.should_serve(end_s))
 
 
-def histories(facts: Iterable[RecordedFact]) -> list[str]:
+def histories(facts: Sequence[RecordedFact]) -> list[str]:
     """Return the violations of "one leader per term" and "one owner per fencing token"."""
-    recorded = [invariants.RecordedFact(fact.kind, fact.node, fact.reason, fact.about) for fact in facts]
-    return [*invariants.one_leader_per_term(recorded), *invariants.one_owner_per_fencing_token(recorded)]
+    return [*invariants.one_leader_per_term(facts), *invariants.one_owner_per_fencing_token(facts)]

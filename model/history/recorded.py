@@ -1,0 +1,61 @@
+"""Facts as an observer has them: numbered, with the time of recording, and with their attributes as text."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Final
+
+from model.cluster.vocabulary import NO_NODE, NodeId
+
+from .facts import Fact
+
+PROCESS: Final = "PROCESS"
+"""The kind of fact that an observer adds when a process changes state. Attributes: `process`, `state`, `node`."""
+CLIENT: Final = "CLIENT"
+"""The kind of fact that an observer adds when a group replies to a client again. Attribute: `group`."""
+CLIENT_WAITING: Final = "CLIENT_WAITING"
+"""The kind of fact that an observer adds when a group stops replying to a client. Attribute: `group`."""
+
+
+@dataclass(frozen=True, slots=True)
+class RecordedFact:
+    """A fact from a node's log. `wall_us` is microseconds since the epoch; `pid` is 0 if unknown."""
+
+    node: NodeId
+    sequence: int
+    wall_us: int
+    monotonic_us: int
+    kind: str
+    reason: str
+    line: str
+    event_id: int = 0
+    pid: int = 0
+    about: Mapping[str, str] = field(default_factory=dict)
+
+    def number(self, name: str) -> int:
+        """Return an attribute as an integer, or 0 if it is missing or not a number."""
+        text = self.about.get(name, "")
+        return int(text) if text.isdigit() else 0
+
+
+def from_simulator(fact: Fact, sequence: int, at_us: int) -> RecordedFact:
+    """Return a fact of a simulated node as if it had been recorded at `at_us`."""
+    about = {name: str(value) for name, value in fact.about}
+    kind = fact.kind
+    return RecordedFact(fact.node, sequence, at_us, at_us, kind.name, fact.reason, fact.line(), kind.event_id, 0, about)
+
+
+def observed(kind: str, at_us: int, text: str, about: Mapping[str, str]) -> RecordedFact:
+    """Return a fact that no node recorded."""
+    return RecordedFact(NO_NODE, 0, at_us, at_us, kind, text, text, about=about)
+
+
+def process_changed(at_us: int, process: str, state: str, node: int = NO_NODE) -> RecordedFact:
+    """Return the fact that a process is now running, frozen or dead."""
+    return observed(PROCESS, at_us, f"{process} is {state}", {"process": process, "state": state, "node": str(node)})
+
+
+def in_time_order(fact: RecordedFact) -> tuple[int, int, int]:
+    """Return the key that merges the facts of several nodes."""
+    return fact.wall_us, fact.node, fact.sequence
