@@ -33,6 +33,7 @@ _PHASES: Final = {
     "reservation": "taking over the disk",
     "start": "starting the VM",
     "storage": "waiting for storage",
+    "network": "without a link to its network",
 }
 _SELF_NAMING: Final = ("witness", "volume", "network")
 """The kinds whose names often include the kind, as "Volume1" does."""

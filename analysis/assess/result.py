@@ -113,6 +113,7 @@ class Downtime:
         reservation: Until the new owner has fenced the disk.
         start: Until the VM has booted or resumed.
         storage: While the VM runs but its I/O is stalled.
+        network: While the VM runs but its host has no link to the VM's network.
     """
 
     detection: float = 0.0
@@ -123,6 +124,7 @@ class Downtime:
     reservation: float = 0.0
     start: float = 0.0
     storage: float = 0.0
+    network: float = 0.0
 
     @property
     def phases(self) -> dict[str, float]:

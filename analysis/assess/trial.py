@@ -20,7 +20,7 @@ from sim.scenario.cluster import TwoClusters, simulated_lab
 
 from .cluster_probe import ClusterProbe
 from .conditions import Stage, make_leader, take_vote
-from .downtime import History
+from .downtime import Interruptions
 from .result import CaseOutcome, Condition, VmFate, VmResult
 from .settling import FastPace, Pace
 from .start_state import StartState
@@ -123,9 +123,8 @@ class Trial:
 
     def run(self, stages: Sequence[Stage], condition: Condition) -> CaseOutcome:
         """Inject the stages of a case, and return the state in which the lab settles."""
-        began = self._began = self._lab.now
-        sources = [{name: machine.node for name, machine in probe.serving().items()} for probe in self._probes]
-        last = began
+        last = self._began = self._lab.now
+        histories = [Interruptions(probe, self._pace.unskipped) for probe in self._probes]
         for stage in stages:
             last = self._lab.now
             self._inject(stage.faults)
@@ -134,7 +133,7 @@ class Trial:
             else:
                 self._pace.run_for(int(stage.wait_s * US_PER_S))
         drained = {fault.target for stage in stages for fault in stage.faults if fault.kind is FaultKind.DRAIN}
-        vms = [vm for pair in zip(self._probes, sources, strict=True) for vm in self._results(*pair, began, drained)]
+        vms = [vm for pair in zip(self._probes, histories, strict=True) for vm in self._results(*pair, drained)]
         settled_s = (self._pace.unskipped(self._lab.now) - self._pace.unskipped(last)) / US_PER_S
         leader, serving = self.hosts.leader(), tuple(name for probe in self._probes for name in sorted(probe.serving()))
         return CaseOutcome(leader is not None, tuple(vms), condition, settled_s, serving, leader.name if leader else "")
@@ -152,20 +151,19 @@ class Trial:
                 self._injected.append(ScheduledFault(self._lab.now, self._lab.inject(fault)))
         self._pace.disturbed(noticed=all(fault.kind in REQUESTS for fault in faults))
 
-    def _results(
-        self, probe: ClusterProbe, sources: Mapping[str, NodeId], began: int, drained: set[str]
-    ) -> Iterator[VmResult]:
+    def _results(self, probe: ClusterProbe, history: Interruptions, drained: set[str]) -> Iterator[VmResult]:
         """Yield the result of each affected group of one cluster, in the order of the lab file."""
-        serving, history = probe.serving(), History(probe.world, began, self._pace.unskipped)
+        history.read()
+        serving, sources = probe.serving(), history.sources
         reasons = probe.explain([name for name in sources if name not in serving or serving[name].name in drained])
         for name, group in probe.groups.items():
             if name not in sources:
                 continue
-            source = probe.world.machines[sources[name]].name
+            source = sources[name]
             if name not in serving:
                 yield VmResult(name, VmFate.DOWN, source, "", None, *reasons[name])
                 continue
-            host, found = serving[name].name, history.fate_of(group, sources[name])
+            host, found = serving[name].name, history.fate_of(group)
             if name in reasons:
                 yield VmResult(name, VmFate.STRANDED, source, host, found[1] if found else None, *reasons[name])
             elif found is not None:

@@ -27,7 +27,7 @@ from model.history.recorded import RecordedFact
 from model.lab.lab import BUS_NAMES
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import Role
-from orchestrator.observe import array_status, explanation, json_models, json_views, logs
+from orchestrator.observe import array_status, explanation, json_models, json_views, logs, records
 from orchestrator.observe.inventory import NOUNS, network_state, properties_of
 from orchestrator.observe.json_models import Doc
 from orchestrator.observe.observer import Observer
@@ -349,7 +349,7 @@ def _add_fact_route(api: APIRouter, monitor: LabMonitor) -> None:
                 return False
             return number in (NO_NODE, fact.node) and (not kinds or fact.kind in kinds)
 
-        found = [_fact(fact, lab) for fact in await lab.current_facts() if matches(fact)][-last:]
+        found = [records.as_model(fact, lab.definition) for fact in await lab.current_facts() if matches(fact)][-last:]
         if not follow:
             return found
         return StreamingResponse(_stream(lab, found, lab.fact_log.total, matches), media_type="text/event-stream")
@@ -358,19 +358,6 @@ def _add_fact_route(api: APIRouter, monitor: LabMonitor) -> None:
 async def _node_id(observer: Observer, name: str | None) -> NodeId:
     """Return the id of the named node, or NO_NODE for None. Raises Failure."""
     return NO_NODE if name is None else (await member(observer.driver, name, Role.NODE)).node
-
-
-def _fact(fact: RecordedFact, lab: LiveLab) -> json_models.Fact:
-    return {
-        "node": lab.definition.node_name(fact.node),
-        "sequence": fact.sequence,
-        "wall_us": fact.wall_us,
-        "monotonic_us": fact.monotonic_us,
-        "kind": fact.kind,
-        "event_id": fact.event_id,
-        "reason": fact.reason,
-        "attributes": json_views.fact_attributes(fact.about, lab.definition),
-    }
 
 
 async def _stream(
@@ -393,7 +380,7 @@ async def _stream(
             new, cursor = lab.fact_log.since(cursor), lab.fact_log.total
             for recorded in new:
                 if matches(recorded):
-                    yield _event(_fact(recorded, lab))
+                    yield _event(records.as_model(recorded, lab.definition))
 
 
 def _event(fact: json_models.Fact) -> str:

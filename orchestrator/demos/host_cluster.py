@@ -4,17 +4,19 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import AsyncGenerator
+from dataclasses import replace
 from typing import Final
 
 from model.cluster.definition import initiator_name
 from model.cluster.properties import Timing
 from model.cluster.vocabulary import NodeId, ReservationKey
 from model.errors import Failure
+from model.history.outages import Outages
+from model.history.recorded import process_changed
 from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.clients.stale_clients import LateWriter
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.array_status import accepted, conflicts, journal_line, writes
-from orchestrator.observe.downtime import split_downtime
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 
@@ -118,24 +120,31 @@ async def _show_downtime(stage: Stage, lost: Owner, recovery: Recovery) -> None:
     narrator, properties = stage.narrator, stage.hosts.driver.definition.properties
     timing = Timing.of(properties)
     narrator.note(f"The client got no reply for {recovery.gap.seconds * 1000:.0f} ms. The downtime by phase:")
-    facts = await stage.hosts.all_facts()
-    parts = split_downtime(facts, VM, recovery.owner.fencing_token, lost.node, recovery.fault_us, recovery.gap.end_s)
+    outages = Outages(stage.hosts.driver.definition)
+    outages.assume_serving(VM, lost.name, lost.fencing_token, 0)
+    outages.apply(process_changed(recovery.fault_us, lost.name, "dead"))
+    for fact in await stage.hosts.all_facts():
+        if fact.monotonic_us >= recovery.fault_us:
+            outages.apply(replace(fact, wall_us=fact.monotonic_us))  # the clock of the fault and of the client
+    outage = outages.rows[VM].outage_at(recovery.fault_us)
+    if outage is None:
+        narrator.check(False, "", f"no node recorded that {VM} came online")
+        return
+    parts = {name: us / 1e6 for name, us in outage.failover_parts().items()}
+    parts["client"] = recovery.gap.end_s - (outage.start_us + outage.length_us) / 1e6
     boot_ms = stage.hosts.driver.definition.groups[0].boot_delay_ms * properties.time_scale
     detection = f"{timing.threshold} missed heartbeats, {timing.delay / 1000:.0f} ms apart, on every network"
     if properties.connection_loss_detection:
         detection = "connection lost, and a probe was refused"
-    narrator.downtime(
-        parts,
-        {
-            "detection": detection,
-            "decision": "elect a leader if needed, commit the new owner",
-            "reservation": "register a new key, preempt the old one",
-            "VM start": f"includes the guest's boot delay of {boot_ms:.0f} ms",
-            "client": "reconnect through the switch",
-        },
-    )
-    missing = [name for name, value in parts.steps() if value is None]
-    if missing:
+    explained = {
+        "detection": detection,
+        "decision": "elect a leader if needed, commit the new owner",
+        "reservation": "register a new key, preempt the old one",
+        "start": f"includes the guest's boot delay of {boot_ms:.0f} ms",
+        "client": "reconnect through the switch",
+    }
+    narrator.downtime(parts, explained)
+    if missing := [name for name in explained if name not in parts]:
         narrator.check(False, "", f"these phases were not recorded: {', '.join(missing)}")
 
 

@@ -299,9 +299,15 @@ def network_state(snapshot: Snapshot, bus: str) -> str:
     return "Up" if all(ups) else "Partitioned" if any(ups) else "Down"
 
 
+def volume_state(snapshot: Snapshot, name: str) -> str:
+    """Return Online, Offline (the volume has no coordinator) or Failed (no node has a path to the array)."""
+    if not any(row.name == name and row.coordinator for row in (snapshot.best.volumes if snapshot.best else ())):
+        return "Offline"
+    return "Online" if any(path.up for reply in snapshot.replies.values() for path in reply.paths) else "Failed"
+
+
 def _shared_volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    """Return a row for each Cluster Shared Volume. A volume is Failed while no node has a path to the array."""
-    reachable = any(path.up for reply in snapshot.replies.values() for path in reply.paths)
+    """Return a row for each Cluster Shared Volume."""
     nodes = {row.name: row.coordinator for row in (snapshot.best.volumes if snapshot.best is not None else ())}
     found: list[Row] = []
     for volume in snapshot.definition.volumes:
@@ -310,7 +316,7 @@ def _shared_volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
         found.append(
             {
                 "Name": volume.name,
-                "State": "Offline" if not node else "Online" if reachable else "Failed",
+                "State": volume_state(snapshot, volume.name),
                 "Node": node,
                 "Lun": volume.lun,
                 "Path": identity.disk_path(snapshot.definition, volume.lun),

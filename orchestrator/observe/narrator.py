@@ -14,8 +14,6 @@ from model.history.facts import FactKind
 from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Address
 
-from .downtime import DowntimeParts
-
 if TYPE_CHECKING:
     from .observer import Observer
 
@@ -92,8 +90,8 @@ class Narrator(ABC):
         """Show an action that was just applied to the lab."""
 
     @abstractmethod
-    def downtime(self, parts: DowntimeParts, explained: Mapping[str, str]) -> None:
-        """Show the phases of a failover. `explained` maps each phase to a short description."""
+    def downtime(self, parts: Mapping[str, float], explained: Mapping[str, str]) -> None:
+        """Show the seconds of each phase of a failover. `explained` maps each phase to a short description."""
 
     @abstractmethod
     def journal(self, lines: Iterable[str]) -> None:

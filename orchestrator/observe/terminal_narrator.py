@@ -13,7 +13,6 @@ from model.cluster.definition import ClusterDefinition
 from model.history.recorded import RecordedFact
 from orchestrator.safe_output import Styled, echo, rich_console, styled
 
-from .downtime import DowntimeParts
 from .narrator import Narrator
 from .records import with_node_names
 
@@ -81,13 +80,10 @@ class TerminalNarrator(Narrator):
     def _timed(self, at_us: int, source: str, text: str) -> None:
         echo(f"   {self.elapsed_s(at_us):+8.3f} s  {source:<9} ", text)
 
-    def downtime(self, parts: DowntimeParts, explained: Mapping[str, str]) -> None:
+    def downtime(self, parts: Mapping[str, float], explained: Mapping[str, str]) -> None:
         """Print a bar for each phase."""
-        total = sum(value for _, value in parts.steps() if value is not None) or 1.0
-        for name, value in parts.steps():
-            if value is None:
-                self.note(f"{name:<12} not recorded")
-                continue
+        total = sum(parts.values()) or 1.0
+        for name, value in parts.items():
             bar = "#" * max(1, round(40 * max(0.0, value) / total))
             self.note(f"{name:<12}{value * 1000:8.0f} ms  {bar:<40}  {explained.get(name, '')}")
 

@@ -8,12 +8,10 @@ import pytest
 from aiohttp import web
 from aiohttp.test_utils import RawTestServer
 
-from model.history.recorded import RecordedFact, observed
 from orchestrator.clients import probe
 from orchestrator.clients.journal_check import JournalCheck, JournalVerdict, RecordJson
 from orchestrator.clients.probe import ClientStats, Gap, Probe
 from orchestrator.driver.driver import Address
-from orchestrator.observe.downtime import split_downtime
 
 
 def chain(*fencing_tokens: int) -> list[RecordJson]:
@@ -170,24 +168,3 @@ async def test_probe_forgets_verified_writes_and_still_finds_a_rollback(
         seen.acknowledged.clear()
         del journal.payloads[10:]
         assert "verified earlier and is now lost" in (await client.verify("D1")).problems[0]
-
-
-def test_downtime_is_split_by_recorded_facts() -> None:
-    """The parts add up to the client's wait. A part whose fact is missing is None."""
-
-    def fact(kind: str, at_ms: int, **about: str) -> RecordedFact:
-        return observed(kind, 1_000_000 + at_ms * 1000, "", about)
-
-    facts = [
-        fact("VM_ONLINE", 1300, group="D1", fencing_token="2"),
-        fact("NODE_UNREACHABLE", 1000, peer="1"),
-        fact("NODE_UNREACHABLE", 10, peer="3"),
-        fact("GROUP_ASSIGNED", 1050, group="D1", fencing_token="2"),
-        fact("DISK_ONLINE", 1100, group="D1", fencing_token="2"),
-        fact("VM_ONLINE", -5, group="D1", fencing_token="2"),
-    ]
-    parts = split_downtime(facts, "D1", 2, 1, 1_000_000, 2.35)
-    assert [(name, round(value or -1, 3)) for name, value in parts.steps()] == [
-        ("detection", 1.0), ("decision", 0.05), ("reservation", 0.05), ("VM start", 0.2), ("client", 0.05),
-    ]  # fmt: skip
-    assert split_downtime([], "D1", 2, 1, 1_000_000, None).steps()[0] == ("detection", None)

@@ -84,7 +84,6 @@ class Moving:
         self.lab.fact_log.extend(facts)
         for fact in facts:
             self.lab._live.apply(fact)  # as LiveLab does with new facts
-            self.lab.failover_timer.apply(fact)
 
     def move(self) -> None:
         """Move the next VM."""

@@ -19,7 +19,6 @@ import aiohttp
 from pydantic import BaseModel
 
 from frontends.api.live.actions import Action
-from frontends.api.live.failover_timer import FailoverTimer
 from frontends.api.live.playback import LIVE_FACTS, FactLog, Playback
 from frontends.api.live.scene import Scene, from_snapshot
 from model.cluster.definition import ClusterDefinition
@@ -74,7 +73,6 @@ class LiveLab:
         self.fact_log = FactLog(self._definition, limit=LIVE_FACTS)
         self.loaded = asyncio.Event()
         """Set once `fact_log` has the facts that were recorded before monitoring began."""
-        self.failover_timer = FailoverTimer()
         self.snapshot: Snapshot | None = None
         self.status: json_models.Status | None = None
         self.snapshot_us = 0
@@ -230,7 +228,6 @@ class LiveLab:
         for fact in facts:
             self._applied[fact.node] = fact.sequence
             self._live.apply(fact)
-            self.failover_timer.apply(fact)
             if fact.kind == "VM_ONLINE" and fact.wall_us > _now_us() - 1_000_000 and len(self._probes) < MAX_PROBES:
                 self._start_probe(fact)
 

@@ -7,13 +7,14 @@ nothing, so it appears as Down only when another node reports it as down.
 from __future__ import annotations
 
 import copy
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 from frontends.api.live.scene import Scene, empty, is_last_running
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.cluster.votes import majority
+from model.history.outages import Change, Outages
 from model.history.recorded import PROCESS, RecordedFact
 
 KEYFRAME: Final = 2_000
@@ -187,6 +188,7 @@ class Playback:
                     "owner": self._name(fact.number("owner")),
                     "fencing_token": fact.number("fencing_token"),
                     "state": "Pending",
+                    "paused": False,
                     "to": "",
                     "why": fact.reason,
                 }
@@ -243,8 +245,10 @@ class Playback:
             if volume.name == fact.about.get("volume"):
                 self.scene["luns"][str(volume.lun)]["coordinator"] = self._name(fact.number("owner"))
 
-    def _space(self, fact: RecordedFact, _: str) -> None:
+    def _paused_critical(self, fact: RecordedFact, _: str) -> None:
         group = self.scene["groups"].get(fact.about.get("group", ""))
+        if group is not None and fact.number("fencing_token") == group["fencing_token"]:
+            group["paused"] = fact.kind != "VM_RESUMED"
         if group is not None and (fact.kind == "VM_OUT_OF_SPACE" or "volume" in fact.about):
             self.scene["luns"][str(group["lun"])]["full"] = fact.kind == "VM_OUT_OF_SPACE"
 
@@ -311,8 +315,9 @@ _HANDLERS: Final[dict[str, _Handler]] = {
     "VMS_MONITORED": Playback._monitored,
     "DISK_ONLINE": Playback._disk,
     "VOLUME_ASSIGNED": Playback._coordinator,
-    "VM_OUT_OF_SPACE": Playback._space,
-    "VM_RESUMED": Playback._space,
+    "VM_PAUSED_CRITICAL": Playback._paused_critical,
+    "VM_OUT_OF_SPACE": Playback._paused_critical,
+    "VM_RESUMED": Playback._paused_critical,
     "ROUTE_UP": Playback._route,
     "ROUTE_DOWN": Playback._route,
     "PATH_UP": Playback._link,
@@ -338,6 +343,8 @@ class FactLog:
         """The time of the first fact, even if that fact has been dropped."""
         self.definition = definition
         self.facts: list[RecordedFact] = []
+        self.outages = Outages(definition)
+        self._changes: list[tuple[Change, ...]] = []
         self._last = Playback(definition)
         self._keyframes: list[Playback] = [self._last.copy()]
         self._positions: dict[tuple[int, int, int], int] = {}
@@ -357,6 +364,7 @@ class FactLog:
                 self.origin_us = fact.wall_us
             self.facts.append(fact)
             self._positions[_identity(fact)] = self.total
+            self._changes.append(self.outages.apply(fact))
             self._last.apply(fact)
             if len(self.facts) % KEYFRAME == 0:
                 self._keyframes.append(self._last.copy())
@@ -367,7 +375,9 @@ class FactLog:
         for fact in self.facts[:KEYFRAME]:
             self._positions.pop(_identity(fact), None)
         self.dropped += KEYFRAME
-        del self.facts[:KEYFRAME], self._keyframes[0]
+        del self.facts[:KEYFRAME], self._changes[:KEYFRAME], self._keyframes[0]
+        for row in self.outages.rows.values():
+            del row.bars[: row.index_at(self.facts[0].wall_us)]
 
     @property
     def total(self) -> int:
@@ -377,6 +387,10 @@ class FactLog:
     def since(self, total: int) -> list[RecordedFact]:
         """Return the retained facts that were added after the first `total` facts."""
         return self.facts[max(0, total - self.dropped) :]
+
+    def changes_since(self, total: int) -> Iterator[tuple[RecordedFact, tuple[Change, ...]]]:
+        """Yield the facts of `since`, each with the changes that it shows in `outages`."""
+        return zip(self.since(total), self._changes[max(0, total - self.dropped) :], strict=True)
 
     def after(self, count: int) -> Scene:
         """Return the scene after the first `count` facts."""

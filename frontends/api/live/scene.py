@@ -64,11 +64,15 @@ class NodeView(TypedDict):
 
 
 class GroupView(TypedDict):
-    """A VM or role. `to` is the target of a move in progress. `why` is the recorded reason for its placement."""
+    """A VM or role. `to` is the target of a move in progress. `why` is the recorded reason for its placement.
+
+    `paused` is set while its owner reports that the VM is Paused-Critical.
+    """
 
     kind: str
     owner: str
     state: str
+    paused: bool
     fencing_token: int
     to: str
     lun: int
@@ -146,6 +150,7 @@ def empty(definition: ClusterDefinition) -> Scene:
                 "kind": _kind(group),
                 "owner": "",
                 "state": "Offline",
+                "paused": False,
                 "fencing_token": 0,
                 "to": "",
                 "lun": group.lun,
@@ -213,6 +218,7 @@ def from_snapshot(snapshot: Snapshot, status: json_models.Status) -> Scene:
         group["owner"], group["to"] = names.get(NodeId(row.owner), ""), names.get(NodeId(row.moving_to), "")
         group["state"] = json_views.group_state(snapshot, row).capitalize()
         group["fencing_token"], group["why"] = row.fencing_token, row.reason
+        group["paused"] = snapshot.is_paused_critical(row)
     for volume in best.volumes:
         disk, space = scene["luns"][str(volume.lun)], snapshot.spaces()[volume.name]
         disk["coordinator"] = names.get(NodeId(volume.coordinator), "")

@@ -8,21 +8,22 @@ from __future__ import annotations
 
 import bisect
 from collections import Counter
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
-from frontends.api.live.failover_timer import FailoverTimer
+from frontends.api.live.playback import FactLog
 from model.cluster.definition import ClusterDefinition
-from model.history.recorded import RecordedFact
-from orchestrator.observe.causes import previous_token
+from model.cluster.vocabulary import US_PER_S
+from model.history.bars import Row
+from model.history.recorded import CLIENT, RecordedFact
 
 PHASES: Final = ("detection", "decision", "reservation", "start", "client")
 """The phases of a failover, as in the console."""
 BOUNDS_S: Final = (0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 10.0, 25.0, 60.0, 240.0)
 """Bucket limits, ranging from the time of one database commit to the four minutes that a node may stay isolated."""
 SETTLED_US: Final = 45_000_000
-"""A failover is considered complete this long after the cluster decides on it. The client probe gives up after 30 s."""
+"""A failover is considered complete this long after the group is online. The client probe gives up after 30 s."""
 
 
 @dataclass(slots=True)
@@ -66,73 +67,44 @@ class FactCounters:
         self._disconnected: set[tuple[int, int]] = set()
         """The (node, peer) pairs whose connection broke. Their routes go down without missed heartbeats."""
         self._read = 0
-        self._failover_timer = FailoverTimer()
-        self._owners: dict[str, int] = {}
-        self._moving: dict[str, int] = {}
-        """Groups in a planned move, with the fencing token they had before the move."""
-        self._ended: dict[str, int] = {}
-        """Groups that were taken offline or preempted, with the fencing token at that time."""
         self._open: dict[str, int] = {}
         """Groups whose latest failover is not in the histograms yet, with the time of its decision."""
 
-    def read(self, facts: Sequence[RecordedFact], now_us: int, dropped: int = 0) -> None:
-        """Count the facts that are new since the last call. `dropped` is the number of older facts no longer kept."""
-        self._count(facts[max(0, self._read - dropped) :])
-        self._read = dropped + len(facts)
-        for group, decided_us in tuple(self._open.items()):
-            timing = self._failover_timer.latest(group)
-            if now_us - decided_us > SETTLED_US or (timing is not None and PHASES[-1] in timing["parts"]):
-                self._close(group)
-
-    def _count(self, facts: Iterable[RecordedFact]) -> None:
-        for fact in facts:
+    def read(self, fact_log: FactLog, now_us: int) -> None:
+        """Count the facts that are new since the last call."""
+        rows = fact_log.outages.rows
+        for fact, changes in fact_log.changes_since(self._read):
             group = fact.about.get("group", "")
-            match fact.kind:
-                case "GROUP_ASSIGNED":
-                    self._assigned(fact, group)
-                case "GROUP_MOVING":
-                    self._moving[group] = fact.number("fencing_token")
-                case "MIGRATION_ENDED":
-                    self._moving.pop(group, None)
-                case "NODE_DOWN":
-                    self._node_down(fact.number("peer"))
-                case "GROUP_PREEMPTED":
-                    self._ended[group] = fact.number("fencing_token")
-                case "GROUP_REPORTED" if fact.about.get("state") == "OFFLINE":
-                    self._ended[group] = fact.number("fencing_token")
-                case "DISK_LOST" | "DISK_MISSING":
-                    self.disk_failures[group, fact.event_id] += 1
-                case "CONNECTION_LOST":
-                    self._disconnected.add((fact.node, fact.number("peer")))
-                case "ROUTE_UP":
-                    self._disconnected.discard((fact.node, fact.number("peer")))
-                case "ROUTE_DOWN" if (fact.node, fact.number("peer")) not in self._disconnected:
-                    missed = self._thresholds.get((fact.node, fact.number("peer")), 0)
-                    self.missed[fact.number("peer"), fact.about.get("route", "")] += missed
-                case "LEADER_ELECTED":
-                    self.elections += 1
-                case _:
-                    pass
-            self._failover_timer.apply(fact)
+            if fact.kind == CLIENT:
+                self._close(rows.get(group), fact.wall_us, served=True)
+            elif fact.kind == "GROUP_ASSIGNED" and any(change.state.failover for change in changes):
+                self._close(rows[group], fact.wall_us)
+                self.failovers[group] += 1
+                self._open[group] = fact.wall_us
+            self._count(fact, group)
+        self._read = fact_log.total
+        for group in tuple(self._open):
+            self._close(rows.get(group), now_us - SETTLED_US)
 
-    def _assigned(self, fact: RecordedFact, group: str) -> None:
-        self._close(group)
-        owner, before = fact.number("owner"), self._owners.get(group, 0)
-        self._owners[group] = owner
-        last = previous_token(fact)
-        if before not in (0, owner) and last not in (self._moving.get(group), self._ended.get(group)):
-            self.failovers[group] += 1
-            self._open[group] = fact.wall_us
+    def _count(self, fact: RecordedFact, group: str) -> None:
+        pair = fact.node, fact.number("peer")
+        match fact.kind:
+            case "DISK_LOST" | "DISK_MISSING":
+                self.disk_failures[group, fact.event_id] += 1
+            case "CONNECTION_LOST":
+                self._disconnected.add(pair)
+            case "ROUTE_UP":
+                self._disconnected.discard(pair)
+            case "ROUTE_DOWN" if pair not in self._disconnected:
+                self.missed[fact.number("peer"), fact.about.get("route", "")] += self._thresholds.get(pair, 0)
+            case "LEADER_ELECTED":
+                self.elections += 1
 
-    def _node_down(self, node: int) -> None:
-        """Cancel the planned moves away from a failed node: those groups now fail over."""
-        for group in [group for group in self._moving if self._owners.get(group) == node]:
-            del self._moving[group]
-
-    def _close(self, group: str) -> None:
-        """Add the phases of a group's latest failover to the histograms."""
-        if self._open.pop(group, None) is not None:
-            timing = self._failover_timer.latest(group)
-            for part, took_ms in timing["parts"].items() if timing is not None else ():
-                if part in self.phases:
-                    self.phases[part].add(took_ms / 1000)
+    def _close(self, row: Row | None, at_us: int, *, served: bool = False) -> None:
+        """Add a group's open failover to the histograms if it had ended by `at_us`, when a client was `served`."""
+        outage = row.outage_at(self._open[row.name]) if row is not None and row.name in self._open else None
+        if row is None or outage is None or outage.end_us is None or outage.end_us > at_us:
+            return
+        del self._open[row.name]
+        for part, took_us in (outage.failover_parts() | ({"client": at_us - outage.end_us} if served else {})).items():
+            self.phases[part].add(took_us / US_PER_S)

@@ -52,7 +52,7 @@ class Exporter:
             self._counted = lab, FactCounters(lab.definition)
         counters, snapshot = self._counted[1], lab.snapshot
         conflicts = await lab.observer.conflicts()
-        counters.read(lab.fact_log.facts, time.time_ns() // 1000, lab.fact_log.dropped)
+        counters.read(lab.fact_log, time.time_ns() // 1000)
         uses = {lun: lun_use(snapshot, lun) for lun in conflicts}
         return Scrape(
             snapshot, [*emulator.from_counters(counters, snapshot.definition), *emulator.from_array(conflicts, uses)]

@@ -17,7 +17,7 @@ from frontends.console.pages.cluster_page import ClusterPage
 from frontends.console.pages.frame import frame, preview
 from frontends.console.pages.widgets import Topology, button, card, pill
 from frontends.console.state.events import SAME_EVENT_US, ClusterEvent, event_count, newest_events
-from frontends.console.state.items import group_state, node_state, tone_of, url_of, votes_present, whole_scene
+from frontends.console.state.items import ACTIVE, group_state, node_state, tone_of, url_of, votes_present, whole_scene
 from frontends.console.state.notices import Notice, notices
 from model.formats.counts import count
 
@@ -120,7 +120,7 @@ def tiles(lab: LiveLab, clock: Clock) -> str:
     quorum = f"{'Forced quorum' if cluster['forced'] else 'Quorum'} (needs {cluster['needed']})"
     vm, took_s = latest_failover(lab)
     figures = {
-        "Nodes up": ("/nodes", f"{nodes.count('Up')} of {len(nodes)}"),
+        "Nodes up": ("/nodes", f"{sum(state in ACTIVE for state in nodes)} of {len(nodes)}"),
         f"{noun} online": ("/vms", f"{groups.count('Online'):,} of {len(groups):,}"),
         quorum: ("/quorum", votes if cluster["quorum"] else _without_quorum(lab)),
         f"Failover of {vm}" if vm else "Latest failover": ("/timeline", clock.duration(took_s) if vm else "None"),
@@ -138,25 +138,14 @@ def _without_quorum(lab: LiveLab) -> str:
 
 
 def latest_failover(lab: LiveLab) -> tuple[str, float]:
-    """Return the VM or role that most recently started again after its node failed, or "", and the seconds it took."""
-    timings = (
-        level.failover_timer.latest(name)
-        for level in (lab, *lab.guests.values())
-        for name, group in level.scene["groups"].items()
-        if group["fencing_token"] > 1
-    )
-    ended = [
-        (timing["began_us"] / 1000 + (took_ms := _until_online_ms(timing["parts"])), took_ms, timing["group"])
-        for timing in timings
-        if timing is not None and {"decision", "start"} <= timing["parts"].keys()
-    ]
-    _, took_ms, name = max(ended, default=(0, 0, ""))
-    return name, took_ms / 1000
-
-
-def _until_online_ms(parts: dict[str, float]) -> float:
-    """Add up the phases that the timeline also counts, which excludes the wait for a client's first request."""
-    return sum(ms for phase, ms in parts.items() if phase != "client")
+    """Return the VM or role that most recently recovered from a failover, or "", and the seconds it was down."""
+    ended = [(0, "", 0)]
+    for outages in (level.fact_log.outages for level in (lab, *lab.guests.values())):
+        name, at_us = outages.latest_failover or ("", 0)
+        if name and (outage := outages.rows[name].outage_at(at_us)) is not None:
+            ended.append((outage.start_us + outage.length_us, name, outage.length_us))
+    _, name, took_us = max(ended)
+    return name, took_us / 1e6
 
 
 def recent_events(lab: LiveLab, clock: Clock) -> str:

@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterable
 from nicegui import events, ui
 
 from frontends.console.pages.clock import Clock
-from frontends.console.state.bars import Row
+from model.history.bars import Row
 
 
 class StateChart(ui.element, component="state_chart.js"):

@@ -21,11 +21,11 @@ from frontends.console.pages.clock import clock_of
 from frontends.console.pages.frame import OtherLab, follow, frame
 from frontends.console.pages.state_chart import StateChart
 from frontends.console.pages.widgets import Topology, button, card, fact_html, health_pill, is_notable
-from frontends.console.state.bars import Outage, Row
 from frontends.console.state.history import TimelineIncident, history_of
 from frontends.console.state.recordings import PUBLISHED, IncidentRecording, Recording
 from frontends.console.state.scene_health import health_of
 from frontends.console.state.viewable import Viewable, ViewSource
+from model.history.bars import Outage, Row
 
 STYLE: Final = Path(__file__).with_name("timeline.css")
 PAGE_ROWS: Final = 24

@@ -14,9 +14,9 @@ from analysis.explain.report import capital
 from frontends.api.live.playback import FactLog
 from frontends.console.pages.clock import Clock
 from frontends.console.pages.widgets import pill
-from frontends.console.state.bars import DownPhase, Outage, State
 from frontends.console.state.recordings import IncidentRecording
 from model.cluster.definition import ClusterDefinition, GroupDefinition
+from model.history.bars import DownPhase, Outage, State
 from orchestrator.observe import causes, explanation
 from orchestrator.observe.records import with_node_names
 

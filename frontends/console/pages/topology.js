@@ -8,6 +8,7 @@ const MAX_NAMED_VMS = 160;
 const MAX_DISKS = 48; // with more disks than this, only those of the selected item are drawn
 const MOVE_MS = 1100;
 const WITNESSES = { disk: "Disk witness", "file-share": "File share witness", cloud: "Cloud witness" };
+const CHIPS = { "Paused-Critical": "failed", "Not running": "unknown", "Partial online": "partial" };
 const TONES = { Up: "good", Paused: "wait", Joining: "wait", Isolated: "wait", Evicted: "plain" };
 
 const stopped = (process) => process === "dead" || process === "frozen";
@@ -28,7 +29,7 @@ const Host = {
     <div class="slot">
       <div class="host" :class="[look, tone, { lit: diagram.lit.has('node ' + name) }]">
         <button class="host-name" :aria-pressed="diagram.chosen === 'node ' + name" @click="diagram.pick('node', name)">
-          <span class="label">{{ name }}</span> <span class="pill" :class="tone">{{ state }}</span>
+          <span class="label">{{ name }}</span> <span class="pill" :class="tone">{{ host.state }}</span>
         </button>
         <div class="dim facts">{{ facts }}</div>
         <span v-if="host.memory_mb" class="meter"><i :style="{ width: (100 * usedMb) / host.memory_mb + '%' }"></i></span>
@@ -52,13 +53,8 @@ const Host = {
     look() {
       return stopped(this.host.process) ? this.host.process : this.host.state.toLowerCase();
     },
-    state() {
-      // Until the cluster notices that a process has stopped, it still considers the node to be up.
-      const unnoticed = stopped(this.host.process) && ["Up", "Paused", "Joining"].includes(this.host.state);
-      return unnoticed ? capital(this.host.process) : this.host.state;
-    },
     tone() {
-      return stopped(this.host.process) && this.state !== "Evicted" ? "bad" : TONES[this.state] || "bad";
+      return stopped(this.host.process) && this.host.state !== "Evicted" ? "bad" : TONES[this.host.state] || "bad";
     },
     usedMb() {
       const groups = this.vms.map((vm) => this.diagram.now.groups[vm]);
@@ -287,11 +283,10 @@ export default {
       return { class: { lit: this.lit.has(item) }, "aria-pressed": this.chosen === item, onClick: () => this.pick(kind, name) };
     },
     chip(vm) {
-      const { state, to, kind, lun } = this.now.groups[vm];
-      const paused = state === "Online" && this.now.luns[lun]?.full;
-      const label = `${vm} ${paused ? "Paused-Critical" : state}${to && ", moving to " + to}`;
+      const { state, to, kind } = this.now.groups[vm];
+      const label = `${vm} ${state}${to && ", moving to " + to}`;
       return {
-        class: ["vm", paused ? "failed" : state.toLowerCase(), { moving: to, role: kind === "role", lit: this.lit.has("group " + vm) }],
+        class: ["vm", CHIPS[state] || state.toLowerCase(), { moving: to, role: kind === "role", lit: this.lit.has("group " + vm) }],
         title: label, "aria-label": label, "aria-pressed": this.chosen === "group " + vm, "data-vm": vm,
       };
     },

@@ -8,7 +8,8 @@ from typing import Final
 
 from nicegui import events, ui
 
-from frontends.api.live.scene import Scene, changes, copy_scene
+from frontends.api.live.scene import Scene, changes
+from frontends.console.state.items import as_shown
 from frontends.console.state.viewable import Viewable
 from model.cluster.health import Health
 from model.history.facts import FactKind
@@ -66,7 +67,7 @@ class Topology(ui.element, component="topology.js"):
 
     def __init__(self, scene: Scene, on_pick: Callable[[str, str], None]) -> None:
         super().__init__()
-        self._before = copy_scene(scene)
+        self._before = as_shown(scene)
         self._props["scene"] = self._before
 
         def pick(event: events.GenericEventArguments) -> None:
@@ -76,9 +77,8 @@ class Topology(ui.element, component="topology.js"):
 
     def show(self, scene: Scene) -> None:
         """Send the changes since the previous scene to the browser."""
-        parts = changes(self._before, scene)
-        if parts:
-            self._before = copy_scene(scene)
+        before, self._before = self._before, as_shown(scene)
+        if parts := changes(before, self._before):
             self.run_method("change", parts)
 
     def choose(self, item: str) -> None:

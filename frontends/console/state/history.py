@@ -10,11 +10,11 @@ from weakref import WeakKeyDictionary
 
 from frontends.api.live.playback import FactLog, Playback
 from frontends.api.live.scene import NodeView
-from frontends.console.state.bars import DownPhase, Row, State
-from frontends.console.state.group_states import GroupStates
 from frontends.console.state.items import link_titles
 from model.cluster.vocabulary import US_PER_S
 from model.formats.counts import count
+from model.history.bars import DownPhase, Row, State
+from model.history.outages import Change
 from model.history.recorded import PROCESS, RecordedFact
 
 QUIET_S: Final = 30
@@ -73,32 +73,27 @@ class StateHistory:
         self.incidents: list[TimelineIncident] = []
         self._playback = Playback(definition)
         self._playback.replace_scene(fact_log.after(0))
-        self._groups = GroupStates(definition, self._playback.scene)
         self._names: dict[int, str] = {node.id: node.name for node in definition.nodes}
         self._quiet_us = int(QUIET_S * definition.properties.time_scale * US_PER_S)
-        self._heartbeat_us = definition.timing().delay
         self._counts_votes = definition.id != "logs"  # the logs of a real cluster do not show every voter
         self._numbers = itertools.count(1)
         self._first_us = self._active_us = 0
         self._reacting: set[str] = set()
-        self._logged_us: dict[str, int] = {}
-        self._unreachable_us: dict[str, int] = {}
         rows = [
             Row("cluster", "Quorum"),
             *(Row("service", name) for name in _SERVICES.values()),
             *(Row("node", node.name) for node in definition.nodes),
-            *(Row("group", group.name) for group in definition.groups),
+            *fact_log.outages.rows.values(),
         ]
         self.rows = {row.key: row for row in rows}
 
     def update(self, fact_log: FactLog) -> None:
         """Process the new facts, and forget the bars and incidents that are older than every retained fact."""
-        facts = fact_log.since(self.seen)
-        if self.seen and facts and not self.rows["cluster Quorum"].bars:
-            self._update_rows(facts[0].wall_us, self._playback.scene["nodes"], self._playback.scene["groups"])
-        for fact in facts:
+        for fact, changes in fact_log.changes_since(self.seen):
+            if self.seen and not self._first_us:
+                self._update_rows(fact.wall_us, self._playback.scene["nodes"], ())
             self._first_us = self._first_us or fact.wall_us
-            self._apply(fact)
+            self._apply(fact, changes)
         self.seen = fact_log.total
         if self._dropped != fact_log.dropped:
             self._dropped, oldest_us = fact_log.dropped, fact_log.facts[0].wall_us
@@ -110,40 +105,16 @@ class StateHistory:
         """Return True if the cluster is still reacting to an incident."""
         return incident is self.incidents[-1] and bool(self._reacting)
 
-    def _apply(self, fact: RecordedFact) -> None:
+    def _apply(self, fact: RecordedFact, changes: Iterable[Change]) -> None:
         me, peer = self._names.get(fact.node, ""), self._names.get(fact.number("peer"), "")
         process = fact.about["process"] if fact.kind == PROCESS else ""
-        if fact.kind in ("NODE_DOWN", "SERVICE_STARTED"):
-            self._backdate_loss(peer or me, fact.wall_us)
-        elif fact.kind == "NODE_UNREACHABLE":
-            self._unreachable_us.setdefault(peer, fact.wall_us)
-        elif fact.kind in ("ROUTE_UP", "NODE_UP", "NODE_RETURNED"):
-            self._unreachable_us.pop(peer, None)
-        self._logged_us[me] = fact.wall_us
         self._playback.apply(fact)
         if process in _SERVICES:
             self._update_service(process, fact.about["state"], fact.wall_us)
         elif fact.kind in ("WITNESS_OFFLINE", "WITNESS_HELD"):
             self._update_service("witness", "running" if fact.kind == "WITNESS_HELD" else "dead", fact.wall_us)
         nodes = () if "group" in fact.about else {me, peer, process} & self._playback.scene["nodes"].keys()
-        self._update_rows(fact.wall_us, sorted(nodes), self._groups.apply(fact))
-
-    def _backdate_loss(self, host: str, at_us: int) -> None:
-        """Mark a host's groups as down since it became unreachable, if the host has logged nothing since then.
-
-        A dead host records nothing, so this is the only evidence of a failure that the console did not observe.
-        """
-        since_us = self._unreachable_us.pop(host, at_us)
-        if self._logged_us.get(host, 0) >= since_us - 2 * self._heartbeat_us and since_us != at_us:
-            return
-        for name in self._groups.on_host(host):
-            bars = self.rows[f"group {name}"].bars
-            began_us, state = bars[-1]
-            if state.phase is None:
-                phase = DownPhase.RESILIENCY if state.tone == "wait" else DownPhase.DECISION
-                lost = state._replace(label=phase.label, tone=phase.tone, phase=phase)
-                self._enter(f"group {name}", max(began_us, since_us), lost, "went down")
-        self._groups.lose(host)
+        self._update_rows(fact.wall_us, sorted(nodes), changes)
 
     def _update_service(self, process: str, state: str, at_us: int) -> None:
         row = self.rows[f"service {_SERVICES[process]}"]
@@ -154,15 +125,16 @@ class StateHistory:
             row.enter(min(self._first_us, at_us), State("Up", "good"))
         self._enter(row.key, at_us, State("Down" if state == "dead" else "Frozen", "bad"), "failed")
 
-    def _update_rows(self, at_us: int, nodes: Iterable[str], groups: Iterable[str]) -> None:
+    def _update_rows(self, at_us: int, nodes: Iterable[str], changes: Iterable[Change]) -> None:
         scene = self._playback.scene
         for name in nodes:
             self._enter(f"node {name}", at_us, *_node_state(scene["nodes"][name]))
-        for name in groups:
-            state = self._groups.state(name, scene)
+        for change in changes:
+            state = change.state
             moves = state.tone == "move" or state.phase is DownPhase.STOP
             verb = "moved" if moves else "started" if state.phase in (None, DownPhase.RESERVATION) else "went down"
-            self._enter(f"group {name}", at_us, state, verb)
+            if change.had_served:
+                self._add_to_incident(self.rows[f"group {change.group}"], change.at_us, state, verb)
         quorum = self._quorum_state()
         self._enter("cluster Quorum", at_us, quorum, {"bad": "lost", "wait": "changed"}.get(quorum.tone, ""))
 
@@ -178,25 +150,27 @@ class StateHistory:
         return State("No leader", "wait") if members else State("No quorum", "bad")
 
     def _enter(self, key: str, at_us: int, state: State, verb: str) -> None:
-        """Record a state. `verb` describes the change for a title; without one, the change starts no incident."""
         row = self.rows[key]
         was_ready = row.ready_us is not None
-        if not row.enter(at_us, state) or not was_ready:
-            return
+        if row.enter(at_us, state) and was_ready:
+            self._add_to_incident(row, at_us, state, verb)
+
+    def _add_to_incident(self, row: Row, at_us: int, state: State, verb: str) -> None:
+        """Record a change. `verb` describes it for a title; without one, the change starts no incident."""
         if not (self.incidents and (self._reacting or at_us - self._active_us < self._quiet_us)):
             if not verb:
                 return
             self.incidents.append(TimelineIncident(next(self._numbers), at_us, at_us))
         incident = self.incidents[-1]
         incident.start_us, incident.end_us = min(incident.start_us, at_us), max(incident.end_us, at_us)
-        incident.rows.add(key)
+        incident.rows.add(row.key)
         if verb or self._reacting:  # routine changes of the votes do not keep an incident open
             self._active_us = incident.end_us
         earlier = incident.events.get((row.kind, row.name))
         if verb and (earlier is None or verb in _SUPERSEDED_BY.get(earlier, ())):
             incident.events[row.kind, row.name] = verb
         reacting = state.phase not in _AT_REST or state.label.startswith(("Isolated", "Unmonitored", "migrating"))
-        (self._reacting.add if reacting else self._reacting.discard)(key)
+        (self._reacting.add if reacting else self._reacting.discard)(row.key)
 
 
 def _node_state(view: NodeView) -> tuple[State, str]:

@@ -10,7 +10,7 @@ from typing import Final
 from urllib.parse import quote
 
 from frontends.api.live.monitor import LiveLab
-from frontends.api.live.scene import GroupView, NodeView, Scene, nested
+from frontends.api.live.scene import GroupView, NodeView, Scene, copy_scene, nested
 from model.formats.counts import count
 from model.lab.lab import BUS_NAMES
 from model.scenario.fault_domains import RACK, SITE, rack_name
@@ -18,6 +18,8 @@ from orchestrator.observe.inventory import NETWORK_PREFIX
 
 STOPPED: Final = ("dead", "frozen")
 """The states of a process that does no work."""
+ACTIVE: Final = ("Up", "Paused")
+"""The states of a node that counts as up."""
 _GUEST_SWITCH: Final = "switch-"
 _PROCESSES: Final = {
     "san": "SAN array",
@@ -125,21 +127,29 @@ def node_state(node: NodeView) -> str:
 def votes_present(scene: Scene) -> int:
     """Return the votes of the nodes that are active members, plus that of the witness if one of them holds it."""
     cluster = scene["cluster"]
-    active = {name: node["vote"] for name, node in scene["nodes"].items() if node_state(node) in ("Up", "Paused")}
+    active = {name: node["vote"] for name, node in scene["nodes"].items() if node_state(node) in ACTIVE}
     process = scene["processes"].get("san" if cluster["witness"] == "disk" else "witness")
     held = cluster["witness_holder"] in active and process not in STOPPED
     return sum(active.values()) + (cluster["witness_vote"] if held else 0)
 
 
 def group_state(group: GroupView, scene: Scene) -> str:
-    """Return a group's state in the cluster, unless it is Online on a host that has stopped or on a full volume."""
+    """Return a group's state in the cluster, unless it is Online but paused, or on a host that has stopped."""
     vm = scene["groups"].get(group["owner"], group)  # a VM owns the role of a guest cluster
     host = scene["nodes"].get(group["owner"]) or scene["nodes"].get(vm["owner"])
-    lost = group["state"] == "Online" and host is not None and host["process"] in STOPPED
-    lun = scene["luns"].get(str(group["lun"]))
-    if group["state"] == "Online" and not lost and lun is not None and lun["full"]:
-        return "Paused-Critical"
-    return "Not running" if lost else group["state"].replace("_", " ")
+    if group["state"] == "Online" and host is not None and host["process"] in STOPPED:
+        return "Not running"
+    return "Paused-Critical" if group["state"] == "Online" and group["paused"] else group["state"].replace("_", " ")
+
+
+def as_shown(scene: Scene) -> Scene:
+    """Return a copy of a scene in which nodes and groups have the states that the tables show."""
+    shown = copy_scene(scene)
+    for node in shown["nodes"].values():
+        node["state"] = node_state(node)
+    for name, group in scene["groups"].items():
+        shown["groups"][name]["state"] = group_state(group, scene)
+    return shown
 
 
 def describe(kind: str, name: str, scene: Scene) -> str:
@@ -173,7 +183,7 @@ def describe(kind: str, name: str, scene: Scene) -> str:
         case "site" | "rack":
             in_site = [node for node in scene["nodes"].values() if node["site"] == name]
             nodes = in_site if kind == "site" else racks_of(scene)[name]
-            up = sum(node_state(node) == "Up" for node in nodes)
+            up = sum(node_state(node) in ACTIVE for node in nodes)
             has_witness = kind == "site" and cluster["witness"] and cluster["witness_site"] == name
             witness = " The witness is here." if has_witness else ""
             votes = count(sum(node["vote"] for node in nodes), "vote")

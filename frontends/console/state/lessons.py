@@ -27,7 +27,6 @@ from orchestrator.demos.outcomes import FaultOutcome
 from orchestrator.demos.stage import Stage, open_stage
 from orchestrator.demos.steps import DemoStep, Plan
 from orchestrator.launch import launcher
-from orchestrator.observe.downtime import DowntimeParts
 from orchestrator.observe.narrator import Narrator
 from orchestrator.observe.records import with_node_names
 
@@ -123,9 +122,8 @@ class LessonNarrator(Narrator):
     def action(self, text: str) -> None:
         self._part.events.append(LessonEvent(self.elapsed_s(), "hvc", text))
 
-    def downtime(self, parts: DowntimeParts, explained: Mapping[str, str]) -> None:
-        known = ((name, value) for name, value in parts.steps() if value is not None)
-        self._part.lines.append(Downtime(tuple((name, value * 1000, explained.get(name, "")) for name, value in known)))
+    def downtime(self, parts: Mapping[str, float], explained: Mapping[str, str]) -> None:
+        self._part.lines.append(Downtime(tuple((name, s * 1000, explained[name]) for name, s in parts.items())))
 
     def journal(self, lines: Iterable[str]) -> None:
         self._part.lines += [ReportLine(f"array: {line}") for line in itertools.islice(lines, MAX_JOURNAL_ROWS)]

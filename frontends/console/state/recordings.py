@@ -13,7 +13,6 @@ from typing import Final
 
 from analysis.explain.cause import Cause
 from analysis.explain.correlation import Incident
-from frontends.api.live.failover_timer import FailoverTimer
 from frontends.api.live.playback import FactLog
 from frontends.api.live.scene import Scene
 from model.cluster.definition import ClusterDefinition
@@ -39,9 +38,6 @@ class Recording:
         self.fact_log = FactLog(definition, facts)
         self.ended_us = facts[-1].wall_us if facts else 0
         """The time at which the recording ends."""
-        self.failover_timer = FailoverTimer()
-        for fact in facts:
-            self.failover_timer.apply(fact)
 
     @property
     def scene(self) -> Scene:

@@ -116,7 +116,9 @@ def lun_rows(lab: LiveLab) -> list[Row]:
     for number, lun in scene["luns"].items():
         known = reported.get(number)
         state = "Unknown" if known is None else "Reserved" if known["holder"] else "Not reserved"
-        if known is not None and known["holder"] in stopped:
+        if lun["kind"] == "volume":  # every registered node may write to it, whichever holds the reservation
+            state = "Unknown" if lab.snapshot is None else inventory.volume_state(lab.snapshot, lun["use"])
+        elif known is not None and known["holder"] in stopped:
             state = "Holder stopped"
         if lun["full"]:
             state = "Full"

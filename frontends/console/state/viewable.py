@@ -6,7 +6,6 @@ from collections.abc import Callable
 from contextlib import AbstractContextManager
 from typing import Protocol, TypeVar
 
-from frontends.api.live.failover_timer import FailoverTimer
 from frontends.api.live.playback import FactLog
 from frontends.api.live.scene import Scene
 from model.cluster.definition import ClusterDefinition
@@ -24,10 +23,6 @@ class Viewable(Protocol):
     @property
     def fact_log(self) -> FactLog:
         """The recorded facts."""
-
-    @property
-    def failover_timer(self) -> FailoverTimer:
-        """The failover timings."""
 
     @property
     def scene(self) -> Scene:

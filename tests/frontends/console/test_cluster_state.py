@@ -16,7 +16,6 @@ from frontends.api.metrics.emulator import from_snapshot
 from frontends.cli import cli
 from frontends.console.pages.clock import Clock, format_seconds
 from frontends.console.pages.overview import recent_events, tiles
-from frontends.console.state.bars import DownPhase
 from frontends.console.state.commands import command, commands_for, repair_all
 from frontends.console.state.events import event_count, events_of, newest_events
 from frontends.console.state.history import history_of
@@ -37,6 +36,7 @@ from model.cluster.definition import (
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import LunId, NodeId
 from model.errors import Exit, Failure
+from model.history.bars import DownPhase
 from model.history.facts import FactKind
 from model.history.recorded import PROCESS, RecordedFact
 from model.storage.location import StorageMoveState

@@ -9,11 +9,11 @@ import pytest
 
 from frontends.api.live import playback
 from frontends.api.live.playback import FactLog
-from frontends.console.state.bars import DownPhase, Outage
 from frontends.console.state.history import history_of
 from frontends.console.state.recordings import recorded
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S
+from model.history.bars import DownPhase, Outage
 from model.history.facts import Fact, FactKind
 from model.lab.lab_document import lab_of
 from model.scenario.faults import Fault, FaultKind

@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 import urllib.request
+from dataclasses import replace
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
@@ -12,6 +13,7 @@ from typing import Final
 import pytest
 from prometheus_client.parser import text_string_to_metric_families
 
+from frontends.api.live.playback import FactLog
 from frontends.api.metrics.counters import PHASES, FactCounters
 from frontends.api.windows.properties import property_values
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
@@ -183,16 +185,21 @@ def test_only_unplanned_owner_changes_count_as_failovers() -> None:
         fact(30, 1, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=3),
         fact(40, 1, "GROUP_REPORTED", group="D1", state="OFFLINE", fencing_token=3),
         fact(50, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=4),
+        fact(55, 1, "VM_ONLINE", group="D1", fencing_token=4),
         fact(60, 2, "NODE_UNREACHABLE", peer=1),
+        fact(65, 2, "NODE_DOWN", peer=1),
         fact(70, 2, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=5),
         fact(95, 2, "DISK_ONLINE", group="D1", fencing_token=5),
+        fact(99, 2, "VM_ONLINE", group="D1", fencing_token=5),
     ]
-    counters = FactCounters(definition("ws2012r2"))
-    for count in range(len(facts) + 1):
-        counters.read(facts[:count], now_us=0)
+    quick = replace(definition("ws2012r2"), properties=replace(defaults("ws2012r2"), time_scale=0.001))
+    counters, fact_log = FactCounters(quick), FactLog(quick)
+    for each in facts:
+        fact_log.extend([each])
+        counters.read(fact_log, now_us=0)
     assert counters.failovers == {"D1": 1}
     assert [phase.counts for phase in counters.phases.values()] == [[0] * len(counters.phases["start"].counts)] * 5
-    counters.read(facts, now_us=60_000_000)
+    counters.read(fact_log, now_us=60_000_000)
     assert counters.phases["decision"].sum_s == pytest.approx(0.010)
     assert counters.phases["reservation"].buckets()[0] == ("0.01", 0)
     assert counters.phases["reservation"].buckets()[1] == ("0.025", 1)
@@ -206,7 +213,7 @@ def test_planned_move_after_a_storage_migration_is_not_a_failover() -> None:
         fact(10, 1, "GROUP_MOVING", group="D1", target=2, fencing_token=1),
         fact(20, 1, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=3, previous=1),
     ]
-    counters.read(facts, now_us=0)
+    counters.read(FactLog(definition("ws2012r2"), facts), now_us=0)
     assert counters.failovers["D1"] == 0
 
 
@@ -221,7 +228,7 @@ def test_failover_during_or_after_an_aborted_move_counts() -> None:
         fact(50, 2, "MIGRATION_ENDED", group="D1", fencing_token=2),
         fact(60, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=3),
     ]
-    counters.read(facts, now_us=0)
+    counters.read(FactLog(definition("ws2012r2"), facts), now_us=0)
     assert counters.failovers == {"D1": 2}
 
 
@@ -234,7 +241,7 @@ def test_missed_heartbeats_count_for_silent_routes_only() -> None:
         fact(20, 1, "CONNECTION_LOST", peer=2),
         fact(30, 1, "ROUTE_DOWN", peer=2, route="A"),
     ]
-    counters.read(facts, now_us=0)
+    counters.read(FactLog(definition("ws2012r2"), facts), now_us=0)
     assert counters.missed == {(2, "A"): 10}
 
 

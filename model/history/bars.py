@@ -1,4 +1,4 @@
-"""The rows of the timeline. A row is the sequence of states of one object, and a bar is one of those states."""
+"""States over time. A row is the sequence of states of one object, and a bar is one of those states."""
 
 from __future__ import annotations
 
@@ -33,6 +33,7 @@ class State(NamedTuple):
     """The state of an object. `tone` is good, wait, bad, move or plain.
 
     For a VM or role, `phase` is None while it serves, `host` is its owner and `fencing_token` is its fencing token.
+    `failover` is set while it starts after an unplanned change of owner.
     """
 
     label: str
@@ -40,6 +41,7 @@ class State(NamedTuple):
     phase: DownPhase | None = None
     host: str = ""
     fencing_token: int = 0
+    failover: bool = False
 
 
 class Bar(NamedTuple):
@@ -64,6 +66,15 @@ class Outage:
     def length_us(self) -> int:
         """The downtime so far."""
         return sum(self.phases.values())
+
+    def failover_parts(self) -> dict[str, int]:
+        """Return the microseconds of detection, decision, reservation and start. Any other wait is decision."""
+        parts: dict[str, int] = {}
+        for phase, us in self.phases.items():
+            own = phase in (DownPhase.DETECTION, DownPhase.RESERVATION, DownPhase.START)
+            name = phase.name.lower() if own else "decision"
+            parts[name] = parts.get(name, 0) + us
+        return parts
 
 
 @dataclass(slots=True)
@@ -131,3 +142,7 @@ class Row:
                 phases = {}
         found += [Outage(since, None, phases)] if phases else []
         return [outage for outage in found if outage.start_us <= end_us]
+
+    def outage_at(self, at_us: int) -> Outage | None:
+        """Return the outage that covers an instant, or None if there is none or it has not ended."""
+        return next((each for each in self.outages(at_us, at_us, self.bars[-1].start_us) if each.end_us), None)

@@ -1,0 +1,61 @@
+"""The fold of facts into outages, for orders of arrival that a simulation does not produce."""
+
+from __future__ import annotations
+
+import pytest
+
+from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
+from model.cluster.vocabulary import LunId, NodeId
+from model.history.bars import Outage
+from model.history.outages import Outages
+from model.history.recorded import CLIENT, CLIENT_WAITING, RecordedFact, process_changed
+
+NODES = tuple(NodeDefinition(NodeId(number), f"N{number}") for number in (1, 2, 3))
+DEFINITION = ClusterDefinition("C", "id", NODES, (GroupDefinition("D1", LunId(2)),))
+FAULT_MS = 100_000
+
+
+def fact(after_ms: int, kind: str, **about: object) -> RecordedFact:
+    """Return a fact that N2 recorded after the fault."""
+    at_us, text = (FAULT_MS + after_ms) * 1000, {name: str(value) for name, value in about.items()}
+    return RecordedFact(NodeId(2), 1, at_us, at_us, kind, "", "", about=text)
+
+
+FAILOVER = (
+    fact(10, "NODE_UNREACHABLE", peer=3),
+    fact(1000, "NODE_UNREACHABLE", peer=1),
+    fact(1040, "NODE_DOWN", peer=1),
+    fact(1050, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=2),
+    fact(1100, "DISK_ONLINE", group="D1", fencing_token=2),
+    fact(1200, "VM_ONLINE", group="D1", fencing_token=1),
+    fact(1300, "VM_ONLINE", group="D1", fencing_token=2),
+)
+
+
+def folded(*facts: RecordedFact) -> tuple[Outages, list[Outage]]:
+    """Return the fold of facts about D1, which served on N1 before, and its outages."""
+    outages = Outages(DEFINITION)
+    outages.assume_serving("D1", "N1", 1, 0)
+    for each in facts:
+        outages.apply(each)
+    return outages, outages.rows["D1"].outages(0, 2 * FAULT_MS * 1000, 2 * FAULT_MS * 1000)
+
+
+@pytest.mark.parametrize("position", range(len(FAILOVER) + 1))
+def test_failover_has_the_same_parts_whenever_the_death_is_reported(position: int) -> None:
+    """The monitor may learn of a kill only after the cluster has reacted to it."""
+    killed = process_changed(FAULT_MS * 1000, "N1", "dead")
+    outages, (outage,) = folded(*FAILOVER[:position], killed, *FAILOVER[position:])
+    parts_ms = {name: us // 1000 for name, us in outage.failover_parts().items()}
+    assert parts_ms == {"detection": 1000, "decision": 50, "reservation": 50, "start": 200}
+    assert outages.latest_failover == ("D1", (FAULT_MS + 1050) * 1000)
+
+
+def test_failover_that_has_not_ended_is_not_the_latest() -> None:
+    outages, (outage,) = folded(*FAILOVER[:-1])
+    assert (outage.end_us, outages.latest_failover, outages.rows["D1"].outage_at(outage.start_us)) == (None,) * 3
+
+
+def test_wait_of_a_client_is_an_outage_although_no_node_records_it() -> None:
+    outages, (outage,) = folded(fact(0, CLIENT_WAITING, group="D1"), fact(1500, CLIENT, group="D1"))
+    assert (outage.length_us, outages.latest_failover) == (1_500_000, None)
