@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import re
 import urllib.request
-from dataclasses import replace
 from http import HTTPStatus
 from pathlib import Path
 from typing import Final
@@ -186,14 +185,13 @@ def test_only_unplanned_owner_changes_count_as_failovers() -> None:
         fact(40, 1, "GROUP_REPORTED", group="D1", state="OFFLINE", fencing_token=3),
         fact(50, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=4),
         fact(55, 1, "VM_ONLINE", group="D1", fencing_token=4),
-        fact(60, 2, "NODE_UNREACHABLE", peer=1),
-        fact(65, 2, "NODE_DOWN", peer=1),
-        fact(70, 2, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=5),
-        fact(95, 2, "DISK_ONLINE", group="D1", fencing_token=5),
-        fact(99, 2, "VM_ONLINE", group="D1", fencing_token=5),
+        fact(9060, 2, "NODE_UNREACHABLE", peer=1),
+        fact(9065, 2, "NODE_DOWN", peer=1),
+        fact(9070, 2, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=5),
+        fact(9095, 2, "DISK_ONLINE", group="D1", fencing_token=5),
+        fact(9099, 2, "VM_ONLINE", group="D1", fencing_token=5),
     ]
-    quick = replace(definition("ws2012r2"), properties=replace(defaults("ws2012r2"), time_scale=0.001))
-    counters, fact_log = FactCounters(quick), FactLog(quick)
+    counters, fact_log = FactCounters(definition("ws2012r2")), FactLog(definition("ws2012r2"))
     for each in facts:
         fact_log.extend([each])
         counters.read(fact_log, now_us=0)
