@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterator
 from typing import Final
 
 from model.cluster.definition import GroupDefinition
+from model.cluster.properties import resiliency_us
 from model.cluster.vocabulary import US_PER_S
 from model.history.bars import DownPhase
 from model.history.facts import VM_BOOTED
@@ -62,9 +63,13 @@ class Interruptions:
         If the group was interrupted several times, the result is the sum.
         """
         now_us, phases = self._unskipped(self._world.now), Counter[DownPhase]()
+        period_us = resiliency_us(self._world.definition.properties, group.resiliency_period_ms)
         for outage in self._outages.rows[group.name].outages(0, now_us, now_us):
-            phases.update(outage.phases if outage.end_us is not None else {})
-        if not phases:
+            if outage.end_us is not None:
+                late_us = max(0, outage.phases.get(DownPhase.RESILIENCY, 0) - period_us)  # until the leader's next plan
+                phases.update(outage.phases)
+                phases.update({DownPhase.RESILIENCY: -late_us, DownPhase.DECISION: late_us})
+        if not phases.total():
             return None
         seconds: dict[str, float] = defaultdict(float)
         for phase, us in phases.items():

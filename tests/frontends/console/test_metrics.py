@@ -159,7 +159,7 @@ def test_console_without_a_lab_reports_up_zero(tmp_path: Path) -> None:
 def definition(profile: str) -> ClusterDefinition:
     """Return a cluster with two nodes and one VM."""
     nodes = tuple(NodeDefinition(NodeId(number), f"N{number}") for number in (1, 2))
-    return ClusterDefinition("C", "id", nodes, (GroupDefinition("D1", LunId(1)),), None, (), defaults(profile))
+    return ClusterDefinition("C", "id", nodes, (GroupDefinition("D1", LunId(1)),), properties=defaults(profile))
 
 
 @pytest.mark.parametrize("profile", PROFILES)
