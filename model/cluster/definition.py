@@ -51,7 +51,7 @@ class NodeDefinition:
     `memory_mb` is the memory available to VMs, and `processors` is the processor count used for balancing; either is
     ignored if 0. A node with `outside` set runs, but is not a member until it is added to the cluster. `subnet` names
     the node's subnet, or is "". `missing_switches` lists the VM networks for which the host has no virtual switch. A
-    processor has all features of the lower fencing_tokens of its vendor (see `hardware`).
+    processor has all features of the lower generations of its vendor (see `hardware`).
     """
 
     id: NodeId
