@@ -59,7 +59,7 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
         remedy = "wait for it with `hvc wait`, or assess its lab file"
         raise Failure(Exit.UNREACHABLE, f"{cluster.name} has no leader with quorum", remedy)
     properties = with_changes(cluster.properties, tuple(sorted(best.changes.items())))
-    settings = backup_of(best, properties)
+    settings = backup_of(best, cluster, properties)
     nodes, groups = {row.id: row for row in best.nodes}, {each.name: each for each in settings.groups}
     owners = {row.name: NodeId(row.owner) for row in best.groups}
     current = replace(

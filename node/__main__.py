@@ -13,6 +13,7 @@ from typing import Final
 import grpc.aio
 
 from hvcluster.v1 import chaos_pb2_grpc, node_pb2_grpc
+from model.operations import Shutdown
 from runtime.process import logs, loop, parent, ready, termination
 from runtime.process.logs import Logger
 from runtime.rpc import servers
@@ -21,7 +22,7 @@ from runtime.security import credentials
 from . import admin, chaos, options
 from .adapters import Adapters
 from .array import redirected_io
-from .core.interface.events import StopNode
+from .core.interface.requests import Request
 from .core.interface.saved_state import SavedState
 from .core.node import NodeCore
 from .core.quorum.force_quorum import Start, refusal
@@ -194,7 +195,7 @@ async def _stop_gracefully(
     log.info("leaving the cluster", reason=stop.reason, timeout_s=opts.stop_timeout_s)
     try:
         async with asyncio.timeout(opts.stop_timeout_s):
-            reply = await service.request(StopNode(opts.node, shutdown=True), opts.stop_timeout_s)
+            reply = await service.request(Request(Shutdown(str(opts.node))), opts.stop_timeout_s)
             if reply.ok:
                 await asyncio.wait((driver,))
                 return

@@ -6,6 +6,7 @@ waits for the reply until the caller's deadline, or for `DEFAULT_DEADLINE_S` if 
 
 from __future__ import annotations
 
+import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
 from dataclasses import asdict
@@ -23,14 +24,15 @@ from model.cluster.vocabulary import (
     NodeId,
     PathName,
 )
+from model.errors import Failure
 from model.formats import canonical_json, packed_layout
 from model.formats.toml_groups import MOVE_KINDS
 from model.formats.version import FORMAT
 from model.storage.scsi import Transport
+from runtime.rpc import operation_codec
 
-from .admin_requests import parse_request
-from .core.interface import events as ev
 from .core.interface.effects import Reply
+from .core.interface.requests import MAX_REQUEST_ID, Request
 from .core.interface.view import GroupView, ProblemView, StorageMoveView, View
 from .driver import monotonic_us
 from .state.fact_log import FactLog, NumberedFact
@@ -56,7 +58,7 @@ class Driver(Protocol):
 
     def view(self, *, brief: bool = False) -> View: ...
 
-    async def request(self, request: ev.Request, deadline_s: float) -> Reply: ...
+    async def request(self, request: Request, deadline_s: float) -> Reply: ...
 
 
 class Vms(Protocol):
@@ -162,13 +164,17 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         context: grpc.aio.ServicerContext[node_pb2.OperatorRequest, node_pb2.OperatorReply],
     ) -> node_pb2.OperatorReply:
         """Pass the request to the core and wait for the reply until the caller's deadline."""
-        event = parse_request(request)
-        if isinstance(event, str):
-            return node_pb2.OperatorReply(ok=False, code="refused", text=event)
+        try:
+            operation = operation_codec.from_proto(request.operation)
+        except Failure as error:
+            return node_pb2.OperatorReply(ok=False, code="invalid", text=str(error))
+        if len(request.id) > MAX_REQUEST_ID or request.since >> 63:
+            return node_pb2.OperatorReply(ok=False, code="invalid", text="the request's id or commit index is too long")
+        event = Request(operation, request.id, request.since, request.early, int(time.time()))
         try:
             reply = await self._driver.request(event, _deadline_s(context))
         except TimeoutError:
-            text = "the request timed out but may still take effect; check the status before retrying"
+            text = "the request timed out; it may still take effect"
             return node_pb2.OperatorReply(ok=False, code="timeout", text=text)
         return node_pb2.OperatorReply(ok=reply.ok, code=reply.code, text=reply.text)
 

@@ -31,6 +31,7 @@ from .core.interface import events as ev
 from .core.interface.effects import Effect, Reply
 from .core.interface.events import Event, ProbeOutcome
 from .core.interface.messages import Heartbeat, Message
+from .core.interface.requests import Request
 from .core.interface.saved_state import SavedState
 from .core.interface.view import View
 from .timers import Timer, Timers
@@ -180,13 +181,13 @@ class ClusterService:
         """Return the core's current view. If `brief` is set, include only the groups that this node owns."""
         return self._core.view(monotonic_us(), brief=brief)
 
-    async def request(self, request: ev.Request, deadline_s: float) -> Reply:
+    async def request(self, request: Request, deadline_s: float) -> Reply:
         """Send an operator request to the core and return the reply.
 
         Raises TimeoutError after `deadline_s`; the request may still take effect.
         """
         if len(self._tickets) >= MAX_TICKETS:
-            return Reply(0, False, "busy", "this node has too many pending requests; try again")
+            return Reply(0, False, "overloaded", "this node has too many pending requests; try again")
         ticket, self._next_ticket = self._next_ticket, self._next_ticket + 1
         future: asyncio.Future[Reply] = asyncio.get_running_loop().create_future()
         self._tickets[ticket] = future

@@ -14,6 +14,12 @@ ROOT: Final = Path(__file__).resolve().parents[1]
 
 
 # These import late, because the code that they read imports the protobuf code, which is generated first.
+def _operations() -> dict[Path, str]:
+    from tools import operations_proto
+
+    return operations_proto.generate()
+
+
 def _client() -> dict[Path, str]:
     from tools import client
 
@@ -36,11 +42,12 @@ def _references() -> dict[Path, str]:
 
 
 RENDERED: Final[dict[str, Callable[[], dict[Path, str]]]] = {
+    "operations": _operations,
     "client": _client,
     "conformance": _conformance,
     "references": _references,
 }
-FAST: Final = ("protobuf", *RENDERED)
+FAST: Final = ("operations", "protobuf", "client", "conformance", "references")
 _STUDY: Final = (sys.executable, "-m", "hvcluster", "study")
 
 
@@ -83,6 +90,7 @@ def main(name: str | None, arguments: tuple[str, ...], check: bool) -> None:
     """Rewrite the generated files. Without a NAME, these are generated:
 
     \b
+    operations   protos/hvcluster/v1/operations.proto, from model/operations
     protobuf     the code in protos/hvcluster/v1
     client       the Python client and the Chaos Toolkit actions, from the HTTP API
     conformance  docs/reference/conformance.md

@@ -8,12 +8,12 @@ from dataclasses import dataclass, replace
 from itertools import groupby
 from typing import Final
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import US_PER_S, Instant, MoveKind, NodeId
+from model.cluster.vocabulary import US_PER_S, Instant, NodeId
 from model.history.facts import Fact
 from model.lab.lab import Lab
 from model.scenario.faults import LINK_CUTS, REQUESTS, Fault, FaultKind
-from node.core.interface.events import MoveGroup
 from sim.faults.injector import NotElected
 from sim.faults.schedule import ScheduledFault
 from sim.scenario.cluster import TwoClusters, simulated_lab
@@ -100,7 +100,7 @@ class Trial:
                 return
             misplaced = found
             for name in misplaced:
-                self._lab.hosts.injector.send_request(leader, MoveGroup(name, owners[name], MoveKind.LIVE))
+                self._lab.hosts.injector.send_request(leader, op.Move(name, str(owners[name])))
             self._pace.disturbed(noticed=True)
             self._pace.settle()
 

@@ -17,15 +17,22 @@ from fastapi.routing import APIRoute
 from pydantic import BaseModel
 
 from model.errors import Exit
+from model.operations import OPERATIONS, Operation
 
 from .problems import http_status
 
-EXAMPLES: Final[dict[str, str]] = {
+
+def _call(kind: type[Operation]) -> str:
+    arguments = ", ".join(f"{name}={value!r}" for name, value in kind.SPEC.example.items())
+    return f">>> result = cluster.{kind.NAME.replace('-', '_')}({arguments})\n"
+
+
+EXAMPLES: Final[dict[str, str]] = {name: _call(kind) for name, kind in OPERATIONS.items()} | {
     operation: example
     for operations, example in tomllib.loads(Path(__file__).with_name("examples.toml").read_text("utf-8")).items()
     for operation in operations.split()
 }
-"""A session with the Python client for each operation id."""
+"""A session with the Python client for each operation id: from `examples.toml`, or else from the definition."""
 RENAMED: Final = {"reset": "reset_lab"}
 """The client's `reset` calls this operation, and then returns the status."""
 

@@ -43,7 +43,7 @@ SECTIONS: Final[dict[str, tuple[str, ...]]] = {
         "cluster.groups:move", "cluster.groups:online", "cluster.groups:offline", "cluster.nodes:drain",
         "cluster.nodes:resume", "cluster.nodes:stop", "cluster.nodes:update", "cluster.settings:set_",
         "cluster.nodes:add", "cluster.nodes:remove", "cluster.checkpoints:checkpoint", "cluster.checkpoints:restore",
-        "cluster.volumes:volume", "cluster.storage:storage", "cluster.vhd:vhd", "lab.pwsh:pwsh",
+        "cluster.volumes:volume", "cluster.volumes:storage", "cluster.vhd:vhd", "lab.pwsh:pwsh",
     ),
     "Analyse": (
         "lab.assess:assess", "lab.scenarios:run", "sim:sim", "sim:study", "lab.explain:explain", "lab.importer:import_",

@@ -1,7 +1,7 @@
 """Converts frozen dataclasses to and from canonical JSON, for node stores, the witness and network messages.
 
 Decoding is driven by type annotations. Input is untrusted: any mismatch raises `Malformed`, and nothing is executed or
-imported by name.
+imported by name. A field that may hold one of several dataclasses is tagged with the name of the class.
 """
 
 from __future__ import annotations
@@ -12,6 +12,7 @@ import typing
 from collections.abc import Callable, Iterable
 from dataclasses import fields, is_dataclass
 from enum import Enum
+from functools import cache, partial
 from typing import Any, Final, TypeVar
 
 T = TypeVar("T")
@@ -38,15 +39,18 @@ def load(kind: type[T], data: bytes) -> T:
 
 def dump_tagged(value: object) -> bytes:
     """Encode a dataclass together with its class name."""
-    return _WRITER.encode([type(value).__name__, _plain(value)]).encode()
+    return _WRITER.encode(_with_tag(value)).encode()
 
 
 def load_tagged(kinds: Iterable[type[T]], data: bytes) -> T:
     """Decode the output of `dump_tagged`. Raises Malformed if the data is invalid or its class is not in `kinds`."""
-    try:
-        tag, plain = _parsed(data)
-    except (ValueError, TypeError) as error:
-        raise Malformed(f"not a tagged value: {error}") from None
+    return _read_tagged(kinds, _parsed(data))
+
+
+def _read_tagged(kinds: Iterable[type[T]], tagged: object) -> T:
+    if not isinstance(tagged, list) or len(tagged) != 2:
+        raise Malformed("not a tagged value")
+    tag, plain = tagged
     for kind in kinds:
         if kind.__name__ == tag:
             return typing.cast(T, _read(kind, plain))
@@ -66,6 +70,8 @@ def _parsed(data: bytes) -> Any:
 _SCALARS: Final = frozenset({type(None), bool, int, float, str})
 _NAMES: dict[type, tuple[str, ...]] = {}
 """A cache of each dataclass's field names, sorted."""
+_TAGGED: dict[type, tuple[str, ...]] = {}
+"""The tagged fields of each dataclass in `_NAMES`."""
 
 
 def _plain(value: object) -> object:
@@ -74,7 +80,8 @@ def _plain(value: object) -> object:
         return value
     names = _NAMES.get(kind)
     if names is not None:
-        return {name: _plain(getattr(value, name)) for name in names}
+        tagged = _TAGGED[kind]
+        return {name: (_with_tag if name in tagged else _plain)(getattr(value, name)) for name in names}
     if isinstance(value, Enum):
         return value.name
     if isinstance(value, tuple | list):
@@ -82,9 +89,25 @@ def _plain(value: object) -> object:
     if isinstance(value, bytes):
         return value.hex()
     if is_dataclass(value):
+        _TAGGED[kind] = tuple(name for name, hint in _hints(kind).items() if _is_choice(hint))
         _NAMES[kind] = tuple(sorted(field.name for field in fields(value)))
         return _plain(value)
     raise AssertionError(f"{kind.__name__} has no JSON form")
+
+
+_hints: Final[Callable[[type], dict[str, Any]]] = cache(typing.get_type_hints)
+
+
+def _is_choice(hint: object) -> bool:
+    """Return True for a union of dataclasses, or a tuple of any length of such a union."""
+    arms = typing.get_args(hint)
+    if typing.get_origin(hint) is tuple:
+        return arms[-1] is Ellipsis and _is_choice(arms[0])
+    return typing.get_origin(hint) is types.UnionType and all(map(is_dataclass, arms))
+
+
+def _with_tag(value: object) -> object:
+    return [_with_tag(item) for item in value] if isinstance(value, tuple) else [type(value).__name__, _plain(value)]
 
 
 Reader = Callable[[object], object]
@@ -115,7 +138,7 @@ def _new_reader(kind: object) -> Reader:
         return _reader(kind)
     origin = typing.get_origin(kind)
     if origin is typing.Union or origin is types.UnionType:
-        return _optional(kind)
+        return partial(_read_tagged, typing.get_args(kind)) if _is_choice(kind) else _optional(kind)
     if origin is tuple:
         return _tuple(kind)
     if isinstance(kind, type):
@@ -217,7 +240,7 @@ def _bytes(value: object) -> object:
 
 
 def _dataclass(kind: type) -> Reader:
-    hints = typing.get_type_hints(kind)
+    hints = _hints(kind)
     names = [f.name for f in fields(kind)]
     readers: dict[str, Reader] = {}
 

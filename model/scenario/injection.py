@@ -5,9 +5,10 @@ from __future__ import annotations
 import re
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
-from typing import Any, Final, NamedTuple
+from typing import Final
 
-from model.cluster.definition import EXTENT_BLOCKS, VOLUME_BLOCKS, ClusterDefinition, FileWitnessKind, WitnessResource
+from model import operations as op
+from model.cluster.definition import EXTENT_BLOCKS, VOLUME_BLOCKS, FileWitnessKind, WitnessResource
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 
 from .faults import (
@@ -15,7 +16,6 @@ from .faults import (
     HOLDER,
     LEADER,
     LOCAL_ISO,
-    NEED_LUN,
     OTHER_SIDE,
     OWNER_OF,
     TARGETS,
@@ -27,8 +27,8 @@ from .scenario import Expectation
 
 NODE_FAULTS: Final = frozenset(kind for kind, target in TARGETS.items() if target in (Target.NODE, Target.NAMED_NODE))
 """Faults that need exactly one target node."""
-RETRIED_CODES: Final = frozenset({"no-leader", "no-path", "busy", "timeout"})
-"""The replies after which a scenario repeats a checkpoint request."""
+RETRIED_CODES: Final = frozenset({"no-leader", "no-path", "busy"})
+"""The refusals after which a scenario sends a new checkpoint request."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -74,85 +74,64 @@ def with_other_side(expect: Expectation, other_side: Sequence[str]) -> Expectati
     return replace(expect, off=(*(name for name in expect.off if name != OTHER_SIDE), *other_side))
 
 
-class OperatorAction(NamedTuple):
-    """An operator's request: the name of a field of the `OperatorRequest` message, and that field's values."""
-
-    name: str
-    values: dict[str, Any]
-
-
-def action_of(fault: Fault, node: int = 0) -> OperatorAction | None:
-    """Return the operator request that carries out a fault, or None if the fault is not an operator action.
-
-    `node` is the id of the target, for faults in NODE_FAULTS.
-    """
-    kind, target, amount = fault.kind, fault.target, fault.amount
+def operation_of(fault: Fault) -> op.Operation | None:
+    """Return the operation of a step whose target is resolved, or None for a fault or a step that needs state."""
+    kind, target, amount, lun = fault.kind, fault.target, fault.amount, f"LUN {int(fault.amount)}"
     match kind:
         case FaultKind.MOVE:
-            return OperatorAction("move_group", {"group": target, "type": fault.type})
+            return op.Move.from_values({"vm": target, "type": fault.type or "live"})
         case FaultKind.CANCEL_MOVE:
-            return OperatorAction("cancel_move", {"group": target})
-        case FaultKind.OFFLINE | FaultKind.ONLINE:
-            return OperatorAction("set_group_online", {"group": target, "online": kind is FaultKind.ONLINE})
-        case FaultKind.OFFLINE_RESOURCE | FaultKind.ONLINE_RESOURCE:
-            online = kind is FaultKind.ONLINE_RESOURCE
-            return OperatorAction("set_resource_online", {"resource": target, "online": online})
+            return op.CancelMove(target)
+        case FaultKind.OFFLINE | FaultKind.OFFLINE_RESOURCE:
+            return op.Offline(target, "group" if kind is FaultKind.OFFLINE else "resource")
+        case FaultKind.ONLINE | FaultKind.ONLINE_RESOURCE:
+            return op.Online(target, "group" if kind is FaultKind.ONLINE else "resource")
         case FaultKind.FAIL_RESOURCE:
-            return OperatorAction("fail_resource", {"resource": target})
+            return op.FailResource(target)
         case FaultKind.SET_SWITCH:
-            return OperatorAction("set_switch", {"node": node, "name": fault.link, "present": bool(amount)})
+            return op.SetSwitch(fault.link, target, bool(amount))
         case FaultKind.SET_ISO:
-            return OperatorAction("set_vm_hardware", {"group": target, "iso": LOCAL_ISO if amount else ""})
-        case FaultKind.SET_ADAPTER | FaultKind.SET_COMPATIBILITY:
-            setting = "connected" if kind is FaultKind.SET_ADAPTER else "compatibility"
-            return OperatorAction("set_vm_hardware", {"group": target, setting: bool(amount)})
+            return op.SetHardware(target, iso=LOCAL_ISO if amount else "")
+        case FaultKind.SET_ADAPTER:
+            return op.SetHardware(target, connected=bool(amount))
+        case FaultKind.SET_COMPATIBILITY:
+            return op.SetHardware(target, processor_compatibility=bool(amount))
         case FaultKind.USE_WITNESS:
-            return OperatorAction("set_quorum", {"witness": bool(amount), "only": amount > 1})
-        case FaultKind.FILL_VOLUME | FaultKind.CLEAN_VOLUME:
-            return OperatorAction("set_volume", {"volume": target, "filled": kind is FaultKind.FILL_VOLUME})
+            return op.SetQuorum("disk-only" if amount > 1 else "configured" if amount else "none")
+        case FaultKind.FILL_VOLUME:
+            return op.FillVolume(target)
+        case FaultKind.CLEAN_VOLUME:
+            return op.CleanVolume(target)
         case FaultKind.GROW_VOLUME:
-            return OperatorAction("set_volume", {"volume": target, "blocks": int(amount * (1 << 20)) // BLOCK_BYTES})
+            return op.GrowVolume(target, op.size_of(int(amount * (1 << 20)) // BLOCK_BYTES))
         case FaultKind.SET_PROPERTY:
-            return OperatorAction("set_cluster_property", {"name": target, "value": int(amount)})
-        case FaultKind.PAUSE | FaultKind.DRAIN | FaultKind.RESUME:
-            paused, drain = kind is not FaultKind.RESUME, kind is FaultKind.DRAIN
-            return OperatorAction("set_node_paused", {"node": node, "paused": paused, "drain": drain})
+            return op.SetCluster({target: int(amount)})
+        case FaultKind.PAUSE | FaultKind.DRAIN:
+            return op.Pause(target, drain=kind is FaultKind.DRAIN)
+        case FaultKind.RESUME:
+            return op.Resume(target)
         case FaultKind.SET_WEIGHT:
-            return OperatorAction("set_node_weight", {"node": node, "weight": int(amount)})
+            return op.SetNode(target, 1 if amount else 0)
         case FaultKind.EVICT:
-            return OperatorAction("evict_node", {"node": node, "force": True})
+            return op.RemoveNode(target, force=True)
         case FaultKind.ADD_NODE:
-            return OperatorAction("add_node", {"node": node})
+            return op.AddNode(target)
+        case FaultKind.ADD_VM:
+            return op.AddVm(target, lun, op.size_of(EXTENT_BLOCKS - 1))
+        case FaultKind.ADD_DISK:
+            return op.AddDisk(lun, op.size_of(EXTENT_BLOCKS - 1))
+        case FaultKind.ADD_VOLUME:
+            return op.AddVolume(lun, op.size_of(VOLUME_BLOCKS), target)
+        case FaultKind.MOVE_STORAGE:
+            return op.MoveStorage(target, lun)
+        case FaultKind.REMOVE_VM:
+            return op.RemoveVm(target, force=True)
+        case FaultKind.REMOVE_DISK:
+            return op.RemoveDisk(lun)
+        case FaultKind.CANCEL_STORAGE_MOVE:
+            return op.CancelMoveStorage(target)
         case _:
             return None
-
-
-def layout_action(fault: Fault, definition: ClusterDefinition, sizes: Mapping[int, int]) -> tuple[OperatorAction, int]:
-    """Return the request for one of LAYOUT_FAULTS, and the size in blocks of the LUN to create first, or 0.
-
-    `sizes` gives the blocks of each LUN on the array. A new VM has a 1 MiB disk, and a new volume has 4 GiB.
-    """
-    name, lun, blocks = fault.target, int(fault.amount), EXTENT_BLOCKS - 1
-    match fault.kind:
-        case FaultKind.ADD_VM:
-            values = {"name": name, "lun": lun, "blocks": blocks, "memory_mb": 1024, "online": True}
-            action = OperatorAction("add_vm", values)
-        case FaultKind.ADD_DISK:
-            action = OperatorAction("add_disk", {"lun": lun})
-        case FaultKind.ADD_VOLUME:
-            blocks = sizes.get(lun, VOLUME_BLOCKS)
-            action = OperatorAction("add_disk", {"lun": lun, "volume": name, "blocks": blocks})
-        case FaultKind.MOVE_STORAGE:
-            for vm in (each for each in definition.groups if each.name == name):
-                blocks = sizes.get(vm.lun, blocks) if vm.extent is None else vm.extent.disk_blocks
-            action = OperatorAction("move_storage", {"group": name, "lun": lun, "blocks": blocks})
-        case FaultKind.REMOVE_VM:
-            action = OperatorAction("remove_group", {"group": name, "force": True})
-        case FaultKind.REMOVE_DISK:
-            action = OperatorAction("remove_disk", {"lun": lun})
-        case _:
-            action = OperatorAction("cancel_move_storage", {"group": name})
-    return action, blocks if fault.kind in NEED_LUN and lun not in sizes else 0
 
 
 def checkpoint_at(names: Sequence[str], fault: Fault) -> str:
@@ -173,12 +152,12 @@ def witness_of(target: str) -> tuple[WitnessResource, bool] | None:
 
 
 def readmissions(
-    *, paused: Iterable[int], evicted: Iterable[int], quarantined: Iterable[int], filled: Iterable[str] = ()
-) -> list[OperatorAction]:
-    """Return the requests that a full repair sends to put these nodes and `filled` volumes back into service."""
+    *, paused: Iterable[str], evicted: Iterable[str], quarantined: Iterable[str], filled: Iterable[str] = ()
+) -> list[op.Operation]:
+    """Return the operations that a full repair sends to put these nodes and `filled` volumes back into service."""
     return [
-        *(OperatorAction("set_volume", {"volume": volume, "filled": False}) for volume in filled),
-        *(OperatorAction("set_node_paused", {"node": node, "paused": False}) for node in paused),
-        *(OperatorAction("add_node", {"node": node}) for node in evicted),
-        *(OperatorAction("clear_quarantine", {"node": node}) for node in quarantined),
+        *map(op.CleanVolume, filled),
+        *map(op.Resume, paused),
+        *map(op.AddNode, evicted),
+        *map(op.ClearQuarantine, quarantined),
     ]

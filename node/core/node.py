@@ -9,18 +9,21 @@ from __future__ import annotations
 from collections.abc import Callable, Sequence
 from typing import Final
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of, format_epoch
 from model.cluster.properties import timeout_factor
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
+from model.errors import Exit, Failure
 from model.history.facts import FactKind
 from model.storage.scsi import TestUnitReady
 
 from .interface import events as ev
 from .interface import messages as msg
 from .interface.commands import Command, Noop
-from .interface.effects import Effect, Reply
+from .interface.effects import Effect
 from .interface.procedure import PREFIX
+from .interface.requests import Outcome, Request
 from .interface.saved_state import SavedState
 from .interface.storage_commands import ReportDisk
 from .interface.view import View
@@ -43,6 +46,7 @@ from .quorum.witness import HoldState
 from .raft.state import TIMER as ELECTION_TIMER
 from .raft.state import Role
 from .requests.requests import TIMER as REQUEST_TIMER
+from .requests.requests import outcome_of
 from .status import heartbeat_of, view_of
 
 TICK = "tick"
@@ -260,7 +264,7 @@ class NodeCore(Parts):
             case msg.GroupReport() | msg.MoveReport() | msg.DiskReport() | msg.StorageReport():
                 self._report(sender, event.incarnation, message)
             case msg.Forward():
-                self._propose(self.requests.forward(now, sender, message))
+                self.requests.forward(now, sender, message)
             case msg.Forwarded():
                 self.requests.forwarded(now, message)
 
@@ -347,22 +351,32 @@ class NodeCore(Parts):
         self.groups.vm_paused(event.group, event.fencing_token, None)
 
     def _requested(self, now: Instant, event: ev.Requested) -> None:
-        if isinstance(event.request, ev.StopNode) and self.leaving.requested:
-            self.out.add(Reply(event.ticket, False, "busy", "this node is already being stopped"))
+        request = self.requests.identified(event.request)
+        if not request.operation.SPEC.receiver:
+            self.disk_reads.read(now, event.ticket, request, self.requests.requested)
             return
-        if event.request == ev.StopNode(self.state.me, shutdown=True):
-            self._shut_down(now, event.ticket)
-            return
-        if isinstance(event.request, ev.ClearDiskReservation):
-            self.clearings.requested(now, event.ticket, event.request.lun)
-            return
-        if isinstance(event.request, ev.TakeCheckpoint | ev.RestoreCheckpoint):
-            self.disk_reads.requested(now, event.ticket, event.request, self._request)
-            return
-        self._request(now, event.ticket, event.request)
+        try:
+            self._execute_here(now, event.ticket, request)
+        except Failure as error:
+            self.requests.reply(event.ticket, outcome_of(error))
 
-    def _request(self, now: Instant, ticket: int, request: ev.Request) -> None:
-        self._propose(self.requests.requested(now, ticket, request))
+    def _execute_here(self, now: Instant, ticket: int, request: Request) -> None:
+        """Start an operation that the receiving node executes. Raises Failure if it is refused."""
+        operation = request.operation
+        operation.check()
+        name, own = getattr(operation, operation.SPEC.receiver), self.out.name(self.me)
+        if name is not None and name.lower() not in (own.lower(), str(self.me)):
+            raise Failure(Exit.REFUSED, f"a request to {operation.NAME} for {name} must be sent to that node")
+        if isinstance(operation, op.ClearDiskReservation):
+            if len(operation.disks) != 1:
+                raise Failure(Exit.USAGE, "a node clears one disk at a time")
+            self.clearings.requested(now, ticket, op.lun_number(operation.disks[0]))
+        elif self.leaving.requested:
+            raise Failure(Exit.REFUSED, "this node is already being stopped", code="busy")
+        elif isinstance(operation, op.Shutdown):
+            self._shut_down(now, ticket)
+        else:
+            self.requests.requested(now, ticket, request)
 
     # Timers
 
@@ -520,6 +534,9 @@ class NodeCore(Parts):
 
     def _leave(self, now: Instant, ticket: int) -> None:
         """Start a graceful stop that the leader has approved."""
+        if self.leaving.requested:
+            self.requests.reply(ticket, Outcome(False, "busy", "this node is already being stopped"))
+            return
         self.leaving.begin(now, ticket)
         self._is_leaving(now)
 
@@ -546,7 +563,7 @@ class NodeCore(Parts):
         leads = state.role is Role.LEADER
         if self._led and not leads:
             self._resigned(now)
-        if self.requests.awaiting_leader:
+        if self.requests.sent:
             self.requests.leader_changed()
         if state.role is Role.FOLLOWER and state.leader != NO_NODE:
             self._give_back_witness(now)  # we acquired the witness for a campaign, but another node was elected
@@ -580,9 +597,10 @@ class NodeCore(Parts):
                     self.follow_witness(now)
                     continue
             self._follow_database(now)
-            if self.requests.blocked and state.commit == state.log.last_index:
-                self.requests.check_watches()
-            if not self._send_fresh():
+            last_index = state.log.last_index
+            if self.requests.pending:
+                self.requests.check_pending(now)
+            if not self._send_fresh() and state.log.last_index == last_index:
                 break
         if state.commit == state.log.last_index:
             self._reported.clear()
@@ -593,7 +611,7 @@ class NodeCore(Parts):
         self._leader_sends(now)
 
     def _follow_database(self, now: Instant) -> None:
-        """Reconcile the local groups and pending requests with the database."""
+        """Reconcile the local groups with the database."""
         if self.replica.changed or self.groups.needs_reconcile:
             self.replica.changed = False
             self.resiliency.observe(now, self.replica.database)
@@ -602,7 +620,6 @@ class NodeCore(Parts):
             self.groups.reconcile(now)
             if self.groups.runs:
                 self.quorum.on_assignment(now)
-            self.requests.check_watches()
 
     def _send_fresh(self) -> bool:
         """Send new group reports. Return True if there were any."""

@@ -37,10 +37,10 @@ from .quorum.witness import Witness
 from .raft.election import Election
 from .raft.replication import Replication
 from .raft.state import RaftState
+from .requests.checkpoints import DiskReads
 from .requests.clear_reservation import Clearings
-from .requests.cluster import QuorumRequests
-from .requests.requests import Requests
-from .requests.storage import DiskReads
+from .requests.requests import Leadership, Requests
+from .requests.votes import Votes
 
 REQUEST_TIMEOUT_DELAYS = 120  # in units of SameSubnetDelay; enough for a move with a slow boot
 
@@ -117,7 +117,7 @@ class Parts:
     def _use_witness(self, resource: WitnessResource | None) -> None:
         self.procedures.witness = resource
         witness = None if resource is None else self._witness_for(resource)
-        self.witness = self.quorum.witness = self.quorum_requests.witness = witness
+        self.witness = self.quorum.witness = self.votes.witness = witness
         self.election.use_witness(witness)
         self.planner.use_witness(witness)
         if witness is not None:
@@ -160,7 +160,7 @@ class Parts:
             definition.volumes, node, incarnation, initiator, replica.get, self.procedures, self.paths_to_volumes, out
         )
         self.clearings = Clearings(node, definition, self.procedures, self.paths, self.volumes, out)
-        self.disk_reads = DiskReads(replica.get, self.procedures, self.paths, self.paths_to_volumes, out)
+        self.disk_reads = DiskReads(replica.get, self.procedures, self.paths, self.paths_to_volumes)
         self.groups = Groups(
             node, incarnation, initiator, replica.get, self.procedures, self.paths, timing,
             properties, out, self.migrations, self.incoming, self.work, self.volumes, quorum.is_current,
@@ -171,7 +171,7 @@ class Parts:
 
     def _create_request_handlers(self, hooks: Hooks) -> None:
         """Create the components that execute operators' requests."""
-        node, definition, timing, out = self.me, self.definition, self.timing, self.out
+        node, timing, out = self.me, self.timing, self.out
         state, replica, node_status, group_planner = self.state, self.replica, self.node_status, self.group_planner
         timeout_us = REQUEST_TIMEOUT_DELAYS * timing.delay
         self.leaving = Leaving(
@@ -179,14 +179,13 @@ class Parts:
             self.settings, timeout_us, timing.detection, out,
         )  # fmt: skip
         self.leaving.rules, self.leaving.can_leave = self._rules, self._can_leave
-        votes = QuorumRequests(state, self.replication, node_status, replica.get, self.procedures, self.paths)
-        self.quorum_requests = votes
-        self.requests = Requests(node, state, replica.get, timeout_us, out, votes, definition.properties)
-        self.requests.candidates = group_planner.candidates
-        self.requests.blocked = group_planner.waits.blocked
-        self.requests.may_leave = self.leaving.refusal
-        self.requests.leave = hooks.leave
-        self.requests.propose = hooks.propose
+        self.votes = Votes(state, self.replication, node_status, self.procedures, self.paths)
+        leadership = Leadership(
+            hooks.propose, group_planner.candidates, group_planner.waits.blocked, self.leaving.refusal, hooks.leave
+        )
+        self.requests = Requests(
+            self.initial, self.incarnation, state, replica.get, self.votes, leadership, timeout_us, out
+        )
 
     def _rules(self) -> str:
         return rules_that_keep(self.me, self.group_planner.candidates(), self.replica.get().groups)

@@ -18,11 +18,13 @@ from google.protobuf.message import DecodeError
 from hvcluster.v1 import consensus_pb2, heartbeat_pb2
 from model.cluster.definition import WitnessResource
 from model.cluster.vocabulary import MAX_NODES, NO_NODE, FencingToken, Incarnation, NodeId, ResourceState, StoreId
+from model.errors import Failure
 from model.formats import canonical_json
 from node.core.interface import messages as m
 from node.core.interface.commands import COMMANDS, Command, Configuration, Voter
 from node.core.interface.messages import MIGRATION_MESSAGES
-from runtime.rpc import channels
+from node.core.interface.requests import MAX_REQUEST_ID, DiskReading, Outcome, Request
+from runtime.rpc import channels, operation_codec
 
 MAX_NUMBER: Final = 2**63 - 1
 """Limit for terms, indexes and other counters, which the saved state stores as signed 64-bit integers."""
@@ -367,14 +369,18 @@ def _fill(envelope: consensus_pb2.Envelope, message: m.Message, cluster_id: str)
             envelope.disk_report.CopyFrom(
                 consensus_pb2.DiskReport(group=group, fencing_token=fencing_token, records=records)
             )
-        case m.Forward(ticket, command):
-            envelope.forward.CopyFrom(consensus_pb2.Forward(ticket=ticket, command=command))
+        case m.Forward(request):
+            envelope.forward.CopyFrom(_forward_to_proto(request))
         case (
             m.OfferVm() | m.VmTaken() | m.LastOfVm() | m.WhereIsVm() | m.VmServed() | m.MoveReport() | m.StorageReport()
         ):
             envelope.migration = canonical_json.dump_tagged(message)
-        case m.Forwarded(ticket, ok, code, text):
-            envelope.forwarded.CopyFrom(consensus_pb2.Forwarded(ticket=ticket, ok=ok, code=code, text=text[:MAX_TEXT]))
+        case m.Forwarded(request_id, outcome):
+            envelope.forwarded.CopyFrom(
+                consensus_pb2.Forwarded(
+                    request=request_id, ok=outcome.ok, code=outcome.code, text=outcome.text[:MAX_TEXT]
+                )
+            )
 
 
 def _message(envelope: consensus_pb2.Envelope, membership: Membership) -> m.Message:
@@ -421,12 +427,33 @@ def _message(envelope: consensus_pb2.Envelope, membership: Membership) -> m.Mess
             d = envelope.disk_report
             return m.DiskReport(text(d.group, MAX_NAME), FencingToken(number(d.fencing_token)), number(d.records))
         case "forward":
-            return m.Forward(number(envelope.forward.ticket), envelope.forward.command)
+            return m.Forward(_forward_from_proto(envelope.forward))
         case "forwarded":
             f = envelope.forwarded
-            return m.Forwarded(number(f.ticket), f.ok, text(f.code, MAX_NAME), text(f.text))
+            return m.Forwarded(text(f.request, MAX_REQUEST_ID), Outcome(f.ok, text(f.code, MAX_NAME), text(f.text)))
         case "migration":
             return _migration_from_bytes(envelope.migration)
+
+
+def _forward_to_proto(request: Request) -> consensus_pb2.Forward:
+    return consensus_pb2.Forward(
+        operation=operation_codec.to_proto(request.operation),
+        id=request.id,
+        since=request.since,
+        early=request.early,
+        wall_s=request.wall_s,
+        reading=b"" if request.reading is None else canonical_json.dump(request.reading),
+    )
+
+
+def _forward_from_proto(proto: consensus_pb2.Forward) -> Request:
+    try:
+        operation = operation_codec.from_proto(proto.operation)
+        reading = canonical_json.load(DiskReading, proto.reading) if proto.reading else None
+    except (Failure, canonical_json.Malformed) as error:
+        raise Rejected(Reason.MALFORMED, f"forwarded request: {error}") from None
+    request_id = text(proto.id, MAX_REQUEST_ID)
+    return Request(operation, request_id, number(proto.since), proto.early, number(proto.wall_s), reading)
 
 
 def _migration_from_bytes(data: bytes) -> m.MigrationMessage:

@@ -5,12 +5,14 @@ from __future__ import annotations
 from collections.abc import AsyncGenerator
 from typing import Final
 
+from model import operations as op
 from model.cluster.definition import GroupDefinition, NodeDefinition
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from orchestrator.driver.driver import Member
 from orchestrator.driver.state import ProcessState
-from orchestrator.operate import faults, groups
+from orchestrator.operate import faults
+from orchestrator.operate.operations import perform
 
 from .outcomes import FaultOutcome
 from .stage import HEALTHY_S, Owner, Recovery, Stage
@@ -205,7 +207,7 @@ async def restart_host(stage: Stage) -> AsyncGenerator[Plan, None]:
     if not _is_pinned(vm):
         try:
             await stage.hosts.until_healthy(HEALTHY_S)
-            stage.narrator.action((await groups.move(stage.hosts, vm.name, host.name)).text)
+            stage.narrator.action((await perform(stage.hosts, op.Move(vm.name, host.name))).text)
         except Failure as error:
             stage.narrator.check(False, "", f"{vm.name} did not move: {error.text}")
             return

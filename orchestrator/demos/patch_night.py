@@ -6,10 +6,12 @@ import time
 from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
 
+from model import operations as op
 from model.history.facts import FactKind
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults, nodes, rolling_update
+from orchestrator.operate import faults, rolling_update
 from orchestrator.operate.done import Done
+from orchestrator.operate.operations import perform
 
 from .outcomes import NO_CLUSTER, FaultOutcome
 from .stage import HEALTHY_S, TAKEOVER_S, Stage
@@ -61,7 +63,7 @@ async def drain(stage: Stage) -> AsyncGenerator[Plan, None]:
         "not reboot.",
     )
     await _without_reboot(
-        stage, f"{HOST} is drained", f"live-migrates {VM}", lambda: nodes.pause(stage.hosts, HOST, drain=True)
+        stage, f"{HOST} is drained", f"live-migrates {VM}", lambda: perform(stage.hosts, op.Pause(HOST, drain=True))
     )
 
 
@@ -96,7 +98,10 @@ async def resume(stage: Stage) -> AsyncGenerator[Plan, None]:
         f"{VM} is live-migrated back to {HOST}.",
     )
     await _without_reboot(
-        stage, f"{HOST} is resumed", f"live-migrates {VM} back", lambda: nodes.resume(stage.hosts, HOST, "immediate")
+        stage,
+        f"{HOST} is resumed",
+        f"live-migrates {VM} back",
+        lambda: perform(stage.hosts, op.Resume(HOST, "immediate")),
     )
     owner = (await stage.owner(VM)).name
     stage.narrator.check(owner == HOST, f"{VM} is back on {HOST}", f"{VM} stayed on {owner}")

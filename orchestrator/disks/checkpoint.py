@@ -16,6 +16,7 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from model import operations as op
 from model.errors import Exit, Failure
 from model.storage import vhd
 from model.storage.checkpoints import Checkpoint
@@ -25,7 +26,8 @@ from orchestrator.clients.probe import Probe
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.checkpoints import lookup, require_no_checkpoints
 from orchestrator.operate.guest_quorum import require_quorum_without
-from orchestrator.operate.vm import bring_online, state, take_offline
+from orchestrator.operate.requests import send
+from orchestrator.operate.vm import state
 from orchestrator.operate.vm_disk import VmDisk, find_vm, locate_disk
 
 from . import vhd_copy
@@ -154,7 +156,9 @@ async def _offline(observer: Observer, vm: str, intact: Callable[[], bool]) -> A
     async with Probe({name: there for name, there in addresses.items() if name == vm}, write=False) as client:
         stats = client.stats.get(vm)
         served = stats is not None and wanted and await client.until_acknowledged(vm, 0.0, FIRST_REPLY_S)
-        leaving = asyncio.create_task(take_offline(observer, vm) if wanted else asyncio.sleep(0), name="offline")
+        leaving = asyncio.create_task(
+            send(observer, op.Offline(vm, "group")) if wanted else asyncio.sleep(0), name="offline"
+        )
         try:
             await asyncio.shield(leaving)
             if stats is not None and served:
@@ -163,9 +167,9 @@ async def _offline(observer: Observer, vm: str, intact: Callable[[], bool]) -> A
         except BaseException:
             await asyncio.wait((leaving,))  # otherwise the VM could go offline after we bring it online
             if wanted and intact():
-                await bring_online(observer, vm)
+                await send(observer, op.Online(vm, "group"))
             raise
-        await bring_online(observer, vm)
+        await send(observer, op.Online(vm, "group"))
         if stats is not None and await client.until_acknowledged(vm, time.monotonic(), LAST_REPLY_S):
             downtime.after = stats.sequence - 1
             downtime.seconds = stats.longest.seconds if served and stats.longest is not None else None

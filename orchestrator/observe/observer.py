@@ -1,7 +1,6 @@
-"""Query the processes of a lab, wait for conditions, and send operator requests.
+"""Query the processes of a lab, and wait for conditions.
 
-A process that misses the deadline of a status query is left out of the snapshot. Only `request` and
-`request_with_retry` change the cluster.
+A process that misses the deadline of a status query is left out of the snapshot. Nothing here changes the cluster.
 """
 
 from __future__ import annotations
@@ -55,12 +54,6 @@ MAX_GROUP_ROWS: Final = 500
 """If all replies together would exceed this many group rows, only the most authoritative node reports every group."""
 REQUEST_S: Final = 60.0
 """The operator request timeout, enough for a move that boots a VM. Windows Server's 180 s is too long for a CLI."""
-RESTARTED: Final = "restarted"
-"""Reply code: the cluster service restarted before the request completed."""
-LEADERLESS: Final = "no-leader"
-"""Reply code: the node does not know of a leader, or has just lost leadership."""
-ELECTION_S: Final = 5.0
-"""How long to wait for a leader. With lab timing, this is enough for failure detection and an election."""
 READ_S: Final = 10.0
 MAX_PARALLEL_READS: Final = 4
 """How many nodes' facts are read at once. If dozens of nodes were read in parallel, every read would time out."""
@@ -310,67 +303,6 @@ class Observer:
 
         return await self.until(moved, f"{vm} to come online with a fencing token above {fencing_token}", deadline_s)
 
-    async def request(self, request: node_pb2.OperatorRequest, at: NodeId | None = None) -> node_pb2.OperatorReply:
-        """Send an operator request to node `at` (default: the leader, if one responds) and return the reply.
-
-        Raises Failure if the node is unreachable, or if the request is refused or times out.
-        """
-        return _raise_if_refused(await self._send(request, await self._choose_node(at)))
-
-    async def request_with_retry(
-        self, request: node_pb2.OperatorRequest, at: NodeId | None = None
-    ) -> node_pb2.OperatorReply:
-        """Send an idempotent operator request like `request`, retrying for up to REQUEST_S seconds.
-
-        If there is no leader, retry after the election. If the node's cluster service restarted, retry once the node
-        has rejoined.
-        """
-        end = asyncio.get_running_loop().time() + REQUEST_S
-        while True:
-            target = await self._choose_node(at)
-            reply = await self._send(request, target)
-            remaining_s = end - asyncio.get_running_loop().time()
-            if reply.ok or remaining_s <= 0 or reply.code not in (RESTARTED, LEADERLESS):
-                return _raise_if_refused(reply)
-            await asyncio.sleep(POLL_S)
-            if reply.code == RESTARTED:
-
-                def rejoined(snapshot: Snapshot, target: NodeId = target) -> bool:
-                    result = snapshot.replies.get(target)
-                    return snapshot.quorum and result is not None and result.service == "UP"
-
-                await self.until(rejoined, "the node to rejoin the cluster", remaining_s)
-                continue
-            try:
-                await self.until(lambda snapshot: snapshot.has_leader, "a leader", min(remaining_s, ELECTION_S))
-            except Failure:
-                return _raise_if_refused(reply)
-
-    async def _choose_node(self, at: NodeId | None) -> NodeId:
-        if at is not None:
-            return at
-        snapshot = await self.poll()
-        best = snapshot.best
-        if best is None:
-            raise Failure(Exit.UNREACHABLE, "no node is responding", "start one with `hvc start NODE`")
-        return NodeId(best.leader if best.quorum and NodeId(best.leader) in snapshot.replies else best.node)
-
-    async def _send(self, request: node_pb2.OperatorRequest, at: NodeId) -> node_pb2.OperatorReply:
-        name = next((node.name for node in self.driver.definition.nodes if node.id == at), f"node {at}")
-        address = (await self.driver.addresses()).nodes.get(at)
-        if address is None:
-            raise Failure(Exit.UNREACHABLE, f"{name} is unreachable", "see `hvc status`")
-        result = await channels.unary(self.node_stub(address).Request, request, REQUEST_S)
-        if result.outcome is channels.CallOutcome.DEADLINE:
-            raise Failure(
-                Exit.TIMEOUT,
-                "the cluster did not reply in time",
-                "the operation may still be running; see `hvc status`",
-            )
-        if result.reply is None:
-            raise Failure(Exit.UNREACHABLE, f"{name} is not responding: {result.detail}", "see `hvc status`")
-        return result.reply
-
     async def facts(
         self, node: NodeId, address: Address, follow: bool = False, start: int = 0
     ) -> AsyncIterator[RecordedFact]:
@@ -433,15 +365,3 @@ def _drop_unknown(reply: node_pb2.StatusReply, definition: ClusterDefinition) ->
         reply.vms.remove(run)
     for volume in [volume for volume in reply.volumes if (volume.name, volume.lun) not in volumes]:
         reply.volumes.remove(volume)
-
-
-def _raise_if_refused(reply: node_pb2.OperatorReply) -> node_pb2.OperatorReply:
-    if not reply.ok:
-        raise Failure(_status_of(reply.code), reply.text or reply.code, code=reply.code)
-    return reply
-
-
-def _status_of(code: str) -> Exit:
-    if code.startswith("unknown-"):
-        return Exit.NOT_FOUND
-    return Exit.TIMEOUT if code in ("timeout", "timed-out") else Exit.REFUSED

@@ -1,26 +1,32 @@
-"""Back up and restore cluster settings: properties, policies, owner lists, rules, node votes and desired states.
+"""Back up and restore cluster settings: properties, policies, owner lists, rules, sets, quorum and desired states.
 
-A restore sends one operator request for each difference, and the cluster may refuse any of them. The current owners
+A restore sends one operation for each difference, and the cluster may refuse any of them. The current owners
 and fencing tokens of groups are not settings, and are never restored.
 """
 
 from __future__ import annotations
 
+import json
 from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
-from typing import Final
+from typing import Final, Literal
 
 from hvcluster.v1 import node_pb2
-from model.cluster.policy import AffinityRule, FaultDomain, Policy, RuleKind
+from model import operations as op
+from model.cluster.definition import ClusterDefinition, WitnessResource
+from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, RuleKind
 from model.cluster.properties import CHANGEABLE, Changes, Properties
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.formats import canonical_json
+from model.formats.toml_groups import POLICY_KEYS, policy_values
 from orchestrator.observe.inventory import properties_of
 from orchestrator.observe.observer import Observer
 
-FORM: Final = 1
+from .operations import perform
+
+FORM: Final = 2
 MAX_BYTES: Final = 16 << 20
 
 
@@ -46,17 +52,19 @@ class Backup:
     form: int = FORM
     changes: Changes = ()
     disk_only: bool = False
+    witness_resource: WitnessResource | None = None
+    sets: tuple[GroupSet, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
 class RestoreStep:
-    """A request that restores one setting, and its description."""
+    """An operation that restores one setting, and its description."""
 
     text: str
-    request: node_pb2.OperatorRequest
+    operation: op.Operation
 
 
-def backup_of(status: node_pb2.StatusReply, properties: Properties) -> Backup:
+def backup_of(status: node_pb2.StatusReply, definition: ClusterDefinition, properties: Properties) -> Backup:
     """Return the settings in a status reply. Raises canonical_json.Malformed for a policy from a newer version."""
     groups = tuple(
         GroupSettings(
@@ -84,6 +92,8 @@ def backup_of(status: node_pb2.StatusReply, properties: Properties) -> Backup:
         FORM,
         changes,
         status.quorum_row.mode == "DiskOnly",
+        definition.witness,
+        definition.sets,
     )
 
 
@@ -105,15 +115,22 @@ def load(path: Path) -> Backup:
             data = file.read(MAX_BYTES + 1)
     except OSError as error:
         raise Failure(Exit.NOT_FOUND, f"cannot read {path}: {error.strerror}") from None
+    if (form := _form(data)) not in (None, FORM):
+        text = f"{path} has backup format {form}; this version reads format {FORM}"
+        raise Failure(Exit.USAGE, text, "restore it with the version that wrote it")
     try:
-        backup = canonical_json.load(Backup, data)
+        return canonical_json.load(Backup, data)
     except canonical_json.Malformed as error:
         raise Failure(
             Exit.USAGE, f"{path} is not a cluster backup: {error}", "make one with `hvc checkpoint settings`"
         ) from None
-    if backup.form != FORM:
-        raise Failure(Exit.USAGE, f"{path} has backup format {backup.form}; this version reads format {FORM}")
-    return backup
+
+
+def _form(data: bytes) -> object:
+    try:
+        return json.loads(data)["form"]
+    except (ValueError, RecursionError, KeyError, TypeError):
+        return None
 
 
 def differences(backup: Backup, now: Backup) -> list[RestoreStep]:
@@ -128,8 +145,8 @@ def differences(backup: Backup, now: Backup) -> list[RestoreStep]:
     if missing:
         raise Failure(Exit.REFUSED, f"group {min(missing)} is in the backup but no longer exists", "see `hvc status`")
     return [
-        *_properties(backup, now), *_rules(backup, now), *_groups(backup, now), *_votes(backup, now),
-        *_states(backup, now),
+        *_properties(backup, now), *_rules(backup, now), *_sets(backup, now), *_groups(backup, now),
+        *_votes(backup, now), *_states(backup, now),
     ]  # fmt: skip
 
 
@@ -141,7 +158,7 @@ async def restore(observer: Observer, backup: Backup, progress: Callable[[str], 
     steps = differences(backup, await current(observer))
     for at, step in enumerate(steps):
         try:
-            await observer.request_with_retry(step.request)
+            await perform(observer, step.operation)
         except Failure as error:
             left = "; ".join(each.text for each in steps[at:][:3])
             text = f"{error.text}; not restored ({len(steps) - at} of {len(steps)}): {left}"
@@ -156,14 +173,13 @@ async def current(observer: Observer) -> Backup:
     best = snapshot.best
     if best is None or not best.quorum:
         raise Failure(Exit.UNREACHABLE, "no node with quorum is responding", "see `hvc status`")
-    return backup_of(best, properties_of(snapshot))
+    return backup_of(best, snapshot.definition, properties_of(snapshot))
 
 
 def _properties(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
-    for name, value in backup.changes:
-        if dict(now.changes).get(name) != value:
-            wanted = node_pb2.SetClusterPropertyRequest(name=name, value=value)
-            yield RestoreStep(f"set {name} to {value}", node_pb2.OperatorRequest(set_cluster_property=wanted))
+    if changes := {name: value for name, value in backup.changes if dict(now.changes).get(name) != value}:
+        text = ", ".join(f"{name} to {value}" for name, value in changes.items())
+        yield RestoreStep(f"set {text}", op.SetCluster(changes))
 
 
 def _level(name: str) -> FaultDomain:
@@ -171,18 +187,34 @@ def _level(name: str) -> FaultDomain:
 
 
 def _rules(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
-    wanted = {rule.name: rule for rule in backup.rules}
+    """Yield the steps that restore the rules. Those that differ are removed first, so that no two contradict."""
     for rule in now.rules:
-        if rule.name not in wanted:
-            request = node_pb2.RemoveAffinityRuleRequest(name=rule.name)
-            yield RestoreStep(f"remove rule {rule.name}", node_pb2.OperatorRequest(remove_affinity_rule=request))
+        if rule not in backup.rules:
+            yield RestoreStep(f"remove rule {rule.name}", op.RemoveAffinityRule(rule.name))
     for rule in backup.rules:
         if rule not in now.rules:
-            row = node_pb2.AffinityRuleRow(
-                name=rule.name, kind=rule.kind.value, groups=rule.groups, soft=rule.soft, level=rule.level.value
-            )
-            request_ = node_pb2.SetAffinityRuleRequest(rule=row)
-            yield RestoreStep(f"restore rule {rule.name}", node_pb2.OperatorRequest(set_affinity_rule=request_))
+            operation = op.SetAffinityRule(rule.name, rule.kind.value, rule.level.value, rule.groups, soft=rule.soft)
+            yield RestoreStep(f"restore rule {rule.name}", operation)
+
+
+def _sets(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
+    """Yield the steps that restore the group sets. Dependencies are dropped first and added last."""
+    saved, current = {each.name: each for each in backup.sets}, {each.name: each for each in now.sets}
+    for name, each in current.items():
+        if each.after and (name not in saved or saved[name].after != each.after):
+            yield RestoreStep(f"clear the providers of set {name}", op.SetGroupSet(name, drop_providers=each.after))
+    for name in sorted(current.keys() - saved.keys()):
+        yield RestoreStep(f"remove set {name}", op.RemoveGroupSet(name))
+    for name, each in saved.items():
+        if name not in current or replace(current[name], after=each.after) != each:
+            extra = tuple(group for group in current.get(name, each).groups if group not in each.groups)
+            trigger: Literal["delay", "online"] = "delay" if each.trigger_delay else "online"
+            delay_s, lost_ms = divmod(each.startup_delay_ms, 1000)
+            text = f"restore set {name}{f', with its delay rounded down to {delay_s} s' if lost_ms else ''}"
+            yield RestoreStep(text, op.SetGroupSet(name, each.groups, extra, startup_delay_s=delay_s, trigger=trigger))
+    for name, each in saved.items():
+        if each.after and (name not in current or current[name].after != each.after):
+            yield RestoreStep(f"restore the providers of set {name}", op.SetGroupSet(name, add_providers=each.after))
 
 
 def _groups(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
@@ -190,38 +222,28 @@ def _groups(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
     for saved in backup.groups:
         each = by_name[saved.name]
         if (saved.policy, saved.preferred, saved.possible) != (each.policy, each.preferred, each.possible):
-            request = node_pb2.SetGroupRequest(
-                group=saved.name,
-                policy=canonical_json.dump(saved.policy).decode(),
-                preferred=saved.preferred,
-                possible=saved.possible,
-            )
-            yield RestoreStep(f"restore the policy of {saved.name}", node_pb2.OperatorRequest(set_group=request))
+            owners = {"preferred": list(saved.preferred), "possible": list(saved.possible)}
+            settings = {**dict.fromkeys(POLICY_KEYS, op.DEFAULT), **policy_values(saved.policy), **owners}
+            yield RestoreStep(f"restore the policy of {saved.name}", op.SetGroup(saved.name, settings))
 
 
 def _votes(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
     """Yield the steps that restore node weights and the witness. To protect quorum, votes are added first."""
-    added, removed = set(backup.voters) - set(now.voters), set(now.voters) - set(backup.voters)
-    if backup.disk_only != now.disk_only or (backup.witness and not now.witness):
-        text = "switch to Disk Only quorum" if backup.disk_only else "use the witness"
-        yield RestoreStep(text, _quorum(True, only=backup.disk_only))
-    for node, weight in (*((node, 1) for node in sorted(added)), *((node, 0) for node in sorted(removed))):
-        request = node_pb2.SetNodeWeightRequest(node=node, weight=weight)
-        yield RestoreStep(
-            f"set NodeWeight of node {node} to {weight}", node_pb2.OperatorRequest(set_node_weight=request)
-        )
+    for node in sorted(set(backup.voters) - set(now.voters)):
+        yield RestoreStep(f"set NodeWeight of node {node} to 1", op.SetNode(str(node), 1))
+    witness = backup.witness_resource if backup.witness else None
+    if witness is not None and (witness, backup.disk_only, True) != (now.witness_resource, now.disk_only, now.witness):
+        text = f"switch to Disk Only quorum with {witness}" if backup.disk_only else f"use {witness} as the witness"
+        yield RestoreStep(text, op.SetQuorum.of(witness, only=backup.disk_only))
+    for node in sorted(set(now.voters) - set(backup.voters)):
+        yield RestoreStep(f"set NodeWeight of node {node} to 0", op.SetNode(str(node), 0))
     if now.witness and not backup.witness:
-        yield RestoreStep("remove the witness", _quorum(False))
-
-
-def _quorum(used: bool, *, only: bool = False) -> node_pb2.OperatorRequest:
-    return node_pb2.OperatorRequest(set_quorum=node_pb2.SetQuorumRequest(witness=used, only=only))
+        yield RestoreStep("remove the witness", op.SetQuorum("none"))
 
 
 def _states(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
     online = {each.name: each.online for each in now.groups}
     for saved in backup.groups:
         if saved.online != online[saved.name]:
-            request = node_pb2.SetGroupOnlineRequest(group=saved.name, online=saved.online)
             text = f"bring {saved.name} online" if saved.online else f"take {saved.name} offline"
-            yield RestoreStep(text, node_pb2.OperatorRequest(set_group_online=request))
+            yield RestoreStep(text, (op.Online if saved.online else op.Offline)(saved.name, "group"))

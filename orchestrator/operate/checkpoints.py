@@ -1,26 +1,23 @@
-"""Take, list, restore and remove the checkpoints of a VM. The cluster stores them (decision 0034).
-
-All operations raise Failure if a name is unknown or the cluster refuses the request.
-"""
+"""List the checkpoints of VMs, and choose the node that reads a VM's disk to take or restore one (decision 0034)."""
 
 from __future__ import annotations
 
 import shlex
 from collections.abc import Sequence
-from typing import Annotated, TypeAlias
 
 from hvcluster.v1 import node_pb2
+from model import operations as op
 from model.errors import Exit, Failure, find
 from model.storage.checkpoints import Checkpoint
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 
-from .done import Done, Vm
+from .done import Done
 from .guest_quorum import require_quorum_without
+from .requests import send
+from .steps import Caller, run
 from .vm import state
 from .vm_disk import find_vm
-
-CheckpointName: TypeAlias = Annotated[str, "A checkpoint's name (case-insensitive). If empty, the latest checkpoint."]
 
 
 def checkpoints_of(row: node_pb2.GroupRow) -> list[Checkpoint]:
@@ -46,57 +43,6 @@ async def lookup(observer: Observer, vm: str, name: str = "") -> Checkpoint:
     return known[find("checkpoint", name, known)] if name else list(known.values())[-1]
 
 
-async def take(
-    observer: Observer, vm: Vm, name: Annotated[str, 'The name. If empty, a name such as "Checkpoint 1".'] = ""
-) -> Done:
-    """Take a checkpoint of a VM, which keeps running.
-
-    Raises:
-        NOT_FOUND: The lab has no such VM.
-        REFUSED: The name is taken, the VM has 50 checkpoints, its disk is unreadable or its volume is full, or the
-            cluster has no quorum.
-    """
-    request = node_pb2.TakeCheckpointRequest(group=find_vm(observer, vm).name, name=name)
-    return await _send(observer, request.group, node_pb2.OperatorRequest(take_checkpoint=request))
-
-
-async def restore(
-    observer: Observer,
-    vm: Vm,
-    name: CheckpointName = "",
-    remove_newer: Annotated[bool, "Remove newer checkpoints, which a restore cannot keep."] = False,
-) -> Done:
-    """Turn a VM off and start it from a checkpoint, discarding all later writes.
-
-    A guest cluster node is restored only if the other guest nodes have quorum without it.
-
-    Raises:
-        NOT_FOUND: The lab has no such VM, or the VM has no such checkpoint.
-        REFUSED: There are newer checkpoints and `remove_newer` is not set, the VM is busy, or quorum is missing.
-    """
-    vm, checkpoint = find_vm(observer, vm).name, await lookup(observer, vm, name)
-    await require_quorum_without(observer, vm)
-    request = node_pb2.RestoreCheckpointRequest(group=vm, name=checkpoint.name, remove_newer=remove_newer)
-    return await _send(observer, vm, node_pb2.OperatorRequest(restore_checkpoint=request))
-
-
-async def remove(
-    observer: Observer,
-    vm: Vm,
-    name: CheckpointName = "",
-    every: Annotated[bool, "Remove all checkpoints of the VM."] = False,
-) -> Done:
-    """Remove one checkpoint of a VM, or `every` one. The VM keeps running and keeps its data.
-
-    Raises:
-        NOT_FOUND: The lab has no such VM, or the VM has no such checkpoint.
-        REFUSED: The VM is being restored, or the cluster has no quorum.
-    """
-    vm, checkpoint = find_vm(observer, vm).name, await lookup(observer, vm, name)
-    request = node_pb2.RemoveCheckpointRequest(group=vm, name=checkpoint.name, every=every)
-    return Done((await observer.request_with_retry(node_pb2.OperatorRequest(remove_checkpoint=request))).text)
-
-
 async def require_no_checkpoints(observer: Observer, vm: str) -> None:
     """Raise Failure if a VM has checkpoints, which replacing its disk would destroy."""
     if (await state(observer, vm)).checkpoints:
@@ -104,10 +50,13 @@ async def require_no_checkpoints(observer: Observer, vm: str) -> None:
         raise Failure(Exit.REFUSED, f"replacing the disk of {vm} would destroy its checkpoints", remedy)
 
 
-async def _send(observer: Observer, vm: str, request: node_pb2.OperatorRequest) -> Done:
-    """Send a request to a node that can read the VM's disk, preferably its owner."""
-    snapshot = await observer.snapshot()
+@run.register
+async def _send_to_reader(operation: op.TakeCheckpoint | op.RestoreCheckpoint, caller: Caller) -> Done:
+    """Send the operation to a node that can read the VM's disk, preferably its owner."""
+    observer, snapshot = caller.observer, await caller.observer.poll()
+    vm = find_vm(observer, operation.vm).name
+    if isinstance(operation, op.RestoreCheckpoint):
+        await require_quorum_without(observer, vm)
     owner = row.owner if (row := snapshot.group(vm)) is not None else 0
     able = [n for n, reply in snapshot.replies.items() if reply.quorum and any(path.up for path in reply.paths)]
-    via = min(able, key=lambda node: (node != owner, node), default=None)
-    return Done((await observer.request_with_retry(request, via)).text)
+    return Done(await send(observer, operation, min(able, key=lambda node: (node != owner, node), default=None)))

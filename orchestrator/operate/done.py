@@ -8,8 +8,6 @@ from typing import Annotated, TypeAlias
 
 Node: TypeAlias = Annotated[str, "A node's name (case-insensitive) or id."]
 Vm: TypeAlias = Annotated[str, "A VM's name (case-insensitive)."]
-Group: TypeAlias = Annotated[str, "The name of a VM or another group (case-insensitive)."]
-Volume: TypeAlias = Annotated[str, "The name of a Cluster Shared Volume (case-insensitive)."]
 Wait: TypeAlias = Annotated[
     float | None,
     "Real seconds after which to return while the operation continues. 0 returns once it has started. "

@@ -9,6 +9,7 @@ import shlex
 from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
+from model import operations as op
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure, find
 from model.formats.suggestions import suggest
@@ -121,13 +122,12 @@ async def clear_quarantine(observer: Observer, name: Node, mode: Mode = StartMod
         NOT_FOUND: The lab has no such node.
         REFUSED: The cluster has no quorum.
     """
-    from hvcluster.v1 import node_pb2
+    from .requests import send  # imports gRPC, which would slow down `hvc --help`
 
     found = await member(observer.driver, name, Role.NODE)
     if found.state is ProcessState.DEAD:
         await observer.driver.start(found.name, mode)
-    request = node_pb2.ClearQuarantineRequest(node=found.node)
-    text = (await observer.request_with_retry(node_pb2.OperatorRequest(clear_quarantine=request))).text
+    text = await send(observer, op.ClearQuarantine(found.name))
     return Done(f"{found.name} started; {text}" if found.state is ProcessState.DEAD else text)
 
 
@@ -172,13 +172,7 @@ async def wipe(driver: Driver, name: Node) -> Done:
 
 
 async def stop(observer: Observer, name: Node) -> Done:
-    """Stop a node gracefully, after moving its VMs to other nodes.
-
-    Raises:
-        NOT_FOUND: The lab has no such node.
-        REFUSED: The node is dead or frozen, or the cluster would lose quorum without it.
-        TIMEOUT: The node has not stopped after 60 seconds.
-    """
+    """Perform `op.Stop`."""
     found = await leave(observer, name)
     best = (await observer.snapshot()).best
     if best is None or not best.quorum:
@@ -193,13 +187,7 @@ async def stop(observer: Observer, name: Node) -> Done:
 
 
 async def shutdown(observer: Observer, name: Node) -> Done:
-    """Shut down a host. Its VMs are migrated first, or saved if drain_on_shutdown is off.
-
-    Raises:
-        NOT_FOUND: The lab has no such node.
-        REFUSED: The node is dead or frozen.
-        TIMEOUT: The node has not stopped after 60 seconds.
-    """
+    """Perform `op.Shutdown`."""
     return Done(f"{(await leave(observer, name, shutdown=True)).name} is shut down")
 
 
@@ -223,7 +211,7 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
     `via` is the node that receives the request (default: the node itself). `shutdown` applies the host shutdown policy.
     If there is no quorum and the node runs no VM, the process is ended without a request.
     """
-    from hvcluster.v1 import node_pb2
+    from .requests import send  # imports gRPC, which would slow down `hvc --help`
 
     found = await member(observer.driver, name, Role.NODE)
     if found.state is not ProcessState.RUNNING:
@@ -233,8 +221,7 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
     if not before.quorum and reply is not None and not any(vm.phase == "RUNNING" for vm in reply.vms):
         await observer.driver.end(found.name, found.pid or 0)
         return found
-    request = node_pb2.OperatorRequest(stop_node=node_pb2.StopNodeRequest(node=found.node, shutdown=shutdown))
-    await observer.request_with_retry(request, via or found.node)
+    await send(observer, (op.Shutdown if shutdown else op.Stop)(found.name), via or found.node)
 
     def has_stopped(snapshot: Snapshot) -> bool:
         now = next(each for each in snapshot.members if each.node == found.node)

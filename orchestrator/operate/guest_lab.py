@@ -13,6 +13,7 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Final
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
@@ -24,7 +25,7 @@ from orchestrator.driver.state import LabDir, ProcessRecord, Role, Runtime, mark
 from orchestrator.observe.observer import Observer
 from runtime.security.credentials import Credentials
 
-from .vm import bring_online
+from .requests import send
 
 SWITCH: Final = "switch"
 
@@ -95,7 +96,7 @@ class GuestLab:
         elif how is StartMode.NORMAL:
             async with Observer(self.hosts) as observer:
                 try:
-                    await bring_online(observer, name)
+                    await send(observer, op.Online(name, "group"))
                 except Failure as error:
                     remedy = f"see `hvc why {name} --lab {self.hosts.directory.name}`"
                     raise Failure(error.status, error.text, remedy) from None

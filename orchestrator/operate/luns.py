@@ -7,24 +7,13 @@ from collections.abc import AsyncIterator
 
 from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, LunId
+from model.cluster.vocabulary import LunId
 from model.errors import Exit, Failure
-from model.formats.sizes import parse_size
-from model.lab.lab import MIN_LUN_BYTES
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from runtime.rpc import channels
 
 from .vm_disk import TIMEOUT_S
-
-
-def blocks_of(size: str) -> int:
-    """Return the number of blocks in a size such as "64 MiB". Raises Failure USAGE."""
-    count = parse_size(size)
-    if count is None or count % BLOCK_BYTES or not MIN_LUN_BYTES <= count <= MAX_LUN_BYTES:
-        remedy = f'write a multiple of {BLOCK_BYTES} bytes from 1 MiB to {MAX_LUN_BYTES >> 40} TiB, such as "64 MiB"'
-        raise Failure(Exit.USAGE, f"{size!r} is not a valid size", remedy)
-    return count // BLOCK_BYTES
 
 
 def sizes(snapshot: Snapshot) -> dict[int, int]:
@@ -80,7 +69,7 @@ async def provided(observer: Observer, snapshot: Snapshot, lun: LunId | None, bl
     try:
         yield lun
     except Failure as error:
-        if error.code not in ("", "timeout", "no-leader", "restarted"):
+        if error.status is not Exit.TIMEOUT and error.code:
             admin = observer.san_stub(await observer.san_address())
             await channels.unary(admin.DeleteLun, san_pb2.LunDeleteRequest(lun=lun, undo=True), TIMEOUT_S)
         raise

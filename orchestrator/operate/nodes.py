@@ -1,89 +1,91 @@
-"""Pause, resume, add, evict and clear nodes, and set their votes.
-
-All operations raise Failure if a name is unknown or the cluster refuses the request.
-"""
+"""The steps around the operations that pause, resume, stop, add and evict nodes, and Clear-ClusterNode."""
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
+import math
 import shlex
-from typing import Annotated, Final, Literal
+from collections.abc import Collection
+from typing import Annotated, Final
 
 from hvcluster.v1 import node_pb2
-from model.cluster.vocabulary import NO_NODE
+from model import operations as op
+from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from orchestrator.driver.driver import Driver, Member, StartMode, member
 from orchestrator.driver.state import ProcessState, Role
-from orchestrator.observe.observer import Observer
+from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 
-from . import access, requests
+from . import access, faults
 from .access import AccessChange
-from .done import Done, Node, Wait
+from .done import Done, Node
 from .guest_lab import GuestLab
+from .requests import Request, send
+from .steps import Caller, run
 
 HANDOVER_S: Final = 30.0
 """How long an evicted node of a secure lab keeps its access, at most, to hand over its vote and its leadership."""
 
 
-async def pause(
-    observer: Observer,
-    name: Node,
-    drain: Annotated[bool, "Move the node's VMs to other nodes."] = False,
-    force: Annotated[bool, "When draining, turn off VMs that no other node can take."] = False,
-    to: Annotated[str | None, "The preferred target node for the drain."] = None,
-    wait_s: Wait = None,
-) -> Done:
-    """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
+@run.register
+async def _pause(operation: op.Pause, caller: Caller) -> Done:
+    text = await Request(caller.observer, operation).within(caller.wait_s, math.inf if operation.drain else REQUEST_S)
+    name = (await member(caller.observer.driver, operation.name, Role.NODE)).name
+    return Done(text or f"{name} is paused and draining; keep it running until `hvc status` shows it as drained")
 
-    Raises:
-        NOT_FOUND: The lab has no such node.
-        REFUSED: The cluster has no quorum, `to` is not available, or no other node can take a VM. A node whose drain
-            failed stays paused.
-        USAGE: `force` or `to` was given without `drain`.
+
+@run.register
+async def _stop(operation: op.Stop | op.Shutdown, caller: Caller) -> Done:
+    return await (faults.stop if isinstance(operation, op.Stop) else faults.shutdown)(caller.observer, operation.name)
+
+
+async def _failback(
+    observer: Observer, node: NodeId, drained: Collection[str], wait_s: float | None
+) -> Snapshot | None:
+    """Wait until no group is moving to a resumed node. Return that snapshot, or None after `wait_s`.
+
+    `drained` lists the groups that a drain moved off the node. Raises Failure if the cluster loses quorum.
     """
-    driver = observer.driver
-    found = await member(driver, name, Role.NODE)
-    if not drain:
-        if force or to is not None:
-            raise Failure(Exit.USAGE, f"--{'force' if force else 'to'} requires a drain", "add --drain")
-        request = node_pb2.SetNodePausedRequest(node=found.node, paused=True)
-        await observer.request_with_retry(node_pb2.OperatorRequest(set_node_paused=request))
-        return Done(f"{found.name} is paused")
-    target = NO_NODE if to is None else (await member(driver, to, Role.NODE)).node
-    if await requests.drain(observer, found.node, force=force, target=target, wait_s=wait_s):
-        return Done(f"{found.name} is drained and paused")
-    return Done(f"{found.name} is paused and draining; keep it running until `hvc status` shows it as drained")
+    loop = asyncio.get_running_loop()
+    end = math.inf if wait_s is None else loop.time() + wait_s
+    had_quorum = loop.time()
+
+    def busy(row: node_pb2.GroupRow) -> bool:
+        changing = bool(row.moving_to) or (row.state == "PENDING" and not row.problem)
+        return changing and (row.name in drained or node in (row.owner, row.moving_to))
+
+    def settled(snapshot: Snapshot) -> bool:
+        # Trust only the leader's view, and only if its log has no uncommitted entries, since one might start a move.
+        best = snapshot.best
+        if best is None or not best.quorum or best.leader != best.node or best.commit != best.last_index:
+            return False
+        return not any(map(busy, best.groups))
+
+    def finished(snapshot: Snapshot) -> bool:
+        nonlocal had_quorum
+        if snapshot.quorum:
+            had_quorum = loop.time()
+        elif loop.time() - had_quorum > REQUEST_S:
+            raise Failure(Exit.UNREACHABLE, "the cluster lost quorum during the failback", "see `hvc status`")
+        return settled(snapshot) or loop.time() >= end
+
+    snapshot = await observer.until(finished, "the failback", math.inf)
+    return snapshot if settled(snapshot) else None
 
 
-async def resume(
-    observer: Observer,
-    name: Node,
-    failback: Annotated[
-        Literal["none", "immediate", "policy"],
-        "Whether drained VMs stay where they are, return immediately, or follow their failback policy.",
-    ] = "none",
-    wait_s: Wait = None,
-) -> Done:
-    """Resume a paused node and wait for any failback.
-
-    Raises:
-        NOT_FOUND: The lab has no such node.
-        REFUSED: The cluster has no quorum.
-        FAILED: An immediate failback left a VM on another node. The node is resumed regardless.
-    """
-    found = await member(observer.driver, name, Role.NODE)
-    mode = {"none": "NO_FAILBACK"}.get(failback, failback.upper())
-    request = node_pb2.SetNodePausedRequest(node=found.node, paused=False, failback=mode)
-    before = (await observer.snapshot()).best
+@run.register
+async def _resume(operation: op.Resume, caller: Caller) -> Done:
+    observer, failback = caller.observer, operation.failback
+    found = await member(observer.driver, operation.name, Role.NODE)
+    before = (await observer.poll()).best
     rows = before.groups if before is not None else ()
     drained = [row.name for row in rows if row.drained_from == found.node and row.desired_online]
-    await observer.request_with_retry(node_pb2.OperatorRequest(set_node_paused=request))
-    was_up = before is not None and any(row.id == found.node and row.state == "UP" for row in before.nodes)
-    resumed = f"{found.name} was not paused" if was_up else f"{found.name} is resumed"
+    resumed = await send(observer, operation)
     if failback == "none":
         return Done(resumed)
-    snapshot = await requests.failback(observer, found.node, drained, wait_s)
+    snapshot = await _failback(observer, found.node, drained, caller.wait_s)
     if snapshot is None:
         return Done(f"{resumed}; the failback is not complete yet", "follow it", "hvc status")
     states = {name: snapshot.group(name) or node_pb2.GroupRow(name=name) for name in drained}
@@ -98,32 +100,12 @@ async def resume(
     return Done("; ".join(parts))
 
 
-async def set_node(
-    observer: Observer, name: Node, weight: Annotated[Literal[0, 1], "1 for a vote, 0 for none."]
-) -> Done:
-    """Grant (NodeWeight 1) or remove (NodeWeight 0) a node's vote. The node remains a member and keeps its VMs.
-
-    Raises:
-        NOT_FOUND: The lab has no such node.
-        REFUSED: The cluster has no quorum, or would lose it.
-    """
-    found = await member(observer.driver, name, Role.NODE)
-    vote = node_pb2.SetNodeWeightRequest(node=found.node, weight=weight)
-    return Done((await observer.request_with_retry(node_pb2.OperatorRequest(set_node_weight=vote))).text)
-
-
-async def add(observer: Observer, name: Node) -> Done:
-    """Add a new or evicted node to the cluster, and start its process if it is dead.
-
-    Raises:
-        NOT_FOUND: The lab file has no such node.
-        REFUSED: The cluster has no quorum.
-    """
-    driver = observer.driver
-    found = await member(driver, name, Role.NODE)
-    request = node_pb2.OperatorRequest(add_node=node_pb2.AddNodeRequest(node=found.node))
+@run.register
+async def _add(operation: op.AddNode, caller: Caller) -> Done:
+    observer, driver = caller.observer, caller.observer.driver
+    found = await member(driver, operation.name, Role.NODE)
     try:
-        text = (await observer.request(request)).text
+        text = await send(observer, operation)
     except Failure:
         snapshot = await observer.poll()
         if snapshot.quorum and found.node not in snapshot.outside():  # this attempt or an earlier one has succeeded
@@ -158,25 +140,12 @@ async def _revoke_access(observer: Observer, node: Member) -> str:
     return ""
 
 
-async def evict(
-    observer: Observer,
-    name: Node,
-    force: Annotated[
-        bool, "Evict the node even if it owns VMs. The VMs are turned off and restart on other nodes."
-    ] = False,
-) -> Done:
-    """Evict a node, whether it is up or down. It loses its vote and cannot rejoin until it is added again.
-
-    In a secure lab, the node also loses its access to the other processes.
-
-    Raises:
-        NOT_FOUND: The lab has no such node.
-        REFUSED: The cluster has no quorum or would lose it, or the node runs VMs and `force` is not set.
-    """
-    found = await member(observer.driver, name, Role.NODE)
-    request = node_pb2.OperatorRequest(evict_node=node_pb2.EvictNodeRequest(node=found.node, force=force))
+@run.register
+async def _evict(operation: op.RemoveNode, caller: Caller) -> Done:
+    observer = caller.observer
+    found = await member(observer.driver, operation.name, Role.NODE)
     try:
-        text = (await observer.request(request)).text
+        text = await send(observer, operation)
     except Failure:
         if found.node in (await observer.poll()).outside():  # this attempt or an earlier one has succeeded
             await _revoke_access(observer, found)

@@ -1,164 +1,141 @@
-"""Send an operator request and wait for it to complete, with an optional time limit.
+"""Send an operation to the cluster, and repeat it until its result is known.
 
-A wait never ends before the request is either refused or visible in a snapshot, so even the shortest wait reports a
-refusal. The operation continues in the cluster after the wait ends.
+Every attempt has the same id, so the operation takes effect at most once. It continues in the cluster if the caller
+stops waiting.
 """
 
 from __future__ import annotations
 
 import asyncio
-import math
-from collections.abc import Callable, Collection, Coroutine
-from typing import Any, Final
+import uuid
+from typing import Final
 
 from hvcluster.v1 import node_pb2
-from model.cluster.vocabulary import NO_NODE, NodeId
+from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
+from model.operations import Operation
+from model.operations.definition import UNKNOWN_OUTCOME
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
-from orchestrator.observe.snapshot import Snapshot
+from orchestrator.waiting import waiting_for
+from runtime.rpc import channels, operation_codec
 
-Condition = Callable[[Snapshot], bool]
-UNTIL_STARTED: Final = 0.0
-"""A `wait_s` that returns as soon as the operation has started."""
+ELECTION_S: Final = 5.0
+"""How long to wait for a leader if nothing was sent yet. With lab timing, this covers detection and an election."""
+STARTED: Final = "started"
+UNANSWERED: Final = "unanswered"
+"""The code for an attempt that the receiving node did not answer."""
+_NOT_DECIDED: Final = frozenset({"no-leader", "overloaded", "expired"})
+_REPEATED: Final = _NOT_DECIDED | UNKNOWN_OUTCOME | {UNANSWERED}
 
 
-async def wait_for_reply(
-    observer: Observer,
-    pending: Coroutine[Any, Any, node_pb2.OperatorReply],
-    wait_s: float | None,
-    has_started: Condition,
-) -> str | None:
-    """Return the text of the reply, or None if `wait_s` has elapsed and `has_started` is true for a snapshot.
+class Request:
+    """One operation on its way to the cluster.
 
-    If `wait_s` is None, always wait for the reply. Raises Failure if the request is refused or times out.
+    `via` is the node that receives it while that node responds. By default, the leader does. Raises Failure USAGE if
+    the operation is invalid.
     """
-    task = asyncio.create_task(pending, name="request")
-    began = asyncio.get_running_loop().time()
-    try:
-        while not task.done():
-            await asyncio.wait((task,), timeout=None if wait_s is None else POLL_S)
-            late = wait_s is not None and asyncio.get_running_loop().time() - began >= wait_s
-            if late and not task.done() and has_started(await observer.snapshot()) and not task.done():
-                return None
-        return task.result().text
-    finally:
-        task.cancel()
-        await asyncio.gather(task, return_exceptions=True)
 
+    def __init__(self, observer: Observer, operation: Operation, via: NodeId | None = None) -> None:
+        operation.check()
+        self._observer = observer
+        self._operation = operation
+        self._via = via
+        self._message = node_pb2.OperatorRequest(id=uuid.uuid4().hex, operation=operation_codec.to_proto(operation))
+        self._may_have_taken_effect = False
 
-async def drain(
-    observer: Observer, node: NodeId, *, force: bool = False, target: NodeId = NO_NODE, wait_s: float | None = None
-) -> bool:
-    """Pause a node and move its groups away. Return True if the drain completed within `wait_s` (None for no limit).
+    async def result(self, timeout_s: float = REQUEST_S) -> str:
+        """Return the text of the result. Raises Failure; its status is TIMEOUT if the outcome is unknown."""
+        return (await self._repeat(timeout_s, early=False)).text
 
-    `force` turns off groups that no other node can take. `target` is the preferred destination. A drain can outlast the
-    request's timeout, so its progress is polled. Raises Failure if the drain is refused, fails or is interrupted.
-    """
-    request = node_pb2.SetNodePausedRequest(node=node, paused=True, drain=True, force=force, target=target)
-    pending = observer.request_with_retry(node_pb2.OperatorRequest(set_node_paused=request))
-    name = observer.driver.definition.node_name(node)
-    loop = asyncio.get_running_loop()
-    end = math.inf if wait_s is None else loop.time() + wait_s
-    before, since = _row(await observer.snapshot(), node).drains, 0
+    async def started(self) -> str | None:
+        """Return None once a lasting operation has started, or the text of the result if it has one by then."""
+        reply = await self._repeat(REQUEST_S, early=True)
+        return None if reply.code == STARTED else reply.text
 
-    def has_started(snapshot: Snapshot) -> bool:
-        nonlocal since
-        since = 0 if snapshot.best is None else snapshot.best.commit
-        row = _row(snapshot, node)
-        return row.drain == "IN_PROGRESS" and row.drains > before
+    async def within(self, wait_s: float | None, timeout_s: float = REQUEST_S) -> str | None:
+        """Like `result`, but return None if the operation continues after `wait_s`. A refusal is always raised."""
+        if wait_s is None:
+            return await self.result(timeout_s)
+        end = asyncio.get_running_loop().time() + wait_s
+        text = await self.started()
+        if text is None and (left_s := end - asyncio.get_running_loop().time()) > 0:
+            try:
+                return await self.result(left_s)
+            except Failure as error:
+                if error.status is not Exit.TIMEOUT:
+                    raise
+        return text
 
-    if await wait_for_reply(observer, pending, UNTIL_STARTED, has_started) is not None:
-        return True
+    async def once(self) -> str:
+        """Make one attempt at `via`, and return the text of the result. Raises Failure with the code of the reply."""
+        return _raise_if_refused(await self._attempt(REQUEST_S, at=self._via)).text
 
-    had_quorum = loop.time()
+    async def _repeat(self, timeout_s: float, *, early: bool) -> node_pb2.OperatorReply:
+        self._message.early = early
+        with waiting_for(f"the result of {self._operation.NAME}"):
+            return await self._until_answered(timeout_s)
 
-    def finished(snapshot: Snapshot) -> bool:
-        nonlocal had_quorum
-        if snapshot.quorum:
-            had_quorum = loop.time()
-        elif loop.time() - had_quorum > REQUEST_S:
-            text = f"the cluster lost quorum before {name} was drained"
-            raise Failure(Exit.UNREACHABLE, text, "see `hvc status`")
-        newest = snapshot.quorum and snapshot.best is not None and snapshot.best.commit >= since
-        return (newest and _row(snapshot, node).drain != "IN_PROGRESS") or loop.time() >= end
+    async def _until_answered(self, timeout_s: float) -> node_pb2.OperatorReply:
+        loop = asyncio.get_running_loop()
+        end = loop.time() + timeout_s
+        is_local = bool(self._operation.SPEC.receiver)  # no record tells whether the receiver has executed it
+        while True:
+            reply = await self._attempt(min(max(end - loop.time(), POLL_S), REQUEST_S), self._via if is_local else None)
+            is_unknown = self._may_have_taken_effect and not is_local
+            if reply.code not in (_NOT_DECIDED | {"interrupted", "restarted"} if is_local else _REPEATED):
+                return _raise_if_refused(reply)
+            try:
+                if loop.time() >= end or (is_unknown and reply.code == "expired"):
+                    raise Failure(Exit.TIMEOUT, reply.text)
+                await asyncio.sleep(POLL_S)
+                patience_s = REQUEST_S if self._may_have_taken_effect else ELECTION_S
+                await self._observer.until(lambda now: now.has_leader, "a leader", min(end - loop.time(), patience_s))
+            except Failure as error:
+                if not is_unknown:
+                    return _raise_if_refused(reply)
+                text = f"{error.text}; {self._operation.NAME} may have taken effect, or may still do so"
+                raise Failure(Exit.TIMEOUT, text, "see `hvc status`", code="timeout") from None
 
-    snapshot = await observer.until(finished, "the drain", math.inf)
-    match _row(snapshot, node).drain:
-        case "IN_PROGRESS":
-            return False
-        case "COMPLETED":
-            return True
-        case "FAILED":
-            rows = snapshot.best.groups if snapshot.best is not None else ()
-            left = ", ".join(row.name for row in rows if row.owner == node and row.state != "OFFLINE")
-            text = f"no other node could take {left}; {name} stays paused"
-            remedy = "see `hvc log` for the reason; then free up capacity, resume another node, or force the drain"
-            raise Failure(Exit.REFUSED, text, remedy)
-        case _:
-            raise Failure(Exit.REFUSED, f"{name} was resumed before the drain completed", "see `hvc log`")
-
-
-async def failback(observer: Observer, node: NodeId, drained: Collection[str], wait_s: float | None) -> Snapshot | None:
-    """Wait until no group is moving to a resumed node. Return that snapshot, or None after `wait_s`.
-
-    `drained` lists the groups that a drain moved off the node. Raises Failure if the cluster loses quorum.
-    """
-    loop = asyncio.get_running_loop()
-    end = math.inf if wait_s is None else loop.time() + wait_s
-    had_quorum = loop.time()
-
-    def busy(row: node_pb2.GroupRow) -> bool:
-        changing = bool(row.moving_to) or (row.state == "PENDING" and not row.problem)
-        return changing and (row.name in drained or node in (row.owner, row.moving_to))
-
-    def settled(snapshot: Snapshot) -> bool:
-        # Trust only the leader's view, and only if its log has no uncommitted entries, since one might start a move.
+    async def _attempt(self, timeout_s: float, at: NodeId | None) -> node_pb2.OperatorReply:
+        snapshot = await self._observer.poll()
         best = snapshot.best
-        if best is None or not best.quorum or best.leader != best.node or best.commit != best.last_index:
-            return False
-        return not any(map(busy, best.groups))
+        if best is None and at is None:
+            if not self._may_have_taken_effect:
+                raise Failure(Exit.UNREACHABLE, "no node is responding", "start one with `hvc start NODE`")
+            return node_pb2.OperatorReply(code=UNANSWERED, text="no node is responding")
+        if best is not None and not self._may_have_taken_effect:
+            self._message.since = best.commit
+        if at is None and best is not None:
+            able = {node for node, reply in snapshot.replies.items() if reply.quorum}
+            at = next((node for node in (self._via, NodeId(best.leader)) if node in able), NodeId(best.node))
+        assert at is not None, "a node has replied"
+        reply = await self._call(at, snapshot.node_name(at), timeout_s)
+        self._may_have_taken_effect |= reply.code in (STARTED, UNANSWERED, *UNKNOWN_OUTCOME)
+        return reply
 
-    def finished(snapshot: Snapshot) -> bool:
-        nonlocal had_quorum
-        if snapshot.quorum:
-            had_quorum = loop.time()
-        elif loop.time() - had_quorum > REQUEST_S:
-            raise Failure(Exit.UNREACHABLE, "the cluster lost quorum during the failback", "see `hvc status`")
-        return settled(snapshot) or loop.time() >= end
-
-    snapshot = await observer.until(finished, "the failback", math.inf)
-    return snapshot if settled(snapshot) else None
-
-
-def _row(snapshot: Snapshot, node: NodeId) -> node_pb2.NodeRow:
-    """Return a node's row, or an empty row if no node replied."""
-    rows = snapshot.best.nodes if snapshot.best is not None else ()
-    return next((row for row in rows if row.id == node), node_pb2.NodeRow())
-
-
-def group_change_started(before: Snapshot, name: str, *, online: bool) -> Condition:
-    """Return a condition that is true once the cluster has started to bring a group online or take it offline."""
-    was = before.group(name)
-
-    def has_started(snapshot: Snapshot) -> bool:
-        row = snapshot.group(name)
-        if row is None or row.desired_online != online:
-            return False
-        return (
-            was is None
-            or was.desired_online != online
-            or (row.state, row.fencing_token) != (was.state, was.fencing_token)
-        )
-
-    return has_started
+    async def _call(self, node: NodeId, name: str, timeout_s: float) -> node_pb2.OperatorReply:
+        address = (await self._observer.driver.addresses()).nodes.get(node)
+        if address is None:
+            return node_pb2.OperatorReply(code=UNANSWERED, text=f"{name} is unreachable; see `hvc status`")
+        result = await channels.unary(self._observer.node_stub(address).Request, self._message, timeout_s)
+        if result.outcome is channels.CallOutcome.DEADLINE:
+            return node_pb2.OperatorReply(code="timeout", text="the cluster did not reply in time")
+        text = f"{name} is not responding: {result.detail}; see `hvc status`"
+        return result.reply or node_pb2.OperatorReply(code=UNANSWERED, text=text)
 
 
-def resource_change_started(before: Snapshot, name: str) -> Condition:
-    """Return a condition that is true once a resource has left the state that it had in `before`."""
-    was = _resource(before, name)
-    return lambda snapshot: _resource(snapshot, name) not in ("", was)
+async def send(observer: Observer, operation: Operation, via: NodeId | None = None) -> str:
+    """Send an operation, and return the text of its result. Raises Failure."""
+    return await Request(observer, operation, via).result()
 
 
-def _resource(snapshot: Snapshot, name: str) -> str:
-    groups = snapshot.best.groups if snapshot.best is not None else ()
-    return next((each.state for row in groups for each in row.resources if each.name == name), "")
+def _raise_if_refused(reply: node_pb2.OperatorReply) -> node_pb2.OperatorReply:
+    if reply.ok:
+        return reply
+    status = {"invalid": Exit.USAGE, "timeout": Exit.TIMEOUT, UNANSWERED: Exit.UNREACHABLE}.get(
+        reply.code, Exit.REFUSED
+    )
+    if reply.code.startswith("unknown-"):
+        status = Exit.NOT_FOUND
+    text, _, remedy = (reply.text, "", "") if status is Exit.REFUSED else reply.text.partition("; ")
+    raise Failure(status, text or reply.code, remedy, code=reply.code)

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from typing import Annotated, Final
 
+from model import operations as op
 from model.cluster.definition import NodeDefinition
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
@@ -20,8 +21,7 @@ from orchestrator.observe.snapshot import Snapshot
 
 from . import faults
 from .done import Done, Progress, no_progress
-from .nodes import resume
-from .requests import drain
+from .operations import perform
 
 REJOIN_S: Final = 120.0
 """How long to wait for a node to rejoin. It normally takes seconds, but can take longer on a slow machine."""
@@ -83,7 +83,7 @@ async def update(
             remedy = f"see `hvc status`; then `hvc resume {node.name}`"
             await _drain_and_restart(observer, node, snapshot.replies[node.id].incarnation, progress)
             left, remedy = selected[at + 1 :], ""
-            await resume(observer, node.name, "immediate")
+            await perform(observer, op.Resume(node.name, "immediate"))
             progress(f"{node.name}: resumed")
             await observer.until_healthy(REJOIN_S)
         except Failure as error:
@@ -94,7 +94,7 @@ async def update(
 
 async def _drain_and_restart(observer: Observer, node: NodeDefinition, incarnation: int, progress: Progress) -> None:
     driver = observer.driver
-    await drain(observer, node.id)
+    await perform(observer, op.Pause(node.name, drain=True))
     progress(f"{node.name}: drained")
     await faults.leave(observer, node.name)
     if (

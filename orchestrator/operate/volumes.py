@@ -1,74 +1,50 @@
-"""Fill, clean and grow Cluster Shared Volumes, and resume the VMs that a full volume has paused (decision 0035)."""
+"""The steps around the operations on volumes and reservations, and Resume-VM (decision 0035)."""
 
 from __future__ import annotations
 
 import shlex
-from typing import Annotated
 
-from hvcluster.v1 import node_pb2, san_pb2
-from model.cluster.definition import VolumeDefinition
-from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES
+from model import operations as op
+from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.errors import Exit, Failure, find
-from model.formats.sizes import parse_size
+from orchestrator.driver.driver import member
+from orchestrator.driver.state import Role
 from orchestrator.observe.current_state import describe
 from orchestrator.observe.observer import Observer
-from runtime.rpc import channels
 
-from .done import Done, Vm, Volume
-from .vm_disk import TIMEOUT_S, find_vm
-
-
-def _find(observer: Observer, name: str) -> VolumeDefinition:
-    volumes = {each.name: each for each in observer.driver.definition.volumes}
-    return volumes[find("shared volume", name, volumes)]
+from . import luns
+from .done import Done, Vm
+from .requests import send
+from .steps import Caller, run
+from .vm_disk import find_vm
 
 
-async def _set(observer: Observer, request: node_pb2.SetVolumeRequest) -> str:
-    return (await observer.request_with_retry(node_pb2.OperatorRequest(set_volume=request))).text
+@run.register
+async def _fill(operation: op.FillVolume, caller: Caller) -> Done:
+    text = await send(caller.observer, operation)
+    return Done(text, "delete the file", f"hvc volume clean {shlex.quote(operation.volume)}")
 
 
-async def fill(observer: Observer, volume: Volume) -> Done:
-    """Fill a shared volume with a file, so that its VMs become Paused-Critical.
-
-    Raises:
-        NOT_FOUND: The lab has no such volume.
-        REFUSED: The cluster has no quorum.
-    """
-    name = _find(observer, volume).name
-    text = await _set(observer, node_pb2.SetVolumeRequest(volume=name, filled=True))
-    return Done(text, "delete the file", f"hvc volume clean {shlex.quote(name)}")
-
-
-async def clean(observer: Observer, volume: Volume) -> Done:
-    """Delete the file that filled a shared volume. Its VMs resume if that leaves free space.
-
-    Raises:
-        NOT_FOUND: The lab has no such volume.
-        REFUSED: The cluster has no quorum.
-    """
-    return Done(await _set(observer, node_pb2.SetVolumeRequest(volume=_find(observer, volume).name, filled=False)))
+@run.register
+async def _clear_reservations(operation: op.ClearDiskReservation, caller: Caller) -> Done:
+    """Send each disk to the node that clears it."""
+    observer, lines = caller.observer, []
+    best = (await observer.poll()).best
+    owners = {row.lun: NodeId(row.owner) for row in best.groups if row.state == "ONLINE"} if best is not None else {}
+    named = None if operation.node is None else (await member(observer.driver, operation.node, Role.NODE)).node
+    for disk in operation.disks:
+        node = named or owners.get(op.lun_number(disk))
+        lines.append(await send(observer, op.ClearDiskReservation((disk,)), node))
+    return Done("\n".join(lines))
 
 
-async def grow(observer: Observer, volume: Volume, size: Annotated[str, 'The new size, such as "64 MiB".']) -> Done:
-    """Grow a shared volume, and its LUN if necessary. VMs that were paused for lack of space resume.
-
-    Raises:
-        NOT_FOUND: The lab has no such volume.
-        REFUSED: The volume would shrink, the array cannot grow the LUN, or the cluster has no quorum.
-        USAGE: The size is invalid.
-    """
-    found, count = _find(observer, volume), parse_size(size)
-    if not count or count % BLOCK_BYTES or count > MAX_LUN_BYTES:
-        remedy = f'write a multiple of {BLOCK_BYTES} bytes up to {MAX_LUN_BYTES >> 40} TiB, such as "64 MiB"'
-        raise Failure(Exit.USAGE, f"{size!r} is not a valid size", remedy)
-    blocks, admin = count // BLOCK_BYTES, observer.san_stub(await observer.san_address())
-    lun = (await observer.snapshot()).lun(found.lun)
-    if lun is None or lun.blocks < blocks:
-        result = await channels.unary(admin.ResizeLun, san_pb2.LunSizeRequest(lun=found.lun, blocks=blocks), TIMEOUT_S)
-        if result.reply is None or not result.reply.ok:
-            reason = result.detail if result.reply is None else result.reply.text
-            raise Failure(Exit.REFUSED, f"cannot grow LUN {found.lun}: {reason}", "see `hvc get luns`")
-    return Done(await _set(observer, node_pb2.SetVolumeRequest(volume=found.name, blocks=blocks)))
+@run.register
+async def _grow(operation: op.GrowVolume, caller: Caller) -> Done:
+    observer, snapshot = caller.observer, await caller.observer.poll()
+    volumes = {each.name: each for each in snapshot.definition.volumes}
+    found, blocks = volumes[find("shared volume", operation.volume, volumes)], op.blocks_of(operation.size, BLOCK_BYTES)
+    await luns.grow(observer, found.lun, blocks)
+    return Done(await send(observer, operation))
 
 
 async def resume_vm(observer: Observer, vm: Vm) -> Done:

@@ -7,6 +7,7 @@ import time
 from collections.abc import Sequence
 from typing import Annotated, TypeAlias
 
+from model import operations as op
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure, find
 from orchestrator.driver.driver import Member
@@ -17,8 +18,9 @@ from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.obstacles import to_health, to_start
 from orchestrator.observe.snapshot import Snapshot
 
-from . import faults, groups, nodes
+from . import faults
 from .done import Done
+from .operations import perform
 
 Timeout: TypeAlias = Annotated[float, "Real seconds to wait, regardless of the lab's time scale."]
 MAX_TIMEOUT_S = 86_400
@@ -125,7 +127,7 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> Done:
             return Done(f"{driver.definition.name} is healthy")
         if time.monotonic() >= end:
             raise Failure(Exit.TIMEOUT, f"timed out waiting for {witness} to come online", "see `hvc log`")
-        await groups.online(observer, witness, wait_s=min(1.0, timeout_s))
+        await perform(observer, op.Online(witness), wait_s=min(1.0, timeout_s))
 
 
 async def _undo_operations(observer: Observer, snapshot: Snapshot) -> None:
@@ -134,14 +136,14 @@ async def _undo_operations(observer: Observer, snapshot: Snapshot) -> None:
     assert best is not None, "the caller waited for a leader"
     for node in best.nodes:
         if node.outside:
-            await nodes.add(observer, node.name)
+            await perform(observer, op.AddNode(node.name))
         elif node.status == "QUARANTINED":
             await faults.clear_quarantine(observer, node.name)
         elif node.state != "UP":  # a node that is still joining may have been paused before it went down
-            await nodes.resume(observer, node.name)
+            await perform(observer, op.Resume(node.name))
     for group in best.groups:
         if not group.desired_online:
-            await groups.online(observer, group.name, "group", wait_s=0)
+            await perform(observer, op.Online(group.name, "group"), wait_s=0)
 
 
 def _failed_witness(snapshot: Snapshot) -> str | None:

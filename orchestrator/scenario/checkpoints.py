@@ -6,19 +6,17 @@ Restoring a checkpoint rolls back the client writes made after it. Those writes 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable
-from typing import Final
+from collections.abc import Awaitable
 
+from model import operations as op
 from model.errors import Exit, Failure
 from model.scenario.faults import Fault, FaultKind
 from model.scenario.injection import RETRIED_CODES, checkpoint_at
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.operate import checkpoints
-from orchestrator.operate.done import Done
+from orchestrator.operate.operations import perform
 
 from .vm_clients import VmClients
-
-_TRANSIENT: Final = (Exit.TIMEOUT, Exit.UNREACHABLE)
 
 
 class Checkpoints:
@@ -32,30 +30,30 @@ class Checkpoints:
         """Return the request of one step, which gives the cluster's reply. Raises Failure if no checkpoint matches."""
         observer, vm = self._observer, fault.target
         if fault.kind is FaultKind.CHECKPOINT_VM:
-            return _persist(lambda: checkpoints.take(observer, vm))
+            return _persist(observer, op.TakeCheckpoint(vm))
         known = {each.name: each for _, each in checkpoints.listing(await observer.snapshot(), [vm])}
         name = checkpoint_at(list(known), fault)
         if not name:
             raise Failure(Exit.USAGE, f"{vm} has no checkpoint", "add a `checkpoint_vm` step before this one")
         if fault.kind is FaultKind.REMOVE_CHECKPOINT:
-            return _persist(lambda: checkpoints.remove(observer, vm, name))
+            return _persist(observer, op.RemoveCheckpoint(vm, name))
         return self._restore(vm, name, known[name].records)
 
     async def _restore(self, vm: str, name: str, last: int) -> str:
-        text = await _persist(lambda: checkpoints.restore(self._observer, vm, name, remove_newer=True))
+        text = await _persist(self._observer, op.RestoreCheckpoint(vm, name, remove_newer=True))
         if (probe := self._clients.probe) is not None and (stats := probe.stats.get(vm)) is not None:
             stats.acknowledged = {payload: at for payload, at in stats.acknowledged.items() if at <= last}
         return text
 
 
-async def _persist(operation: Callable[[], Awaitable[Done]]) -> str:
-    """Repeat an operation that a fault of the scenario interrupted, for up to REQUEST_S seconds."""
+async def _persist(observer: Observer, operation: op.Operation) -> str:
+    """Repeat an operation that is refused because of a fault of the scenario, for up to REQUEST_S seconds."""
     loop = asyncio.get_running_loop()
     end = loop.time() + REQUEST_S
     while True:
         try:
-            return (await operation()).text
+            return (await perform(observer, operation)).text
         except Failure as error:
-            if (error.status not in _TRANSIENT and error.code not in RETRIED_CODES) or loop.time() >= end:
+            if (error.status is not Exit.UNREACHABLE and error.code not in RETRIED_CODES) or loop.time() >= end:
                 raise
         await asyncio.sleep(POLL_S)

@@ -12,14 +12,14 @@ from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
 from dataclasses import replace
 from typing import Any, Final, Protocol, TypeVar
 
-from hvcluster.v1 import node_pb2, san_pb2
+from hvcluster.v1 import san_pb2
+from model import operations as op
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_MS, LunId, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, US_PER_MS, NodeId
 from model.errors import Exit, Failure
 from model.scenario.fault_domains import expand, is_domain
 from model.scenario.faults import (
     CHECKPOINT_FAULTS,
-    LAYOUT_FAULTS,
     LEADER,
     OWNER_OF,
     VM_FAULTS,
@@ -30,10 +30,8 @@ from model.scenario.faults import (
 from model.scenario.injection import (
     NODE_FAULTS,
     NodeRoles,
-    OperatorAction,
-    action_of,
-    layout_action,
     no_such_role,
+    operation_of,
     readmissions,
     witness_of,
 )
@@ -42,10 +40,12 @@ from model.scenario.scenario import OK
 from orchestrator.clients.stale_clients import StaleClients
 from orchestrator.driver.driver import Cut, Driver, LinkKind, StartMode
 from orchestrator.driver.state import ProcessState, Role
-from orchestrator.observe.observer import RESTARTED, Observer
+from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults, layout, luns, quorum
+from orchestrator.operate import faults, layout, luns
 from orchestrator.operate.fault_domains import CUTS, cut_stages, cuts_of, processes_of
+from orchestrator.operate.operations import perform
+from orchestrator.operate.requests import UNANSWERED, Request
 from runtime.rpc import channels
 
 from .checkpoints import Checkpoints
@@ -137,16 +137,13 @@ class FaultInjector:
             return
         if kind is not FaultKind.PARTITION:
             self._progress(_describe(fault, fault.target))
-        request = action_of(fault)
-        if request is not None:
-            await self._submit(fault, request)
+        if (operation := operation_of(fault)) is not None:
+            await self._submit(fault, operation)
             return
         match kind:
             case _ if kind in VM_FAULTS:
                 owner = await self.resolve(f"{OWNER_OF}{fault.target}")
                 await faults.break_on(self._driver, owner, fault.target, VM_FAULTS[kind])
-            case _ if kind in LAYOUT_FAULTS:
-                await self._change_layout(fault)
             case _ if kind in CHECKPOINT_FAULTS:
                 await self._send(await self.checkpoints.prepare(fault))
             case FaultKind.PARTITION:
@@ -210,9 +207,8 @@ class FaultInjector:
 
     async def _on_node(self, name: str, fault: Fault) -> None:
         self._progress(_describe(fault, name))
-        request = action_of(fault, self._id(name))
-        if request is not None:
-            await self._submit(fault, request)
+        if (operation := operation_of(replace(fault, target=name))) is not None:
+            await self._submit(fault, operation)
             return
         match fault.kind:
             case FaultKind.KILL | FaultKind.CRASH:
@@ -325,32 +321,35 @@ class FaultInjector:
         try:
             reply = RequestReply(OK, await request)
         except Failure as error:
-            reply = RequestReply(NO_REPLY if error.code in ("", RESTARTED) else error.code, error.text)
+            reply = RequestReply(NO_REPLY if error.code in ("", "restarted", UNANSWERED) else error.code, error.text)
         self._progress(f"request {reply}")
         return reply
 
-    async def _submit(self, fault: Fault, request: OperatorAction) -> None:
+    async def _submit(self, fault: Fault, operation: op.Operation) -> None:
         at = self._id(await self.resolve(fault.via or LEADER))
-        self._send(self._request(request, at))
+        if isinstance(operation, op.RemoveVm):
+            await self.clients.removing(operation.name, await layout.current(self._observer))
+        elif isinstance(operation, op.LunOperation):
+            operation = await self._with_lun(operation)
+        self._send(Request(self._observer, operation, at).once())
 
-    async def _change_layout(self, fault: Fault) -> None:
+    async def _with_lun(self, operation: op.LunOperation) -> op.LunOperation:
+        """Create the LUN that an operation needs. Raises Failure."""
         snapshot = await layout.current(self._observer)
-        request, blocks = layout_action(fault, snapshot.definition, luns.sizes(snapshot))
-        if blocks:
-            await luns.create(self._observer, max(blocks, LUN_BYTES // BLOCK_BYTES), LunId(int(fault.amount)))
-        if fault.kind is FaultKind.ADD_VM:
-            self.clients.adding(fault.target, snapshot)
-        elif fault.kind is FaultKind.REMOVE_VM:
-            await self.clients.removing(fault.target, snapshot)
-        await self._submit(fault, request)
-
-    async def _request(self, request: OperatorAction, at: NodeId | None) -> str:
-        return (await self._observer.request(request_message(request), at)).text
+        if isinstance(operation, op.AddVm):
+            self.clients.adding(operation.name, snapshot)
+        operation = op.measured(operation, snapshot.definition, luns.sizes(snapshot))
+        wanted = op.lun_wanted(operation, snapshot.definition)
+        if wanted is None or wanted[0] in luns.sizes(snapshot):
+            return operation
+        return op.on_lun(
+            operation, await luns.create(self._observer, max(wanted[1], LUN_BYTES // BLOCK_BYTES), wanted[0])
+        )
 
     async def _set_witness(self, target: str) -> str:
         found = witness_of(target)
         assert found is not None, "the scenario reader checks the target"
-        return (await quorum.use_witness(self._observer, found[0], only=found[1])).text
+        return (await perform(self._observer, op.SetQuorum.of(found[0], only=found[1]))).text
 
     async def _stop(self, name: str, via: NodeId | None, *, shutdown: bool = False) -> str:
         await faults.leave(self._observer, name, via, shutdown=shutdown)
@@ -381,9 +380,9 @@ class FaultInjector:
             best = (await self._observer.poll_all()).best
             rows = best.nodes if best is not None and best.quorum else ()
             requests = readmissions(
-                paused=(row.id for row in rows if row.state == "PAUSED"),
-                evicted=(row.id for row in rows if row.outside),
-                quarantined=(row.id for row in rows if row.status == "QUARANTINED"),
+                paused=(row.name for row in rows if row.state == "PAUSED"),
+                evicted=(row.name for row in rows if row.outside),
+                quarantined=(row.name for row in rows if row.status == "QUARANTINED"),
                 filled=(row.name for row in best.volumes if row.space.filler) if best is not None and rows else (),
             )
             if rows:
@@ -391,7 +390,7 @@ class FaultInjector:
                 joining -= set(await self._in_state(ProcessState.DEAD))
             clear = clear + 1 if rows and not requests and not joining else 0
             for request in requests:
-                await self._reply(self._request(request, None))
+                await self._reply(Request(self._observer, request).once())
             await asyncio.sleep(RETRY_S)
 
 
@@ -426,9 +425,3 @@ def _roles(snapshot: Snapshot) -> NodeRoles:
         witness_holder=next((name(node) for node in sorted(replies) if replies[node].quorum_row.witness_held_here), ""),
         owners={group.name: name(group.owner) for group in best.groups if group.owner} if best is not None else {},
     )
-
-
-def request_message(action: OperatorAction) -> node_pb2.OperatorRequest:
-    """Return the gRPC request for an operator's action."""
-    fields: dict[str, Any] = {action.name: action.values}
-    return node_pb2.OperatorRequest(**fields)

@@ -7,21 +7,21 @@ scenario files decide which faults occur and when. Rules that also apply to real
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection
+from collections.abc import Collection
 from dataclasses import replace
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
+from model import operations as op
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import (
-    NO_NODE,
     US_PER_MS,
     US_PER_S,
     LunId,
     NodeId,
 )
 from model.cluster.votes import Voter
-from model.formats.toml_groups import MOVE_KINDS
+from model.errors import Failure
 from model.scenario.fault_domains import expand, is_domain
 from model.scenario.faults import (
     ARRAY_LINKS,
@@ -40,51 +40,24 @@ from model.scenario.faults import (
 from model.scenario.injection import (
     NODE_FAULTS,
     NodeRoles,
-    OperatorAction,
-    action_of,
-    layout_action,
     no_such_role,
+    operation_of,
     readmissions,
     witness_of,
 )
 from model.scenario.replies import PollReply, RequestReply
 from model.scenario.scenario import OK
 from node.core.interface import events as ev
-from node.core.interface.disk_requests import LAYOUT_REQUESTS
+from node.core.interface.requests import Request
 from node.core.quorum.force_quorum import Start, refusal
 from node.core.quorum.witness import HoldState
+from node.core.requests.requests import outcome_of
 
 from .checkpoints import Checkpoints, reply_to
 
 if TYPE_CHECKING:
     from sim.checkers.lab import Lab
     from sim.world.machine import Machine
-
-
-_REQUESTS: Final[dict[str, Callable[..., ev.Request]]] = {
-    "cancel_move": ev.CancelMigration,
-    "set_group_online": ev.SetGroupOnline,
-    "set_resource_online": ev.SetResourceOnline,
-    "fail_resource": ev.FailResource,
-    "set_quorum": ev.SetQuorum,
-    "set_switch": ev.SetSwitch,
-    "set_vm_hardware": ev.SetVmHardware,
-    "set_volume": ev.SetVolume,
-    "set_cluster_property": ev.SetClusterProperty,
-    "set_node_paused": ev.SetNodePaused,
-    "set_node_weight": ev.SetNodeWeight,
-    **LAYOUT_REQUESTS,
-    "evict_node": ev.EvictNode,
-    "add_node": ev.AddNode,
-    "clear_quarantine": ev.ClearQuarantine,
-}
-
-
-def request_of(action: OperatorAction) -> ev.Request:
-    """Convert an operator's action to a request for the node's state machine."""
-    if action.name == "move_group":
-        return ev.MoveGroup(action.values["group"], NO_NODE, MOVE_KINDS[action.values["type"] or "live"])
-    return _REQUESTS[action.name](**action.values)
 
 
 def _succeeded() -> RequestReply:
@@ -191,15 +164,12 @@ class FaultInjector:
         if kind in NODE_FAULTS:
             self._on_machine(self.machine(fault.target), fault)
             return
-        action = action_of(fault)
-        if action is not None:
-            self._submit(self.machine(fault.via or LEADER), request_of(action))
+        if (operation := operation_of(fault)) is not None:
+            self._submit(self.machine(fault.via or LEADER), operation)
             return
         match kind:
             case _ if kind in VM_FAULTS:
                 self._break_vm(fault.target, VM_FAULTS[kind])
-            case _ if kind in LAYOUT_FAULTS:
-                self._change_layout(fault)
             case _ if kind in CHECKPOINT_FAULTS:
                 if (poll := self._checkpoints.begin(fault, self.leader())) is None:
                     raise NoSuchTarget(f"{fault.target} has no checkpoint")
@@ -255,9 +225,8 @@ class FaultInjector:
 
     def _on_machine(self, machine: Machine, fault: Fault) -> None:
         network, way = self._world.network, fault.direction.name.lower()
-        action = action_of(fault, machine.node)
-        if action is not None:
-            self._submit(self.machine(fault.via or LEADER), request_of(action))
+        if (operation := operation_of(replace(fault, target=machine.name))) is not None:
+            self._submit(self.machine(fault.via or LEADER), operation)
             return
         match fault.kind:
             case FaultKind.KILL:
@@ -323,17 +292,20 @@ class FaultInjector:
         via = self.machine(LEADER)
         if resource.lun is not None and resource.lun not in world.array.images and world.array.alive:
             world.array.create_lun(resource.lun, world.witness_blocks)
-        self._submit(via, ev.SetQuorum(True, only, resource))
+        self._submit(via, op.SetQuorum.of(resource, only=only))
 
-    def _change_layout(self, fault: Fault) -> None:
-        array, via = self._world.array, self.machine(fault.via or LEADER)
-        sizes: dict[int, int] = {lun: image.blocks for lun, image in array.images.items()}
-        action, blocks = layout_action(fault, self._world.definition, sizes)
-        if blocks and (not array.alive or array.crash_in is not None):
+    def _with_lun(self, operation: op.LunOperation) -> op.LunOperation:
+        """Create the LUN that an operation needs, as the lab does. Raises Failure or NoSuchTarget."""
+        array, cluster = self._world.array, self._world.definition
+        operation = op.measured(operation, cluster, {lun: image.blocks for lun, image in array.images.items()})
+        wanted = op.lun_wanted(operation, cluster)
+        if wanted is None or wanted[0] in array.images:
+            return operation
+        if not array.alive or array.crash_in is not None:
             raise NoSuchTarget("the array cannot create a LUN now")
-        if blocks:
-            array.create_lun(LunId(int(fault.amount)), blocks)
-        self._submit(via, request_of(action))
+        lun = LunId(max(array.images, default=0) + 1) if wanted[0] is None else wanted[0]
+        array.create_lun(lun, wanted[1])
+        return op.on_lun(operation, lun)
 
     def _break_vm(self, vm: str, how: str) -> None:
         hosts = [machine for machine in self._world.machines.values() if vm in machine.guests]
@@ -379,18 +351,23 @@ class FaultInjector:
             machine.kill()
             self.last_reply = _succeeded
             return
-        self._submit(via, ev.StopNode(machine.node, shutdown=shutdown))
+        self._submit(via, (op.Shutdown if shutdown else op.Stop)(machine.name))
         if via.alive:
             self._stops[machine.node] = (via, via.run_id, self._tickets)
 
-    def _submit(self, machine: Machine, request: ev.Request) -> None:
+    def _submit(self, machine: Machine, operation: op.Operation) -> None:
+        try:
+            operation = self._with_lun(operation) if isinstance(operation, op.LunOperation) else operation
+        except Failure as error:
+            self.last_reply = partial(RequestReply, outcome_of(error).code, str(error))
+            return
         run_id = machine.run_id
-        self.last_reply = partial(reply_to, machine, run_id, self.send_request(machine, request))
+        self.last_reply = partial(reply_to, machine, run_id, self.send_request(machine, operation))
 
-    def send_request(self, machine: Machine, request: ev.Request) -> int:
+    def send_request(self, machine: Machine, request: Request | op.Operation) -> int:
         """Deliver an operator's request to a node, and return its ticket."""
         self._tickets += 1
-        machine.deliver(ev.Requested(self._tickets, request))
+        machine.deliver(ev.Requested(self._tickets, request if isinstance(request, Request) else Request(request)))
         return self._tickets
 
     def _partition(self, side: tuple[str, ...]) -> None:
@@ -470,14 +447,14 @@ class FaultInjector:
             leader = None  # a new leader's database is stale until it commits an entry
         members = leader.core.replica.database.members.values() if leader is not None else ()
         requests = readmissions(
-            paused=(m.id for m in members if m.paused),
-            evicted=(m.id for m in members if m.outside),
-            quarantined=(m.id for m in members if m.quarantined),
+            paused=(m.name for m in members if m.paused),
+            evicted=(m.name for m in members if m.outside),
+            quarantined=(m.name for m in members if m.quarantined),
             filled=(v.name for v in leader.core.replica.database.volumes.values() if v.filler) if leader else (),
         )
         if leader is not None:
-            for action in requests:
-                self.send_request(leader, request_of(action))
+            for operation in requests:
+                self.send_request(leader, operation)
         if leader is None or requests or not all(m.up for m in members) or self._world.now < until:
             self._world.after(US_PER_S, self._readmit_all, until)
 

@@ -12,7 +12,6 @@ from model.cluster.vocabulary import GroupState
 from model.formats.canonical_json import Malformed, dump, dump_tagged, load, load_tagged
 from node.core.interface.commands import COMMANDS, AssignGroup, Command, NodeUp, ReportGroup
 from node.core.interface.saved_state import SavedState, Snapshot
-from node.core.requests.requests import REQUESTS
 from tests.node.core.strategies import commands, saved_states
 
 junk = st.recursive(
@@ -45,9 +44,8 @@ def test_equal_values_have_equal_bytes() -> None:
 @settings(deadline=None)
 @given(st.binary(max_size=60))
 def test_random_bytes_raise_malformed(data: bytes) -> None:
-    for kinds in (COMMANDS, REQUESTS):
-        with pytest.raises(Malformed):
-            load_tagged(kinds, data)
+    with pytest.raises(Malformed):
+        load_tagged(COMMANDS, data)
     with pytest.raises(Malformed):
         load(Snapshot, data)
 

@@ -7,7 +7,7 @@ from node.core import node
 from node.core.guest.guest import Guest
 from node.core.guest.revert import Truncation
 from node.core.owner.groups import Groups
-from node.core.requests import storage
+from node.core.requests import checkpoints
 from tests.mutants.patching import Mutant, Patch, breaks
 
 
@@ -26,7 +26,7 @@ def restore_is_skipped(patch: Patch) -> None:
 @breaks("a checkpoint has every write that was acknowledged before it")
 def checkpoint_lacks_last_record(patch: Patch) -> None:
     """A checkpoint ends one record before the end of the journal."""
-    patch.edit(storage, "_find_end", "records=found.tail.sequence,", "records=max(1, found.tail.sequence - 1),")
+    patch.edit(checkpoints, "_find_end", "records=found.tail.sequence,", "records=max(1, found.tail.sequence - 1),")
 
 
 @breaks("a journal stays valid at every step of a restore")

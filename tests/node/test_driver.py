@@ -8,6 +8,7 @@ from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition, WitnessResource
 from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
@@ -18,6 +19,7 @@ from node.core.interface import events as ev
 from node.core.interface.effects import Effect
 from node.core.interface.events import Event
 from node.core.interface.messages import Heartbeat, Message, TimeoutNow
+from node.core.interface.requests import Request
 from node.core.interface.saved_state import SavedState
 from node.core.interface.view import View
 from node.driver import EVENTS_PER_TURN, WAKE_TURNS, ClusterService, CoreFailed, monotonic_us
@@ -325,7 +327,7 @@ async def test_restart_stops_vms_and_discards_timers_replies_and_events(drive: D
 
     driven = drive(on)
     await driven.until(lambda: len(driven.world.callbacks) == 1)
-    reply = await driven.service.request(ev.StopNode(NodeId(1)), DEADLINE_S)
+    reply = await driven.service.request(Request(op.Stop("HyperV-1")), DEADLINE_S)
     driven.world.callbacks[0](GOOD)
     await asyncio.sleep(0.06)
     await driven.until(lambda: len(driven.script.seen) >= 4)
@@ -338,14 +340,14 @@ async def test_restart_stops_vms_and_discards_timers_replies_and_events(drive: D
 async def test_request_returns_its_reply_or_times_out(drive: Drive) -> None:
 
     def on(event: Event) -> list[Effect]:
-        if isinstance(event, ev.Requested) and isinstance(event.request, ev.StopNode):
+        if isinstance(event, ev.Requested) and isinstance(event.request.operation, op.Stop):
             return [fx.Reply(event.ticket, True, "ok", "done")]
         return []
 
     driven = drive(on)
-    assert (await driven.service.request(ev.StopNode(NodeId(1)), DEADLINE_S)).ok
+    assert (await driven.service.request(Request(op.Stop("HyperV-1")), DEADLINE_S)).ok
     with pytest.raises(TimeoutError):
-        await driven.service.request(ev.SetNodePaused(NodeId(1), True), 0.02)
+        await driven.service.request(Request(op.Pause("HyperV-1")), 0.02)
 
 
 async def test_end_process_stops_the_driver() -> None:

@@ -12,6 +12,7 @@ from typing import Any
 import pytest
 
 from frontends.cli.terminal.options import LabSelector
+from model import operations as op
 from model.errors import Exit
 from model.lab import lab_file
 from model.lab.template import render
@@ -19,7 +20,8 @@ from model.storage.journal import client_capacity
 from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.disks import vhd_copy, vhd_file
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import rolling_update, vm
+from orchestrator.operate import rolling_update
+from orchestrator.operate.operations import perform
 from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
 
@@ -109,9 +111,9 @@ async def test_running_vms_do_not_fence_a_long_restore_on_their_volume(lab: Lab,
     file = tmp_path / "blank.vhd"
     vhd_file.create(file, 64 << 10)
     async with Observer(LabSelector(lab.name, lab.folder.parent, False, "").driver()) as observer:
-        await vm.take_offline(observer, "Small")
+        await perform(observer, op.Offline("Small"))
         await vhd_copy.load(observer, "Small", file, lambda percent: time.sleep(0 if percent else 1.5))
-        await vm.bring_online(observer, "Small")
+        await perform(observer, op.Online("Small"))
         await observer.until_healthy(30)
 
 

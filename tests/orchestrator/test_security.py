@@ -30,6 +30,7 @@ from hvcluster.v1 import (
     san_pb2_grpc,
     share_pb2_grpc,
 )
+from model import operations as op
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
@@ -46,7 +47,7 @@ from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import access as operations
-from orchestrator.operate import nodes
+from orchestrator.operate.operations import perform
 from runtime.iscsi import chap
 from runtime.process import ports, python_child
 from runtime.rpc import channels, servers
@@ -389,7 +390,7 @@ async def test_evicted_node_loses_access_until_it_is_added_again(secure: Local) 
     async with Observer(secure) as observer, address(secure, "san", three).channel() as channel:
         stream = san_pb2_grpc.SanStub(channel).Path()
         assert await is_accepted(stream, "Three", "Z")
-        await nodes.evict(observer, "Three", force=True)
+        await perform(observer, op.RemoveNode("Three", force=True))
         async with asyncio.timeout(WAIT_S):
             assert await stream.code() == grpc.StatusCode.UNAUTHENTICATED
         assert await status(channel, "/hvcluster.v1.San/Path") == grpc.StatusCode.UNAUTHENTICATED
@@ -403,7 +404,7 @@ async def test_evicted_node_loses_access_until_it_is_added_again(secure: Local) 
             return NodeId(3) in now.replies and not any(route.up for route in now.replies[NodeId(3)].routes)
 
         await observer.until(hears_no_peer, "the others to stop sending to the evicted node", WAIT_S)
-        await nodes.add(observer, "Three")
+        await perform(observer, op.AddNode("Three"))
         snapshot = await observer.until_healthy(WAIT_S)
         assert snapshot.outside() == set()
 

@@ -21,8 +21,8 @@ MUTANT_REASON = "this leader refuses everything"
 @breaks("the leader accepts a valid request")
 def leader_refuses_every_request(patch: Patch) -> None:
     """The leader refuses every request."""
-    refusal = f'return self._execute(now, requester, ticket, refused("refused", "{MUTANT_REASON}"))'
-    patch.edit(Requests, "_decide", "decision: Decision\n", f"{refusal}\n")
+    refusal = f'self._answer(sender, request.id, failed("{MUTANT_REASON}", "refused"))'
+    patch.edit(Requests, "forward", "if not self._state.leads:", f"return {refusal}\n    if not self._state.leads:")
 
 
 def asks_the_leader(path: Path) -> bool:

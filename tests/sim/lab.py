@@ -2,13 +2,20 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable
 from dataclasses import replace
 
+from model import operations as op
 from model.cluster.definition import initiator_name
+from model.cluster.policy import AffinityRule, Policy
 from model.cluster.vocabulary import US_PER_S, GroupState, LunId, NodeId
+from model.formats.canonical_json import dump
+from model.formats.toml_groups import POLICY_KEYS, policy_values
 from model.history.facts import Fact, FactKind
+from node.core.database.records import RequestsImage
 from node.core.interface import events as ev
 from node.core.interface.effects import Reply
+from node.core.interface.requests import Request
 from san.core import interface as array_io
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
@@ -55,11 +62,11 @@ def mask_lun(world: Lab, lun: int, *from_nodes: int) -> None:
         world.array.feed(array_io.Mask(0, LunId(lun), initiator_name(world.definition.node_name(NodeId(node)))))
 
 
-def send_request(world: Lab, request: ev.Request, *, node: NodeId | None = None, seconds: float = 60) -> Reply:
+def send_request(world: Lab, request: op.Operation, *, node: NodeId | None = None, seconds: float = 60) -> Reply:
     """Send a request to `node` (default: the leader), run for `seconds`, and return the reply."""
     machine = leader(world) if node is None else world.machines[node]
     machine.replies.pop(9, None)
-    machine.deliver(ev.Requested(9, request))
+    machine.deliver(ev.Requested(9, Request(request)))
     wait(world, seconds)
     assert 9 in machine.replies, f"no reply to {request} within {seconds} s"
     return machine.replies[9]
@@ -72,11 +79,22 @@ def votes(world: Lab) -> tuple[set[int], bool]:
 
 
 def database(world: Lab) -> bytes:
-    """Return the leader's encoded cluster database."""
-    return leader(world).core.replica.database.encode()
+    """Return the leader's encoded cluster database, without the records of requests."""
+    return dump(replace(leader(world).core.replica.database.image(), requests=RequestsImage()))
 
 
 def boots(world: Lab, name: str) -> int:
     """Return how many times the running VM has booted."""
     (guest,) = (sim.guest for m in world.machines.values() for sim in m.guests.values() if sim.group == name)
     return guest.boots
+
+
+def set_group(name: str, policy: Policy, preferred: Iterable[int], possible: Iterable[int]) -> op.SetGroup:
+    """Return the operation that gives a group exactly this policy and these owners."""
+    owners = {"preferred": list(preferred), "possible": list(possible)}
+    return op.SetGroup(name, {**dict.fromkeys(POLICY_KEYS, op.DEFAULT), **policy_values(policy), **owners})
+
+
+def set_rule(rule: AffinityRule) -> op.SetAffinityRule:
+    """Return the operation that creates a rule, or adds its groups to the existing one."""
+    return op.SetAffinityRule(rule.name, rule.kind.value, rule.level.value, rule.groups, soft=rule.soft)

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.properties import CHANGEABLE, LIMITS, Properties
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
 from tests.sim.lab import database, leader, send_request, since, votes, wait
@@ -20,7 +20,7 @@ def test_lower_quorum_priority_node_can_change_at_run_time() -> None:
     world = lab(4, witness=False)
     first, began = int(leader(world).node), world.now
     for named in [node for node in (1, 2, 3, 4) if node != first]:
-        reply = send_request(world, ev.SetClusterProperty("lower_quorum_priority_node_id", named))
+        reply = send_request(world, op.SetCluster({"lower_quorum_priority_node_id": named}))
         assert (reply.ok, reply.text) == (True, f"lower_quorum_priority_node_id is {named}")
         assert votes(world)[0] == {1, 2, 3, 4} - {named}
     facts = since(world, began, FactKind.PROPERTY_CHANGED)
@@ -29,8 +29,8 @@ def test_lower_quorum_priority_node_can_change_at_run_time() -> None:
 
 def test_property_change_reaches_restarted_and_wiped_nodes() -> None:
     world = lab(3, witness=True)
-    assert send_request(world, ev.SetClusterProperty("cluster_enforced_anti_affinity", 1)).ok
-    assert send_request(world, ev.SetClusterProperty("maximum_parallel_migrations", 4)).ok
+    assert send_request(world, op.SetCluster({"cluster_enforced_anti_affinity": 1})).ok
+    assert send_request(world, op.SetCluster({"maximum_parallel_migrations": 4})).ok
     wait(world, 5)
     one, two = world.machines[NodeId(1)], world.machines[NodeId(2)]
     one.kill()
@@ -61,7 +61,7 @@ def test_invalid_property_change_is_refused_by_every_node(name: str, value: int,
     world = lab(3, witness=True)
     before = database(world)
     for node in world.machines:
-        reply = send_request(world, ev.SetClusterProperty(name, value), node=node, seconds=5)
+        reply = send_request(world, op.SetCluster({name: value}), node=node, seconds=5)
         assert not reply.ok
         assert expected in reply.text
     assert database(world) == before
@@ -76,7 +76,7 @@ def test_property_unsupported_by_version_is_refused() -> None:
         world = Lab(Plan(nodes=2, vms=2, profile=profile).definition(), 1)
         world.start()
         wait(world, 60)
-        reply = send_request(world, ev.SetClusterProperty(name, 1), seconds=5)
+        reply = send_request(world, op.SetCluster({name: 1}), seconds=5)
         assert (reply.ok, reply.code) == (False, "refused")
         assert profile in reply.text
 
@@ -101,7 +101,7 @@ def test_existing_quarantine_expires_normally_after_quarantine_is_disabled() -> 
     lost.start()
     wait(world, 30)
     assert leader(world).core.replica.database.members[lost.node].quarantined
-    assert send_request(world, ev.SetClusterProperty("quarantine_threshold", 0), seconds=5).ok
+    assert send_request(world, op.SetCluster({"quarantine_threshold": 0}), seconds=5).ok
     wait(world, 150)
     assert lost.core.replica.member
     assert world.checker.problems() == []

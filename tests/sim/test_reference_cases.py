@@ -11,11 +11,13 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import GroupDefinition, initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState, LunId, NodeId, ServiceState
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from san.core import interface as array_io
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -38,7 +40,7 @@ def stop(world: Lab, node: int) -> str:
     """Stop a node gracefully. Return the reason for a refusal, or "" on success."""
     machine = world.machines[NodeId(node)]
     machine.replies.pop(TICKET, None)
-    machine.deliver(ev.Requested(TICKET, ev.StopNode(machine.node)))
+    machine.deliver(ev.Requested(TICKET, Request(op.Stop(machine.name))))
     wait(world, 60)
     reply = machine.replies[TICKET]
     assert machine.exited == reply.ok
@@ -97,9 +99,9 @@ def test_dead_host_is_isolated_and_its_vms_fail_over_after_four_minutes() -> Non
 
 @pytest.mark.parametrize(
     "change",
-    [ev.SetGroupOnline("D1", False), ev.SetGroupOnline("D1", True), ev.SetNodePaused(NodeId(1), True, drain=True)],
+    [op.Offline("D1"), op.Online("D1"), op.Pause("HyperV-1", drain=True)],
 )
-def test_requests_that_need_the_owner_of_an_unmonitored_vm_are_refused(change: ev.Request) -> None:
+def test_requests_that_need_the_owner_of_an_unmonitored_vm_are_refused(change: op.Operation) -> None:
     """The owner cannot act on them, so the leader replies immediately and the VM still fails over."""
     world = running(Plan(nodes=3, vms=1, profile="ws2016"), 1)
     world.machines[NodeId(1)].kill()
@@ -159,11 +161,11 @@ def test_isolated_node_starts_no_vm() -> None:
     """Running VMs continue. A VM that was waiting for its disk when quorum was lost keeps waiting."""
     world = running(Plan(nodes=3, vms=2, profile="ws2016"), 3, 3)
     alone, injector = world.machines[NodeId(3)], FaultInjector(world)
-    assert send_request(world, ev.SetGroupOnline("D1", False)).ok
+    assert send_request(world, op.Offline("D1")).ok
     links = list(alone.links.values())
     for link in links:
         link.cut_out = True
-    leader(world).deliver(ev.Requested(TICKET, ev.SetGroupOnline("D1", True)))
+    leader(world).deliver(ev.Requested(TICKET, Request(op.Online("D1"))))
     wait(world, 0.5)
     assert [fact.get("group") for fact in since(world, 0, FactKind.DISK_ARBITRATING)][-1] == "D1"
     injector.inject(Fault(FaultKind.PARTITION, side=("HyperV-3",)))

@@ -12,8 +12,9 @@ from typing import Any
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import FileWitnessKind
-from model.cluster.vocabulary import NO_NODE, US_PER_S, Instant, NodeId, PathName, StoreId
+from model.cluster.vocabulary import US_PER_S, Instant, NodeId, PathName, StoreId
 from model.cluster.votes import Configuration, Electorate, Voter, next_vote_change
 from model.history.facts import Fact, FactKind
 from model.scenario.faults import Fault, FaultKind
@@ -23,6 +24,7 @@ from node.core.interface import events as ev
 from node.core.interface.commands import Noop, ReportGroup
 from node.core.interface.effects import SetTimer
 from node.core.interface.messages import AppendEntries
+from node.core.interface.requests import Request
 from node.core.isolation import Isolation
 from node.core.leader.planner import Planner
 from node.core.leave import Leaving
@@ -104,10 +106,10 @@ def compact_past(world: Lab, machine: Machine, index: int) -> None:
     """Commit entries until the machine's snapshot covers `index`."""
     for threshold in range(3, 20):
         if machine.core.state.log.snapshot_index < index:
-            assert send_request(world, ev.SetClusterProperty("quarantine_threshold", threshold), seconds=2).ok
+            assert send_request(world, op.SetCluster({"quarantine_threshold": threshold}), seconds=2).ok
 
 
-def only_non_voter_has_last_entry(remove_vote: Callable[[NodeId], ev.Request]) -> Lab:
+def only_non_voter_has_last_entry(remove_vote: Callable[[NodeId], op.Operation]) -> Lab:
     """Return a lab whose running voter lacks the last entry; a dead voter and a node without a vote have it."""
     world = running(Plan(nodes=3, vms=0, file_witness=SHARE, properties=SHORT_LOG))
     first, (stale, non_voter) = leader(world), followers(world)
@@ -124,8 +126,8 @@ def disk_only_with_evicted_node(*properties: tuple[str, int]) -> tuple[Lab, Mach
     """Return a two-node lab in which only the disk votes, and its evicted node."""
     world = running(Plan(nodes=2, vms=0, properties=properties))
     (evicted,) = followers(world)
-    assert send_request(world, ev.SetQuorum(witness=True, only=True), seconds=10).ok
-    assert send_request(world, ev.EvictNode(evicted.node), seconds=10).ok
+    assert send_request(world, op.SetQuorum("disk-only"), seconds=10).ok
+    assert send_request(world, op.RemoveNode(evicted.name), seconds=10).ok
     return world, evicted
 
 
@@ -185,7 +187,7 @@ def test_node_releases_the_witness_after_reading_that_it_has_no_vote() -> None:
 @fails_with(Witness, "_not_held", ", ArbitrationResult.BEHIND", "")
 def test_stale_voter_nominates_the_non_voter_that_has_the_last_entry() -> None:
     """The file share refuses the voter's older log, so only the node without a vote can be elected."""
-    world = only_non_voter_has_last_entry(lambda node: ev.SetNodeWeight(node, 0))
+    world = only_non_voter_has_last_entry(lambda node: op.SetNode(str(node), 0))
     wait(world, 60)
     assert anyone_leads(world)
 
@@ -195,7 +197,7 @@ def test_node_that_was_added_again_campaigns_although_its_snapshot_has_it_evicte
     """After a restart only the snapshot is applied; the entry that added the node is later in the log."""
     world, node = disk_only_with_evicted_node(*SHORT_LOG)
     compact_past(world, node, node.core.state.commit)
-    assert send_request(world, ev.AddNode(node.node), seconds=5).ok
+    assert send_request(world, op.AddNode(node.name), seconds=5).ok
     kill_all(world)
     inject(world, FaultKind.START, node)
     wait(world, 60)
@@ -467,7 +469,7 @@ def test_checker_allows_a_hand_over_that_loses_its_election() -> None:
     world = running(Plan(nodes=2, vms=2, witness=False))
     first, (successor,) = leader(world), followers(world)
     began = world.now
-    first.deliver(ev.Requested(9, ev.StopNode(first.node)))
+    first.deliver(ev.Requested(9, Request(op.Stop(first.name))))
     while not since(world, began, FactKind.ELECTION_STARTED):
         assert world.now < began + 30 * US_PER_S
         world.run_until(world._heap[0].at)
@@ -478,7 +480,7 @@ def test_checker_allows_a_hand_over_that_loses_its_election() -> None:
 @fails_with(MajorityChecker, "_needs_evicted", "inside | voting", "set(nodes)")
 def test_checker_expects_no_leader_when_only_an_evicted_node_has_the_last_entry() -> None:
     """An evicted node does not lead, and the voter's log is too old."""
-    world = only_non_voter_has_last_entry(ev.EvictNode)
+    world = only_non_voter_has_last_entry(lambda node: op.RemoveNode(str(node)))
     MajorityChecker(world)
     wait(world, 90)
     assert not anyone_leads(world)
@@ -578,7 +580,7 @@ def test_node_that_restores_a_snapshot_has_the_same_database() -> None:
     inject(world, FaultKind.KILL, absent)
     wait(world, 20)
     for _ in range(5):
-        assert send_request(world, ev.MoveGroup("D1", NO_NODE), seconds=20).ok
+        assert send_request(world, op.Move("D1"), seconds=20).ok
     began = world.now
     inject(world, FaultKind.START, absent)
     wait(world, 30)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
-from hvcluster.v1 import node_pb2
+from model import operations as op
 from model.cluster.vocabulary import NodeId
 from model.history.recorded import RecordedFact
 from orchestrator.clients.probe import Probe
@@ -18,6 +18,7 @@ from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
+from orchestrator.operate.requests import send
 
 from . import floor
 from .harness import Run, entry, option
@@ -66,8 +67,7 @@ def _phases(facts: Sequence[RecordedFact], probe: Probe, killed_us: int, victim:
 async def one_failover(driver: Driver, observer: Observer, probe: Probe, victim: NodeId) -> dict[str, float]:
     """Move all VMs to `victim`, kill it and start it again. Return the phases of the failover."""
     away = [group.name for group in (await healthy_status(observer)).groups if group.owner != victim]
-    moves = (node_pb2.MoveGroupRequest(group=name, target=victim, type="shutdown") for name in away)
-    await asyncio.gather(*(observer.request(node_pb2.OperatorRequest(move_group=move)) for move in moves))
+    await asyncio.gather(*(send(observer, op.Move(name, str(victim), "shutdown")) for name in away))
     phases = await timed_kill(driver, observer, probe, victim)
     await faults.start(driver, driver.definition.node_name(victim))
     return phases

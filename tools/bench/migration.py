@@ -13,8 +13,9 @@ from dataclasses import dataclass, field
 
 import aiohttp
 
-from hvcluster.v1 import node_pb2
+from model import operations as op
 from orchestrator.observe.observer import Observer
+from orchestrator.operate.requests import send
 
 from .harness import Run, entry, option
 from .labs import DEADLINE_S, make_lab, now_us, running, times_us
@@ -63,7 +64,7 @@ async def migrate(run: Run, observer: Observer, loads: Sequence[Load]) -> None:
     """Live-migrate the VM to another node."""
     await asyncio.sleep(SETTLE_S)
     began = now_us()
-    await observer.request(node_pb2.OperatorRequest(move_group=node_pb2.MoveGroupRequest(group="D1", type="live")))
+    await send(observer, op.Move("D1"))
     ended = now_us()
     await asyncio.sleep(SETTLE_S)
     facts = await observer.all_facts()

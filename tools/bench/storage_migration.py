@@ -13,6 +13,7 @@ import random
 import time
 from dataclasses import replace
 
+from model import operations as op
 from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, LunId
 from model.lab.lab import LabLun
 from model.storage.scsi import (
@@ -30,8 +31,7 @@ from node.core.guest.erase import UNMAP_BLOCKS
 from orchestrator.clients.probe import Probe
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import storage_migration
-from orchestrator.operate.vm import bring_online, take_offline
+from orchestrator.operate.operations import perform
 from orchestrator.operate.vm_disk import session
 
 from .harness import Run, entry, option
@@ -89,7 +89,7 @@ async def plain_copy(observer: Observer, source: LunId, target: LunId, data: ran
 async def migrate(observer: Observer, target: LunId) -> float:
     """Return the seconds from the request for a storage migration until the VM has switched to the target."""
     began_us = now_us()
-    await storage_migration.move_storage(observer, "D1", str(target))
+    await perform(observer, op.MoveStorage("D1", str(target)))
     return (times_us(await observer.all_facts(), began_us, "STORAGE_SWITCHED")[0] - began_us) / 1e6
 
 
@@ -101,9 +101,9 @@ async def command(run: Run, mib: int, rounds: int) -> None:
     source, target, lab = LunId(2), LunId(3), make_lab(3, 1, time_scale=1.0)
     disks = (LabLun(lun, (JOURNAL_MIB + mib + 1) << 20) for lun in (source, target))
     async with running(replace(lab, luns=(lab.luns[0], *disks)), run.folder) as driver, Observer(driver) as observer:
-        await take_offline(observer, "D1")
+        await perform(observer, op.Offline("D1"))
         written = await fill(observer, source, data)
-        await bring_online(observer, "D1")
+        await perform(observer, op.Online("D1"))
         await observer.until_healthy(DEADLINE_S)
         async with Probe((await driver.addresses()).vms, WRITE_EVERY_S) as probe:
             for _ in range(rounds):

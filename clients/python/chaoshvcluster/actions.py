@@ -52,6 +52,7 @@ __all__ = [
     "set_group",
     "set_group_set",
     "set_hardware",
+    "set_label",
     "set_node",
     "set_quorum",
     "set_switch",
@@ -181,6 +182,695 @@ def thaw(name: str, configuration: Configuration = None) -> dict[str, Any]:
     return asdict(lab(configuration).thaw(name=name))
 
 
+def take_checkpoint(vm: str, *, name: str = "", configuration: Configuration = None) -> dict[str, Any]:
+    """Take a checkpoint of a VM, which keeps running.
+
+    Args:
+        vm: A VM's name (case-insensitive).
+        name: The name. If empty, a name such as "Checkpoint 1".
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.take_checkpoint`.
+
+    Example::
+
+        func: take_checkpoint
+        arguments: {"vm": "D1", "name": "monday"}
+    """
+    return asdict(lab(configuration).take_checkpoint(vm=vm, name=name))
+
+
+def restore_checkpoint(
+    vm: str, *, name: str = "", remove_newer: bool = False, configuration: Configuration = None
+) -> dict[str, Any]:
+    """Turn a VM off and start it from a checkpoint, discarding all later writes.
+
+    Args:
+        vm: A VM's name (case-insensitive).
+        name: A checkpoint's name (case-insensitive). If empty, the latest checkpoint.
+        remove_newer: Remove newer checkpoints, which a restore cannot keep.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.restore_checkpoint`.
+
+    Example::
+
+        func: restore_checkpoint
+        arguments: {"vm": "D1", "name": "monday"}
+    """
+    return asdict(lab(configuration).restore_checkpoint(vm=vm, name=name, remove_newer=remove_newer))
+
+
+def remove_checkpoint(
+    vm: str, *, name: str = "", every: bool = False, configuration: Configuration = None
+) -> dict[str, Any]:
+    """Remove a checkpoint. The VM keeps running and keeps its data.
+
+    Args:
+        vm: A VM's name (case-insensitive).
+        name: A checkpoint's name (case-insensitive). If empty, the latest checkpoint.
+        every: Remove all checkpoints of the VM.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.remove_checkpoint`.
+
+    Example::
+
+        func: remove_checkpoint
+        arguments: {"vm": "D1", "name": "monday"}
+    """
+    return asdict(lab(configuration).remove_checkpoint(vm=vm, name=name, every=every))
+
+
+def add_vm(
+    name: str,
+    *,
+    storage: str = "",
+    size: str = "64 MiB",
+    memory: str = "1 GiB",
+    node: str | None = None,
+    start: bool = True,
+    dynamic_disk: bool = False,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Create a VM with an empty disk, and start it.
+
+    Args:
+        name: The name of the new VM.
+        storage: Where the disk goes: a volume, a LUN or `new`. If empty, the volume with the most free space, or
+            `new`.
+        size: The size of the disk, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.
+        memory: The memory size, such as "512 MiB".
+        node: The first owner. Default: the node with the fewest VMs.
+        start: Bring the VM online, and wait until it runs.
+        dynamic_disk: On a volume, take only the space that the VM has written.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.add_vm`.
+
+    Example::
+
+        func: add_vm
+        arguments: {"name": "Mail", "storage": "Volume1", "size": "8 MiB"}
+    """
+    return asdict(
+        lab(configuration).add_vm(
+            name=name, storage=storage, size=size, memory=memory, node=node, start=start, dynamic_disk=dynamic_disk
+        )
+    )
+
+
+def remove_vm(name: str, *, force: bool = False, configuration: Configuration = None) -> dict[str, Any]:
+    """Remove a VM or role. Its data and checkpoints are lost.
+
+    Args:
+        name: The name of a VM or another group (case-insensitive).
+        force: Turn it off if it is running.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.remove_vm`.
+
+    Example::
+
+        func: remove_vm
+        arguments: {"name": "Mail", "force": true}
+    """
+    return asdict(lab(configuration).remove_vm(name=name, force=force))
+
+
+def add_disk(disk: str = "new", *, size: str = "1 GiB", configuration: Configuration = None) -> dict[str, Any]:
+    """Add a disk to Available Storage. A missing LUN is created.
+
+    Args:
+        disk: A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created.
+        size: The size of a LUN that is created, such as "64 MiB".
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.add_disk`.
+
+    Example::
+
+        func: add_disk
+        arguments: {"disk": "LUN7", "size": "64 MiB"}
+    """
+    return asdict(lab(configuration).add_disk(disk=disk, size=size))
+
+
+def add_volume(
+    disk: str = "new", *, size: str = "1 GiB", name: str = "", configuration: Configuration = None
+) -> dict[str, Any]:
+    """Add a Cluster Shared Volume. A missing LUN is created.
+
+    Args:
+        disk: A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created.
+        size: The size of a LUN that is created, such as "64 MiB".
+        name: The volume's name. If empty, a name such as Volume2.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.add_volume`.
+
+    Example::
+
+        func: add_volume
+        arguments: {"disk": "LUN8", "size": "64 MiB", "name": "Volume2"}
+    """
+    return asdict(lab(configuration).add_volume(disk=disk, size=size, name=name))
+
+
+def remove_disk(disk: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Remove an available disk or an empty shared volume. Its LUN stays on the array.
+
+    Args:
+        disk: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.remove_disk`.
+
+    Example::
+
+        func: remove_disk
+        arguments: {"disk": "LUN7"}
+    """
+    return asdict(lab(configuration).remove_disk(disk=disk))
+
+
+def move_storage(
+    vm: str, *, to: str, wait_s: float | None = None, configuration: Configuration = None
+) -> dict[str, Any]:
+    """Move a VM's disk to a shared volume, a LUN number, or a `new` LUN.
+
+    Args:
+        vm: A VM's name (case-insensitive).
+        to: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`. `new` is a new LUN.
+        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+            Default: wait until it ends.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.move_storage`.
+
+    Example::
+
+        func: move_storage
+        arguments: {"vm": "Web", "to": "LUN9"}
+    """
+    return asdict(lab(configuration).move_storage(vm=vm, to=to, wait_s=wait_s))
+
+
+def cancel_move_storage(vm: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Cancel a storage migration. The VM keeps its current disk.
+
+    Args:
+        vm: A VM's name (case-insensitive).
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.cancel_move_storage`.
+
+    Example::
+
+        func: cancel_move_storage
+        arguments: {"vm": "D1"}
+    """
+    return asdict(lab(configuration).cancel_move_storage(vm=vm))
+
+
+def fill_volume(volume: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Fill a volume with a file, so that its VMs become Paused-Critical.
+
+    Args:
+        volume: The name of a Cluster Shared Volume (case-insensitive).
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.fill_volume`.
+
+    Example::
+
+        func: fill_volume
+        arguments: {"volume": "Volume1"}
+    """
+    return asdict(lab(configuration).fill_volume(volume=volume))
+
+
+def clean_volume(volume: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Delete the file that filled a volume. Its VMs resume if that leaves free space.
+
+    Args:
+        volume: The name of a Cluster Shared Volume (case-insensitive).
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.clean_volume`.
+
+    Example::
+
+        func: clean_volume
+        arguments: {"volume": "Volume1"}
+    """
+    return asdict(lab(configuration).clean_volume(volume=volume))
+
+
+def grow_volume(volume: str, *, size: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Grow a volume, and its LUN if necessary. VMs that were paused for lack of space resume.
+
+    Args:
+        volume: The name of a Cluster Shared Volume (case-insensitive).
+        size: The new size, such as "64 MiB".
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.grow_volume`.
+
+    Example::
+
+        func: grow_volume
+        arguments: {"volume": "Volume1", "size": "128 MiB"}
+    """
+    return asdict(lab(configuration).grow_volume(volume=volume, size=size))
+
+
+def clear_disk_reservation(
+    disks: Sequence[str], *, node: str | None = None, configuration: Configuration = None
+) -> dict[str, Any]:
+    """Clear the keys and reservations that non-cluster hosts hold on disks.
+
+    Args:
+        disks: The disks, as `2`, `LUN2` or `Cluster Disk 2`.
+        node: The node that clears the disks. Default: each disk's owner, or else the leader.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.clear_disk_reservation`.
+
+    Example::
+
+        func: clear_disk_reservation
+        arguments: {"disks": ["LUN2"]}
+    """
+    return asdict(lab(configuration).clear_disk_reservation(disks=disks, node=node))
+
+
+def set_cluster(settings: Mapping[str, int | bool], configuration: Configuration = None) -> dict[str, Any]:
+    """Change cluster properties.
+
+    Args:
+        settings: New values by property name, in the lab file's spelling. Case and underscores are ignored.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_cluster`.
+
+    Example::
+
+        func: set_cluster
+        arguments: {"settings": {"AutoBalancerLevel": 2}}
+    """
+    return asdict(lab(configuration).set_cluster(settings=settings))
+
+
+def set_quorum(
+    witness: Literal["none", "configured", "disk", "disk-only", "file-share", "cloud"],
+    *,
+    disk: str | None = None,
+    name: str | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Stop using a witness (`none`), use the `configured` one again, or replace it with another one.
+
+    Args:
+        witness: The kind of witness.
+        disk: The disk, as `4`, `LUN4` or `Cluster Disk 4`. Default: the configured disk witness, or a new LUN.
+        name: The path of the file share, or the name of the storage account. If empty, the one in the lab file.
+            Default: the configured one.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_quorum`.
+
+    Example::
+
+        func: set_quorum
+        arguments: {"witness": "none"}
+    """
+    return asdict(lab(configuration).set_quorum(witness=witness, disk=disk, name=name))
+
+
+def set_label(key: str, *, value: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Store a value that only scripts read, such as a description.
+
+    Args:
+        key: The key.
+        value: The value. If empty, the label is removed.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_label`.
+
+    Example::
+
+        func: set_label
+        arguments: {"key": "owner", "value": "payroll"}
+    """
+    return asdict(lab(configuration).set_label(key=key, value=value))
+
+
+def move(
+    vm: str,
+    *,
+    to: str | None = None,
+    type: Literal["live", "quick", "shutdown", "shutdown-force", "turn-off", "offline-action"] = "live",
+    ignore_locked: bool = False,
+    wait_s: float | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Move a VM to another node.
+
+    Args:
+        vm: The name of a VM or another group (case-insensitive).
+        to: The name or id of the target node. Default: the best available node.
+        type: `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target.
+            `offline-action` follows the VM's policy. The other types reboot the VM.
+        ignore_locked: Move the VM even if its policy has `locked_from_moving`.
+        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+            Default: wait until it ends.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.move`.
+
+    Example::
+
+        func: move
+        arguments: {"vm": "D1", "to": "HyperV-2"}
+    """
+    return asdict(lab(configuration).move(vm=vm, to=to, type=type, ignore_locked=ignore_locked, wait_s=wait_s))
+
+
+def cancel_move(vm: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Cancel a running or queued live migration. The VM stays on its current node.
+
+    Args:
+        vm: The name of a VM or another group (case-insensitive).
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.cancel_move`.
+
+    Example::
+
+        func: cancel_move
+        arguments: {"vm": "D1"}
+    """
+    return asdict(lab(configuration).cancel_move(vm=vm))
+
+
+def move_csv(volume: str, *, to: str | None = None, configuration: Configuration = None) -> dict[str, Any]:
+    """Move the coordinator role of a shared volume to another node, without interrupting its VMs.
+
+    Args:
+        volume: The name of a Cluster Shared Volume (case-insensitive).
+        to: The name or id of the target node. Default: the best available node.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.move_csv`.
+
+    Example::
+
+        func: move_csv
+        arguments: {"volume": "Volume1", "to": "HyperV-2"}
+    """
+    return asdict(lab(configuration).move_csv(volume=volume, to=to))
+
+
+def online(
+    name: str,
+    *,
+    kind: Literal["group", "resource"] | None = None,
+    wait_s: float | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Bring a VM, role or resource online.
+
+    Args:
+        name: The name of a VM, another group or a resource (case-insensitive).
+        kind: What the name means if both have it. Default: the resource.
+        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+            Default: wait until it ends.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.online`.
+
+    Example::
+
+        func: online
+        arguments: {"name": "D1"}
+    """
+    return asdict(lab(configuration).online(name=name, kind=kind, wait_s=wait_s))
+
+
+def offline(
+    name: str,
+    *,
+    kind: Literal["group", "resource"] | None = None,
+    wait_s: float | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Take a VM, role or resource offline.
+
+    Args:
+        name: The name of a VM, another group or a resource (case-insensitive).
+        kind: What the name means if both have it. Default: the resource.
+        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+            Default: wait until it ends.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.offline`.
+
+    Example::
+
+        func: offline
+        arguments: {"name": "D1"}
+    """
+    return asdict(lab(configuration).offline(name=name, kind=kind, wait_s=wait_s))
+
+
+def fail_resource(resource: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Fail a resource of a role (Test-ClusterResourceFailure).
+
+    Args:
+        resource: A resource's name (case-insensitive).
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.fail_resource`.
+
+    Example::
+
+        func: fail_resource
+        arguments: {"resource": "Shop name"}
+    """
+    return asdict(lab(configuration).fail_resource(resource=resource))
+
+
+def set_group(name: str, *, settings: Mapping[str, Any], configuration: Configuration = None) -> dict[str, Any]:
+    """Change a VM's policy, preferred owners or possible owners.
+
+    Args:
+        name: The name of a VM or another group (case-insensitive).
+        settings: The settings to change, including `preferred` and `possible`.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_group`.
+
+    Example::
+
+        func: set_group
+        arguments: {"name": "D1", "settings": {"priority": "high"}}
+    """
+    return asdict(lab(configuration).set_group(name=name, settings=settings))
+
+
+def set_switch(name: str, *, node: str, present: bool = True, configuration: Configuration = None) -> dict[str, Any]:
+    """Add a virtual switch to a host, or remove it.
+
+    Args:
+        name: The switch, which has the name of a VM network.
+        node: A node's name (case-insensitive) or id.
+        present: True to add the switch, false to remove it.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_switch`.
+
+    Example::
+
+        func: set_switch
+        arguments: {"name": "Production", "node": "HyperV-3", "present": false}
+    """
+    return asdict(lab(configuration).set_switch(name=name, node=node, present=present))
+
+
+def set_hardware(
+    name: str,
+    *,
+    processor_compatibility: bool | None = None,
+    iso: str | None = None,
+    connected: bool | None = None,
+    switch: str | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Change a VM's processor mode, DVD drive or adapter.
+
+    Args:
+        name: A VM's name (case-insensitive).
+        processor_compatibility: Allow migration to older processors of the same vendor. The VM must be offline.
+        iso: The Windows path of the ISO in the DVD drive. "" or $None ejects it.
+        connected: Connect the network adapter to its switch, or disconnect it.
+        switch: If given, the operation fails unless this is the VM's network.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_hardware`.
+
+    Example::
+
+        func: set_hardware
+        arguments: {"name": "D1", "connected": false}
+    """
+    return asdict(
+        lab(configuration).set_hardware(
+            name=name, processor_compatibility=processor_compatibility, iso=iso, connected=connected, switch=switch
+        )
+    )
+
+
+def pause(
+    name: str,
+    *,
+    drain: bool = False,
+    force: bool = False,
+    to: str | None = None,
+    wait_s: float | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
+
+    Args:
+        name: A node's name (case-insensitive) or id.
+        drain: Move the node's VMs to other nodes.
+        force: When draining, turn off VMs that no other node can take.
+        to: The preferred target node for the drain.
+        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+            Default: wait until it ends.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.pause`.
+
+    Example::
+
+        func: pause
+        arguments: {"name": "HyperV-1", "drain": true}
+    """
+    return asdict(lab(configuration).pause(name=name, drain=drain, force=force, to=to, wait_s=wait_s))
+
+
+def resume(
+    name: str,
+    *,
+    failback: Literal["none", "immediate", "policy"] = "none",
+    wait_s: float | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Let a paused node host VMs again.
+
+    Args:
+        name: A node's name (case-insensitive) or id.
+        failback: Whether drained VMs stay where they are, return immediately, or follow their failback policy.
+        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+            Default: wait until it ends.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.resume`.
+
+    Example::
+
+        func: resume
+        arguments: {"name": "HyperV-1", "failback": "immediate"}
+    """
+    return asdict(lab(configuration).resume(name=name, failback=failback, wait_s=wait_s))
+
+
 def stop(name: str, configuration: Configuration = None) -> dict[str, Any]:
     """Stop a node gracefully, after moving its VMs to other nodes.
 
@@ -219,6 +909,219 @@ def shutdown(name: str, configuration: Configuration = None) -> dict[str, Any]:
         arguments: {"name": "HyperV-3"}
     """
     return asdict(lab(configuration).shutdown(name=name))
+
+
+def clear_quarantine(
+    name: str,
+    *,
+    mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Clear a node's quarantine so that it can rejoin. Start the node if it is dead.
+
+    Args:
+        name: A node's name (case-insensitive) or id.
+        mode: How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from its
+            database alone, `prevent-quorum` only joins, and `ignore-persistent-state` leaves groups offline if it
+            forms the cluster.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.clear_quarantine`.
+
+    Example::
+
+        func: clear_quarantine
+        arguments: {"name": "HyperV-3"}
+    """
+    return asdict(lab(configuration).clear_quarantine(name=name, mode=mode))
+
+
+def set_node(name: str, *, weight: int, configuration: Configuration = None) -> dict[str, Any]:
+    """Grant or remove a node's vote.
+
+    Args:
+        name: A node's name (case-insensitive) or id.
+        weight: NodeWeight: 1 for a vote, 0 for none.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_node`.
+
+    Example::
+
+        func: set_node
+        arguments: {"name": "HyperV-3", "weight": 0}
+    """
+    return asdict(lab(configuration).set_node(name=name, weight=weight))
+
+
+def add_node(name: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Add a node that was evicted or is marked `outside` in the lab file.
+
+    Args:
+        name: A node's name (case-insensitive) or id.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.add_node`.
+
+    Example::
+
+        func: add_node
+        arguments: {"name": "HyperV-3"}
+    """
+    return asdict(lab(configuration).add_node(name=name))
+
+
+def remove_node(name: str, *, force: bool = False, configuration: Configuration = None) -> dict[str, Any]:
+    """Evict a node, whether it is up or down.
+
+    Args:
+        name: A node's name (case-insensitive) or id.
+        force: Evict the node even if it owns VMs. The VMs are turned off and restart on other nodes.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.remove_node`.
+
+    Example::
+
+        func: remove_node
+        arguments: {"name": "HyperV-3"}
+    """
+    return asdict(lab(configuration).remove_node(name=name, force=force))
+
+
+def set_affinity_rule(
+    name: str,
+    *,
+    kind: Literal["same-node", "different-node", "same-fault-domain", "different-fault-domain"] | None = None,
+    level: Literal["site", "rack", "chassis"] | None = None,
+    add: Sequence[str] = (),
+    drop: Sequence[str] = (),
+    soft: bool | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Create or change an affinity rule.
+
+    Args:
+        name: The name of the rule (case-insensitive).
+        kind: The rule type. Required for a new rule.
+        level: The fault domain level. Default: site.
+        add: Groups to add to the rule.
+        drop: Groups to remove from the rule.
+        soft: Allow a violation if no node satisfies the rule.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_affinity_rule`.
+
+    Example::
+
+        func: set_affinity_rule
+        arguments: {"name": "together", "kind": "same-node", "add": ["D1", "Web"]}
+    """
+    return asdict(
+        lab(configuration).set_affinity_rule(name=name, kind=kind, level=level, add=add, drop=drop, soft=soft)
+    )
+
+
+def remove_affinity_rule(name: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Remove an affinity rule.
+
+    Args:
+        name: The name of the rule (case-insensitive).
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.remove_affinity_rule`.
+
+    Example::
+
+        func: remove_affinity_rule
+        arguments: {"name": "together"}
+    """
+    return asdict(lab(configuration).remove_affinity_rule(name=name))
+
+
+def set_group_set(
+    name: str,
+    *,
+    add: Sequence[str] = (),
+    drop: Sequence[str] = (),
+    add_providers: Sequence[str] = (),
+    drop_providers: Sequence[str] = (),
+    startup_delay_s: int | None = None,
+    trigger: Literal["delay", "online"] | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Create or change a group set, which defines the start order.
+
+    Args:
+        name: The name of the group set (case-insensitive).
+        add: Groups to add to the set.
+        drop: Groups to remove from the set.
+        add_providers: Sets that must be online before this set starts.
+        drop_providers: Sets that this set no longer waits for.
+        startup_delay_s: Seconds that dependent sets wait after this set is online, before the lab's time scale is
+            applied.
+        trigger: With `online`, dependent sets do not wait.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_group_set`.
+
+    Example::
+
+        func: set_group_set
+        arguments: {"name": "first", "add": ["D1"], "startup_delay_s": 5}
+    """
+    return asdict(
+        lab(configuration).set_group_set(
+            name=name,
+            add=add,
+            drop=drop,
+            add_providers=add_providers,
+            drop_providers=drop_providers,
+            startup_delay_s=startup_delay_s,
+            trigger=trigger,
+        )
+    )
+
+
+def remove_group_set(name: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Remove a group set on which no other set depends.
+
+    Args:
+        name: The name of the group set (case-insensitive).
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.remove_group_set`.
+
+    Example::
+
+        func: remove_group_set
+        arguments: {"name": "first"}
+    """
+    return asdict(lab(configuration).remove_group_set(name=name))
 
 
 def restart(name: str, configuration: Configuration = None) -> dict[str, Any]:
@@ -312,158 +1215,6 @@ def heal(name: str, *, links: Sequence[str] = (), configuration: Configuration =
     return asdict(lab(configuration).heal(name=name, links=links))
 
 
-def clear_quarantine(
-    name: str,
-    *,
-    mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Clear a node's quarantine so that it can rejoin. Start the node if it is dead.
-
-    Args:
-        name: A node's name (case-insensitive) or id.
-        mode: How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from its
-            database alone, `prevent-quorum` only joins, and `ignore-persistent-state` leaves groups offline if it
-            forms the cluster.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.clear_quarantine`.
-
-    Example::
-
-        func: clear_quarantine
-        arguments: {"name": "HyperV-3"}
-    """
-    return asdict(lab(configuration).clear_quarantine(name=name, mode=mode))
-
-
-def pause(
-    name: str,
-    *,
-    drain: bool = False,
-    force: bool = False,
-    to: str | None = None,
-    wait_s: float | None = None,
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
-
-    Args:
-        name: A node's name (case-insensitive) or id.
-        drain: Move the node's VMs to other nodes.
-        force: When draining, turn off VMs that no other node can take.
-        to: The preferred target node for the drain.
-        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-            Default: wait until it ends.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.pause`.
-
-    Example::
-
-        func: pause
-        arguments: {"name": "HyperV-1", "drain": true}
-    """
-    return asdict(lab(configuration).pause(name=name, drain=drain, force=force, to=to, wait_s=wait_s))
-
-
-def resume(
-    name: str,
-    *,
-    failback: Literal["none", "immediate", "policy"] = "none",
-    wait_s: float | None = None,
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Resume a paused node and wait for any failback.
-
-    Args:
-        name: A node's name (case-insensitive) or id.
-        failback: Whether drained VMs stay where they are, return immediately, or follow their failback policy.
-        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-            Default: wait until it ends.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.resume`.
-
-    Example::
-
-        func: resume
-        arguments: {"name": "HyperV-1", "failback": "immediate"}
-    """
-    return asdict(lab(configuration).resume(name=name, failback=failback, wait_s=wait_s))
-
-
-def set_node(name: str, *, weight: int, configuration: Configuration = None) -> dict[str, Any]:
-    """Grant (NodeWeight 1) or remove (NodeWeight 0) a node's vote. The node remains a member and keeps its VMs.
-
-    Args:
-        name: A node's name (case-insensitive) or id.
-        weight: 1 for a vote, 0 for none.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.set_node`.
-
-    Example::
-
-        func: set_node
-        arguments: {"name": "HyperV-3", "weight": 0}
-    """
-    return asdict(lab(configuration).set_node(name=name, weight=weight))
-
-
-def add_node(name: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Add a new or evicted node to the cluster, and start its process if it is dead.
-
-    Args:
-        name: A node's name (case-insensitive) or id.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.add_node`.
-
-    Example::
-
-        func: add_node
-        arguments: {"name": "HyperV-3"}
-    """
-    return asdict(lab(configuration).add_node(name=name))
-
-
-def remove_node(name: str, *, force: bool = False, configuration: Configuration = None) -> dict[str, Any]:
-    """Evict a node, whether it is up or down. It loses its vote and cannot rejoin until it is added again.
-
-    Args:
-        name: A node's name (case-insensitive) or id.
-        force: Evict the node even if it owns VMs. The VMs are turned off and restart on other nodes.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.remove_node`.
-
-    Example::
-
-        func: remove_node
-        arguments: {"name": "HyperV-3"}
-    """
-    return asdict(lab(configuration).remove_node(name=name, force=force))
-
-
 def clear_node(name: str, *, force: bool = False, configuration: Configuration = None) -> dict[str, Any]:
     """Erase the cluster configuration of an evicted node, and restart it so that it can be added again.
 
@@ -506,315 +1257,6 @@ def break_vm(vm: str, *, fault: str = "crash", configuration: Configuration = No
     return asdict(lab(configuration).break_vm(vm=vm, fault=fault))
 
 
-def move(
-    vm: str,
-    *,
-    to: str | None = None,
-    type: Literal["live", "quick", "shutdown", "shutdown-force", "turn-off", "offline-action"] = "live",
-    ignore_locked: bool = False,
-    wait_s: float | None = None,
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Move a VM to another node.
-
-    Args:
-        vm: The name of a VM or another group (case-insensitive).
-        to: The name or id of the target node. Default: the best available node.
-        type: `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target.
-            `offline-action` follows the VM's policy. The other types reboot the VM.
-        ignore_locked: Move the VM even if its policy has `locked_from_moving`.
-        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-            Default: wait until it ends.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.move`.
-
-    Example::
-
-        func: move
-        arguments: {"vm": "D1", "to": "HyperV-2"}
-    """
-    return asdict(lab(configuration).move(vm=vm, to=to, type=type, ignore_locked=ignore_locked, wait_s=wait_s))
-
-
-def cancel_move(vm: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Cancel a running or queued live migration. The VM stays on its current node.
-
-    Args:
-        vm: A VM's name (case-insensitive).
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.cancel_move`.
-
-    Example::
-
-        func: cancel_move
-        arguments: {"vm": "D1"}
-    """
-    return asdict(lab(configuration).cancel_move(vm=vm))
-
-
-def online(
-    name: str,
-    *,
-    kind: Literal["group", "resource"] | None = None,
-    wait_s: float | None = None,
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Bring a VM, group or resource online.
-
-    Args:
-        name: The name of a VM, another group or a resource (case-insensitive).
-        kind: What `name` means if both have that name. Default: the resource.
-        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-            Default: wait until it ends.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.online`.
-
-    Example::
-
-        func: online
-        arguments: {"name": "D1"}
-    """
-    return asdict(lab(configuration).online(name=name, kind=kind, wait_s=wait_s))
-
-
-def offline(
-    name: str,
-    *,
-    kind: Literal["group", "resource"] | None = None,
-    wait_s: float | None = None,
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Take a VM, group or resource offline until it is brought online again.
-
-    Args:
-        name: The name of a VM, another group or a resource (case-insensitive).
-        kind: What `name` means if both have that name. Default: the resource.
-        wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-            Default: wait until it ends.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.offline`.
-
-    Example::
-
-        func: offline
-        arguments: {"name": "D1"}
-    """
-    return asdict(lab(configuration).offline(name=name, kind=kind, wait_s=wait_s))
-
-
-def set_group(name: str, *, settings: Mapping[str, Any], configuration: Configuration = None) -> dict[str, Any]:
-    """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
-
-    Args:
-        name: The name of a VM or another group (case-insensitive).
-        settings: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default` resets a
-            setting.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.set_group`.
-
-    Example::
-
-        func: set_group
-        arguments: {"name": "D1", "settings": {"priority": "high"}}
-    """
-    return asdict(lab(configuration).set_group(name=name, settings=settings))
-
-
-def add_vm(
-    name: str,
-    *,
-    storage: str = "",
-    size: str = "64 MiB",
-    memory: str = "1 GiB",
-    node: str | None = None,
-    start: bool = True,
-    dynamic_disk: bool = False,
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Create a highly available VM with an empty disk, and start it unless `start` is false.
-
-    Args:
-        name: The name of the new VM.
-        storage: Where the disk goes: a volume, a LUN or `new`. If empty, the volume with the most free space, or
-            `new`.
-        size: The size of the disk, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.
-        memory: The memory size, such as "512 MiB".
-        node: The first owner. Default: the node with the fewest VMs.
-        start: Bring the VM online, and wait until it runs.
-        dynamic_disk: Whether a disk on a volume takes only the space that the VM has written.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.add_vm`.
-
-    Example::
-
-        func: add_vm
-        arguments: {"name": "Mail", "storage": "Volume1", "size": "8 MiB"}
-    """
-    return asdict(
-        lab(configuration).add_vm(
-            name=name, storage=storage, size=size, memory=memory, node=node, start=start, dynamic_disk=dynamic_disk
-        )
-    )
-
-
-def remove_vm(name: str, *, force: bool = False, configuration: Configuration = None) -> dict[str, Any]:
-    """Remove a VM or role with its disk and checkpoints.
-
-    Args:
-        name: The name of a VM or another group (case-insensitive).
-        force: Turn it off if it is running.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.remove_vm`.
-
-    Example::
-
-        func: remove_vm
-        arguments: {"name": "Mail", "force": true}
-    """
-    return asdict(lab(configuration).remove_vm(name=name, force=force))
-
-
-def move_storage(
-    vm: str, *, to: str, wait_s: float | None = None, configuration: Configuration = None
-) -> dict[str, Any]:
-    """Move the disk of a VM that runs or is off: copy it, mirror the VM's new writes, and switch.
-
-    Args:
-        vm: A VM's name (case-insensitive).
-        to: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`. `new` is a new LUN.
-        wait_s: Real seconds to wait. 0 returns once the move has started. Default: until it ends.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.move_storage`.
-
-    Example::
-
-        func: move_storage
-        arguments: {"vm": "Web", "to": "LUN9"}
-    """
-    return asdict(lab(configuration).move_storage(vm=vm, to=to, wait_s=wait_s))
-
-
-def cancel_move_storage(vm: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Cancel a VM's storage migration. The VM keeps its current disk.
-
-    Args:
-        vm: A VM's name (case-insensitive).
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.cancel_move_storage`.
-
-    Example::
-
-        func: cancel_move_storage
-        arguments: {"vm": "D1"}
-    """
-    return asdict(lab(configuration).cancel_move_storage(vm=vm))
-
-
-def take_checkpoint(vm: str, *, name: str = "", configuration: Configuration = None) -> dict[str, Any]:
-    """Take a checkpoint of a VM, which keeps running.
-
-    Args:
-        vm: A VM's name (case-insensitive).
-        name: The name. If empty, a name such as "Checkpoint 1".
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.take_checkpoint`.
-
-    Example::
-
-        func: take_checkpoint
-        arguments: {"vm": "D1", "name": "monday"}
-    """
-    return asdict(lab(configuration).take_checkpoint(vm=vm, name=name))
-
-
-def restore_checkpoint(
-    vm: str, *, name: str = "", remove_newer: bool = False, configuration: Configuration = None
-) -> dict[str, Any]:
-    """Turn a VM off and start it from a checkpoint, discarding all later writes.
-
-    Args:
-        vm: A VM's name (case-insensitive).
-        name: A checkpoint's name (case-insensitive). If empty, the latest checkpoint.
-        remove_newer: Remove newer checkpoints, which a restore cannot keep.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.restore_checkpoint`.
-
-    Example::
-
-        func: restore_checkpoint
-        arguments: {"vm": "D1", "name": "monday"}
-    """
-    return asdict(lab(configuration).restore_checkpoint(vm=vm, name=name, remove_newer=remove_newer))
-
-
-def remove_checkpoint(
-    vm: str, *, name: str = "", every: bool = False, configuration: Configuration = None
-) -> dict[str, Any]:
-    """Remove one checkpoint of a VM, or `every` one. The VM keeps running and keeps its data.
-
-    Args:
-        vm: A VM's name (case-insensitive).
-        name: A checkpoint's name (case-insensitive). If empty, the latest checkpoint.
-        every: Remove all checkpoints of the VM.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.remove_checkpoint`.
-
-    Example::
-
-        func: remove_checkpoint
-        arguments: {"vm": "D1", "name": "monday"}
-    """
-    return asdict(lab(configuration).remove_checkpoint(vm=vm, name=name, every=every))
-
-
 def resume_vm(vm: str, configuration: Configuration = None) -> dict[str, Any]:
     """Confirm that a VM is running, or fail with the reason. A Paused-Critical VM resumes by itself when it can.
 
@@ -833,402 +1275,6 @@ def resume_vm(vm: str, configuration: Configuration = None) -> dict[str, Any]:
         arguments: {"vm": "D1"}
     """
     return asdict(lab(configuration).resume_vm(vm=vm))
-
-
-def set_hardware(
-    name: str,
-    *,
-    processor_compatibility: bool | None = None,
-    iso: str | None = None,
-    connected: bool | None = None,
-    switch: str | None = None,
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Change a VM's processor compatibility mode, DVD drive or network adapter.
-
-    Args:
-        name: A VM's name (case-insensitive).
-        processor_compatibility: Allow migration to older processors of the same vendor. The VM must be offline.
-        iso: The Windows path of the ISO in the DVD drive. An empty path ejects it.
-        connected: Connect the network adapter to its switch, or disconnect it.
-        switch: If given, the request fails unless this is the VM's network.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.set_hardware`.
-
-    Example::
-
-        func: set_hardware
-        arguments: {"name": "D1", "connected": false}
-    """
-    return asdict(
-        lab(configuration).set_hardware(
-            name=name, processor_compatibility=processor_compatibility, iso=iso, connected=connected, switch=switch
-        )
-    )
-
-
-def set_switch(name: str, *, node: str, present: bool = True, configuration: Configuration = None) -> dict[str, Any]:
-    """Add a virtual switch to a host, or remove it. A VM cannot run on a host that lacks its switch.
-
-    Args:
-        name: The switch, which has the name of a VM network.
-        node: A node's name (case-insensitive) or id.
-        present: True to add the switch, false to remove it.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.set_switch`.
-
-    Example::
-
-        func: set_switch
-        arguments: {"name": "Production", "node": "HyperV-3", "present": false}
-    """
-    return asdict(lab(configuration).set_switch(name=name, node=node, present=present))
-
-
-def fail_resource(resource: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what happens next.
-
-    Args:
-        resource: A resource's name (case-insensitive).
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.fail_resource`.
-
-    Example::
-
-        func: fail_resource
-        arguments: {"resource": "Shop name"}
-    """
-    return asdict(lab(configuration).fail_resource(resource=resource))
-
-
-def move_csv(volume: str, *, to: str | None = None, configuration: Configuration = None) -> dict[str, Any]:
-    """Move the coordinator role of a shared volume to another node, without interrupting its VMs.
-
-    Args:
-        volume: The name of a Cluster Shared Volume (case-insensitive).
-        to: The name or id of the target node. Default: the best available node.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.move_csv`.
-
-    Example::
-
-        func: move_csv
-        arguments: {"volume": "Volume1", "to": "HyperV-2"}
-    """
-    return asdict(lab(configuration).move_csv(volume=volume, to=to))
-
-
-def add_disk(disk: str = "new", *, size: str = "1 GiB", configuration: Configuration = None) -> dict[str, Any]:
-    """Add a LUN to the cluster's Available Storage.
-
-    Args:
-        disk: A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created.
-        size: The size of a LUN that is created, such as "64 MiB".
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.add_disk`.
-
-    Example::
-
-        func: add_disk
-        arguments: {"disk": "LUN7", "size": "64 MiB"}
-    """
-    return asdict(lab(configuration).add_disk(disk=disk, size=size))
-
-
-def add_volume(
-    disk: str = "new", *, size: str = "1 GiB", name: str = "", configuration: Configuration = None
-) -> dict[str, Any]:
-    """Add a LUN to the cluster as a Cluster Shared Volume.
-
-    Args:
-        disk: A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created.
-        size: The size of a LUN that is created, such as "64 MiB".
-        name: The volume's name. If empty, a name such as Volume2.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.add_volume`.
-
-    Example::
-
-        func: add_volume
-        arguments: {"disk": "LUN8", "size": "64 MiB", "name": "Volume2"}
-    """
-    return asdict(lab(configuration).add_volume(disk=disk, size=size, name=name))
-
-
-def remove_disk(disk: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Remove an available disk or an empty shared volume from the cluster. Its LUN stays on the array.
-
-    Args:
-        disk: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.remove_disk`.
-
-    Example::
-
-        func: remove_disk
-        arguments: {"disk": "LUN7"}
-    """
-    return asdict(lab(configuration).remove_disk(disk=disk))
-
-
-def fill_volume(volume: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Fill a shared volume with a file, so that its VMs become Paused-Critical.
-
-    Args:
-        volume: The name of a Cluster Shared Volume (case-insensitive).
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.fill_volume`.
-
-    Example::
-
-        func: fill_volume
-        arguments: {"volume": "Volume1"}
-    """
-    return asdict(lab(configuration).fill_volume(volume=volume))
-
-
-def clean_volume(volume: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Delete the file that filled a shared volume. Its VMs resume if that leaves free space.
-
-    Args:
-        volume: The name of a Cluster Shared Volume (case-insensitive).
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.clean_volume`.
-
-    Example::
-
-        func: clean_volume
-        arguments: {"volume": "Volume1"}
-    """
-    return asdict(lab(configuration).clean_volume(volume=volume))
-
-
-def grow_volume(volume: str, *, size: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Grow a shared volume, and its LUN if necessary. VMs that were paused for lack of space resume.
-
-    Args:
-        volume: The name of a Cluster Shared Volume (case-insensitive).
-        size: The new size, such as "64 MiB".
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.grow_volume`.
-
-    Example::
-
-        func: grow_volume
-        arguments: {"volume": "Volume1", "size": "128 MiB"}
-    """
-    return asdict(lab(configuration).grow_volume(volume=volume, size=size))
-
-
-def set_cluster(settings: Mapping[str, int | bool], configuration: Configuration = None) -> dict[str, Any]:
-    """Change cluster properties at run time.
-
-    Args:
-        settings: New values by property name, in the lab file's spelling. Case and underscores are ignored.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.set_cluster`.
-
-    Example::
-
-        func: set_cluster
-        arguments: {"settings": {"AutoBalancerLevel": 2}}
-    """
-    return asdict(lab(configuration).set_cluster(settings=settings))
-
-
-def set_quorum(
-    witness: Literal["none", "disk", "disk-only", "file-share", "cloud"],
-    *,
-    disk: str | None = None,
-    name: str | None = None,
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Stop using a witness (`none`), use it again, or replace it with another one.
-
-    Args:
-        witness: The kind of witness.
-        disk: The disk, as `4`, `LUN4` or `Cluster Disk 4`. Default: the configured disk witness, or a new LUN.
-        name: The path of the file share, or the name of the storage account. Default: the configured one.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.set_quorum`.
-
-    Example::
-
-        func: set_quorum
-        arguments: {"witness": "none"}
-    """
-    return asdict(lab(configuration).set_quorum(witness=witness, disk=disk, name=name))
-
-
-def set_affinity_rule(
-    name: str,
-    *,
-    kind: Literal["same-node", "different-node", "same-fault-domain", "different-fault-domain"] | None = None,
-    level: Literal["site", "rack", "chassis"] | None = None,
-    add: Sequence[str] = (),
-    drop: Sequence[str] = (),
-    soft: bool | None = None,
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Create or change an affinity rule. It applies to future placements and does not move any group.
-
-    Args:
-        name: The name of the rule (case-sensitive).
-        kind: The rule type. Required for a new rule.
-        level: The fault domain level. Default: site.
-        add: Groups to add to the rule (case-sensitive).
-        drop: Groups to remove from the rule (case-sensitive).
-        soft: Allow a violation if no node satisfies the rule.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.set_affinity_rule`.
-
-    Example::
-
-        func: set_affinity_rule
-        arguments: {"name": "together", "kind": "same-node", "add": ["D1", "Web"]}
-    """
-    return asdict(
-        lab(configuration).set_affinity_rule(name=name, kind=kind, level=level, add=add, drop=drop, soft=soft)
-    )
-
-
-def remove_affinity_rule(name: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Remove an affinity rule.
-
-    Args:
-        name: The name of the rule (case-sensitive).
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.remove_affinity_rule`.
-
-    Example::
-
-        func: remove_affinity_rule
-        arguments: {"name": "together"}
-    """
-    return asdict(lab(configuration).remove_affinity_rule(name=name))
-
-
-def set_group_set(
-    name: str,
-    *,
-    add: Sequence[str] = (),
-    drop: Sequence[str] = (),
-    add_providers: Sequence[str] = (),
-    drop_providers: Sequence[str] = (),
-    startup_delay_s: int | None = None,
-    trigger: Literal["delay", "online"] | None = None,
-    configuration: Configuration = None,
-) -> dict[str, Any]:
-    """Create or change a group set. It applies the next time that its groups start.
-
-    Args:
-        name: The name of the group set (case-insensitive).
-        add: Groups to add to the set.
-        drop: Groups to remove from the set.
-        add_providers: Sets that must be online before this set starts.
-        drop_providers: Sets that this set no longer waits for.
-        startup_delay_s: Seconds that dependent sets wait after this set is online, before the lab's time scale is
-            applied.
-        trigger: With `online`, dependent sets do not wait.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.set_group_set`.
-
-    Example::
-
-        func: set_group_set
-        arguments: {"name": "first", "add": ["D1"], "startup_delay_s": 5}
-    """
-    return asdict(
-        lab(configuration).set_group_set(
-            name=name,
-            add=add,
-            drop=drop,
-            add_providers=add_providers,
-            drop_providers=drop_providers,
-            startup_delay_s=startup_delay_s,
-            trigger=trigger,
-        )
-    )
-
-
-def remove_group_set(name: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Remove a group set.
-
-    Args:
-        name: The name of the group set (case-insensitive).
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.remove_group_set`.
-
-    Example::
-
-        func: remove_group_set
-        arguments: {"name": "first"}
-    """
-    return asdict(lab(configuration).remove_group_set(name=name))
 
 
 def stop_cluster(configuration: Configuration = None) -> dict[str, Any]:
@@ -1263,6 +1309,26 @@ def start_cluster(configuration: Configuration = None) -> dict[str, Any]:
         arguments: {}
     """
     return asdict(lab(configuration).start_cluster())
+
+
+def update(nodes: Sequence[str] = (), configuration: Configuration = None) -> dict[str, Any]:
+    """Run a rolling update: drain, restart and resume each node in turn, and fail its VMs back.
+
+    Args:
+        nodes: The nodes to update, in order. Default: all members.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.update`.
+
+    Example::
+
+        func: update
+        arguments: {"nodes": ["HyperV-3"]}
+    """
+    return asdict(lab(configuration).update(nodes=nodes))
 
 
 def wait(vms: Sequence[str] = (), *, timeout_s: float = 60.0, configuration: Configuration = None) -> dict[str, Any]:
@@ -1304,46 +1370,3 @@ def reset_lab(timeout_s: float = 60.0, configuration: Configuration = None) -> d
         arguments: {}
     """
     return asdict(lab(configuration).reset_lab(timeout_s=timeout_s))
-
-
-def clear_disk_reservation(
-    disks: Sequence[str], *, node: str | None = None, configuration: Configuration = None
-) -> dict[str, Any]:
-    """Remove the keys and reservations that hosts outside the cluster have placed on disks.
-
-    Args:
-        disks: The disks, as `2`, `LUN2` or `Cluster Disk 2`.
-        node: The node that clears the disks. Default: each disk's owner, or else the leader.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.clear_disk_reservation`.
-
-    Example::
-
-        func: clear_disk_reservation
-        arguments: {"disks": ["LUN2"]}
-    """
-    return asdict(lab(configuration).clear_disk_reservation(disks=disks, node=node))
-
-
-def update(nodes: Sequence[str] = (), configuration: Configuration = None) -> dict[str, Any]:
-    """Run a rolling update: drain, restart and resume each node in turn, and fail its VMs back.
-
-    Args:
-        nodes: The nodes to update, in order. Default: all members.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.update`.
-
-    Example::
-
-        func: update
-        arguments: {"nodes": ["HyperV-3"]}
-    """
-    return asdict(lab(configuration).update(nodes=nodes))

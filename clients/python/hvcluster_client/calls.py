@@ -484,6 +484,837 @@ class Calls(ABC):
         """
         return self._send(ActionResult, "POST", "/thaw", body={"name": name})
 
+    def take_checkpoint(self, vm: str, *, name: str = "") -> ActionResult:
+        """Take a checkpoint of a VM, which keeps running.
+
+        Args:
+            vm: A VM's name (case-insensitive).
+            name: The name. If empty, a name such as "Checkpoint 1".
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM.
+            RefusedError: The name is taken, the VM has 50 checkpoints, its disk is unreadable or its volume is full,
+                or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: The name is invalid.
+
+        Example:
+            >>> result = cluster.take_checkpoint("D1", name="monday")
+            >>> result = cluster.restore_checkpoint("D1", name="monday")
+            >>> cluster.why("D1").trigger
+            'restored'
+            >>> result = cluster.remove_checkpoint("D1", name="monday")
+        """
+        return self._send(ActionResult, "POST", "/take-checkpoint", body={"vm": vm, "name": name})
+
+    def restore_checkpoint(self, vm: str, *, name: str = "", remove_newer: bool = False) -> ActionResult:
+        """Turn a VM off and start it from a checkpoint, discarding all later writes.
+
+        A guest cluster node is restored only if the other guest nodes have quorum without it.
+
+        Args:
+            vm: A VM's name (case-insensitive).
+            name: A checkpoint's name (case-insensitive). If empty, the latest checkpoint.
+            remove_newer: Remove newer checkpoints, which a restore cannot keep.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the VM has no such checkpoint.
+            RefusedError: There are newer checkpoints and `remove_newer` is not set, the VM is busy, or quorum is
+                missing.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.take_checkpoint("D1", name="monday")
+            >>> result = cluster.restore_checkpoint("D1", name="monday")
+            >>> cluster.why("D1").trigger
+            'restored'
+            >>> result = cluster.remove_checkpoint("D1", name="monday")
+        """
+        return self._send(
+            ActionResult, "POST", "/restore-checkpoint", body={"vm": vm, "name": name, "remove_newer": remove_newer}
+        )
+
+    def remove_checkpoint(self, vm: str, *, name: str = "", every: bool = False) -> ActionResult:
+        """Remove a checkpoint. The VM keeps running and keeps its data.
+
+        Args:
+            vm: A VM's name (case-insensitive).
+            name: A checkpoint's name (case-insensitive). If empty, the latest checkpoint.
+            every: Remove all checkpoints of the VM.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the VM has no such checkpoint.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: Both `name` and `every` were given.
+
+        Example:
+            >>> result = cluster.take_checkpoint("D1", name="monday")
+            >>> result = cluster.restore_checkpoint("D1", name="monday")
+            >>> cluster.why("D1").trigger
+            'restored'
+            >>> result = cluster.remove_checkpoint("D1", name="monday")
+        """
+        return self._send(ActionResult, "POST", "/remove-checkpoint", body={"vm": vm, "name": name, "every": every})
+
+    def add_vm(
+        self,
+        name: str,
+        *,
+        storage: str = "",
+        size: str = "64 MiB",
+        memory: str = "1 GiB",
+        node: str | None = None,
+        start: bool = True,
+        dynamic_disk: bool = False,
+    ) -> ActionResult:
+        """Create a VM with an empty disk, and start it.
+
+        Whatever an earlier user left on the disk is erased before the VM first starts. The cluster database stores
+        the VM, so it survives `hvc down`. The lab file is not changed.
+
+        Args:
+            name: The name of the new VM.
+            storage: Where the disk goes: a volume, a LUN or `new`. If empty, the volume with the most free space, or
+                `new`.
+            size: The size of the disk, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.
+            memory: The memory size, such as "512 MiB".
+            node: The first owner. Default: the node with the fewest VMs.
+            start: Bring the VM online, and wait until it runs.
+            dynamic_disk: On a volume, take only the space that the VM has written.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such node or volume.
+            RefusedError: The name is invalid or taken, the storage is in use or full, the new VM failed to start, or
+                the cluster has no quorum or is a guest cluster.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: A size is invalid.
+
+        Example:
+            >>> result = cluster.add_vm("Mail", storage="Volume1", size="8 MiB")
+            >>> cluster.vm("Mail").state
+            'ONLINE'
+            >>> result = cluster.remove_vm("Mail", force=True)
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/add-vm",
+            body={
+                "name": name,
+                "storage": storage,
+                "size": size,
+                "memory": memory,
+                "node": node,
+                "start": start,
+                "dynamic_disk": dynamic_disk,
+            },
+        )
+
+    def remove_vm(self, name: str, *, force: bool = False) -> ActionResult:
+        """Remove a VM or role. Its data and checkpoints are lost.
+
+        A LUN that it had to itself returns to Available Storage. To keep the data, run `hvc vhd export` first.
+
+        Args:
+            name: The name of a VM or another group (case-insensitive).
+            force: Turn it off if it is running.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such group.
+            RefusedError: It is running and `force` is not set, it is a node of a guest cluster, or the cluster has
+                no quorum or is a guest cluster.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.add_vm("Mail", storage="Volume1", size="8 MiB")
+            >>> cluster.vm("Mail").state
+            'ONLINE'
+            >>> result = cluster.remove_vm("Mail", force=True)
+        """
+        return self._send(ActionResult, "POST", "/remove-vm", body={"name": name, "force": force})
+
+    def add_disk(self, disk: str = "new", *, size: str = "1 GiB") -> ActionResult:
+        """Add a disk to Available Storage. A missing LUN is created.
+
+        Args:
+            disk: A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created.
+            size: The size of a LUN that is created, such as "64 MiB".
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: `disk` names neither a LUN nor a volume.
+            RefusedError: The LUN is already in the cluster or belongs to other hosts, or the cluster has no quorum
+                or is a guest cluster.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: The size or the LUN number is invalid.
+
+        Example:
+            >>> cluster.add_disk("LUN7", size="64 MiB").message
+            'LUN 7 is in Available Storage (64 MiB)'
+            >>> result = cluster.remove_disk("LUN7")
+        """
+        return self._send(ActionResult, "POST", "/add-disk", body={"disk": disk, "size": size})
+
+    def add_volume(self, disk: str = "new", *, size: str = "1 GiB", name: str = "") -> ActionResult:
+        """Add a Cluster Shared Volume. A missing LUN is created.
+
+        Args:
+            disk: A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created.
+            size: The size of a LUN that is created, such as "64 MiB".
+            name: The volume's name. If empty, a name such as Volume2.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: `disk` names neither a LUN nor a volume.
+            RefusedError: The LUN is in use, the name is invalid or taken, or the cluster has no quorum or is a guest
+                cluster.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: The size or the LUN number is invalid.
+
+        Example:
+            >>> result = cluster.add_volume("LUN8", size="64 MiB", name="Volume2")
+            >>> [row["Name"] for row in cluster.objects("sharedvolume")]
+            ['Volume1', 'Volume2']
+            >>> result = cluster.remove_disk("Volume2")
+        """
+        return self._send(ActionResult, "POST", "/add-volume", body={"disk": disk, "size": size, "name": name})
+
+    def remove_disk(self, disk: str) -> ActionResult:
+        """Remove an available disk or an empty shared volume. Its LUN stays on the array.
+
+        Args:
+            disk: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The cluster has no such disk or volume.
+            RefusedError: A VM, a role or the witness uses the disk, or the cluster has no quorum or is a guest
+                cluster.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: The LUN number is invalid.
+
+        Example:
+            >>> cluster.add_disk("LUN7", size="64 MiB").message
+            'LUN 7 is in Available Storage (64 MiB)'
+            >>> result = cluster.remove_disk("LUN7")
+        """
+        return self._send(ActionResult, "POST", "/remove-disk", body={"disk": disk})
+
+    def move_storage(self, vm: str, *, to: str, wait_s: float | None = None) -> ActionResult:
+        """Move a VM's disk to a shared volume, a LUN number, or a `new` LUN.
+
+        The VM keeps running or stays off, and keeps its old disk if the target fails. A disk that moves to a larger
+        LUN grows to fill it. The migration continues if the caller stops waiting; `hvc get vm -o wide` shows its
+        progress.
+
+        Args:
+            vm: A VM's name (case-insensitive).
+            to: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`. `new` is a new
+                LUN.
+            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+                Default: wait until it ends.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM or volume.
+            RefusedError: The target is too small or in use, the VM is busy, the move failed or was cancelled, or the
+                cluster has no quorum or is a guest cluster.
+            LabTimeoutError: The move is still running after `wait_s`.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: The LUN number is invalid.
+
+        Example:
+            >>> cluster.move_storage("Web", to="LUN9").message
+            'the disk of Web is on LUN 9'
+            >>> cluster.move_storage("Web", to="Volume1").message
+            'the disk of Web is on Volume1'
+        """
+        return self._send(ActionResult, "POST", "/move-storage", body={"vm": vm, "to": to, "wait_s": wait_s})
+
+    def cancel_move_storage(self, vm: str) -> ActionResult:
+        """Cancel a storage migration. The VM keeps its current disk.
+
+        Args:
+            vm: A VM's name (case-insensitive).
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM.
+            RefusedError: The disk is not being moved, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> cluster.cancel_move_storage("D1")  # start one with move_storage(..., wait_s=0)
+            Traceback (most recent call last):
+            hvcluster_client.errors.RefusedError: the disk of D1 is not being moved
+        """
+        return self._send(ActionResult, "POST", "/cancel-move-storage", body={"vm": vm})
+
+    def fill_volume(self, volume: str) -> ActionResult:
+        """Fill a volume with a file, so that its VMs become Paused-Critical.
+
+        Args:
+            volume: The name of a Cluster Shared Volume (case-insensitive).
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such volume.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.fill_volume("Volume1")
+            >>> cluster.get_object("sharedvolume", name="Volume1")["FreeSpace"]
+            0
+            >>> result = cluster.clean_volume("Volume1")
+        """
+        return self._send(ActionResult, "POST", "/fill-volume", body={"volume": volume})
+
+    def clean_volume(self, volume: str) -> ActionResult:
+        """Delete the file that filled a volume. Its VMs resume if that leaves free space.
+
+        Args:
+            volume: The name of a Cluster Shared Volume (case-insensitive).
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such volume.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.fill_volume("Volume1")
+            >>> cluster.get_object("sharedvolume", name="Volume1")["FreeSpace"]
+            0
+            >>> result = cluster.clean_volume("Volume1")
+        """
+        return self._send(ActionResult, "POST", "/clean-volume", body={"volume": volume})
+
+    def grow_volume(self, volume: str, *, size: str) -> ActionResult:
+        """Grow a volume, and its LUN if necessary. VMs that were paused for lack of space resume.
+
+        Args:
+            volume: The name of a Cluster Shared Volume (case-insensitive).
+            size: The new size, such as "64 MiB".
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such volume.
+            RefusedError: The volume would shrink, the array cannot grow the LUN, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: The size is invalid.
+
+        Example:
+            >>> result = cluster.grow_volume("Volume1", size="128 MiB")
+            >>> cluster.get_object("sharedvolume", name="Volume1")["Size"] // 2**20
+            128
+        """
+        return self._send(ActionResult, "POST", "/grow-volume", body={"volume": volume, "size": size})
+
+    def clear_disk_reservation(self, disks: Sequence[str], *, node: str | None = None) -> ActionResult:
+        """Clear the keys and reservations that non-cluster hosts hold on disks.
+
+        This is the equivalent of Clear-ClusterDiskReservation. The cluster's own keys remain, and a running VM keeps
+        its disk. The other hosts lose write access, so make sure that they no longer use the disk.
+
+        Args:
+            disks: The disks, as `2`, `LUN2` or `Cluster Disk 2`.
+            node: The node that clears the disks. Default: each disk's owner, or else the leader.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such node or disk.
+            RefusedError: The node cannot clear the disk. The message says why.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: A disk name is invalid.
+
+        Example:
+            >>> cluster.clear_disk_reservation(["LUN2"]).message
+            'no host outside the cluster is registered on LUN 2'
+        """
+        return self._send(ActionResult, "POST", "/clear-disk-reservation", body={"disks": disks, "node": node})
+
+    def set_cluster(self, settings: Mapping[str, int | bool]) -> ActionResult:
+        """Change cluster properties.
+
+        Either all of them change, or none. `hvc get cluster -o yaml` lists the properties. Some cannot be changed
+        while the cluster is running.
+
+        Args:
+            settings: New values by property name, in the lab file's spelling. Case and underscores are ignored.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: `lower_quorum_priority_node_id` names no node.
+            RefusedError: A value is not allowed, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: A property is unknown, or cannot change at run time.
+
+        Example:
+            >>> result = cluster.set_cluster({"AutoBalancerLevel": 2})
+            >>> cluster.status().properties["auto_balancer_level"]
+            2
+            >>> result = cluster.set_cluster({"AutoBalancerLevel": 1})
+        """
+        return self._send(ActionResult, "POST", "/set-cluster", body={"settings": settings})
+
+    def set_quorum(
+        self,
+        witness: Literal["none", "configured", "disk", "disk-only", "file-share", "cloud"],
+        *,
+        disk: str | None = None,
+        name: str | None = None,
+    ) -> ActionResult:
+        """Stop using a witness (`none`), use the `configured` one again, or replace it with another one.
+
+        The lab creates a LUN or starts a server that does not exist yet. If the new witness is unusable, the old one
+        stays. The voter set changes by one voter at a time. In `disk-only` mode, the disk has the only vote, so the
+        cluster has quorum if and only if a node holds the disk.
+
+        Args:
+            witness: The kind of witness.
+            disk: The disk, as `4`, `LUN4` or `Cluster Disk 4`. Default: the configured disk witness, or a new LUN.
+            name: The path of the file share, or the name of the storage account. If empty, the one in the lab file.
+                Default: the configured one.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            RefusedError: The witness is unusable or the profile lacks its kind, or the cluster has no quorum or
+                would lose it.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: `disk` or `name` is invalid, or does not apply to this kind of witness.
+
+        Example:
+            >>> result = cluster.set_quorum("none")
+            >>> cluster.quorum().mode
+            'NodeMajority'
+            >>> result = cluster.set_quorum("disk")
+        """
+        return self._send(ActionResult, "POST", "/set-quorum", body={"witness": witness, "disk": disk, "name": name})
+
+    def set_label(self, key: str, *, value: str) -> ActionResult:
+        """Store a value that only scripts read, such as a description.
+
+        Args:
+            key: The key.
+            value: The value. If empty, the label is removed.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            RefusedError: The cluster has too many labels, or no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.set_label(key='owner', value='payroll')
+        """
+        return self._send(ActionResult, "POST", "/set-label", body={"key": key, "value": value})
+
+    def move(
+        self,
+        vm: str,
+        *,
+        to: str | None = None,
+        type: Literal["live", "quick", "shutdown", "shutdown-force", "turn-off", "offline-action"] = "live",
+        ignore_locked: bool = False,
+        wait_s: float | None = None,
+    ) -> ActionResult:
+        """Move a VM to another node.
+
+        Any VMs that an affinity rule ties to this VM also move, and are listed in the result.
+
+        Args:
+            vm: The name of a VM or another group (case-insensitive).
+            to: The name or id of the target node. Default: the best available node.
+            type: `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target.
+                `offline-action` follows the VM's policy. The other types reboot the VM.
+            ignore_locked: Move the VM even if its policy has `locked_from_moving`.
+            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+                Default: wait until it ends.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such group or node.
+            RefusedError: The VM is locked, busy or already there, no node can take it, the migration failed or was
+                cancelled, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.move("D1", to="HyperV-2")
+            >>> cluster.vm("D1").owner
+            'HyperV-2'
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/move",
+            body={"vm": vm, "to": to, "type": type, "ignore_locked": ignore_locked, "wait_s": wait_s},
+        )
+
+    def cancel_move(self, vm: str) -> ActionResult:
+        """Cancel a running or queued live migration. The VM stays on its current node.
+
+        Args:
+            vm: The name of a VM or another group (case-insensitive).
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM.
+            RefusedError: The VM has no live migration that can still be cancelled, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> cluster.cancel_move("D1")  # start a migration with move(..., wait_s=0)
+            Traceback (most recent call last):
+            hvcluster_client.errors.RefusedError: D1 has no live migration in progress
+        """
+        return self._send(ActionResult, "POST", "/cancel-move", body={"vm": vm})
+
+    def move_csv(self, volume: str, *, to: str | None = None) -> ActionResult:
+        """Move the coordinator role of a shared volume to another node, without interrupting its VMs.
+
+        Args:
+            volume: The name of a Cluster Shared Volume (case-insensitive).
+            to: The name or id of the target node. Default: the best available node.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such volume or node.
+            RefusedError: The target is not available, no other node is, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> cluster.move_csv("Volume1", to="HyperV-2").message
+            'Volume1 is coordinated by HyperV-2'
+        """
+        return self._send(ActionResult, "POST", "/move-csv", body={"volume": volume, "to": to})
+
+    def online(
+        self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
+    ) -> ActionResult:
+        """Bring a VM, role or resource online.
+
+        A resource's dependencies are also brought online. To bring a failed witness online, pass "File Share
+        Witness" or "Cloud Witness" as the name.
+
+        Args:
+            name: The name of a VM, another group or a resource (case-insensitive).
+            kind: What the name means if both have it. Default: the resource.
+            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+                Default: wait until it ends.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such group or resource.
+            RefusedError: It failed to start, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.offline("D1")
+            >>> cluster.vm("D1").state
+            'OFFLINE'
+            >>> cluster.online("D1").message
+            'D1 is online'
+        """
+        return self._send(ActionResult, "POST", "/online", body={"name": name, "kind": kind, "wait_s": wait_s})
+
+    def offline(
+        self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
+    ) -> ActionResult:
+        """Take a VM, role or resource offline.
+
+        It stays offline until it is brought online again. A VM is stopped according to its offline_action, usually
+        by saving it. A resource's dependents go offline too.
+
+        Args:
+            name: The name of a VM, another group or a resource (case-insensitive).
+            kind: What the name means if both have it. Default: the resource.
+            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+                Default: wait until it ends.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such group or resource.
+            RefusedError: It is a core group or resource, its owner is isolated, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.offline("D1")
+            >>> cluster.vm("D1").state
+            'OFFLINE'
+            >>> cluster.online("D1").message
+            'D1 is online'
+        """
+        return self._send(ActionResult, "POST", "/offline", body={"name": name, "kind": kind, "wait_s": wait_s})
+
+    def fail_resource(self, resource: str) -> ActionResult:
+        """Fail a resource of a role (Test-ClusterResourceFailure).
+
+        Its restart policy determines what happens next.
+
+        Args:
+            resource: A resource's name (case-insensitive).
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such resource.
+            RefusedError: The resource is not online, is the witness or part of a VM, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> cluster.fail_resource("Shop name").message
+            'Shop name is failing on HyperV-1 as requested; its restart policy applies'
+            >>> status = cluster.wait_until(lambda _: cluster.facts(kind=["RESOURCE_FAILED"]), "the failure")
+        """
+        return self._send(ActionResult, "POST", "/fail-resource", body={"resource": resource})
+
+    def set_group(self, name: str, *, settings: Mapping[str, Any]) -> ActionResult:
+        """Change a VM's policy, preferred owners or possible owners.
+
+        The keys and values are the same as in a [[vm]] table of a lab file. The value "default" resets a key. Other
+        settings keep their values.
+
+        Args:
+            name: The name of a VM or another group (case-insensitive).
+            settings: The settings to change, including `preferred` and `possible`.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such group or node.
+            RefusedError: The cluster rejects the owners, or has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: A setting is unknown, or its value is invalid.
+
+        Example:
+            >>> result = cluster.set_group("D1", settings={"priority": "high"})
+            >>> cluster.get_object("vm", name="D1")["Priority"]
+            3000
+            >>> result = cluster.set_group("D1", settings={"priority": "default"})
+        """
+        return self._send(ActionResult, "POST", "/set-group", body={"name": name, "settings": settings})
+
+    def set_switch(self, name: str, *, node: str, present: bool = True) -> ActionResult:
+        """Add a virtual switch to a host, or remove it.
+
+        A switch has the name of a VM network. A VM cannot run on a host that lacks its switch.
+
+        Args:
+            name: The switch, which has the name of a VM network.
+            node: A node's name (case-insensitive) or id.
+            present: True to add the switch, false to remove it.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such node or VM network.
+            RefusedError: A running VM on the node uses the switch, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> cluster.set_switch("Production", node="HyperV-3", present=False).message
+            "HyperV-3 has no switch 'Production'"
+            >>> result = cluster.set_switch("Production", node="HyperV-3")
+        """
+        return self._send(ActionResult, "POST", "/set-switch", body={"name": name, "node": node, "present": present})
+
+    def set_hardware(
+        self,
+        name: str,
+        *,
+        processor_compatibility: bool | None = None,
+        iso: str | None = None,
+        connected: bool | None = None,
+        switch: str | None = None,
+    ) -> ActionResult:
+        """Change a VM's processor mode, DVD drive or adapter.
+
+        These settings decide which hosts can run the VM. An ISO on a local drive exists only on the VM's current
+        owner. The lab never opens the file. Clients cannot reach a VM whose adapter is disconnected.
+
+        Args:
+            name: A VM's name (case-insensitive).
+            processor_compatibility: Allow migration to older processors of the same vendor. The VM must be offline.
+            iso: The Windows path of the ISO in the DVD drive. "" or $None ejects it.
+            connected: Connect the network adapter to its switch, or disconnect it.
+            switch: If given, the operation fails unless this is the VM's network.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM.
+            RefusedError: The VM's state or host does not allow the change, `switch` is not its network, or the
+                cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: No setting was given.
+
+        Example:
+            >>> cluster.set_hardware("D1", connected=False).message
+            'D1 has a disconnected network adapter'
+            >>> result = cluster.set_hardware("D1", connected=True)
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/set-hardware",
+            body={
+                "name": name,
+                "processor_compatibility": processor_compatibility,
+                "iso": iso,
+                "connected": connected,
+                "switch": switch,
+            },
+        )
+
+    def pause(
+        self, name: str, *, drain: bool = False, force: bool = False, to: str | None = None, wait_s: float | None = None
+    ) -> ActionResult:
+        """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
+
+        Args:
+            name: A node's name (case-insensitive) or id.
+            drain: Move the node's VMs to other nodes.
+            force: When draining, turn off VMs that no other node can take.
+            to: The preferred target node for the drain.
+            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+                Default: wait until it ends.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such node.
+            RefusedError: The cluster has no quorum, `to` is not available, or no other node can take a VM. A node
+                whose drain failed stays paused.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: `force` or `to` was given without `drain`.
+
+        Example:
+            >>> cluster.pause("HyperV-1", drain=True).message
+            'HyperV-1 is drained and paused'
+            >>> result = cluster.resume("HyperV-1", failback="immediate")
+            >>> cluster.vm("D1").owner
+            'HyperV-1'
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/pause",
+            body={"name": name, "drain": drain, "force": force, "to": to, "wait_s": wait_s},
+        )
+
+    def resume(
+        self, name: str, *, failback: Literal["none", "immediate", "policy"] = "none", wait_s: float | None = None
+    ) -> ActionResult:
+        """Let a paused node host VMs again.
+
+        The result comes when any failback is complete.
+
+        Args:
+            name: A node's name (case-insensitive) or id.
+            failback: Whether drained VMs stay where they are, return immediately, or follow their failback policy.
+            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
+                Default: wait until it ends.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such node.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: An immediate failback left a VM on another node. The node is resumed regardless.
+
+        Example:
+            >>> cluster.pause("HyperV-1", drain=True).message
+            'HyperV-1 is drained and paused'
+            >>> result = cluster.resume("HyperV-1", failback="immediate")
+            >>> cluster.vm("D1").owner
+            'HyperV-1'
+        """
+        return self._send(ActionResult, "POST", "/resume", body={"name": name, "failback": failback, "wait_s": wait_s})
+
     def stop(self, name: str) -> ActionResult:
         """Stop a node gracefully, after moving its VMs to other nodes.
 
@@ -525,6 +1356,260 @@ class Calls(ABC):
             'HyperV-3 is shut down'
         """
         return self._send(ActionResult, "POST", "/shutdown", body={"name": name})
+
+    def clear_quarantine(
+        self,
+        name: str,
+        *,
+        mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
+    ) -> ActionResult:
+        """Clear a node's quarantine so that it can rejoin. Start the node if it is dead.
+
+        Args:
+            name: A node's name (case-insensitive) or id.
+            mode: How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from
+                its database alone, `prevent-quorum` only joins, and `ignore-persistent-state` leaves groups offline
+                if it forms the cluster.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such node.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> cluster.clear_quarantine("HyperV-3").message
+            'HyperV-3 is not quarantined'
+        """
+        return self._send(ActionResult, "POST", "/clear-quarantine", body={"name": name, "mode": mode})
+
+    def set_node(self, name: str, *, weight: int) -> ActionResult:
+        """Grant or remove a node's vote.
+
+        The node remains a member and keeps its VMs.
+
+        Args:
+            name: A node's name (case-insensitive) or id.
+            weight: NodeWeight: 1 for a vote, 0 for none.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such node.
+            RefusedError: The cluster has no quorum, or would lose it.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.set_node("HyperV-3", weight=0)
+            >>> cluster.node("HyperV-3").weight
+            0
+            >>> result = cluster.set_node("HyperV-3", weight=1)
+        """
+        return self._send(ActionResult, "POST", "/set-node", body={"name": name, "weight": weight})
+
+    def add_node(self, name: str) -> ActionResult:
+        """Add a node that was evicted or is marked `outside` in the lab file.
+
+        The node's process is started if it is dead.
+
+        Args:
+            name: A node's name (case-insensitive) or id.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab file has no such node.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.remove_node("HyperV-3")
+            >>> result = cluster.clear_node("HyperV-3")
+            >>> cluster.add_node("HyperV-3").message
+            'HyperV-3 is a member of the cluster'
+        """
+        return self._send(ActionResult, "POST", "/add-node", body={"name": name})
+
+    def remove_node(self, name: str, *, force: bool = False) -> ActionResult:
+        """Evict a node, whether it is up or down.
+
+        The node loses its vote and cannot rejoin until it is added again. In a secure lab, it also loses its access
+        to the other processes. The eviction is refused if the cluster would lose quorum, or if the node still runs
+        VMs.
+
+        Args:
+            name: A node's name (case-insensitive) or id.
+            force: Evict the node even if it owns VMs. The VMs are turned off and restart on other nodes.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such node.
+            RefusedError: The cluster has no quorum or would lose it, or the node runs VMs and `force` is not set.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.remove_node("HyperV-3")
+            >>> result = cluster.clear_node("HyperV-3")
+            >>> cluster.add_node("HyperV-3").message
+            'HyperV-3 is a member of the cluster'
+        """
+        return self._send(ActionResult, "POST", "/remove-node", body={"name": name, "force": force})
+
+    def set_affinity_rule(
+        self,
+        name: str,
+        *,
+        kind: Literal["same-node", "different-node", "same-fault-domain", "different-fault-domain"] | None = None,
+        level: Literal["site", "rack", "chassis"] | None = None,
+        add: Sequence[str] = (),
+        drop: Sequence[str] = (),
+        soft: bool | None = None,
+    ) -> ActionResult:
+        """Create or change an affinity rule.
+
+        The rule applies to future placements; it does not move any group.
+
+        Args:
+            name: The name of the rule (case-insensitive).
+            kind: The rule type. Required for a new rule.
+            level: The fault domain level. Default: site.
+            add: Groups to add to the rule.
+            drop: Groups to remove from the rule.
+            soft: Allow a violation if no node satisfies the rule.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: A group does not exist, or the rule is new and has no `kind`.
+            RefusedError: The rule contradicts another one, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.set_affinity_rule("together", kind="same-node", add=["D1", "Web"])
+            >>> cluster.get_object("affinityrule", name="together")["Groups"]
+            ['D1', 'Web']
+            >>> result = cluster.remove_affinity_rule("together")
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/set-affinity-rule",
+            body={"name": name, "kind": kind, "level": level, "add": add, "drop": drop, "soft": soft},
+        )
+
+    def remove_affinity_rule(self, name: str) -> ActionResult:
+        """Remove an affinity rule.
+
+        Args:
+            name: The name of the rule (case-insensitive).
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: There is no such rule.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.set_affinity_rule("together", kind="same-node", add=["D1", "Web"])
+            >>> cluster.get_object("affinityrule", name="together")["Groups"]
+            ['D1', 'Web']
+            >>> result = cluster.remove_affinity_rule("together")
+        """
+        return self._send(ActionResult, "POST", "/remove-affinity-rule", body={"name": name})
+
+    def set_group_set(
+        self,
+        name: str,
+        *,
+        add: Sequence[str] = (),
+        drop: Sequence[str] = (),
+        add_providers: Sequence[str] = (),
+        drop_providers: Sequence[str] = (),
+        startup_delay_s: int | None = None,
+        trigger: Literal["delay", "online"] | None = None,
+    ) -> ActionResult:
+        """Create or change a group set, which defines the start order.
+
+        The change applies the next time that the set's groups start.
+
+        Args:
+            name: The name of the group set (case-insensitive).
+            add: Groups to add to the set.
+            drop: Groups to remove from the set.
+            add_providers: Sets that must be online before this set starts.
+            drop_providers: Sets that this set no longer waits for.
+            startup_delay_s: Seconds that dependent sets wait after this set is online, before the lab's time scale
+                is applied.
+            trigger: With `online`, dependent sets do not wait.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: A group or set to add does not exist, or one to drop is not listed.
+            RefusedError: The sets would form a cycle, the delay is not between 0 and an hour, or the cluster has no
+                quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.set_group_set("first", add=["D1"], startup_delay_s=5)
+            >>> cluster.get_object("groupset", name="first")["StartupDelay"]
+            5
+            >>> result = cluster.remove_group_set("first")
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/set-group-set",
+            body={
+                "name": name,
+                "add": add,
+                "drop": drop,
+                "add_providers": add_providers,
+                "drop_providers": drop_providers,
+                "startup_delay_s": startup_delay_s,
+                "trigger": trigger,
+            },
+        )
+
+    def remove_group_set(self, name: str) -> ActionResult:
+        """Remove a group set on which no other set depends.
+
+        Args:
+            name: The name of the group set (case-insensitive).
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: There is no such set.
+            RefusedError: Another set depends on it, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.set_group_set("first", add=["D1"], startup_delay_s=5)
+            >>> cluster.get_object("groupset", name="first")["StartupDelay"]
+            5
+            >>> result = cluster.remove_group_set("first")
+        """
+        return self._send(ActionResult, "POST", "/remove-group-set", body={"name": name})
 
     def restart(self, name: str) -> ActionResult:
         """Shut down a host as `shutdown` does, then start it again. The node may not have rejoined yet.
@@ -626,176 +1711,6 @@ class Calls(ABC):
         """
         return self._send(ActionResult, "POST", "/heal", body={"name": name, "links": links})
 
-    def clear_quarantine(
-        self,
-        name: str,
-        *,
-        mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
-    ) -> ActionResult:
-        """Clear a node's quarantine so that it can rejoin. Start the node if it is dead.
-
-        Args:
-            name: A node's name (case-insensitive) or id.
-            mode: How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from
-                its database alone, `prevent-quorum` only joins, and `ignore-persistent-state` leaves groups offline
-                if it forms the cluster.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such node.
-            RefusedError: The cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> cluster.clear_quarantine("HyperV-3").message
-            'HyperV-3 is not quarantined'
-        """
-        return self._send(ActionResult, "POST", "/clear-quarantine", body={"name": name, "mode": mode})
-
-    def pause(
-        self, name: str, *, drain: bool = False, force: bool = False, to: str | None = None, wait_s: float | None = None
-    ) -> ActionResult:
-        """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
-
-        Args:
-            name: A node's name (case-insensitive) or id.
-            drain: Move the node's VMs to other nodes.
-            force: When draining, turn off VMs that no other node can take.
-            to: The preferred target node for the drain.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such node.
-            RefusedError: The cluster has no quorum, `to` is not available, or no other node can take a VM. A node
-                whose drain failed stays paused.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: `force` or `to` was given without `drain`.
-
-        Example:
-            >>> cluster.pause("HyperV-1", drain=True).message
-            'HyperV-1 is drained and paused'
-            >>> result = cluster.resume("HyperV-1", failback="immediate")
-            >>> cluster.vm("D1").owner
-            'HyperV-1'
-        """
-        return self._send(
-            ActionResult,
-            "POST",
-            "/pause",
-            body={"name": name, "drain": drain, "force": force, "to": to, "wait_s": wait_s},
-        )
-
-    def resume(
-        self, name: str, *, failback: Literal["none", "immediate", "policy"] = "none", wait_s: float | None = None
-    ) -> ActionResult:
-        """Resume a paused node and wait for any failback.
-
-        Args:
-            name: A node's name (case-insensitive) or id.
-            failback: Whether drained VMs stay where they are, return immediately, or follow their failback policy.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such node.
-            RefusedError: The cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: An immediate failback left a VM on another node. The node is resumed regardless.
-
-        Example:
-            >>> cluster.pause("HyperV-1", drain=True).message
-            'HyperV-1 is drained and paused'
-            >>> result = cluster.resume("HyperV-1", failback="immediate")
-            >>> cluster.vm("D1").owner
-            'HyperV-1'
-        """
-        return self._send(ActionResult, "POST", "/resume", body={"name": name, "failback": failback, "wait_s": wait_s})
-
-    def set_node(self, name: str, *, weight: int) -> ActionResult:
-        """Grant (NodeWeight 1) or remove (NodeWeight 0) a node's vote. The node remains a member and keeps its VMs.
-
-        Args:
-            name: A node's name (case-insensitive) or id.
-            weight: 1 for a vote, 0 for none.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such node.
-            RefusedError: The cluster has no quorum, or would lose it.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.set_node("HyperV-3", weight=0)
-            >>> cluster.node("HyperV-3").weight
-            0
-            >>> result = cluster.set_node("HyperV-3", weight=1)
-        """
-        return self._send(ActionResult, "POST", "/set-node", body={"name": name, "weight": weight})
-
-    def add_node(self, name: str) -> ActionResult:
-        """Add a new or evicted node to the cluster, and start its process if it is dead.
-
-        Args:
-            name: A node's name (case-insensitive) or id.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab file has no such node.
-            RefusedError: The cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.remove_node("HyperV-3")
-            >>> result = cluster.clear_node("HyperV-3")
-            >>> cluster.add_node("HyperV-3").message
-            'HyperV-3 is a member of the cluster'
-        """
-        return self._send(ActionResult, "POST", "/add-node", body={"name": name})
-
-    def remove_node(self, name: str, *, force: bool = False) -> ActionResult:
-        """Evict a node, whether it is up or down. It loses its vote and cannot rejoin until it is added again.
-
-        In a secure lab, the node also loses its access to the other processes.
-
-        Args:
-            name: A node's name (case-insensitive) or id.
-            force: Evict the node even if it owns VMs. The VMs are turned off and restart on other nodes.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such node.
-            RefusedError: The cluster has no quorum or would lose it, or the node runs VMs and `force` is not set.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.remove_node("HyperV-3")
-            >>> result = cluster.clear_node("HyperV-3")
-            >>> cluster.add_node("HyperV-3").message
-            'HyperV-3 is a member of the cluster'
-        """
-        return self._send(ActionResult, "POST", "/remove-node", body={"name": name, "force": force})
-
     def clear_node(self, name: str, *, force: bool = False) -> ActionResult:
         """Erase the cluster configuration of an evicted node, and restart it so that it can be added again.
 
@@ -848,381 +1763,6 @@ class Calls(ABC):
         """
         return self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
 
-    def move(
-        self,
-        vm: str,
-        *,
-        to: str | None = None,
-        type: Literal["live", "quick", "shutdown", "shutdown-force", "turn-off", "offline-action"] = "live",
-        ignore_locked: bool = False,
-        wait_s: float | None = None,
-    ) -> ActionResult:
-        """Move a VM to another node.
-
-        Any VMs that an affinity rule ties to this VM also move, and are listed in the result.
-
-        Args:
-            vm: The name of a VM or another group (case-insensitive).
-            to: The name or id of the target node. Default: the best available node.
-            type: `live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target.
-                `offline-action` follows the VM's policy. The other types reboot the VM.
-            ignore_locked: Move the VM even if its policy has `locked_from_moving`.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such group or node.
-            RefusedError: The VM is locked, busy or already there, no node can take it, the migration failed or was
-                cancelled, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.move("D1", to="HyperV-2")
-            >>> cluster.vm("D1").owner
-            'HyperV-2'
-        """
-        return self._send(
-            ActionResult,
-            "POST",
-            "/move",
-            body={"vm": vm, "to": to, "type": type, "ignore_locked": ignore_locked, "wait_s": wait_s},
-        )
-
-    def cancel_move(self, vm: str) -> ActionResult:
-        """Cancel a running or queued live migration. The VM stays on its current node.
-
-        Args:
-            vm: A VM's name (case-insensitive).
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM.
-            RefusedError: The VM has no live migration that can still be cancelled, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> cluster.cancel_move("D1")  # start a migration with move(..., wait_s=0)
-            Traceback (most recent call last):
-            hvcluster_client.errors.RefusedError: D1 has no live migration in progress
-        """
-        return self._send(ActionResult, "POST", "/cancel-move", body={"vm": vm})
-
-    def online(
-        self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
-    ) -> ActionResult:
-        """Bring a VM, group or resource online.
-
-        A resource's dependencies are also brought online. To bring a failed witness online, pass "File Share
-        Witness" or "Cloud Witness" as the name.
-
-        Args:
-            name: The name of a VM, another group or a resource (case-insensitive).
-            kind: What `name` means if both have that name. Default: the resource.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such group or resource.
-            RefusedError: It failed to start, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.offline("D1")
-            >>> cluster.vm("D1").state
-            'OFFLINE'
-            >>> cluster.online("D1").message
-            'D1 is online'
-        """
-        return self._send(ActionResult, "POST", "/online", body={"name": name, "kind": kind, "wait_s": wait_s})
-
-    def offline(
-        self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
-    ) -> ActionResult:
-        """Take a VM, group or resource offline until it is brought online again.
-
-        A VM is stopped according to its offline_action, usually by saving it. A resource's dependents go offline
-        too.
-
-        Args:
-            name: The name of a VM, another group or a resource (case-insensitive).
-            kind: What `name` means if both have that name. Default: the resource.
-            wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
-                Default: wait until it ends.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such group or resource.
-            RefusedError: It is a core group or resource, its owner is isolated, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.offline("D1")
-            >>> cluster.vm("D1").state
-            'OFFLINE'
-            >>> cluster.online("D1").message
-            'D1 is online'
-        """
-        return self._send(ActionResult, "POST", "/offline", body={"name": name, "kind": kind, "wait_s": wait_s})
-
-    def set_group(self, name: str, *, settings: Mapping[str, Any]) -> ActionResult:
-        """Change a VM's policy, preferred owners or possible owners. Other settings keep their values.
-
-        Args:
-            name: The name of a VM or another group (case-insensitive).
-            settings: Settings as in a lab file's [[vm]] table, including `preferred` and `possible`. `default`
-                resets a setting.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such group or node.
-            RefusedError: The cluster rejects the owners, or has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: A setting is unknown, or its value is invalid.
-
-        Example:
-            >>> result = cluster.set_group("D1", settings={"priority": "high"})
-            >>> cluster.get_object("vm", name="D1")["Priority"]
-            3000
-            >>> result = cluster.set_group("D1", settings={"priority": "default"})
-        """
-        return self._send(ActionResult, "POST", "/set-group", body={"name": name, "settings": settings})
-
-    def add_vm(
-        self,
-        name: str,
-        *,
-        storage: str = "",
-        size: str = "64 MiB",
-        memory: str = "1 GiB",
-        node: str | None = None,
-        start: bool = True,
-        dynamic_disk: bool = False,
-    ) -> ActionResult:
-        """Create a highly available VM with an empty disk, and start it unless `start` is false.
-
-        Whatever an earlier user left on the disk is erased before the VM first starts.
-
-        Args:
-            name: The name of the new VM.
-            storage: Where the disk goes: a volume, a LUN or `new`. If empty, the volume with the most free space, or
-                `new`.
-            size: The size of the disk, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.
-            memory: The memory size, such as "512 MiB".
-            node: The first owner. Default: the node with the fewest VMs.
-            start: Bring the VM online, and wait until it runs.
-            dynamic_disk: Whether a disk on a volume takes only the space that the VM has written.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such node or volume.
-            RefusedError: The name is invalid or taken, the storage is in use or full, the new VM failed to start, or
-                the cluster has no quorum or is a guest cluster.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: A size is invalid.
-
-        Example:
-            >>> result = cluster.add_vm("Mail", storage="Volume1", size="8 MiB")
-            >>> cluster.vm("Mail").state
-            'ONLINE'
-            >>> result = cluster.remove_vm("Mail", force=True)
-        """
-        return self._send(
-            ActionResult,
-            "POST",
-            "/add-vm",
-            body={
-                "name": name,
-                "storage": storage,
-                "size": size,
-                "memory": memory,
-                "node": node,
-                "start": start,
-                "dynamic_disk": dynamic_disk,
-            },
-        )
-
-    def remove_vm(self, name: str, *, force: bool = False) -> ActionResult:
-        """Remove a VM or role with its disk and checkpoints.
-
-        A LUN that it had to itself returns to Available Storage.
-
-        Args:
-            name: The name of a VM or another group (case-insensitive).
-            force: Turn it off if it is running.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such group.
-            RefusedError: It is running and `force` is not set, it is a node of a guest cluster, or the cluster has
-                no quorum or is a guest cluster.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.add_vm("Mail", storage="Volume1", size="8 MiB")
-            >>> cluster.vm("Mail").state
-            'ONLINE'
-            >>> result = cluster.remove_vm("Mail", force=True)
-        """
-        return self._send(ActionResult, "POST", "/remove-vm", body={"name": name, "force": force})
-
-    def move_storage(self, vm: str, *, to: str, wait_s: float | None = None) -> ActionResult:
-        """Move the disk of a VM that runs or is off: copy it, mirror the VM's new writes, and switch.
-
-        The VM keeps its old disk if the target fails. A disk that moves to a larger LUN grows to fill it.
-
-        Args:
-            vm: A VM's name (case-insensitive).
-            to: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`. `new` is a new
-                LUN.
-            wait_s: Real seconds to wait. 0 returns once the move has started. Default: until it ends.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM or volume.
-            RefusedError: The target is too small or in use, the VM is busy, the move failed or was cancelled, or the
-                cluster has no quorum or is a guest cluster.
-            LabTimeoutError: The move is still running after `wait_s`.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: The LUN number is invalid.
-
-        Example:
-            >>> cluster.move_storage("Web", to="LUN9").message
-            'the disk of Web is on LUN 9'
-            >>> cluster.move_storage("Web", to="Volume1").message
-            'the disk of Web is on Volume1'
-        """
-        return self._send(ActionResult, "POST", "/move-storage", body={"vm": vm, "to": to, "wait_s": wait_s})
-
-    def cancel_move_storage(self, vm: str) -> ActionResult:
-        """Cancel a VM's storage migration. The VM keeps its current disk.
-
-        Args:
-            vm: A VM's name (case-insensitive).
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM.
-            RefusedError: The disk is not being moved, or the cluster has no quorum or is a guest cluster.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> cluster.cancel_move_storage("D1")  # start one with move_storage(..., wait_s=0)
-            Traceback (most recent call last):
-            hvcluster_client.errors.RefusedError: the disk of D1 is not being moved
-        """
-        return self._send(ActionResult, "POST", "/cancel-move-storage", body={"vm": vm})
-
-    def take_checkpoint(self, vm: str, *, name: str = "") -> ActionResult:
-        """Take a checkpoint of a VM, which keeps running.
-
-        Args:
-            vm: A VM's name (case-insensitive).
-            name: The name. If empty, a name such as "Checkpoint 1".
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM.
-            RefusedError: The name is taken, the VM has 50 checkpoints, its disk is unreadable or its volume is full,
-                or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.take_checkpoint("D1", name="monday")
-            >>> result = cluster.restore_checkpoint("D1", name="monday")
-            >>> cluster.why("D1").trigger
-            'restored'
-            >>> result = cluster.remove_checkpoint("D1", name="monday")
-        """
-        return self._send(ActionResult, "POST", "/take-checkpoint", body={"vm": vm, "name": name})
-
-    def restore_checkpoint(self, vm: str, *, name: str = "", remove_newer: bool = False) -> ActionResult:
-        """Turn a VM off and start it from a checkpoint, discarding all later writes.
-
-        A guest cluster node is restored only if the other guest nodes have quorum without it.
-
-        Args:
-            vm: A VM's name (case-insensitive).
-            name: A checkpoint's name (case-insensitive). If empty, the latest checkpoint.
-            remove_newer: Remove newer checkpoints, which a restore cannot keep.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM, or the VM has no such checkpoint.
-            RefusedError: There are newer checkpoints and `remove_newer` is not set, the VM is busy, or quorum is
-                missing.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.take_checkpoint("D1", name="monday")
-            >>> result = cluster.restore_checkpoint("D1", name="monday")
-            >>> cluster.why("D1").trigger
-            'restored'
-            >>> result = cluster.remove_checkpoint("D1", name="monday")
-        """
-        return self._send(
-            ActionResult, "POST", "/restore-checkpoint", body={"vm": vm, "name": name, "remove_newer": remove_newer}
-        )
-
-    def remove_checkpoint(self, vm: str, *, name: str = "", every: bool = False) -> ActionResult:
-        """Remove one checkpoint of a VM, or `every` one. The VM keeps running and keeps its data.
-
-        Args:
-            vm: A VM's name (case-insensitive).
-            name: A checkpoint's name (case-insensitive). If empty, the latest checkpoint.
-            every: Remove all checkpoints of the VM.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM, or the VM has no such checkpoint.
-            RefusedError: The VM is being restored, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.take_checkpoint("D1", name="monday")
-            >>> result = cluster.restore_checkpoint("D1", name="monday")
-            >>> cluster.why("D1").trigger
-            'restored'
-            >>> result = cluster.remove_checkpoint("D1", name="monday")
-        """
-        return self._send(ActionResult, "POST", "/remove-checkpoint", body={"vm": vm, "name": name, "every": every})
-
     def resume_vm(self, vm: str) -> ActionResult:
         """Confirm that a VM is running, or fail with the reason. A Paused-Critical VM resumes by itself when it can.
 
@@ -1243,473 +1783,6 @@ class Calls(ABC):
             'D1 is running'
         """
         return self._send(ActionResult, "POST", "/resume-vm", body={"vm": vm})
-
-    def set_hardware(
-        self,
-        name: str,
-        *,
-        processor_compatibility: bool | None = None,
-        iso: str | None = None,
-        connected: bool | None = None,
-        switch: str | None = None,
-    ) -> ActionResult:
-        """Change a VM's processor compatibility mode, DVD drive or network adapter.
-
-        An ISO on a local drive exists only on the VM's current owner. The lab never opens the file. Clients cannot
-        reach a VM whose adapter is disconnected.
-
-        Args:
-            name: A VM's name (case-insensitive).
-            processor_compatibility: Allow migration to older processors of the same vendor. The VM must be offline.
-            iso: The Windows path of the ISO in the DVD drive. An empty path ejects it.
-            connected: Connect the network adapter to its switch, or disconnect it.
-            switch: If given, the request fails unless this is the VM's network.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such VM.
-            RefusedError: The VM's state or host does not allow the change, `switch` is not its network, or the
-                cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: No setting was given.
-
-        Example:
-            >>> cluster.set_hardware("D1", connected=False).message
-            'D1 has a disconnected network adapter'
-            >>> result = cluster.set_hardware("D1", connected=True)
-        """
-        return self._send(
-            ActionResult,
-            "POST",
-            "/set-hardware",
-            body={
-                "name": name,
-                "processor_compatibility": processor_compatibility,
-                "iso": iso,
-                "connected": connected,
-                "switch": switch,
-            },
-        )
-
-    def set_switch(self, name: str, *, node: str, present: bool = True) -> ActionResult:
-        """Add a virtual switch to a host, or remove it. A VM cannot run on a host that lacks its switch.
-
-        Args:
-            name: The switch, which has the name of a VM network.
-            node: A node's name (case-insensitive) or id.
-            present: True to add the switch, false to remove it.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such node or VM network.
-            RefusedError: A running VM on the node uses the switch, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> cluster.set_switch("Production", node="HyperV-3", present=False).message
-            "HyperV-3 has no switch 'Production'"
-            >>> result = cluster.set_switch("Production", node="HyperV-3")
-        """
-        return self._send(ActionResult, "POST", "/set-switch", body={"name": name, "node": node, "present": present})
-
-    def fail_resource(self, resource: str) -> ActionResult:
-        """Fail a resource of a role, like Test-ClusterResourceFailure. Its restart policy determines what happens next.
-
-        Args:
-            resource: A resource's name (case-insensitive).
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such resource.
-            RefusedError: The resource is not online, is the witness or part of a VM, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> cluster.fail_resource("Shop name").message
-            'Shop name is failing on HyperV-1 as requested; its restart policy applies'
-            >>> status = cluster.wait_until(lambda _: cluster.facts(kind=["RESOURCE_FAILED"]), "the failure")
-        """
-        return self._send(ActionResult, "POST", "/fail-resource", body={"resource": resource})
-
-    def move_csv(self, volume: str, *, to: str | None = None) -> ActionResult:
-        """Move the coordinator role of a shared volume to another node, without interrupting its VMs.
-
-        Args:
-            volume: The name of a Cluster Shared Volume (case-insensitive).
-            to: The name or id of the target node. Default: the best available node.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such volume or node.
-            RefusedError: The target is not available, no other node is, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> cluster.move_csv("Volume1", to="HyperV-2").message
-            'Volume1 is coordinated by HyperV-2'
-        """
-        return self._send(ActionResult, "POST", "/move-csv", body={"volume": volume, "to": to})
-
-    def add_disk(self, disk: str = "new", *, size: str = "1 GiB") -> ActionResult:
-        """Add a LUN to the cluster's Available Storage.
-
-        Args:
-            disk: A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created.
-            size: The size of a LUN that is created, such as "64 MiB".
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: `disk` names neither a LUN nor a volume.
-            RefusedError: The LUN is already in the cluster or belongs to other hosts, or the cluster has no quorum
-                or is a guest cluster.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: The size or the LUN number is invalid.
-
-        Example:
-            >>> cluster.add_disk("LUN7", size="64 MiB").message
-            'LUN 7 is in Available Storage (64 MiB)'
-            >>> result = cluster.remove_disk("LUN7")
-        """
-        return self._send(ActionResult, "POST", "/add-disk", body={"disk": disk, "size": size})
-
-    def add_volume(self, disk: str = "new", *, size: str = "1 GiB", name: str = "") -> ActionResult:
-        """Add a LUN to the cluster as a Cluster Shared Volume.
-
-        Args:
-            disk: A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created.
-            size: The size of a LUN that is created, such as "64 MiB".
-            name: The volume's name. If empty, a name such as Volume2.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: `disk` names neither a LUN nor a volume.
-            RefusedError: The LUN is in use, the name is invalid or taken, or the cluster has no quorum or is a guest
-                cluster.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: The size or the LUN number is invalid.
-
-        Example:
-            >>> result = cluster.add_volume("LUN8", size="64 MiB", name="Volume2")
-            >>> [row["Name"] for row in cluster.objects("sharedvolume")]
-            ['Volume1', 'Volume2']
-            >>> result = cluster.remove_disk("Volume2")
-        """
-        return self._send(ActionResult, "POST", "/add-volume", body={"disk": disk, "size": size, "name": name})
-
-    def remove_disk(self, disk: str) -> ActionResult:
-        """Remove an available disk or an empty shared volume from the cluster. Its LUN stays on the array.
-
-        Args:
-            disk: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The cluster has no such disk or volume.
-            RefusedError: A VM, a role or the witness uses the disk, or the cluster has no quorum or is a guest
-                cluster.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: The LUN number is invalid.
-
-        Example:
-            >>> cluster.add_disk("LUN7", size="64 MiB").message
-            'LUN 7 is in Available Storage (64 MiB)'
-            >>> result = cluster.remove_disk("LUN7")
-        """
-        return self._send(ActionResult, "POST", "/remove-disk", body={"disk": disk})
-
-    def fill_volume(self, volume: str) -> ActionResult:
-        """Fill a shared volume with a file, so that its VMs become Paused-Critical.
-
-        Args:
-            volume: The name of a Cluster Shared Volume (case-insensitive).
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such volume.
-            RefusedError: The cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.fill_volume("Volume1")
-            >>> cluster.get_object("sharedvolume", name="Volume1")["FreeSpace"]
-            0
-            >>> result = cluster.clean_volume("Volume1")
-        """
-        return self._send(ActionResult, "POST", "/fill-volume", body={"volume": volume})
-
-    def clean_volume(self, volume: str) -> ActionResult:
-        """Delete the file that filled a shared volume. Its VMs resume if that leaves free space.
-
-        Args:
-            volume: The name of a Cluster Shared Volume (case-insensitive).
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such volume.
-            RefusedError: The cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.fill_volume("Volume1")
-            >>> cluster.get_object("sharedvolume", name="Volume1")["FreeSpace"]
-            0
-            >>> result = cluster.clean_volume("Volume1")
-        """
-        return self._send(ActionResult, "POST", "/clean-volume", body={"volume": volume})
-
-    def grow_volume(self, volume: str, *, size: str) -> ActionResult:
-        """Grow a shared volume, and its LUN if necessary. VMs that were paused for lack of space resume.
-
-        Args:
-            volume: The name of a Cluster Shared Volume (case-insensitive).
-            size: The new size, such as "64 MiB".
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such volume.
-            RefusedError: The volume would shrink, the array cannot grow the LUN, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: The size is invalid.
-
-        Example:
-            >>> result = cluster.grow_volume("Volume1", size="128 MiB")
-            >>> cluster.get_object("sharedvolume", name="Volume1")["Size"] // 2**20
-            128
-        """
-        return self._send(ActionResult, "POST", "/grow-volume", body={"volume": volume, "size": size})
-
-    def set_cluster(self, settings: Mapping[str, int | bool]) -> ActionResult:
-        """Change cluster properties at run time.
-
-        Args:
-            settings: New values by property name, in the lab file's spelling. Case and underscores are ignored.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: `lower_quorum_priority_node_id` names no node.
-            RefusedError: A value is not allowed, or the cluster has no quorum. Earlier settings of the call stay
-                changed.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: A property is unknown, or cannot change at run time.
-
-        Example:
-            >>> result = cluster.set_cluster({"AutoBalancerLevel": 2})
-            >>> cluster.status().properties["auto_balancer_level"]
-            2
-            >>> result = cluster.set_cluster({"AutoBalancerLevel": 1})
-        """
-        return self._send(ActionResult, "POST", "/set-cluster", body={"settings": settings})
-
-    def set_quorum(
-        self,
-        witness: Literal["none", "disk", "disk-only", "file-share", "cloud"],
-        *,
-        disk: str | None = None,
-        name: str | None = None,
-    ) -> ActionResult:
-        """Stop using a witness (`none`), use it again, or replace it with another one.
-
-        The lab creates a LUN or starts a server that does not exist yet. If the new witness is unusable, the old one
-        stays. The voter set changes by one voter at a time. In `disk-only` mode, the disk has the only vote, so the
-        cluster has quorum if and only if a node holds the disk.
-
-        Args:
-            witness: The kind of witness.
-            disk: The disk, as `4`, `LUN4` or `Cluster Disk 4`. Default: the configured disk witness, or a new LUN.
-            name: The path of the file share, or the name of the storage account. Default: the configured one.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            RefusedError: The witness is unusable or the profile lacks its kind, or the cluster has no quorum or
-                would lose it.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: `disk` or `name` is invalid, or does not apply to this kind of witness.
-
-        Example:
-            >>> result = cluster.set_quorum("none")
-            >>> cluster.quorum().mode
-            'NodeMajority'
-            >>> result = cluster.set_quorum("disk")
-        """
-        return self._send(ActionResult, "POST", "/set-quorum", body={"witness": witness, "disk": disk, "name": name})
-
-    def set_affinity_rule(
-        self,
-        name: str,
-        *,
-        kind: Literal["same-node", "different-node", "same-fault-domain", "different-fault-domain"] | None = None,
-        level: Literal["site", "rack", "chassis"] | None = None,
-        add: Sequence[str] = (),
-        drop: Sequence[str] = (),
-        soft: bool | None = None,
-    ) -> ActionResult:
-        """Create or change an affinity rule. It applies to future placements and does not move any group.
-
-        Args:
-            name: The name of the rule (case-sensitive).
-            kind: The rule type. Required for a new rule.
-            level: The fault domain level. Default: site.
-            add: Groups to add to the rule (case-sensitive).
-            drop: Groups to remove from the rule (case-sensitive).
-            soft: Allow a violation if no node satisfies the rule.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: A group to add does not exist, or the rule is new and has no `kind`.
-            RefusedError: The rule contradicts another one, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.set_affinity_rule("together", kind="same-node", add=["D1", "Web"])
-            >>> cluster.get_object("affinityrule", name="together")["Groups"]
-            ['D1', 'Web']
-            >>> result = cluster.remove_affinity_rule("together")
-        """
-        return self._send(
-            ActionResult,
-            "POST",
-            "/set-affinity-rule",
-            body={"name": name, "kind": kind, "level": level, "add": add, "drop": drop, "soft": soft},
-        )
-
-    def remove_affinity_rule(self, name: str) -> ActionResult:
-        """Remove an affinity rule.
-
-        Args:
-            name: The name of the rule (case-sensitive).
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: There is no such rule.
-            RefusedError: The cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.set_affinity_rule("together", kind="same-node", add=["D1", "Web"])
-            >>> cluster.get_object("affinityrule", name="together")["Groups"]
-            ['D1', 'Web']
-            >>> result = cluster.remove_affinity_rule("together")
-        """
-        return self._send(ActionResult, "POST", "/remove-affinity-rule", body={"name": name})
-
-    def set_group_set(
-        self,
-        name: str,
-        *,
-        add: Sequence[str] = (),
-        drop: Sequence[str] = (),
-        add_providers: Sequence[str] = (),
-        drop_providers: Sequence[str] = (),
-        startup_delay_s: int | None = None,
-        trigger: Literal["delay", "online"] | None = None,
-    ) -> ActionResult:
-        """Create or change a group set. It applies the next time that its groups start.
-
-        Args:
-            name: The name of the group set (case-insensitive).
-            add: Groups to add to the set.
-            drop: Groups to remove from the set.
-            add_providers: Sets that must be online before this set starts.
-            drop_providers: Sets that this set no longer waits for.
-            startup_delay_s: Seconds that dependent sets wait after this set is online, before the lab's time scale
-                is applied.
-            trigger: With `online`, dependent sets do not wait.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: A group or set to add does not exist, or one to drop is not listed.
-            RefusedError: The sets would form a cycle, the delay exceeds an hour, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: The delay is out of range.
-
-        Example:
-            >>> result = cluster.set_group_set("first", add=["D1"], startup_delay_s=5)
-            >>> cluster.get_object("groupset", name="first")["StartupDelay"]
-            5
-            >>> result = cluster.remove_group_set("first")
-        """
-        return self._send(
-            ActionResult,
-            "POST",
-            "/set-group-set",
-            body={
-                "name": name,
-                "add": add,
-                "drop": drop,
-                "add_providers": add_providers,
-                "drop_providers": drop_providers,
-                "startup_delay_s": startup_delay_s,
-                "trigger": trigger,
-            },
-        )
-
-    def remove_group_set(self, name: str) -> ActionResult:
-        """Remove a group set.
-
-        Args:
-            name: The name of the group set (case-insensitive).
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: There is no such set.
-            RefusedError: Another set depends on it, or the cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.set_group_set("first", add=["D1"], startup_delay_s=5)
-            >>> cluster.get_object("groupset", name="first")["StartupDelay"]
-            5
-            >>> result = cluster.remove_group_set("first")
-        """
-        return self._send(ActionResult, "POST", "/remove-group-set", body={"name": name})
 
     def stop_cluster(self) -> ActionResult:
         """Stop the cluster service on every running node. Groups that were online start again with the cluster.
@@ -1748,6 +1821,32 @@ class Calls(ABC):
             'TEST has quorum'
         """
         return self._send(ActionResult, "POST", "/start-cluster", body={})
+
+    def update(self, nodes: Sequence[str] = ()) -> ActionResult:
+        """Run a rolling update: drain, restart and resume each node in turn, and fail its VMs back.
+
+        By default, nodes with the fewest VMs go first and the leader goes last. The update stops at the first step
+        that fails or times out.
+
+        Args:
+            nodes: The nodes to update, in order. Default: all members.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such node.
+            RefusedError: A node is not a member, the lab is not healthy, or a drain failed.
+            LabTimeoutError: A node did not stop or rejoin in time. The message lists the nodes that were not
+                updated.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: A VM did not fail back.
+
+        Example:
+            >>> cluster.update(["HyperV-3"]).message
+            '1 node updated'
+        """
+        return self._send(ActionResult, "POST", "/update", body={"nodes": nodes})
 
     def wait(self, vms: Sequence[str] = (), *, timeout_s: float = 60.0) -> ActionResult:
         """Wait until the lab is healthy, or until the given VMs are online and their owners confirm it.
@@ -1797,57 +1896,6 @@ class Calls(ABC):
             'TEST is healthy'
         """
         return self._send(ActionResult, "POST", "/reset", body={"timeout_s": timeout_s})
-
-    def clear_disk_reservation(self, disks: Sequence[str], *, node: str | None = None) -> ActionResult:
-        """Remove the keys and reservations that hosts outside the cluster have placed on disks.
-
-        Those hosts lose write access. The cluster's own keys remain, so running VMs keep their disks.
-
-        Args:
-            disks: The disks, as `2`, `LUN2` or `Cluster Disk 2`.
-            node: The node that clears the disks. Default: each disk's owner, or else the leader.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such node or disk.
-            RefusedError: The node cannot clear the disk. The message says why.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: A disk name is invalid.
-
-        Example:
-            >>> cluster.clear_disk_reservation(["LUN2"]).message
-            'no host outside the cluster is registered on LUN 2'
-        """
-        return self._send(ActionResult, "POST", "/clear-disk-reservation", body={"disks": disks, "node": node})
-
-    def update(self, nodes: Sequence[str] = ()) -> ActionResult:
-        """Run a rolling update: drain, restart and resume each node in turn, and fail its VMs back.
-
-        By default, nodes with the fewest VMs go first and the leader goes last. The update stops at the first step
-        that fails or times out.
-
-        Args:
-            nodes: The nodes to update, in order. Default: all members.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            NotFoundError: The lab has no such node.
-            RefusedError: A node is not a member, the lab is not healthy, or a drain failed.
-            LabTimeoutError: A node did not stop or rejoin in time. The message lists the nodes that were not
-                updated.
-            UnreachableError: The API, or a process that it needs, does not respond.
-            LabError: A VM did not fail back.
-
-        Example:
-            >>> cluster.update(["HyperV-3"]).message
-            '1 node updated'
-        """
-        return self._send(ActionResult, "POST", "/update", body={"nodes": nodes})
 
 
 class AsyncCalls(ABC):
@@ -1958,118 +2006,21 @@ class AsyncCalls(ABC):
         """See `Lab.thaw`."""
         return await self._send(ActionResult, "POST", "/thaw", body={"name": name})
 
-    async def stop(self, name: str) -> ActionResult:
-        """See `Lab.stop`."""
-        return await self._send(ActionResult, "POST", "/stop", body={"name": name})
+    async def take_checkpoint(self, vm: str, *, name: str = "") -> ActionResult:
+        """See `Lab.take_checkpoint`."""
+        return await self._send(ActionResult, "POST", "/take-checkpoint", body={"vm": vm, "name": name})
 
-    async def shutdown(self, name: str) -> ActionResult:
-        """See `Lab.shutdown`."""
-        return await self._send(ActionResult, "POST", "/shutdown", body={"name": name})
-
-    async def restart(self, name: str) -> ActionResult:
-        """See `Lab.restart`."""
-        return await self._send(ActionResult, "POST", "/restart", body={"name": name})
-
-    async def wipe(self, name: str) -> ActionResult:
-        """See `Lab.wipe`."""
-        return await self._send(ActionResult, "POST", "/wipe", body={"name": name})
-
-    async def cut(
-        self, name: str, *, links: Sequence[str] = (), direction: Literal["both", "out", "in"] = "both"
-    ) -> ActionResult:
-        """See `Lab.cut`."""
+    async def restore_checkpoint(self, vm: str, *, name: str = "", remove_newer: bool = False) -> ActionResult:
+        """See `Lab.restore_checkpoint`."""
         return await self._send(
-            ActionResult, "POST", "/cut", body={"name": name, "links": links, "direction": direction}
+            ActionResult, "POST", "/restore-checkpoint", body={"vm": vm, "name": name, "remove_newer": remove_newer}
         )
 
-    async def heal(self, name: str, *, links: Sequence[str] = ()) -> ActionResult:
-        """See `Lab.heal`."""
-        return await self._send(ActionResult, "POST", "/heal", body={"name": name, "links": links})
-
-    async def clear_quarantine(
-        self,
-        name: str,
-        *,
-        mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
-    ) -> ActionResult:
-        """See `Lab.clear_quarantine`."""
-        return await self._send(ActionResult, "POST", "/clear-quarantine", body={"name": name, "mode": mode})
-
-    async def pause(
-        self, name: str, *, drain: bool = False, force: bool = False, to: str | None = None, wait_s: float | None = None
-    ) -> ActionResult:
-        """See `Lab.pause`."""
+    async def remove_checkpoint(self, vm: str, *, name: str = "", every: bool = False) -> ActionResult:
+        """See `Lab.remove_checkpoint`."""
         return await self._send(
-            ActionResult,
-            "POST",
-            "/pause",
-            body={"name": name, "drain": drain, "force": force, "to": to, "wait_s": wait_s},
+            ActionResult, "POST", "/remove-checkpoint", body={"vm": vm, "name": name, "every": every}
         )
-
-    async def resume(
-        self, name: str, *, failback: Literal["none", "immediate", "policy"] = "none", wait_s: float | None = None
-    ) -> ActionResult:
-        """See `Lab.resume`."""
-        return await self._send(
-            ActionResult, "POST", "/resume", body={"name": name, "failback": failback, "wait_s": wait_s}
-        )
-
-    async def set_node(self, name: str, *, weight: int) -> ActionResult:
-        """See `Lab.set_node`."""
-        return await self._send(ActionResult, "POST", "/set-node", body={"name": name, "weight": weight})
-
-    async def add_node(self, name: str) -> ActionResult:
-        """See `Lab.add_node`."""
-        return await self._send(ActionResult, "POST", "/add-node", body={"name": name})
-
-    async def remove_node(self, name: str, *, force: bool = False) -> ActionResult:
-        """See `Lab.remove_node`."""
-        return await self._send(ActionResult, "POST", "/remove-node", body={"name": name, "force": force})
-
-    async def clear_node(self, name: str, *, force: bool = False) -> ActionResult:
-        """See `Lab.clear_node`."""
-        return await self._send(ActionResult, "POST", "/clear-node", body={"name": name, "force": force})
-
-    async def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
-        """See `Lab.break_vm`."""
-        return await self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
-
-    async def move(
-        self,
-        vm: str,
-        *,
-        to: str | None = None,
-        type: Literal["live", "quick", "shutdown", "shutdown-force", "turn-off", "offline-action"] = "live",
-        ignore_locked: bool = False,
-        wait_s: float | None = None,
-    ) -> ActionResult:
-        """See `Lab.move`."""
-        return await self._send(
-            ActionResult,
-            "POST",
-            "/move",
-            body={"vm": vm, "to": to, "type": type, "ignore_locked": ignore_locked, "wait_s": wait_s},
-        )
-
-    async def cancel_move(self, vm: str) -> ActionResult:
-        """See `Lab.cancel_move`."""
-        return await self._send(ActionResult, "POST", "/cancel-move", body={"vm": vm})
-
-    async def online(
-        self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
-    ) -> ActionResult:
-        """See `Lab.online`."""
-        return await self._send(ActionResult, "POST", "/online", body={"name": name, "kind": kind, "wait_s": wait_s})
-
-    async def offline(
-        self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
-    ) -> ActionResult:
-        """See `Lab.offline`."""
-        return await self._send(ActionResult, "POST", "/offline", body={"name": name, "kind": kind, "wait_s": wait_s})
-
-    async def set_group(self, name: str, *, settings: Mapping[str, Any]) -> ActionResult:
-        """See `Lab.set_group`."""
-        return await self._send(ActionResult, "POST", "/set-group", body={"name": name, "settings": settings})
 
     async def add_vm(
         self,
@@ -2102,6 +2053,18 @@ class AsyncCalls(ABC):
         """See `Lab.remove_vm`."""
         return await self._send(ActionResult, "POST", "/remove-vm", body={"name": name, "force": force})
 
+    async def add_disk(self, disk: str = "new", *, size: str = "1 GiB") -> ActionResult:
+        """See `Lab.add_disk`."""
+        return await self._send(ActionResult, "POST", "/add-disk", body={"disk": disk, "size": size})
+
+    async def add_volume(self, disk: str = "new", *, size: str = "1 GiB", name: str = "") -> ActionResult:
+        """See `Lab.add_volume`."""
+        return await self._send(ActionResult, "POST", "/add-volume", body={"disk": disk, "size": size, "name": name})
+
+    async def remove_disk(self, disk: str) -> ActionResult:
+        """See `Lab.remove_disk`."""
+        return await self._send(ActionResult, "POST", "/remove-disk", body={"disk": disk})
+
     async def move_storage(self, vm: str, *, to: str, wait_s: float | None = None) -> ActionResult:
         """See `Lab.move_storage`."""
         return await self._send(ActionResult, "POST", "/move-storage", body={"vm": vm, "to": to, "wait_s": wait_s})
@@ -2110,25 +2073,92 @@ class AsyncCalls(ABC):
         """See `Lab.cancel_move_storage`."""
         return await self._send(ActionResult, "POST", "/cancel-move-storage", body={"vm": vm})
 
-    async def take_checkpoint(self, vm: str, *, name: str = "") -> ActionResult:
-        """See `Lab.take_checkpoint`."""
-        return await self._send(ActionResult, "POST", "/take-checkpoint", body={"vm": vm, "name": name})
+    async def fill_volume(self, volume: str) -> ActionResult:
+        """See `Lab.fill_volume`."""
+        return await self._send(ActionResult, "POST", "/fill-volume", body={"volume": volume})
 
-    async def restore_checkpoint(self, vm: str, *, name: str = "", remove_newer: bool = False) -> ActionResult:
-        """See `Lab.restore_checkpoint`."""
+    async def clean_volume(self, volume: str) -> ActionResult:
+        """See `Lab.clean_volume`."""
+        return await self._send(ActionResult, "POST", "/clean-volume", body={"volume": volume})
+
+    async def grow_volume(self, volume: str, *, size: str) -> ActionResult:
+        """See `Lab.grow_volume`."""
+        return await self._send(ActionResult, "POST", "/grow-volume", body={"volume": volume, "size": size})
+
+    async def clear_disk_reservation(self, disks: Sequence[str], *, node: str | None = None) -> ActionResult:
+        """See `Lab.clear_disk_reservation`."""
+        return await self._send(ActionResult, "POST", "/clear-disk-reservation", body={"disks": disks, "node": node})
+
+    async def set_cluster(self, settings: Mapping[str, int | bool]) -> ActionResult:
+        """See `Lab.set_cluster`."""
+        return await self._send(ActionResult, "POST", "/set-cluster", body={"settings": settings})
+
+    async def set_quorum(
+        self,
+        witness: Literal["none", "configured", "disk", "disk-only", "file-share", "cloud"],
+        *,
+        disk: str | None = None,
+        name: str | None = None,
+    ) -> ActionResult:
+        """See `Lab.set_quorum`."""
         return await self._send(
-            ActionResult, "POST", "/restore-checkpoint", body={"vm": vm, "name": name, "remove_newer": remove_newer}
+            ActionResult, "POST", "/set-quorum", body={"witness": witness, "disk": disk, "name": name}
         )
 
-    async def remove_checkpoint(self, vm: str, *, name: str = "", every: bool = False) -> ActionResult:
-        """See `Lab.remove_checkpoint`."""
+    async def set_label(self, key: str, *, value: str) -> ActionResult:
+        """See `Lab.set_label`."""
+        return await self._send(ActionResult, "POST", "/set-label", body={"key": key, "value": value})
+
+    async def move(
+        self,
+        vm: str,
+        *,
+        to: str | None = None,
+        type: Literal["live", "quick", "shutdown", "shutdown-force", "turn-off", "offline-action"] = "live",
+        ignore_locked: bool = False,
+        wait_s: float | None = None,
+    ) -> ActionResult:
+        """See `Lab.move`."""
         return await self._send(
-            ActionResult, "POST", "/remove-checkpoint", body={"vm": vm, "name": name, "every": every}
+            ActionResult,
+            "POST",
+            "/move",
+            body={"vm": vm, "to": to, "type": type, "ignore_locked": ignore_locked, "wait_s": wait_s},
         )
 
-    async def resume_vm(self, vm: str) -> ActionResult:
-        """See `Lab.resume_vm`."""
-        return await self._send(ActionResult, "POST", "/resume-vm", body={"vm": vm})
+    async def cancel_move(self, vm: str) -> ActionResult:
+        """See `Lab.cancel_move`."""
+        return await self._send(ActionResult, "POST", "/cancel-move", body={"vm": vm})
+
+    async def move_csv(self, volume: str, *, to: str | None = None) -> ActionResult:
+        """See `Lab.move_csv`."""
+        return await self._send(ActionResult, "POST", "/move-csv", body={"volume": volume, "to": to})
+
+    async def online(
+        self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
+    ) -> ActionResult:
+        """See `Lab.online`."""
+        return await self._send(ActionResult, "POST", "/online", body={"name": name, "kind": kind, "wait_s": wait_s})
+
+    async def offline(
+        self, name: str, *, kind: Literal["group", "resource"] | None = None, wait_s: float | None = None
+    ) -> ActionResult:
+        """See `Lab.offline`."""
+        return await self._send(ActionResult, "POST", "/offline", body={"name": name, "kind": kind, "wait_s": wait_s})
+
+    async def fail_resource(self, resource: str) -> ActionResult:
+        """See `Lab.fail_resource`."""
+        return await self._send(ActionResult, "POST", "/fail-resource", body={"resource": resource})
+
+    async def set_group(self, name: str, *, settings: Mapping[str, Any]) -> ActionResult:
+        """See `Lab.set_group`."""
+        return await self._send(ActionResult, "POST", "/set-group", body={"name": name, "settings": settings})
+
+    async def set_switch(self, name: str, *, node: str, present: bool = True) -> ActionResult:
+        """See `Lab.set_switch`."""
+        return await self._send(
+            ActionResult, "POST", "/set-switch", body={"name": name, "node": node, "present": present}
+        )
 
     async def set_hardware(
         self,
@@ -2153,59 +2183,53 @@ class AsyncCalls(ABC):
             },
         )
 
-    async def set_switch(self, name: str, *, node: str, present: bool = True) -> ActionResult:
-        """See `Lab.set_switch`."""
-        return await self._send(
-            ActionResult, "POST", "/set-switch", body={"name": name, "node": node, "present": present}
-        )
-
-    async def fail_resource(self, resource: str) -> ActionResult:
-        """See `Lab.fail_resource`."""
-        return await self._send(ActionResult, "POST", "/fail-resource", body={"resource": resource})
-
-    async def move_csv(self, volume: str, *, to: str | None = None) -> ActionResult:
-        """See `Lab.move_csv`."""
-        return await self._send(ActionResult, "POST", "/move-csv", body={"volume": volume, "to": to})
-
-    async def add_disk(self, disk: str = "new", *, size: str = "1 GiB") -> ActionResult:
-        """See `Lab.add_disk`."""
-        return await self._send(ActionResult, "POST", "/add-disk", body={"disk": disk, "size": size})
-
-    async def add_volume(self, disk: str = "new", *, size: str = "1 GiB", name: str = "") -> ActionResult:
-        """See `Lab.add_volume`."""
-        return await self._send(ActionResult, "POST", "/add-volume", body={"disk": disk, "size": size, "name": name})
-
-    async def remove_disk(self, disk: str) -> ActionResult:
-        """See `Lab.remove_disk`."""
-        return await self._send(ActionResult, "POST", "/remove-disk", body={"disk": disk})
-
-    async def fill_volume(self, volume: str) -> ActionResult:
-        """See `Lab.fill_volume`."""
-        return await self._send(ActionResult, "POST", "/fill-volume", body={"volume": volume})
-
-    async def clean_volume(self, volume: str) -> ActionResult:
-        """See `Lab.clean_volume`."""
-        return await self._send(ActionResult, "POST", "/clean-volume", body={"volume": volume})
-
-    async def grow_volume(self, volume: str, *, size: str) -> ActionResult:
-        """See `Lab.grow_volume`."""
-        return await self._send(ActionResult, "POST", "/grow-volume", body={"volume": volume, "size": size})
-
-    async def set_cluster(self, settings: Mapping[str, int | bool]) -> ActionResult:
-        """See `Lab.set_cluster`."""
-        return await self._send(ActionResult, "POST", "/set-cluster", body={"settings": settings})
-
-    async def set_quorum(
-        self,
-        witness: Literal["none", "disk", "disk-only", "file-share", "cloud"],
-        *,
-        disk: str | None = None,
-        name: str | None = None,
+    async def pause(
+        self, name: str, *, drain: bool = False, force: bool = False, to: str | None = None, wait_s: float | None = None
     ) -> ActionResult:
-        """See `Lab.set_quorum`."""
+        """See `Lab.pause`."""
         return await self._send(
-            ActionResult, "POST", "/set-quorum", body={"witness": witness, "disk": disk, "name": name}
+            ActionResult,
+            "POST",
+            "/pause",
+            body={"name": name, "drain": drain, "force": force, "to": to, "wait_s": wait_s},
         )
+
+    async def resume(
+        self, name: str, *, failback: Literal["none", "immediate", "policy"] = "none", wait_s: float | None = None
+    ) -> ActionResult:
+        """See `Lab.resume`."""
+        return await self._send(
+            ActionResult, "POST", "/resume", body={"name": name, "failback": failback, "wait_s": wait_s}
+        )
+
+    async def stop(self, name: str) -> ActionResult:
+        """See `Lab.stop`."""
+        return await self._send(ActionResult, "POST", "/stop", body={"name": name})
+
+    async def shutdown(self, name: str) -> ActionResult:
+        """See `Lab.shutdown`."""
+        return await self._send(ActionResult, "POST", "/shutdown", body={"name": name})
+
+    async def clear_quarantine(
+        self,
+        name: str,
+        *,
+        mode: Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"] = "normal",
+    ) -> ActionResult:
+        """See `Lab.clear_quarantine`."""
+        return await self._send(ActionResult, "POST", "/clear-quarantine", body={"name": name, "mode": mode})
+
+    async def set_node(self, name: str, *, weight: int) -> ActionResult:
+        """See `Lab.set_node`."""
+        return await self._send(ActionResult, "POST", "/set-node", body={"name": name, "weight": weight})
+
+    async def add_node(self, name: str) -> ActionResult:
+        """See `Lab.add_node`."""
+        return await self._send(ActionResult, "POST", "/add-node", body={"name": name})
+
+    async def remove_node(self, name: str, *, force: bool = False) -> ActionResult:
+        """See `Lab.remove_node`."""
+        return await self._send(ActionResult, "POST", "/remove-node", body={"name": name, "force": force})
 
     async def set_affinity_rule(
         self,
@@ -2260,6 +2284,38 @@ class AsyncCalls(ABC):
         """See `Lab.remove_group_set`."""
         return await self._send(ActionResult, "POST", "/remove-group-set", body={"name": name})
 
+    async def restart(self, name: str) -> ActionResult:
+        """See `Lab.restart`."""
+        return await self._send(ActionResult, "POST", "/restart", body={"name": name})
+
+    async def wipe(self, name: str) -> ActionResult:
+        """See `Lab.wipe`."""
+        return await self._send(ActionResult, "POST", "/wipe", body={"name": name})
+
+    async def cut(
+        self, name: str, *, links: Sequence[str] = (), direction: Literal["both", "out", "in"] = "both"
+    ) -> ActionResult:
+        """See `Lab.cut`."""
+        return await self._send(
+            ActionResult, "POST", "/cut", body={"name": name, "links": links, "direction": direction}
+        )
+
+    async def heal(self, name: str, *, links: Sequence[str] = ()) -> ActionResult:
+        """See `Lab.heal`."""
+        return await self._send(ActionResult, "POST", "/heal", body={"name": name, "links": links})
+
+    async def clear_node(self, name: str, *, force: bool = False) -> ActionResult:
+        """See `Lab.clear_node`."""
+        return await self._send(ActionResult, "POST", "/clear-node", body={"name": name, "force": force})
+
+    async def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
+        """See `Lab.break_vm`."""
+        return await self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
+
+    async def resume_vm(self, vm: str) -> ActionResult:
+        """See `Lab.resume_vm`."""
+        return await self._send(ActionResult, "POST", "/resume-vm", body={"vm": vm})
+
     async def stop_cluster(self) -> ActionResult:
         """See `Lab.stop_cluster`."""
         return await self._send(ActionResult, "POST", "/stop-cluster", body={})
@@ -2268,6 +2324,10 @@ class AsyncCalls(ABC):
         """See `Lab.start_cluster`."""
         return await self._send(ActionResult, "POST", "/start-cluster", body={})
 
+    async def update(self, nodes: Sequence[str] = ()) -> ActionResult:
+        """See `Lab.update`."""
+        return await self._send(ActionResult, "POST", "/update", body={"nodes": nodes})
+
     async def wait(self, vms: Sequence[str] = (), *, timeout_s: float = 60.0) -> ActionResult:
         """See `Lab.wait`."""
         return await self._send(ActionResult, "POST", "/wait", body={"vms": vms, "timeout_s": timeout_s})
@@ -2275,11 +2335,3 @@ class AsyncCalls(ABC):
     async def reset_lab(self, timeout_s: float = 60.0) -> ActionResult:
         """See `Lab.reset_lab`."""
         return await self._send(ActionResult, "POST", "/reset", body={"timeout_s": timeout_s})
-
-    async def clear_disk_reservation(self, disks: Sequence[str], *, node: str | None = None) -> ActionResult:
-        """See `Lab.clear_disk_reservation`."""
-        return await self._send(ActionResult, "POST", "/clear-disk-reservation", body={"disks": disks, "node": node})
-
-    async def update(self, nodes: Sequence[str] = ()) -> ActionResult:
-        """See `Lab.update`."""
-        return await self._send(ActionResult, "POST", "/update", body={"nodes": nodes})

@@ -1,10 +1,12 @@
-"""Assignments to the properties of cluster objects. Each becomes an operation of `orchestrator.operate`."""
+"""Assignments to the properties of cluster objects. Each becomes an operation of `model.operations`."""
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from model import operations as op
+from model.cluster.identity import label_key
 from model.cluster.policy import Priority, RestartAction
 from model.cluster.properties import CHANGEABLE, WINDOWS_NAMES
 from model.cluster.resources import VIRTUAL_MACHINE
@@ -12,7 +14,8 @@ from model.cluster.vocabulary import MoveKind, OfflineAction
 from model.errors import Exit, Failure, not_emulated
 from model.formats.toml_groups import to_toml
 from model.lab.lab import BUS_NAMES
-from orchestrator.operate import faults, group_sets, nodes, settings
+from orchestrator.operate import faults
+from orchestrator.operate.operations import perform
 
 from .enums import NETWORK_ROLES, NONE
 from .hyperv import INTEGRATION_SERVICES
@@ -20,7 +23,7 @@ from .server import CLUSTER_SERVICE, RUNNING, STOPPED
 from .view import Object, View
 
 Converters = Mapping[str, tuple[str, Callable[[Any], Any]]]
-"""For each Windows property: the key of `set_group`, and a function that converts the value."""
+"""For each Windows property: the key of `SetGroup`, and a function that converts the value."""
 
 
 def _hour(value: Any) -> int:
@@ -55,7 +58,7 @@ _VM_RESOURCE: Final[Converters] = {
     "OfflineAction": ("offline_action", lambda value: to_toml(OfflineAction(int(value)))),
     "DefaultMoveType": (
         "default_move_type",
-        lambda value: settings.DEFAULT if int(value) == NONE else to_toml(MoveKind(int(value))),
+        lambda value: op.DEFAULT if int(value) == NONE else to_toml(MoveKind(int(value))),
     ),
 }
 _CLUSTER: Final[Converters] = {name: (ours, int) for name, (ours, _) in WINDOWS_NAMES.items() if ours in CHANGEABLE}
@@ -110,31 +113,34 @@ async def assign(view: View, collection: str, target: Object, values: Mapping[st
     }
     await _assign(view, collection, target, {key: value for key, value in values.items() if key not in described})
     for value in described.values():
-        await settings.set_label(view.lab.observer, "object", target["Id"], "Description", str(value or ""))
+        await perform(
+            view.lab.observer, op.SetLabel(label_key("object", target["Id"], "Description"), str(value or ""))
+        )
 
 
 async def _assign(view: View, collection: str, target: Object, values: Mapping[str, Any]) -> None:
     observer, name = view.lab.observer, target["Name"]
     if collection in ("cluster", "resource-types"):
-        await settings.set_cluster(observer, _convert(target, values, _CLUSTER))
+        if changes := _convert(target, values, _CLUSTER):
+            await perform(observer, op.SetCluster(changes))
     elif collection == "nodes":
         if changes := _convert(target, values, _NODE):
-            await nodes.set_node(observer, name, 1 if changes["weight"] else 0)
+            await perform(observer, op.SetNode(name, 1 if changes["weight"] else 0))
     elif collection == "groups" and name in view.groups:
-        await settings.set_group(observer, name, _convert(target, values, _GROUP))
+        await perform(observer, op.SetGroup(name, _convert(target, values, _GROUP)))
     elif collection == "resources" and target["OwnerGroup"] in view.groups:
         converters = _VM_RESOURCE if target["ResourceType"] == VIRTUAL_MACHINE else _RESOURCE
-        await settings.set_group(observer, target["OwnerGroup"], _convert(target, values, converters))
+        await perform(observer, op.SetGroup(target["OwnerGroup"], _convert(target, values, converters)))
     elif collection == "networks":
         bus = next(bus for bus in BUS_NAMES if view.guid("network", bus) == target["Id"])
         for field, value in _network_labels(view, target, values).items():
-            await settings.set_label(observer, "network", bus, field, value)
+            await perform(observer, op.SetLabel(label_key("network", bus, field), value))
     elif collection == "vms":
         await _assign_vm(view, target, values)
     elif collection == "services":
         await _assign_service(view, target, values)
     elif collection == "group-sets":
-        await group_sets.set_group_set(observer, name, **_convert(target, values, _GROUP_SET))
+        await perform(observer, op.SetGroupSet(name, **_convert(target, values, _GROUP_SET)))
     else:
         _convert(target, values, {})
 
@@ -151,7 +157,7 @@ async def _assign_vm(view: View, target: Object, values: Mapping[str, Any]) -> N
         if labels.get(name) == "off":
             raise not_emulated(f"a VM without the {name} service", "set CheckHeartbeat or OfflineAction instead")
     for field, value in labels.items():
-        await settings.set_label(view.lab.observer, "vm", target["Name"], field, value)
+        await perform(view.lab.observer, op.SetLabel(label_key("vm", target["Name"], field), value))
 
 
 async def _assign_service(view: View, target: Object, values: Mapping[str, Any]) -> None:

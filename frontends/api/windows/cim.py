@@ -6,8 +6,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from typing import Any, Final
 
 from frontends.api.live.monitor import LiveLab
+from model import operations as op
 from model.errors import Exit, Failure, not_emulated
-from orchestrator.operate import groups, nodes
+from orchestrator.operate.operations import perform
 
 from . import cluster, hyperv, wql
 from .assignments import assign
@@ -128,12 +129,12 @@ class Namespace:
                 return {"NodeNames": target["owner_nodes"]}
             await assign(view, "groups", target, {"owner_nodes": arguments.get("nodenames")})
         elif method == "MoveToNewNode":
-            await groups.move(observer, name, str(arguments.get("nodename")), "offline-action")
+            await perform(observer, op.Move(name, str(arguments.get("nodename")), "offline-action"))
         elif method in ("BringOnline", "TakeOffline"):
-            change = groups.online if method == "BringOnline" else groups.offline
-            await change(observer, name, "group" if is_group else "resource")
+            change = op.Online if method == "BringOnline" else op.Offline
+            await perform(observer, change(name, "group" if is_group else "resource"))
         elif method in ("Pause", "Resume"):
-            await (nodes.pause if method == "Pause" else nodes.resume)(observer, name)
+            await perform(observer, (op.Pause if method == "Pause" else op.Resume)(name))
         else:
             return {"SummaryInformation": _summaries(view, str(arguments.get("settingdata") or "").lower())}
         return {}

@@ -12,13 +12,15 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
-from frontends.cli.terminal.options import LabSelector, current_driver, json_option, lab_options, operate
+from frontends.cli.terminal.options import LabSelector, current_driver, json_option, lab_options
+from model import operations as op
 from model.errors import find
 from model.formats.counts import count
 from model.formats.sizes import describe_size
 from orchestrator.driver.driver import Driver
 from runtime.process import loop
 
+from .operations import add_commands, perform
 from .vhd import FILE, show_percent
 
 if TYPE_CHECKING:
@@ -55,11 +57,9 @@ def checkpoint_vm(vm: str, file: Path | None, name: str, force: bool, as_json: b
     hvc restore vm D1 --name monday
     hvc checkpoint vm D1 monday.vhd      a backup outside the lab
     """
-    from orchestrator.operate import checkpoints
-
     _check_options(file, with_file={"--force": force, "--json": as_json}, without_file={"--name": name})
     if file is None:
-        operate(selector, lambda observer: checkpoints.take(observer, vm, name))
+        perform(selector, op.TakeCheckpoint(vm, name))
     else:
         _export(vm, file, None, selector, force=force, as_json=as_json)
 
@@ -99,25 +99,6 @@ def _export(vm: str, file: Path, name: str | None, selector: LabSelector, *, for
     click.echo(document if as_json else f"saved {vm} to {path} ({describe_size(size)}, {count(records, 'record')})")
 
 
-@checkpoint.command("remove")
-@_VM
-@click.option("--name", default="", help="The checkpoint to remove. Default: the latest.")
-@click.option("--all", "every", is_flag=True, help="Remove all checkpoints of the VM.")
-@lab_options
-def remove(vm: str, name: str, every: bool, selector: LabSelector) -> None:
-    """Remove a checkpoint. The VM keeps running and keeps its data.
-
-    \b
-    hvc checkpoint remove D1 --name monday
-    hvc checkpoint remove D1 --all
-    """
-    from orchestrator.operate import checkpoints
-
-    if name and every:
-        raise click.UsageError("use either --name or --all")
-    operate(selector, lambda observer: checkpoints.remove(observer, vm, name, every))
-
-
 @click.group(cls=SuggestingGroup)
 def restore() -> None:
     """Restore a VM from a checkpoint, or the cluster settings from a file."""
@@ -146,11 +127,9 @@ def restore_vm(vm: str, file: Path | None, name: str, remove_newer: bool, as_jso
     hvc restore vm D1 --name monday
     hvc restore vm D1 monday.vhd --lab spare     restore a file in another lab
     """
-    from orchestrator.operate import checkpoints
-
     _check_options(file, with_file={"--json": as_json}, without_file={"--name": name, "--remove-newer": remove_newer})
     if file is None:
-        operate(selector, lambda observer: checkpoints.restore(observer, vm, name, remove_newer))
+        perform(selector, op.RestoreCheckpoint(vm, name, remove_newer))
         return
     driver, vm = _find_vm(vm, selector)
 
@@ -181,7 +160,7 @@ def _check_options(file: Path | None, *, with_file: dict[str, object], without_f
 @click.argument("file", type=click.Path(path_type=Path, dir_okay=False))
 @lab_options
 def checkpoint_settings(file: Path, selector: LabSelector) -> None:
-    """Save the cluster's policies, owners, rules, votes and desired states.
+    """Save the cluster's policies, owners, rules, sets, quorum and desired states.
 
     \b
     hvc checkpoint settings monday.json
@@ -229,6 +208,10 @@ def restore_settings(file: Path, dry_run: bool, selector: LabSelector) -> None:
         click.echo(f"{done} settings restored" if done else "nothing differs")
 
     asyncio.run(work())
+
+
+add_commands(checkpoint)
+add_commands(restore)
 
 
 def _find_vm(vm: str, selector: LabSelector) -> tuple[Driver, str]:

@@ -2,17 +2,18 @@
 
 from __future__ import annotations
 
-from typing import Any
+from typing import Any, get_args
 
 import click
 
 from frontends.cli.terminal import complete
-from frontends.cli.terminal.options import WAIT, LabSelector, lab_options, operate, progress
+from frontends.cli.terminal.options import WAIT, LabSelector, lab_options
+from model import operations as op
 from model.errors import Exit, Failure
 
-_KIND = click.option(
-    "--kind", type=click.Choice(["group", "resource"]), help="Whether the name refers to a group or a resource."
-)
+from .operations import command, perform
+
+online, offline = command(op.Online), command(op.Offline)
 
 
 @click.command()
@@ -29,7 +30,7 @@ _KIND = click.option(
 @click.option(
     "--type",
     "how",
-    type=click.Choice(["live", "quick", "shutdown", "shutdown-force", "turn-off", "offline-action"]),
+    type=click.Choice(get_args(op.MoveType)),
     default="live",
     show_default=True,
     help=(
@@ -64,47 +65,14 @@ def move(
     hvc move D1 --cancel
     hvc move Volume1 --volume --to HyperV-2
     """
-    from orchestrator.operate import groups
-
     if destination and target:
         raise Failure(Exit.USAGE, "the destination is given twice", "use either NODE or --to NODE")
     target = target or destination
     if cancel and volume:
         raise Failure(Exit.USAGE, "--cancel and --volume cannot be combined", "only a live migration can be cancelled")
     if volume:
-        operate(selector, lambda observer: groups.move_volume(observer, name, target))
+        perform(selector, op.MoveCsv(name, target))
     elif cancel:
-        operate(selector, lambda observer: groups.cancel_move(observer, name))
+        perform(selector, op.CancelMove(name))
     else:
-        operate(selector, lambda observer: groups.move(observer, name, target, how, ignore_locked, wait_s, progress))
-
-
-@click.command()
-@click.argument("vm", shell_complete=complete.groups)
-@_KIND
-@WAIT
-@lab_options
-def online(vm: str, kind: Any, wait_s: float | None, selector: LabSelector) -> None:
-    """Bring a VM, role or resource online.
-
-    A resource's dependencies are brought online with it.
-    """
-    from orchestrator.operate import groups
-
-    operate(selector, lambda observer: groups.online(observer, vm, kind, wait_s))
-
-
-@click.command()
-@click.argument("vm", shell_complete=complete.groups)
-@_KIND
-@WAIT
-@lab_options
-def offline(vm: str, kind: Any, wait_s: float | None, selector: LabSelector) -> None:
-    """Take a VM, role or resource offline.
-
-    A VM is stopped according to its offline_action (usually by saving its state). Taking a resource offline also takes
-    its dependents offline. The VM, role or resource stays offline until you run `hvc online`.
-    """
-    from orchestrator.operate import groups
-
-    operate(selector, lambda observer: groups.offline(observer, vm, kind, wait_s))
+        perform(selector, op.Move(name, target, how, ignore_locked), wait_s)

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
-from frontends.cli.cluster import storage
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.options import WAIT, LabSelector, lab_options, operate
-from orchestrator.operate import faults
+from model import operations as op
 from orchestrator.operate.done import Done
+
+from .operations import add_commands, command, perform
 
 if TYPE_CHECKING:
     from orchestrator.observe.observer import Observer
@@ -39,30 +40,10 @@ def drain(
     hvc drain HyperV-2
     hvc resume HyperV-2 --failback immediate
     """
-    from orchestrator.operate import nodes
-
-    operate(selector, lambda observer: nodes.pause(observer, node, not pause_only, force, target, wait_s))
+    perform(selector, op.Pause(node, not pause_only, force, target), wait_s)
 
 
-@click.command()
-@click.argument("node", shell_complete=complete.nodes)
-@click.option(
-    "--failback",
-    type=click.Choice(["none", "immediate", "policy"]),
-    default="none",
-    show_default=True,
-    help="Whether drained VMs stay where they are, return immediately, or follow their failback policy.",
-)
-@WAIT
-@lab_options
-def resume(node: str, failback: Any, wait_s: float | None, selector: LabSelector) -> None:
-    """Let a paused node host VMs again.
-
-    The command returns when failback is complete; --wait sets a time limit.
-    """
-    from orchestrator.operate import nodes
-
-    operate(selector, lambda observer: nodes.resume(observer, node, failback, wait_s))
+resume = command(op.Resume)
 
 
 @click.command()
@@ -75,7 +56,7 @@ def stop(node: str, shutdown: bool, selector: LabSelector) -> None:
     With --shutdown, the VMs are migrated, or saved if drain_on_shutdown is off. A VM that no other node can take is
     stopped according to its offline_action.
     """
-    operate(selector, lambda observer: (faults.shutdown if shutdown else faults.stop)(observer, node))
+    perform(selector, (op.Shutdown if shutdown else op.Stop)(node))
 
 
 @click.command()
@@ -109,74 +90,13 @@ def add() -> None:
     """Add a node, VM, disk or shared volume to the running cluster."""
 
 
-for _command in (storage.add_vm, storage.add_disk, storage.add_volume):
-    add.add_command(_command)
-
-
-@add.command("node")
-@click.argument("name")
-@lab_options
-def add_node(name: str, selector: LabSelector) -> None:
-    """Add a node that was evicted or is marked `outside` in the lab file.
-
-    The node's process is started if necessary.
-
-    \b
-    hvc add node HyperV-3
-    """
-    from orchestrator.operate import nodes
-
-    operate(selector, lambda observer: nodes.add(observer, name))
-
-
 @click.group("remove", cls=SuggestingGroup)
 def remove() -> None:
     """Remove a node, VM, disk, affinity rule, group set or foreign reservation."""
 
 
-for _command in (storage.remove_vm, storage.remove_disk):
-    remove.add_command(_command)
-
-
-@remove.command("node")
-@click.argument("name")
-@click.option(
-    "--force", is_flag=True, help="Evict the node even if it owns VMs; they are turned off and restarted elsewhere."
-)
-@lab_options
-def remove_node(name: str, force: bool, selector: LabSelector) -> None:
-    """Evict a node, whether it is up or down.
-
-    The node loses its vote and cannot join until it is added again. The eviction is refused if the cluster would lose
-    quorum, or if the node still owns VMs.
-
-    \b
-    hvc drain HyperV-3
-    hvc remove node HyperV-3
-    """
-    from orchestrator.operate import nodes
-
-    operate(selector, lambda observer: nodes.evict(observer, name, force))
-
-
-@remove.command("affinityrule")
-@click.argument("name")
-@lab_options
-def remove_affinityrule(name: str, selector: LabSelector) -> None:
-    """Remove an affinity rule."""
-    from orchestrator.operate import settings
-
-    operate(selector, lambda observer: settings.remove_affinity_rule(observer, name))
-
-
-@remove.command("groupset")
-@click.argument("name")
-@lab_options
-def remove_groupset(name: str, selector: LabSelector) -> None:
-    """Remove a group set on which no other set depends."""
-    from orchestrator.operate import group_sets
-
-    operate(selector, lambda observer: group_sets.remove_group_set(observer, name))
+add_commands(add)
+add_commands(remove)
 
 
 @remove.command("config")
@@ -193,29 +113,3 @@ def remove_config(name: str, force: bool, selector: LabSelector) -> None:
     from orchestrator.operate import nodes
 
     operate(selector, lambda observer: nodes.clear(observer, name, force))
-
-
-@remove.command("reservation")
-@click.argument("disks", nargs=-1, required=True, metavar="DISK...")
-@click.option(
-    "--node",
-    metavar="NODE",
-    shell_complete=complete.nodes,
-    help="The node that sends the commands. Default: the disk's owner, or the leader if there is none.",
-)
-@lab_options
-def remove_reservation(disks: tuple[str, ...], node: str | None, selector: LabSelector) -> None:
-    """Clear the keys and reservations that non-cluster hosts hold on a disk.
-
-    This is the equivalent of Clear-ClusterDiskReservation. The cluster's own keys remain, and a running VM keeps its
-    disk. The other hosts lose write access, so make sure that they no longer use the disk. Specify a disk as `2`,
-    `LUN2` or `Cluster Disk 2`.
-
-    \b
-    hvc get reservations
-    hvc remove reservation 2
-    hvc online D1                 retry a VM that the reservation blocked
-    """
-    from orchestrator.operate import settings
-
-    operate(selector, lambda observer: settings.clear_disk_reservation(observer, disks, node))

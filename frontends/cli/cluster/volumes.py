@@ -1,4 +1,4 @@
-"""`hvc volume`: fill, clean and grow Cluster Shared Volumes."""
+"""`hvc volume` and `hvc storage`: the space on Cluster Shared Volumes, and storage migration."""
 
 from __future__ import annotations
 
@@ -8,7 +8,12 @@ from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.options import LabSelector, lab_options, operate
 
-_NAME = click.argument("name", shell_complete=complete.volumes)
+from .operations import add_commands
+
+
+@click.group(cls=SuggestingGroup)
+def storage() -> None:
+    """Move a VM's disk to another LUN or volume."""
 
 
 @click.group(cls=SuggestingGroup)
@@ -20,49 +25,8 @@ def volume() -> None:
     """
 
 
-@volume.command()
-@_NAME
-@lab_options
-def fill(name: str, selector: LabSelector) -> None:
-    """Fill a volume with a file, so that its VMs pause.
-
-    \b
-    hvc volume fill Volume1
-    hvc why D1
-    hvc volume clean Volume1
-    """
-    from orchestrator.operate import volumes
-
-    operate(selector, lambda observer: volumes.fill(observer, name))
-
-
-@volume.command()
-@_NAME
-@lab_options
-def clean(name: str, selector: LabSelector) -> None:
-    """Delete the file that `hvc volume fill` wrote.
-
-    \b
-    hvc volume clean Volume1
-    """
-    from orchestrator.operate import volumes
-
-    operate(selector, lambda observer: volumes.clean(observer, name))
-
-
-@volume.command()
-@_NAME
-@click.argument("size")
-@lab_options
-def grow(name: str, size: str, selector: LabSelector) -> None:
-    """Grow a volume to SIZE, and its LUN if necessary.
-
-    \b
-    hvc volume grow Volume1 256MiB
-    """
-    from orchestrator.operate import volumes
-
-    operate(selector, lambda observer: volumes.grow(observer, name, size))
+add_commands(storage)
+add_commands(volume)
 
 
 @volume.command()

@@ -6,6 +6,7 @@ import asyncio
 
 import click
 
+from frontends.cli.cluster.operations import add_commands
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.options import LabSelector, lab_options, operate, print_result
@@ -217,18 +218,4 @@ async def _heal_all(selector: LabSelector) -> None:
             click.echo(f"{member.name} skipped: it is {member.condition}")
 
 
-@break_.command("resource")
-@click.argument("resource")
-@lab_options
-def break_resource(resource: str, selector: LabSelector) -> None:
-    """Fail a resource of a role (Test-ClusterResourceFailure).
-
-    The resource's policies determine how the cluster responds.
-
-    \b
-    hvc break resource "Shop web"
-    hvc get resource
-    """
-    from orchestrator.operate import groups
-
-    operate(selector, lambda observer: groups.fail(observer, resource))
+add_commands(break_)

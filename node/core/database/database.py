@@ -5,7 +5,7 @@ It is deterministic, so equal logs produce equal databases. A command whose prec
 
 from __future__ import annotations
 
-from collections.abc import Container
+from collections.abc import Container, Sequence
 from dataclasses import replace
 from functools import lru_cache
 
@@ -29,6 +29,7 @@ from node.core.interface.commands import (
     AddMember,
     AssignGroup,
     AssignVolume,
+    Batch,
     BeginMove,
     CancelMove,
     ChangeGroup,
@@ -66,11 +67,13 @@ from node.core.interface.commands import (
     SetWeight,
     UseWitness,
 )
+from node.core.interface.requests import RecordRequest
 from node.core.interface.storage_commands import AddCheckpoint, ChangeVolume, DropCheckpoints, ReportDisk, RevertDisk
 
 from . import hardware
 from .disks import Disks
 from .records import NO_MEMORY, DisksImage, Group, Image, Member, Volume, fresh
+from .requests import DecidedRequests
 from .storage import Storage
 
 __all__ = ["Database", "Group", "Image", "Member", "Volume"]
@@ -152,6 +155,7 @@ class Database:
         self._last_move = image.last_move
         self.disks = Disks(self, image.disks)
         self.storage = Storage(self, self.disks, image.histories)
+        self.requests = DecidedRequests(image.requests)
         self._set_layout(image.layout_version)
         self.version = 0  # increases with every change, so that readers can cache
 
@@ -225,8 +229,15 @@ class Database:
             sets=self.sets, labels=self.labels,
             histories=self.storage.image(), disks=self.disks.image(),
             witness_name=self.witness_name, former_witness_luns=self.former_witness_luns,
-            missing_switches=self.missing_switches, last_move=self._last_move,
+            missing_switches=self.missing_switches, last_move=self._last_move, requests=self.requests.image(),
         )  # fmt: skip
+
+    def after(self, commands: Sequence[Command]) -> Database:
+        """Return the database as it would be after `commands`. Without any, that is this object, not a copy."""
+        database = Database(self.image()) if commands else self
+        for command in commands:
+            database.apply(command)
+        return database
 
     @staticmethod
     def decode(data: bytes) -> Database:
@@ -293,6 +304,10 @@ class Database:
         match command:
             case Noop() | Configure():
                 return False
+            case Batch(commands):
+                return sum(map(self.apply, commands)) > 0
+            case RecordRequest():
+                changed = self.requests.apply(command)
             case FormCluster():
                 changed = self._form(command.reason, offline=command.offline)
             case ForceQuorum():
@@ -499,8 +514,7 @@ class Database:
     def _evict_or_add(self, command: EvictMember | AddMember) -> bool:
         """Evict or add a node.
 
-        The last node is never evicted. The leader may have accepted two evictions before either was committed, and
-        applying both would leave no node that can lead.
+        The last node is never evicted, because no node could lead afterwards.
         """
         member, evicts = self.members.get(command.node), isinstance(command, EvictMember)
         if member is None or member.outside is evicts or (evicts and not self.has_other_member(member.id)):

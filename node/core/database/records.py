@@ -46,6 +46,7 @@ from node.core.interface.commands import (
     ReportGroup,
     SetResource,
 )
+from node.core.interface.requests import RecordRequest
 
 NEVER_ADMITTED = FencingToken(0)
 NO_MEMORY = "insufficient resources"
@@ -415,6 +416,14 @@ class DisksImage:
 
 
 @dataclass(frozen=True, slots=True)
+class RequestsImage:
+    """The state of `requests.DecidedRequests`."""
+
+    records: tuple[RecordRequest, ...] = ()
+    discarded: int = 0
+
+
+@dataclass(frozen=True, slots=True)
 class Image:
     """The whole database as an immutable value, as stored in snapshots.
 
@@ -451,3 +460,4 @@ class Image:
     disks: DisksImage = field(default_factory=DisksImage)
     missing_switches: MissingSwitches = ()
     last_move: int = 0
+    requests: RequestsImage = field(default_factory=RequestsImage)

@@ -48,6 +48,7 @@ from node.core.interface.commands import (
     SetResource,
     SetWeight,
     UseWitness,
+    parts,
 )
 from node.core.interface.disk_commands import AddGroup, BeginStorageMove, DropDisk, DropGroup, EndStorageMove, PutDisk
 from node.core.interface.outbox import Outbox
@@ -237,16 +238,15 @@ class Replica:
         while self.applied < state.commit:
             self.applied += 1
             entry = state.log.entry(self.applied)
-            command = entry.command
-            configures = isinstance(command, Configure)
-            if self.database.apply(command):
-                self._on_change()
-            elif not configures:
-                continue
-            if state.leads and (self.member or entry.term == state.term):
-                self._note(state.term, command)  # skipped for old entries that are replayed after a restart
-            elif self.member and not state.leads:
-                self._record_loss(command)
+            for command in parts(entry.command):
+                if self.database.apply(command):
+                    self._on_change()
+                elif not isinstance(command, Configure):
+                    continue
+                if state.leads and (self.member or entry.term == state.term):
+                    self._note(state.term, command)  # skipped for old entries that are replayed after a restart
+                elif self.member and not state.leads:
+                    self._record_loss(command)
 
     def _on_change(self) -> None:
         self._settings.follow(self.database.changes)

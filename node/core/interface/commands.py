@@ -28,6 +28,7 @@ from model.cluster.vocabulary import (
 from model.cluster.votes import Configuration, Voter
 
 from .disk_commands import DiskCommand
+from .requests import RecordRequest
 from .storage_commands import AddCheckpoint, ChangeVolume, DropCheckpoints, ReportDisk, RevertDisk
 
 __all__ = ["COMMANDS", "Command", "Configuration", "Voter"]
@@ -412,9 +413,8 @@ class EndForced:
     reason: str
 
 
-Command: TypeAlias = (
+SingleCommand: TypeAlias = (
     Noop
-    | Configure
     | FormCluster
     | NodeUp
     | NodeDown
@@ -457,6 +457,22 @@ Command: TypeAlias = (
     | AddMember
     | SetProperty
     | DiskCommand
+    | RecordRequest
 )
 
+
+@dataclass(frozen=True, slots=True)
+class Batch:
+    """Several commands in one log entry, so that either all of them are committed or none is."""
+
+    commands: tuple[SingleCommand, ...]
+
+
+Command: TypeAlias = SingleCommand | Configure | Batch
+
 COMMANDS: tuple[type[Command], ...] = get_args(Command)
+
+
+def parts(command: Command) -> tuple[SingleCommand | Configure, ...]:
+    """Return the commands in a log entry."""
+    return command.commands if isinstance(command, Batch) else (command,)

@@ -21,6 +21,7 @@ from model.values import value
 
 from .commands import Command, Configuration
 from .disk_commands import EndStorageMove
+from .requests import Outcome, Request
 
 TAIL_BLOCKS = 2
 """The last journal record and the next block, which the guest would have written had it kept running."""
@@ -308,20 +309,17 @@ class DiskReport:
 
 @value
 class Forward:
-    """An operator's request, forwarded to the leader. The reply carries the same `ticket`."""
+    """An operator's request, forwarded to the leader."""
 
-    ticket: int
-    command: bytes
+    request: Request
 
 
 @value
 class Forwarded:
-    """The leader's reply to Forward."""
+    """The leader's reply to the request with this id."""
 
-    ticket: int
-    ok: bool
-    code: str
-    text: str
+    request: str
+    outcome: Outcome
 
 
 Message: TypeAlias = (

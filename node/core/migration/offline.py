@@ -18,7 +18,7 @@ from model.cluster.properties import Properties
 from model.cluster.vocabulary import NO_NODE, US_PER_S, MoveKind, OfflineAction
 from model.values import value
 from node.core.database.records import Group
-from node.core.interface.commands import BeginMove, Command, MoveTogether
+from node.core.interface.commands import Batch, BeginMove, Command, Configure, MoveTogether, SingleCommand
 
 SAVED_MB_PER_S: Final = 100
 """The rate at which memory is saved to or restored from a LUN, assuming a 1 Gbit/s storage network."""
@@ -64,13 +64,17 @@ def downgrade_live_moves(commands: Sequence[Command], properties: Properties) ->
     def quick(move: BeginMove) -> BeginMove:
         return replace(move, kind=MoveKind.QUICK, cause=f"{move.cause}; {why}") if move.kind is MoveKind.LIVE else move
 
-    able: list[Command] = []
-    for command in commands:
+    def single(command: SingleCommand) -> SingleCommand:
         if isinstance(command, MoveTogether):
-            able.append(MoveTogether(tuple(quick(move) for move in command.moves)))
-        else:
-            able.append(quick(command) if isinstance(command, BeginMove) else command)
-    return tuple(able)
+            return MoveTogether(tuple(map(quick, command.moves)))
+        return quick(command) if isinstance(command, BeginMove) else command
+
+    def entry(command: Command) -> Command:
+        if isinstance(command, Batch):
+            return Batch(tuple(map(single, command.commands)))
+        return command if isinstance(command, Configure) else single(command)
+
+    return tuple(map(entry, commands))
 
 
 def ending_of(group: Group | None, time_scale: float, *, moves: bool = True) -> Ending:

@@ -15,7 +15,7 @@ from model.cluster.vocabulary import NodeId
 from model.cluster.votes import Configuration, Voter
 from model.history.facts import FactKind
 from node.core.database.database import Database
-from node.core.interface.commands import AddMember, Configure, EvictMember, ForceQuorum
+from node.core.interface.commands import AddMember, Configure, EvictMember, ForceQuorum, parts
 from node.core.interface.messages import Entry
 from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import SavedState
@@ -56,7 +56,7 @@ def refusal(node: NodeId, saved: SavedState) -> str | None:
 def evicted(node: NodeId, snapshot: bytes, entries: tuple[Entry, ...]) -> bool:
     """Return True if the node is outside the cluster according to the whole log, including uncommitted entries."""
     database = Database.decode(snapshot)
-    if any(isinstance(entry.command, EvictMember | AddMember) for entry in entries):
+    if any(isinstance(each, EvictMember | AddMember) for entry in entries for each in parts(entry.command)):
         for entry in entries:
             database.apply(entry.command)
     me = database.members.get(node)

@@ -18,9 +18,10 @@ from node.core.fencing.reservation import full_status, is_absent, preempt, regis
 from node.core.interface.effects import Reply
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Procedures, Steps, Wait
+from node.core.interface.requests import Outcome
 from node.core.owner.volumes import Volumes, procedure_on
 
-from .decision import RequestOutcome, succeeded
+from .decision import succeeded
 
 ROUNDS = 12
 PAUSE_US = 50_000
@@ -61,7 +62,7 @@ class Clearings:
         steps = clear(self._paths, self._name, self._initiators, lun, self._me, idle, shared=shared)
         self._procedures.start(now, name, steps, partial(self._done, ticket))
 
-    def _done(self, ticket: int, now: Instant, outcome: RequestOutcome) -> None:
+    def _done(self, ticket: int, now: Instant, outcome: Outcome) -> None:
         if outcome.ok:
             self._out.fact(FactKind.REQUEST_DONE, outcome.text, asker=self._me)
         self._out.add(Reply(ticket, outcome.ok, outcome.code, outcome.text))
@@ -77,7 +78,7 @@ def clear(
     idle: Callable[[], bool],
     *,
     shared: bool = False,
-) -> Steps[RequestOutcome]:
+) -> Steps[Outcome]:
     """Remove all keys that are not used by the initiators in `ours`, and take over a foreign reservation.
 
     `idle` returns True if no group on this node is using or acquiring the disk. The node does not register again until
@@ -93,10 +94,10 @@ def clear(
         path, rows = yield from _read_registrations(paths, lun)
         if path is None:
             if (yield from is_absent(paths, lun)):
-                return RequestOutcome(
+                return Outcome(
                     False, "unknown-lun", f"the array does not present LUN {lun} to this node; see `hvc get luns`"
                 )
-            return RequestOutcome(False, "no-path", "this node cannot reach the array; try another node with --node")
+            return Outcome(False, "no-path", "this node cannot reach the array; try another node with --node")
         foreign = _foreign_keys(rows, ours)
         all_registrants = any(row.type in _ALL_REGISTRANTS for row in rows)  # the cluster never uses these types
         mine = [row for row in rows if row.nexus.initiator == initiator]
@@ -121,12 +122,12 @@ def clear(
                 if (yield from preempt(own.nexus.port, lun, own.key, key)) is Status.GOOD:
                     removed.update(dict.fromkeys(foreign.values() if all_registrants else (foreign[key],)))
     if not idle():
-        return RequestOutcome(
+        return Outcome(
             False,
             "busy",
             f"a group on this node is still using LUN {lun}; try again, or choose another node with --node",
         )
-    return RequestOutcome(False, "contended", f"other hosts keep registering on LUN {lun}; stop them and try again")
+    return Outcome(False, "contended", f"other hosts keep registering on LUN {lun}; stop them and try again")
 
 
 def _read_registrations(paths: Paths, lun: LunId) -> Steps[tuple[PathName | None, tuple[Registration, ...]]]:
@@ -144,7 +145,7 @@ def _foreign_keys(rows: tuple[Registration, ...], ours: frozenset[str]) -> dict[
     return {row.key: f"{row.key:#x} of {row.nexus.initiator}" for row in rows if row.key not in used}
 
 
-def _summary(lun: LunId, removed: Iterable[str]) -> RequestOutcome:
+def _summary(lun: LunId, removed: Iterable[str]) -> Outcome:
     what = ", ".join(removed)
     if not what:
         return succeeded(f"no host outside the cluster is registered on LUN {lun}")

@@ -1,38 +1,149 @@
-"""The types that describe the leader's decision on a request and the reply to the operator."""
+"""What a handler sees of the cluster, and the decision that it returns.
+
+A handler is a function that is registered with `decide` for one operation. It sees the database with every uncommitted
+entry applied, which is exactly the state in which its commands will be applied. Most results are therefore known when
+the operation is decided. The others name a `Wait`, and the function registered with `result_of` gives the result later.
+"""
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
+from functools import singledispatch
 
-from model.cluster.vocabulary import NodeId
+from model.cluster.definition import ClusterDefinition, WitnessResource
+from model.cluster.properties import Properties, with_changes
+from model.cluster.vocabulary import NO_NODE, Instant, NodeId
+from model.errors import Exit, Failure
+from model.operations import Operation
 from model.values import value
-from node.core.database.database import Database, Group
-from node.core.interface.commands import Command
+from node.core.database.database import Database, Group, Member
+from node.core.interface.commands import SingleCommand
+from node.core.interface.outbox import Outbox
+from node.core.interface.requests import GroupRef, Outcome, Request, Wait
+from node.core.placement.placement import Candidates
+
+from .votes import Votes
 
 
 @value
-class RequestOutcome:
-    """The reply to a request."""
+class Cluster:
+    """The cluster as the leader sees it.
 
-    ok: bool
-    code: str
-    text: str
+    Attributes:
+        blocked: The groups for which the leader's plan has no node, each with the reason.
+        request: The request that is being decided.
+        probed: For the witness of a `Probe`, why it is unusable, or "" if it is usable.
+    """
 
+    now: Instant
+    leader: NodeId
+    database: Database
+    initial: ClusterDefinition
+    candidates_in: Callable[[Database], Candidates]
+    blocked: Mapping[str, str]
+    votes: Votes
+    out: Outbox
+    request: Request
+    probed: Mapping[WitnessResource, str]
 
-Watch = Callable[[Database], "RequestOutcome | None"]
+    @property
+    def definition(self) -> ClusterDefinition:
+        """The current definition."""
+        return self.database.layout.apply_to(self.initial)
+
+    @property
+    def properties(self) -> Properties:
+        """The current cluster properties."""
+        return with_changes(self.initial.properties, self.database.changes)
+
+    def after(self, *commands: SingleCommand) -> Database:
+        """Return the database as it will be after `commands`."""
+        return self.database.after(commands)
+
+    def candidates(self, *after: SingleCommand) -> Candidates:
+        """Return the nodes that can take groups, once the commands in `after` are applied."""
+        return self.candidates_in(self.after(*after))
+
+    def member(self, name: str) -> Member:
+        """Return the node with a name that `names.resolved` has returned."""
+        return next(member for member in self.database.members.values() if member.name == name)
+
+    def node_id(self, name: str | None) -> NodeId:
+        """Return the id of an optional node, or NO_NODE."""
+        return NO_NODE if name is None else self.member(name).id
+
+    def name_of(self, node: NodeId) -> str:
+        """Return a node's name for messages."""
+        members = self.database.members
+        return members[node].name if node in members else "no node"
+
+    def ref(self, group: Group) -> GroupRef:
+        """Return what a wait must remember of a group."""
+        return GroupRef(group.name, self.database.disks.created(group.name), group.fencing_token)
+
+    def group(self, ref: GroupRef) -> Group:
+        """Return the group of a wait. Raises Failure if it has been removed, even if its name is in use again."""
+        if ref.name not in self.database.groups or self.database.disks.created(ref.name) != ref.created:
+            raise Failure(Exit.REFUSED, f"{ref.name} was removed", code="failed")
+        return self.database.groups[ref.name]
 
 
 @value
 class Decision:
-    """The leader's decision: reply immediately with `outcome`, or propose `commands` and `watch` for the result.
+    """The commands for one log entry, and the operation's result or what it waits for."""
 
-    `needs_node` names a group that must be placed. The request fails as soon as the leader's plan has no node for it.
-    """
+    result: Outcome | Wait
+    commands: tuple[SingleCommand, ...] = ()
 
-    outcome: RequestOutcome | None
-    commands: tuple[Command, ...] = ()
-    watch: Watch | None = None
-    needs_node: str = ""
+
+@value
+class Probe:
+    """Tells the leader to read a witness, and then to call the handler again."""
+
+    witness: WitnessResource
+
+
+@singledispatch
+def decide(operation: Operation, cluster: Cluster) -> Decision | Probe:
+    """Decide on an operation whose names are resolved. A handler may also refuse it by raising Failure."""
+    return refused("refused", f"the leader does not execute {operation.NAME}")
+
+
+@singledispatch
+def result_of(wait: Wait, cluster: Cluster) -> Outcome | None:
+    """Return the result of a lasting operation, or None while it continues. May raise Failure instead."""
+    raise AssertionError(f"no function is registered for {wait}")
+
+
+def succeeded(text: str) -> Outcome:
+    """Return the reply to an operation that took effect."""
+    return Outcome(True, "ok", text)
+
+
+def failed(text: str, code: str = "failed") -> Outcome:
+    """Return the reply to an operation that did not have the intended result."""
+    return Outcome(False, code, text)
+
+
+def refused(code: str, text: str) -> Decision:
+    """Return a decision that rejects the operation and changes nothing."""
+    return Decision(failed(text, code))
+
+
+def done(text: str, *commands: SingleCommand) -> Decision:
+    """Return the decision for an operation that is complete when `commands` are committed."""
+    return Decision(succeeded(text), commands)
+
+
+def ensured(text: str, command: SingleCommand, *, holds: bool) -> Decision:
+    """Return the decision to make `text` true with `command`, unless it `holds` already."""
+    return done(f"{text} already") if holds else done(text, command)
+
+
+def begun(cluster: Cluster, wait: Wait, *commands: SingleCommand) -> Decision:
+    """Return the decision to start a lasting operation, unless the cluster already is as it asks."""
+    result = result_of(wait, cluster)
+    return done(f"{result.text} already") if result is not None and result.ok else Decision(wait, commands)
 
 
 def state_of(group: Group) -> str:
@@ -40,30 +151,18 @@ def state_of(group: Group) -> str:
     return "failed" if group.cannot_start else group.state.name.lower().replace("_", " ")
 
 
-def name_of(database: Database, node: NodeId) -> str:
-    """Return a node's name for messages."""
-    return database.members[node].name if node in database.members else "no node"
-
-
-def refused(code: str, text: str) -> Decision:
-    """Return a decision that rejects the request and changes nothing."""
-    return Decision(RequestOutcome(False, code, text))
-
-
-def refuse_unmonitored(database: Database, group: Group) -> Decision | None:
+def refuse_unmonitored(cluster: Cluster, group: Group) -> Decision | None:
     """Return a refusal if the group runs on an isolated node, which cannot act on a request. Otherwise return None."""
-    if not (group.runs and database.members[group.owner].isolated):
+    if not (group.runs and cluster.database.members[group.owner].isolated):
         return None
-    owner = name_of(database, group.owner)
+    owner = cluster.name_of(group.owner)
     remedy = f"try again when {owner} has rejoined or {group.name} has failed over"
     return refused("refused", f"{group.name} is unmonitored: its owner, {owner}, is isolated; {remedy}")
 
 
-def succeeded(text: str) -> RequestOutcome:
-    """Return the reply to a request that took effect."""
-    return RequestOutcome(True, "ok", text)
-
-
-def failed(text: str) -> RequestOutcome:
-    """Return the reply to a request that was accepted but did not have the intended result."""
-    return RequestOutcome(False, "failed", text)
+def without_node(cluster: Cluster, group: Group) -> Outcome | None:
+    """Return the failure for a group that must start, if the leader's plan has no node for it."""
+    if group.runs or group.name not in cluster.blocked:
+        return None
+    text = f"{group.name} cannot be brought online: {cluster.blocked[group.name]}"
+    return failed(f"{text}; it starts as soon as a node can take it", "no-candidate")

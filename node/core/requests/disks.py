@@ -1,18 +1,20 @@
-"""Requests that add and remove VMs and disks, and that start and cancel storage migrations.
+"""Decides the operations that add and remove VMs and disks, and that start and cancel storage migrations.
 
-Each request ends in a single command, so a crash at any step leaves either the whole change or none of it. The error
-codes are those that Windows Server reports in the same situation.
+The error codes are those that Windows Server reports in the same situation.
 """
 
 from __future__ import annotations
 
 import shlex
-from collections.abc import Callable
 from dataclasses import replace
+from itertools import count
 from typing import Final
 
-from model.cluster.definition import MAX_VMS, OBJECT_NAME, OBJECT_NAME_RULE, GroupDefinition
+from model import operations as op
+from model.cluster.definition import MAX_VMS, OBJECT_NAME, OBJECT_NAME_RULE, FileWitnessKind, GroupDefinition
+from model.cluster.identity import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, GroupState, LunId
+from model.errors import Exit, Failure
 from model.formats.sizes import describe_size
 from model.storage.journal import size_problem
 from model.storage.location import Location, StorageMoveState
@@ -26,46 +28,31 @@ from node.core.interface.disk_commands import (
     DropGroup,
     PutDisk,
 )
-from node.core.interface.disk_requests import (
-    AddDisk,
-    AddVm,
-    CancelMoveStorage,
-    LayoutRequest,
-    MoveStorage,
-    RemoveDisk,
-    RemoveGroup,
-)
+from node.core.interface.requests import GroupRef, GroupSettles, Outcome, StorageMoveStops
 from node.core.membership.node_status import NO_ARRAY
-from node.core.placement.placement import Candidates
 
-from .decision import Decision, RequestOutcome, failed, name_of, refuse_unmonitored, refused, state_of, succeeded
+from .decision import (
+    Cluster,
+    Decision,
+    decide,
+    done,
+    failed,
+    refuse_unmonitored,
+    refused,
+    result_of,
+    state_of,
+    succeeded,
+)
 
 MAX_STORAGE_MIGRATIONS: Final = 2
 """The limit per host: the default of MaximumStorageMigrations."""
 EXISTS: Final = "the object already exists (5010)"
 IN_USE: Final = "the requested resource is in use (170)"
 INVALID_STATE: Final = "the group or resource is not in the correct state (5023)"
-
-
-def decide(database: Database, nodes: Candidates, profile: str, request: LayoutRequest) -> Decision:
-    """Decide on a request. `database` and `nodes` must include the commands that are not committed yet."""
-    match request:
-        case AddVm():
-            return _add_vm(database, nodes, request)
-        case AddDisk():
-            return _add_disk(database, request)
-        case RemoveDisk():
-            return _remove_disk(database, request.lun)
-        case _ if request.group not in database.groups:
-            return refused("unknown-group", f"there is no group {request.group!r}")
-        case RemoveGroup():
-            return _remove_group(database, database.groups[request.group], force=request.force)
-        case MoveStorage() if profile == "ws2008r2":
-            return refused("refused", "storage migration requires Windows Server 2012 or later")
-        case MoveStorage():
-            return _move_storage(database, nodes, database.groups[request.group], request)
-        case CancelMoveStorage():
-            return _cancel(database, nodes, database.groups[request.group])
+_CORE_NAMES: Final = (
+    CORE_GROUP, AVAILABLE_STORAGE, CLUSTER_NAME, CLUSTER_ADDRESS, *(kind.resource_name for kind in FileWitnessKind),
+)  # fmt: skip
+MAX_MEMORY_MB: Final = 1 << 31
 
 
 def describe(database: Database, lun: LunId) -> str:
@@ -74,27 +61,25 @@ def describe(database: Database, lun: LunId) -> str:
     return f"LUN {lun}" if volume is None else volume.name
 
 
-def _once(done: Callable[[Database], bool], text: str) -> Callable[[Database], RequestOutcome | None]:
-    """Return a watch that succeeds once `done` is true.
+def _lun(cluster: Cluster, disk: str) -> LunId:
+    """Return the LUN that a field names. Raises Failure for `new`, because only the lab can create a LUN."""
+    lun = op.lun_of(cluster.definition, disk)
+    if lun is None:
+        raise Failure(Exit.REFUSED, "the cluster cannot create a LUN", "create it on the array, and name it")
+    return lun
 
-    The first call is ignored, because it sees the database without the commands that are not committed yet.
-    """
-    proposed = False
 
-    def watch(database: Database) -> RequestOutcome | None:
-        nonlocal proposed
-        outcome, proposed = succeeded(text) if proposed and done(database) else None, True
-        return outcome
-
-    return watch
+def _taken_names(database: Database) -> dict[str, str]:
+    """Return the names of all objects, by their lower case."""
+    resources = (each.name for group in database.definitions for each in group.resources)
+    names = (*database.groups, *database.volumes, *(member.name for member in database.members.values()), *resources)
+    return {name.lower(): name for name in (*names, *_CORE_NAMES)}
 
 
 def _refuse_name(database: Database, name: str) -> Decision | None:
     if not OBJECT_NAME.fullmatch(name):
         return refused("refused", f"{name[:80]!r} is not a valid name; use {OBJECT_NAME_RULE}")
-    resources = (each.name for group in database.definitions for each in group.resources)
-    names = (*database.groups, *database.volumes, *(member.name for member in database.members.values()), *resources)
-    taken = next((each for each in names if each.lower() == name.lower()), None)
+    taken = _taken_names(database).get(name.lower())
     return None if taken is None else refused("exists", f"the name {taken} is taken: {EXISTS}; choose another name")
 
 
@@ -121,127 +106,139 @@ def _place(database: Database, vm: GroupDefinition, lun: LunId, blocks: int) -> 
     return Location(lun, extent)
 
 
-def _add_vm(database: Database, nodes: Candidates, request: AddVm) -> Decision:
-    name = request.name
+@decide.register
+def _add_vm(operation: op.AddVm, cluster: Cluster) -> Decision:
+    database, name, loads = cluster.database, operation.name, cluster.candidates().groups
     if (refusal := _refuse_name(database, name)) is not None:
         return refusal
     if len(database.groups) >= MAX_VMS:
         return refused("refused", f"the cluster has the maximum of {MAX_VMS} VMs and roles; remove one first")
-    if request.memory_mb < 1:
-        return refused("refused", "a VM needs at least 1 MB of memory")
-    owner = request.node or min(nodes.groups, key=lambda node: (nodes.groups[node], node), default=NO_NODE)
+    owner = cluster.node_id(operation.node) or min(loads, key=lambda node: (loads[node], node), default=NO_NODE)
     if owner == NO_NODE:
         return refused("no-candidate", "no node can take a new VM; see `hvc status`")
-    if owner not in database.members or database.members[owner].outside:
-        return refused("unknown-node", f"{name_of(database, owner)} with the id {owner} is in the cluster")
-    vm = GroupDefinition(name, request.lun, owner=owner, memory_mb=request.memory_mb, dynamic_disk=request.dynamic_disk)
-    location = _place(database, vm, request.lun, request.blocks)
+    if database.members[owner].outside:
+        return refused("unknown-node", f"{operation.node} is not in the cluster; add it with `hvc add node`")
+    emptiest = max(database.volumes, key=lambda volume: database.storage.space(volume).free, default=op.NEW_LUN)
+    lun = _lun(cluster, operation.storage or emptiest)
+    memory_mb = min(op.blocks_of(operation.memory) * BLOCK_BYTES >> 20, MAX_MEMORY_MB)
+    vm = GroupDefinition(name, lun, owner=owner, memory_mb=memory_mb, dynamic_disk=operation.dynamic_disk)
+    location = _place(database, vm, lun, op.blocks_of(operation.size))
     if isinstance(location, Decision):
         return location
-    vm = replace(vm, extent=location.extent, active_mb=min(vm.active_mb, vm.memory_mb))
-    text = f"{name} is created, with its disk on {describe(database, vm.lun)}"
-    watch = _once(lambda now: name in now.groups and now.groups[name].definition.lun == vm.lun, text)
-    return Decision(None, (AddGroup(vm, request.online),), watch)
+    command = AddGroup(replace(vm, extent=location.extent, active_mb=min(vm.active_mb, memory_mb)), operation.start)
+    text = f"{name} is created, with its disk on {describe(database, lun)}"
+    if not operation.start:
+        return done(text, command)
+    token = cluster.after(command).disks.created(name)
+    return Decision(GroupSettles(GroupRef(name, token, token), True, preface=text), (command,))
 
 
-def _remove_group(database: Database, group: Group, *, force: bool) -> Decision:
-    name, created = group.name, database.disks.created(group.name)
-    if (group.runs or group.arrives) and not force:
+@decide.register
+def _remove_vm(operation: op.RemoveVm, cluster: Cluster) -> Decision:
+    name, group = operation.name, cluster.database.groups[operation.name]
+    if (group.runs or group.arrives) and not operation.force:
         text = f"{name} is {state_of(group)}: {INVALID_STATE}; take it offline first, or force the removal"
         return refused("refused", text)
-    watch = _once(lambda now: name not in now.groups or now.disks.created(name) > created, f"{name} is removed")
-    return Decision(None, (DropGroup(name, created),), watch)
+    return done(f"{name} is removed", DropGroup(name, cluster.database.disks.created(name)))
 
 
-def _add_disk(database: Database, request: AddDisk) -> Decision:
-    lun, name = request.lun, request.volume
-    if name and (refusal := _refuse_name(database, name)) is not None:
-        return refusal
-    if name and size_problem(request.blocks) is not None:
-        size = describe_size(request.blocks * BLOCK_BYTES)
-        return refused("refused", f"a volume cannot have a size of {size}; use 1 MiB to 64 TiB")
-    if (problem := database.disks.lun_problem(lun, shared=bool(name))) is not None:
+@decide.register
+def _add_disk(operation: op.AddDisk, cluster: Cluster) -> Decision:
+    disks, lun = cluster.database.disks, _lun(cluster, operation.disk)
+    if (problem := disks.lun_problem(lun, shared=False)) is not None:
         return refused("in-use", f"{problem}; use a new LUN")
-    if not name and lun in database.disks.available:
+    if lun in disks.available:
         return refused("exists", f"LUN {lun} is already in Available Storage: {EXISTS}")
-    text = f"LUN {lun} is the shared volume {name}" if name else f"LUN {lun} is in Available Storage"
-    watch = _once(lambda now: name in now.volumes if name else lun in now.disks.available, text)
-    return Decision(None, (PutDisk(lun, name, request.blocks),), watch)
+    return done(f"LUN {lun} is in Available Storage", PutDisk(lun))
 
 
-def _remove_disk(database: Database, lun: LunId) -> Decision:
-    def known(now: Database) -> bool:
-        return lun in now.disks.available or now.disks.volume_on(lun) is not None
+@decide.register
+def _add_volume(operation: op.AddVolume, cluster: Cluster) -> Decision:
+    database, lun, taken = cluster.database, _lun(cluster, operation.disk), _taken_names(cluster.database)
+    name = operation.name or next(f"Volume{number}" for number in count(1) if f"volume{number}" not in taken)
+    if (refusal := _refuse_name(database, name)) is not None:
+        return refusal
+    if (problem := database.disks.lun_problem(lun, shared=True)) is not None:
+        return refused("in-use", f"{problem}; use a new LUN")
+    return done(f"LUN {lun} is the shared volume {name}", PutDisk(lun, name, op.blocks_of(operation.size)))
 
+
+@decide.register
+def _remove_disk(operation: op.RemoveDisk, cluster: Cluster) -> Decision:
+    database, lun = cluster.database, _lun(cluster, operation.disk)
     name = describe(database, lun)
     if lun == database.witness_lun:
         return refused("in-use", f"{name} is the disk witness: {IN_USE}; change the witness with `hvc set quorum`")
     if users := database.disks.users(lun):
         text = f"{name} holds the disk of {users[0].name}: {IN_USE}; move its storage or remove it first"
         return refused("in-use", text)
-    if not known(database):
+    if lun not in database.disks.available and database.disks.volume_on(lun) is None:
         return refused("unknown-disk", f"{name} is not a disk of the cluster; see `hvc get luns`")
-    return Decision(None, (DropDisk(lun),), _once(lambda now: not known(now), f"{name} is removed from the cluster"))
+    return done(f"{name} is removed from the cluster", DropDisk(lun))
 
 
-def _refuse_move(database: Database, nodes: Candidates, group: Group) -> Decision | None:
-    name, moves = group.name, database.disks.moves
-    if group.definition.resources:
-        return refused("refused", f"{name} is a role; only the disk of a VM can be moved")
+def _refuse_move(cluster: Cluster, group: Group) -> Decision | None:
+    database, name = cluster.database, group.name
+    if cluster.initial.properties.profile == "ws2008r2":
+        return refused("refused", "storage migration requires Windows Server 2012 or later")
     if not group.is_off and (group.state is not GroupState.ONLINE or group.leaves):
         state = "moving or stopping" if group.state is GroupState.ONLINE else state_of(group)
         return refused("refused", f"{name} is {state}: {INVALID_STATE}; its disk can be moved while it runs or is off")
     if database.disks.moving(name) is not None:
         return refused("busy", f"the disk of {name} is already being moved; wait, or cancel that migration")
-    online = [database.groups[vm] for vm, move in moves.items() if move.state.active and database.groups[vm].runs]
+    moving = (database.groups[vm] for vm, move in database.disks.moves.items() if move.state.active)
+    online = [each for each in moving if each.runs]
     if sum(each.owner == group.owner for each in (*online, *database.disks.moving_offline())) >= MAX_STORAGE_MIGRATIONS:
-        text = f"{name_of(database, group.owner)} already runs {MAX_STORAGE_MIGRATIONS} storage migrations"
+        text = f"{cluster.name_of(group.owner)} already runs {MAX_STORAGE_MIGRATIONS} storage migrations"
         return refused("busy", f"{text} (MaximumStorageMigrations); try again when one has finished")
-    return _refuse_absent_owner(database, nodes, group) or refuse_unmonitored(database, group)
+    return _refuse_absent_owner(cluster, group) or refuse_unmonitored(cluster, group)
 
 
-def _refuse_absent_owner(database: Database, nodes: Candidates, group: Group) -> Decision | None:
-    owner = database.members[group.owner]
+def _refuse_absent_owner(cluster: Cluster, group: Group) -> Decision | None:
+    owner = cluster.database.members[group.owner]
     down = not owner.up or owner.isolated
-    if not group.is_off or not (down or nodes.unavailable.get(owner.id) == NO_ARRAY):
+    if not group.is_off or not (down or cluster.candidates().unavailable.get(owner.id) == NO_ARRAY):
         return None
     problem, fix = ("is down", "start that node") if down else (NO_ARRAY, "restore a path")
     text = f"the owner of {group.name}, {owner.name}, {problem}"
     return refused("refused", f"{text}; {fix}, or run `hvc move {shlex.quote(group.name)}`")
 
 
-def _move_storage(database: Database, nodes: Candidates, group: Group, request: MoveStorage) -> Decision:
-    vm, before = group.definition, database.disks.last_token(group.name)
-    if (refusal := _refuse_move(database, nodes, group)) is not None:
+@decide.register
+def _move_storage(operation: op.MoveStorage, cluster: Cluster) -> Decision:
+    database, lun, group = cluster.database, _lun(cluster, operation.to), cluster.database.groups[operation.vm]
+    vm = group.definition
+    if (refusal := _refuse_move(cluster, group)) is not None:
         return refusal
-    if request.lun == vm.lun:
+    if lun == vm.lun:
         return refused("refused", f"the disk of {vm.name} is already on {describe(database, vm.lun)}")
-    target = _place(database, vm, request.lun, request.blocks if vm.extent is None else vm.extent.disk_blocks)
+    if operation.source_lun not in (None, vm.lun):
+        return refused("busy", f"the disk of {vm.name} has just moved to {describe(database, vm.lun)}; try again")
+    target = _place(database, vm, lun, operation.blocks if vm.extent is None else vm.extent.disk_blocks)
     if isinstance(target, Decision):
         return target
     text = f"the disk of {vm.name} is moving to {describe(database, target.lun)}"
-    watch = _once(lambda now: now.disks.last_token(vm.name) > before, text)
-    return Decision(None, (BeginStorageMove(vm.name, group.fencing_token, target),), watch)
+    return done(text, BeginStorageMove(vm.name, group.fencing_token, target))
 
 
-def _cancel(database: Database, nodes: Candidates, group: Group) -> Decision:
-    name, move = group.name, database.disks.moving(group.name)
+@decide.register
+def _cancel(operation: op.CancelMoveStorage, cluster: Cluster) -> Decision:
+    name, group = operation.vm, cluster.database.groups[operation.vm]
+    move = cluster.database.disks.moving(name)
     if move is None:
         return refused("refused", f"the disk of {name} is not being moved")
     if not group.runs and not group.is_off:
         return refused("refused", f"the storage migration of {name} was interrupted; it ends when {name} next starts")
-    if (refusal := _refuse_absent_owner(database, nodes, group)) is not None:
-        return refusal
+    wait = StorageMoveStops(cluster.ref(group), move.token)
+    return _refuse_absent_owner(cluster, group) or Decision(wait, (CancelStorageMove(name, move.token),))
 
-    def watch(database: Database) -> RequestOutcome | None:
-        now = database.disks.moves.get(name)
-        if name not in database.groups:
-            return failed(f"{name} was removed")
-        if now is None or now.token < move.token or (now.token == move.token and now.state.active):
-            return None
-        where = describe(database, database.groups[name].definition.lun)
-        if now.state is StorageMoveState.COMPLETED:
-            return failed(f"it was too late to cancel: the disk of {name} has moved to {where}")
-        return succeeded(f"the storage migration is cancelled; the disk of {name} stays on {where}")
 
-    return Decision(None, (CancelStorageMove(name, move.token),), watch)
+@result_of.register
+def _cancel_result(wait: StorageMoveStops, cluster: Cluster) -> Outcome | None:
+    vm = cluster.group(wait.group)
+    move, where = cluster.database.disks.moves[vm.name], describe(cluster.database, vm.definition.lun)
+    if move.token == wait.token and move.state.active:
+        return None
+    if move.state is StorageMoveState.COMPLETED:
+        return failed(f"it was too late to cancel: the disk of {vm.name} has moved to {where}")
+    return succeeded(f"the storage migration is cancelled; the disk of {vm.name} stays on {where}")

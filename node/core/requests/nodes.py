@@ -1,4 +1,4 @@
-"""Requests that concern nodes: pause, drain, resume, evict, add and clear quarantine.
+"""Decides the operations on nodes: pause, drain, resume, evict, add, set a vote and clear quarantine.
 
 The leader decides whether a change may begin. `leader.groups` then runs a drain, and `leader.resiliency` handles
 quarantine. An evicted node loses its vote in the usual way, after which `leader.planner` marks it as down.
@@ -9,178 +9,172 @@ Sources: Microsoft Learn, Suspend-ClusterNode, Resume-ClusterNode, Remove-Cluste
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from dataclasses import replace
+from typing import Final
 
-from model.cluster.properties import Properties, with_changes
-from model.cluster.vocabulary import NO_NODE, DrainStatus, Failback, GroupState, Instant, MoveKind, NodeId
+from model import operations as op
+from model.cluster.vocabulary import NO_NODE, DrainStatus, Failback, GroupState, MoveKind, NodeId
 from node.core.database.database import Database, Group
 from node.core.interface.commands import (
     AddMember,
     BeginMove,
-    Command,
     EvictMember,
     MoveOffline,
     MoveTogether,
     PauseNode,
     ReleaseNode,
+    SetWeight,
+    SingleCommand,
 )
-from node.core.interface.operator_requests import AddNode, ClearQuarantine, EvictNode, SetNodePaused
+from node.core.interface.requests import DrainEnds, NodeLeaves, Outcome
 from node.core.migration.offline import leaving_by
 from node.core.placement.arrangement import rules_that_keep
 from node.core.placement.joint_moves import moves
 from node.core.placement.placement import MAX_NODES_NAMED, RUNTIME_NEEDS, Candidates, describe_unavailable, obstacle
 
-from .cluster import QuorumRequests
-from .decision import Decision, RequestOutcome, refuse_unmonitored, refused, succeeded
+from .decision import (
+    Cluster,
+    Decision,
+    begun,
+    decide,
+    done,
+    ensured,
+    failed,
+    refuse_unmonitored,
+    refused,
+    result_of,
+    succeeded,
+)
+
+_FAILBACK: Final = {"none": Failback.NO_FAILBACK, "immediate": Failback.IMMEDIATE, "policy": Failback.POLICY}
 
 
-def evict(now: Instant, me: NodeId, database: Database, request: EvictNode, votes: QuorumRequests) -> Decision:
-    """Evict a node, unless the cluster would lose quorum or the node has running groups and `force` is not set."""
-    node = request.node
-    member = database.members.get(node)
-    if member is None:
-        return refused("unknown-node", f"there is no node {node}")
-    last = f"{member.name} is the last node that is up; destroy the cluster instead (`hvc down`)"
-    if not database.has_other_member(node):
-        return refused("quorum", last)
-    if (why := votes.refusal_to_evict(now, member)) is not None:
+def _running_on(database: Database, node: NodeId) -> str:
+    return ", ".join(group.name for group in database.owned_by(node) if group.runs)
+
+
+@decide.register
+def _set_weight(operation: op.SetNode, cluster: Cluster) -> Decision:
+    member, weight = cluster.member(operation.name), operation.weight
+    loses_vote = member.has_vote and not weight
+    if loses_vote and (why := cluster.votes.refusal_without(cluster.now, cluster.database, member.id)) is not None:
         return refused("quorum", why)
-    running = ", ".join(group.name for group in database.owned_by(node) if group.runs)
-    if running and not request.force:
-        return refused(
-            "refused", f"{member.name} is running {running}; drain it first, or force the eviction to turn them off"
-        )
-
-    def watch(database: Database) -> RequestOutcome | None:
-        member = database.members.get(node)
-        if member is not None and not member.outside and not database.has_other_member(node):
-            return RequestOutcome(False, "quorum", last)  # the other nodes were evicted or failed first
-        if member is None or not member.outside or (member.up and node != me):
-            return None  # an evicted leader replies earlier, before it hands over
-        return succeeded(f"{member.name} is no longer in the cluster")
-
-    return Decision(None, (EvictMember(node),), watch)
+    text = f"NodeWeight of {member.name} is {weight}"
+    return ensured(text, SetWeight(member.id, weight), holds=member.weight == weight)
 
 
-def add(database: Database, request: AddNode) -> Decision:
-    """Add a node to the cluster."""
-    node = request.node
-    if node not in database.members:
-        return refused("unknown-node", f"there is no node {node}")
+@decide.register
+def _evict(operation: op.RemoveNode, cluster: Cluster) -> Decision:
+    database, member = cluster.database, cluster.member(operation.name)
+    if not database.has_other_member(member.id):
+        return refused("quorum", f"{member.name} is the last node that is up; destroy the cluster instead (`hvc down`)")
+    if (why := cluster.votes.refusal_to_evict(cluster.now, database, member)) is not None:
+        return refused("quorum", why)
+    if (running := _running_on(database, member.id)) and not operation.force:
+        text = f"{member.name} is running {running}; drain it first, or force the eviction to turn them off"
+        return refused("refused", text)
+    if member.id == cluster.leader:  # it must reply before it hands over
+        return ensured(f"{member.name} is no longer in the cluster", EvictMember(member.id), holds=member.outside)
+    if member.outside and not member.up:
+        return done(f"{member.name} is no longer in the cluster already")
+    return Decision(NodeLeaves(member.id), (EvictMember(member.id),))
 
-    def watch(database: Database) -> RequestOutcome | None:
-        member = database.members.get(node)
-        if member is None or member.outside:
-            return None
-        return succeeded(f"{member.name} is a member of the cluster")
 
-    return Decision(None, (AddMember(node),), watch)
+@result_of.register
+def _eviction_result(wait: NodeLeaves, cluster: Cluster) -> Outcome | None:
+    member = cluster.database.members[wait.node]
+    if not member.outside:
+        return failed(f"{member.name} was added again before it had left")
+    is_gone = not member.up or member.id == cluster.leader
+    return succeeded(f"{member.name} is no longer in the cluster") if is_gone else None
 
 
-def clear_quarantine(database: Database, request: ClearQuarantine) -> Decision:
-    """Release a node from quarantine."""
-    member = database.members.get(request.node)
-    if member is None:
-        return refused("unknown-node", f"there is no node {request.node}")
+@decide.register
+def _add(operation: op.AddNode, cluster: Cluster) -> Decision:
+    member = cluster.member(operation.name)
+    return ensured(f"{member.name} is a member of the cluster", AddMember(member.id), holds=not member.outside)
+
+
+@decide.register
+def _clear_quarantine(operation: op.ClearQuarantine, cluster: Cluster) -> Decision:
+    member = cluster.member(operation.name)
     if not member.quarantined:
-        return Decision(succeeded(f"{member.name} is not quarantined"))
-
-    def watch(database: Database) -> RequestOutcome | None:
-        member = database.members.get(request.node)
-        if member is None or member.quarantined:
-            return None
-        return succeeded(f"{member.name} is no longer quarantined")
-
-    return Decision(None, (ReleaseNode(request.node, "an operator cleared the quarantine"),), watch)
+        return done(f"{member.name} is not quarantined")
+    return done(f"{member.name} is no longer quarantined", ReleaseNode(member.id, "an operator cleared the quarantine"))
 
 
-def pause(
-    database: Database, candidates: Callable[..., Candidates], request: SetNodePaused, made: Properties
-) -> Decision:
-    """Pause, drain or resume a node.
-
-    `candidates(*commands)` returns the state of the nodes as it will be after those commands are applied.
-    """
-    member = database.members.get(request.node)
-    if member is None:
-        return refused("unknown-node", f"there is no node {request.node}")
-    if request.paused and request.drain:
-        return _drain(request, database, candidates, made)
-    back = [g for g in database.groups.values() if g.home == request.node and not request.paused]
-    commands: list[Command] = [PauseNode(request.node, request.paused, failback=request.failback)]
-    if request.failback is Failback.IMMEDIATE:
-        nodes, cause = candidates(*commands), f"failback: {member.name} was resumed"
-        returning = _moves_to(request.node, back, cause, database, nodes)
-        commands += [_as_one([replace(move, kind=MoveKind.LIVE) for move in begun]) for begun in returning]
-        commands += _offline_moves_to(request.node, back, cause, NO_NODE, nodes)
-
-    def watch(database: Database) -> RequestOutcome | None:
-        member = database.members.get(request.node)
-        if member is None or member.paused != request.paused:
-            return None
-        return succeeded(f"{member.name} is {'paused' if request.paused else 'resumed'}")
-
-    return Decision(None, tuple(commands), watch)
+@decide.register
+def _resume(operation: op.Resume, cluster: Cluster) -> Decision:
+    database, member = cluster.database, cluster.member(operation.name)
+    if not member.paused:
+        return done(f"{member.name} was not paused")
+    commands: list[SingleCommand] = [PauseNode(member.id, False, failback=_FAILBACK[operation.failback])]
+    if operation.failback == "immediate":
+        back = [group for group in database.groups.values() if group.home == member.id]
+        nodes, cause = cluster.candidates(*commands), f"failback: {member.name} was resumed"
+        returning = _moves_to(member.id, back, cause, database, nodes)
+        commands += [_together([replace(move, kind=MoveKind.LIVE) for move in each]) for each in returning]
+        commands += _offline_moves_to(member.id, back, cause, NO_NODE, nodes)
+    return done(f"{member.name} is resumed", *commands)
 
 
-def _drain(
-    request: SetNodePaused, database: Database, candidates: Callable[[], Candidates], made: Properties
-) -> Decision:
-    node, before, nodes = request.node, database.members[request.node].drains, candidates()
-    if request.target == node:
-        return refused("refused", f"{nodes.name(node)} cannot be the target of its own drain")
-    if request.target != NO_NODE and request.target not in nodes.groups:
-        return refused("no-candidate", describe_unavailable(request.target, nodes))
-    for group in database.owned_by(node):
-        if (unmonitored := refuse_unmonitored(database, group)) is not None:
+@decide.register
+def _pause(operation: op.Pause, cluster: Cluster) -> Decision:
+    member, target, nodes = cluster.member(operation.name), cluster.node_id(operation.to), cluster.candidates()
+    node = member.id
+    if not operation.drain:
+        return ensured(f"{member.name} is paused", PauseNode(node, True), holds=member.paused)
+    if target == node:
+        return refused("refused", f"{member.name} cannot be the target of its own drain")
+    if target != NO_NODE and target not in nodes.groups:
+        return refused("no-candidate", describe_unavailable(target, nodes))
+    for group in cluster.database.owned_by(node):
+        if (unmonitored := refuse_unmonitored(cluster, group)) is not None:
             return unmonitored
-    runs = [group.name for group in database.owned_by(node) if group.runs]
-    if runs and not request.force and all(other == node for other in nodes.groups):
+    running = _running_on(cluster.database, node)
+    if running and not operation.force and all(other == node for other in nodes.groups):
         others = [describe_unavailable(other, nodes) for other in nodes.unavailable if other != node]
         why = f": {', '.join(others[:MAX_NODES_NAMED])}" if others else ""
-        text = f"no other node can take {', '.join(runs)}{why}; resume or start a node, or force the drain"
+        text = f"no other node can take {running}{why}; resume or start a node, or force the drain"
         return refused("no-candidate", text)
-
-    def watch(database: Database) -> RequestOutcome | None:
-        member = database.members[node]
-        left = ", ".join(group.name for group in database.owned_by(node) if group.runs)
-        match member.drain:
-            case DrainStatus.COMPLETED if not left:
-                return succeeded(f"{member.name} is paused and drained")
-            case DrainStatus.FAILED if member.drains > before:
-                rules = rules_that_keep(node, candidates(), database.groups)
-                why, remedy = (f": {rules}", "; fix the cause, or force the drain") if rules else ("", "")
-                text = f"no other node could take {left}{why}; {member.name} stays paused{remedy}"
-                return RequestOutcome(False, "drain-failed", text)
-            case _:
-                return None
-
-    begin = PauseNode(node, True, drain=True, force=request.force)
-    return Decision(None, (begin, *_towards(request, database, nodes, with_changes(made, database.changes))), watch)
+    first_moves = () if target == NO_NODE else _drain_to(cluster, node, target, nodes)
+    return begun(cluster, DrainEnds(node), PauseNode(node, True, drain=True, force=operation.force), *first_moves)
 
 
-def _towards(
-    request: SetNodePaused, database: Database, nodes: Candidates, properties: Properties
-) -> Iterator[Command]:
+@result_of.register
+def _drain_result(wait: DrainEnds, cluster: Cluster) -> Outcome | None:
+    member, left = cluster.database.members[wait.node], _running_on(cluster.database, wait.node)
+    match member.drain:
+        case DrainStatus.COMPLETED if not left:
+            return succeeded(f"{member.name} is drained and paused")
+        case DrainStatus.FAILED:
+            rules = rules_that_keep(member.id, cluster.candidates(), cluster.database.groups)
+            text = f"no other node could take {left}{rules and f': {rules}'}; {member.name} stays paused"
+            return failed(f"{text}; fix the cause (see `hvc log`), or force the drain", "drain-failed")
+        case DrainStatus.NOT_INITIATED:
+            return failed(f"{member.name} was {'evicted' if member.outside else 'resumed'} before the drain completed")
+        case _:
+            return None
+
+
+def _drain_to(cluster: Cluster, node: NodeId, target: NodeId, nodes: Candidates) -> Iterator[SingleCommand]:
     """Yield the moves to a drain's target node, for each group that fits there along with its linked groups.
 
     The leader's plan places the remaining groups.
     """
-    node, target = request.node, request.target
-    if target == NO_NODE:
-        return
+    database, properties = cluster.database, cluster.properties
     cause, owned = f"{nodes.name(node)} is being drained to {nodes.name(target)}", database.owned_by(node)
-    for begun in _moves_to(target, owned, cause, database, nodes):
-        mates = [database.groups[move.group] for move in begun]
-        yield _as_one(
+    for linked in _moves_to(target, owned, cause, database, nodes):
+        mates = [database.groups[move.group] for move in linked]
+        yield _together(
             [
                 replace(
                     move,
                     home=node if mate.owner == node else NO_NODE,
                     kind=leaving_by(mate.definition.policy, properties),
                 )
-                for move, mate in zip(begun, mates, strict=True)
+                for move, mate in zip(linked, mates, strict=True)
             ]
         )
     yield from _offline_moves_to(target, owned, cause, node, nodes)
@@ -197,14 +191,14 @@ def _moves_to(
         if group.name in gone or group.state is not GroupState.ONLINE or group.leaves:
             continue
         found = moves(group, BeginMove(group.name, group.fencing_token, NO_NODE, cause), only, database.groups)
-        begun = [move for move in found if move.group not in gone]
-        for move in begun:
+        linked = [move for move in found if move.group not in gone]
+        for move in linked:
             gone.add(move.group)
             where[move.group] = target
             if target in room:
                 room[target] -= database.groups[move.group].definition.memory_mb
-        if begun:
-            yield begun
+        if linked:
+            yield linked
 
 
 def _offline_moves_to(
@@ -215,5 +209,5 @@ def _offline_moves_to(
             yield MoveOffline(group.name, group.fencing_token, target, cause, home)
 
 
-def _as_one(begun: list[BeginMove]) -> Command:
-    return begun[0] if len(begun) == 1 else MoveTogether(tuple(begun))
+def _together(linked: list[BeginMove]) -> SingleCommand:
+    return linked[0] if len(linked) == 1 else MoveTogether(tuple(linked))

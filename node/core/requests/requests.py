@@ -1,79 +1,94 @@
-"""Route operators' requests: any node accepts them, the leader decides, and the reply reports the result.
+"""Carries a request from the node that receives it to the leader, and its result back. It takes effect exactly once.
 
-Each ticket gets exactly one Reply. The leader turns a request into commands, then watches the database until it shows
-the result or the request times out.
+The leader decides a request against the database with all uncommitted entries applied. It then appends one entry with
+the commands and a record of the request, also for a refusal. A request whose id has a record is never decided again: it
+gets the recorded result. No result is sent before its record is committed, so every later leader gives the same one.
+
+Each ticket gets exactly one Reply. After `TIMED_OUT` or `INTERRUPTED` the outcome is unknown, and the caller may send
+the request again with the same id.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass, field, replace
 from functools import partial
-from typing import get_args
+from typing import Final
 
-from model.cluster.properties import Properties
-from model.cluster.vocabulary import NO_NODE, Instant, NodeId
-from model.formats.canonical_json import Malformed, dump_tagged, load_tagged
+from model import operations as op
+from model.cluster.definition import ClusterDefinition, WitnessResource
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId
+from model.errors import Exit, Failure
 from model.history.facts import FactKind
-from model.values import value
 from node.core.database.database import Database
-from node.core.interface.commands import Command
+from node.core.interface.commands import Batch, Command
 from node.core.interface.effects import Reply
-from node.core.interface.events import (
-    AddNode,
-    CancelMigration,
-    ClearDiskReservation,
-    ClearQuarantine,
-    EvictNode,
-    FailResource,
-    MoveGroup,
-    MoveVolume,
-    RemoveAffinityRule,
-    RemoveCheckpoint,
-    Request,
-    RestoreCheckpoint,
-    SetAffinityRule,
-    SetClusterProperty,
-    SetGroup,
-    SetGroupOnline,
-    SetGroupSet,
-    SetLabel,
-    SetNodePaused,
-    SetNodeWeight,
-    SetQuorum,
-    SetResourceOnline,
-    SetSwitch,
-    SetVmHardware,
-    SetVolume,
-    StopNode,
-    TakeCheckpoint,
-)
 from node.core.interface.messages import Forward, Forwarded
 from node.core.interface.outbox import Outbox
+from node.core.interface.requests import STARTED, Outcome, RecordRequest, Request
 from node.core.placement.placement import Candidates
 from node.core.raft.state import RaftState
 
-from . import disks, groups, hardware, storage
-from .cluster import QuorumRequests, set_property
-from .decision import Decision, RequestOutcome, Watch, refused
-from .groups import move_volume, remove_rule, set_group, set_online, set_rule
-from .labels import set_group_set, set_label
-from .moves import INCOMPATIBLE, NO_MEMORY, cancel, move
-from .nodes import add, clear_quarantine, evict, pause
+from . import checkpoints, cluster, disks, groups, hardware, moves, nodes, placement, volumes  # noqa: F401  handlers
+from .decision import Cluster, Decision, Probe, decide, failed, result_of
+from .names import resolved
+from .votes import Votes
 
-REQUESTS: tuple[type[Request], ...] = get_args(Request)
-TIMER = "requests"
-CHANGED = RequestOutcome(
-    False, "no-leader", "the leader changed before the request finished; check `hvc status` and try again"
+TIMER: Final = "requests"
+MAX_PENDING: Final = 1000
+MAX_RESULT_TEXT: Final = 1024
+MAY_LEAVE: Final = Outcome(True, "leave", "")
+NO_LEADER: Final = failed(
+    "the cluster has no leader: it has no quorum, or an election is in progress; see `hvc status`", "no-leader"
 )
-MAX_WATCHED = 1000  # further requests are refused as busy
+INTERRUPTED: Final = failed("the leader changed before the request finished; it may have taken effect", "interrupted")
+TIMED_OUT: Final = failed("the request timed out; it may still take effect", "timeout")
+EXPIRED: Final = failed("the request is too old for the cluster to know whether it took effect", "expired")
+BUSY: Final = failed(f"{MAX_PENDING} requests are already pending; try again later", "overloaded")
+_CODES: Final = {Exit.USAGE: "invalid", Exit.NOT_FOUND: "unknown-name"}
 
 
-@value
-class _Watched:
-    requester: NodeId
-    ticket: int
-    watch: Watch
+@dataclass(frozen=True, slots=True)
+class Leadership:
+    """What requests need from the other parts of the node.
+
+    Attributes:
+        blocked: The groups for which the leader's plan has no node, each with the reason.
+        refusal_to_stop: Returns why a node must not stop now, or None.
+        leave: Starts a graceful stop that the leader has approved, for a ticket.
+    """
+
+    propose: Callable[[Sequence[Command]], None]
+    candidates: Callable[[Database], Candidates]
+    blocked: Mapping[str, str]
+    refusal_to_stop: Callable[[NodeId], str | None]
+    leave: Callable[[Instant, int], None]
+
+
+@dataclass(frozen=True, slots=True)
+class _Sent:
+    """A request that this node has passed to the leader, which may be this node."""
+
+    id: str
+    early: bool
+    leader: NodeId
     until: Instant
+
+
+@dataclass(slots=True)
+class _Pending:
+    """A request whose result the leader still has to send to `requesters`, or only its start to those in `early`.
+
+    `record` is None until the request is decided. It is committed once the commit index reaches `index`.
+    """
+
+    request: Request
+    asker: NodeId
+    until: Instant
+    requesters: set[NodeId] = field(default_factory=set)
+    early: set[NodeId] = field(default_factory=set)
+    record: RecordRequest | None = None
+    index: int = 0
 
 
 class Requests:
@@ -81,235 +96,195 @@ class Requests:
 
     def __init__(
         self,
-        me: NodeId,
+        initial: ClusterDefinition,
+        incarnation: Incarnation,
         state: RaftState,
         database: Callable[[], Database],
+        votes: Votes,
+        node: Leadership,
         timeout_us: int,
         out: Outbox,
-        quorum: QuorumRequests,
-        made: Properties,
     ) -> None:
-        self._made = made
-        self._me = me
+        self._initial = initial
+        self._prefix = f"{state.me}-{incarnation}"
         self._state = state
         self._database = database
+        self._votes = votes
+        self._node = node
         self._timeout_us = timeout_us
         self._out = out
-        self._quorum = quorum
-        self.awaiting_leader: dict[int, tuple[Instant, NodeId]] = {}
-        """The forwarded requests that await a reply, as ticket: (deadline, leader)."""
-        self._watched: list[_Watched] = []
-        self.candidates: Callable[[Database], Candidates] = lambda _: Candidates.plain({})
-        self.blocked: Mapping[str, str] = {}
-        """The groups for which the leader's plan has no node, each with the reason."""
-        self.may_leave: Callable[[NodeId], str | None] = lambda _: None
-        self.propose: Callable[[Sequence[Command]], None] = lambda _commands: None
-        self.leave: Callable[[Instant, int], None] = lambda _now, _ticket: None
+        self._received = 0
+        self._checked = 0
+        self.sent: dict[int, _Sent] = {}
+        """By ticket."""
+        self.pending: dict[str, _Pending] = {}
+        """By request id."""
 
-    def requested(self, now: Instant, ticket: int, request: Request) -> Sequence[Command]:
-        """Handle a request sent to this node. Return the commands to propose, if this node is the leader."""
-        if isinstance(request, StopNode) and request.node != self._me:
-            self._out.add(
-                Reply(
-                    ticket,
-                    False,
-                    "refused",
-                    f"a request to stop {self._out.name(request.node)} must be sent to that node",
-                )
-            )
-            return ()
-        if self._state.leads:
-            return self._decide(now, self._me, ticket, request)
-        if self._state.leader == NO_NODE:
-            text = "the cluster has no leader: it has no quorum, or an election is in progress; see `hvc status`"
-            self._out.add(Reply(ticket, False, "no-leader", text))
-            return ()
-        self.awaiting_leader[ticket] = Instant(now + self._timeout_us), self._state.leader
-        self._out.send(self._state.leader, Forward(ticket, dump_tagged(request)))
-        self._out.timer(TIMER, now + self._timeout_us)
-        return ()
+    # On the receiving node
 
-    def forward(self, now: Instant, sender: NodeId, message: Forward) -> Sequence[Command]:
-        """Handle a request forwarded by another node. Return the commands to propose."""
-        try:
-            request = load_tagged(REQUESTS, message.command)
-        except Malformed as error:
-            self._reply(sender, message.ticket, RequestOutcome(False, "refused", f"malformed request: {error}"))
-            return ()
-        if not self._state.leads:
-            self._reply(
-                sender,
-                message.ticket,
-                RequestOutcome(False, "no-leader", "this node is no longer the leader; try again"),
-            )
-            return ()
-        return self._decide(now, sender, message.ticket, request)
+    def identified(self, request: Request) -> Request:
+        """Return a newly received request with its id and its commit index."""
+        self._received += 1
+        return replace(
+            request, id=request.id or f"{self._prefix}-{self._received}", since=request.since or self._state.commit
+        )
+
+    def requested(self, now: Instant, ticket: int, request: Request) -> None:
+        """Pass an `identified` request to the leader."""
+        leader = self._state.leader
+        if leader == NO_NODE:
+            self.reply(ticket, NO_LEADER)
+            return
+        self.sent[ticket] = _Sent(request.id, request.early, leader, Instant(now + self._timeout_us))
+        self._set_timer()
+        if leader == self._state.me:
+            self.forward(now, leader, Forward(request))
+        else:
+            self._out.send(leader, Forward(request))
 
     def forwarded(self, now: Instant, message: Forwarded) -> None:
-        """Handle the leader's reply to a request that this node forwarded."""
-        if self.awaiting_leader.pop(message.ticket, None) is None:
-            return
-        if message.ok and message.code == "leave":
-            self.leave(now, message.ticket)
-        else:
-            self._out.add(Reply(message.ticket, message.ok, message.code, message.text))
+        """Handle the leader's reply."""
+        for ticket, sent in list(self.sent.items()):
+            if sent.id == message.request and (sent.early or message.outcome != STARTED):
+                del self.sent[ticket]
+                if message.outcome == MAY_LEAVE:
+                    self._node.leave(now, ticket)
+                else:
+                    self.reply(ticket, message.outcome)
 
-    def _reply(self, requester: NodeId, ticket: int, outcome: RequestOutcome) -> None:
-        if requester != self._me:
-            self._out.send(requester, Forwarded(ticket, outcome.ok, outcome.code, outcome.text))
-        elif outcome.ok and outcome.code == "leave":
-            self.leave(self._out.now, ticket)
-        else:
-            self._out.add(Reply(ticket, outcome.ok, outcome.code, outcome.text))
-
-    def _decide(self, now: Instant, requester: NodeId, ticket: int, request: Request) -> Sequence[Command]:
-        if len(self._watched) >= MAX_WATCHED:
-            self._reply(
-                requester,
-                ticket,
-                RequestOutcome(False, "busy", f"{MAX_WATCHED} requests are already pending; try again later"),
-            )
-            return ()
-        decision: Decision
-        match request:
-            case MoveGroup():
-                decision = self._move(request)
-            case MoveVolume():
-                decision = move_volume(self._database(), request, self._nodes())
-            case TakeCheckpoint() | RestoreCheckpoint() | RemoveCheckpoint() | SetVolume():
-                decision = storage.decide(self._expected(), request, self._out)
-            case SetGroup():
-                decision = set_group(self._expected(), request)
-            case CancelMigration():
-                decision = cancel(self._database(), self._nodes(), request)
-            case SetGroupOnline():
-                decision = set_online(self._database(), request)
-            case SetResourceOnline(resource, online=True) if self._quorum.is_file_witness(resource):
-                decision = self._quorum.start_witness(now, resource)
-            case SetResourceOnline() | FailResource():
-                decision = groups.decide(self._database(), request)
-            case SetNodePaused():
-                decision = pause(self._database(), self._nodes, request, self._made)
-            case ClearDiskReservation():
-                decision = refused("refused", "a request to clear a reservation cannot be forwarded to the leader")
-            case ClearQuarantine():
-                decision = clear_quarantine(self._database(), request)
-            case SetNodeWeight():
-                decision = self._quorum.weigh(now, request)
-            case EvictNode():
-                decision = evict(now, self._me, self._database(), request, self._quorum)
-            case AddNode():
-                decision = add(self._database(), request)
-            case SetQuorum() if self._quorum.replaces_witness(request):
-                self._quorum.replace_witness(now, request, partial(self._decided, requester, ticket))
-                return ()
-            case SetQuorum():
-                decision = self._quorum.configure(now, request)
-            case SetSwitch() | SetVmHardware():
-                decision = hardware.decide(self._expected(), request)
-            case SetClusterProperty():
-                decision = set_property(self._database(), self._made, request)
-            case SetAffinityRule():
-                decision = set_rule(self._database(), request)
-            case RemoveAffinityRule():
-                decision = remove_rule(self._database(), request)
-            case SetGroupSet():
-                decision = set_group_set(self._expected(), request)
-            case SetLabel():
-                decision = set_label(self._database(), request)
-            case StopNode():
-                refusal = self.may_leave(request.node)
-                decision = Decision(
-                    RequestOutcome(True, "leave", "") if refusal is None else RequestOutcome(False, "quorum", refusal)
-                )
-            case _:
-                decision = disks.decide(self._expected(), self._nodes(), self._made.profile, request)
-        return self._execute(now, requester, ticket, decision)
-
-    def _decided(self, requester: NodeId, ticket: int, now: Instant, decision: Decision) -> None:
-        """Execute a decision that needed I/O, unless this node lost leadership in the meantime."""
-        self.propose(self._execute(now, requester, ticket, decision if self._state.leads else Decision(CHANGED)))
-
-    def _execute(self, now: Instant, requester: NodeId, ticket: int, decision: Decision) -> Sequence[Command]:
-        """Reply now or start watching the database. Return the commands to propose."""
-        if decision.outcome is not None:
-            self._reply(requester, ticket, decision.outcome)
-        elif decision.watch is not None:
-            already = decision.watch(self._database())
-            if already is not None:  # the database will not change, so a watch would never fire
-                self._reply(requester, ticket, RequestOutcome(already.ok, already.code, f"{already.text} already"))
-                return ()
-            watch = partial(self._unless_blocked, decision.needs_node, decision.watch)
-            self._watched.append(_Watched(requester, ticket, watch, Instant(now + self._timeout_us)))
-            self._out.timer(TIMER, now + self._timeout_us)
-        return decision.commands
-
-    def _unless_blocked(self, name: str, watch: Watch, database: Database) -> RequestOutcome | None:
-        outcome = watch(database)
-        if outcome is not None or name not in self.blocked or name not in database.groups or database.groups[name].runs:
-            return outcome
-        text = f"{name} cannot be brought online: {self.blocked[name]}; it starts as soon as a node can take it"
-        return RequestOutcome(False, "no-candidate", text)
-
-    def _move(self, request: MoveGroup) -> Decision:
-        decision = move(self._database(), self._nodes(), request)
-        if decision.outcome is not None and decision.outcome.code in (NO_MEMORY, INCOMPATIBLE):
-            self._out.fact(FactKind.VM_MOVE_FAILED, decision.outcome.text, group=request.group)
-        return decision
-
-    def _nodes(self, *after: Command) -> Candidates:
-        return self.candidates(self._expected(*after))
-
-    def _expected(self, *after: Command) -> Database:
-        """Return the database as it will be after applying the whole log and then the commands in `after`.
-        Requests that arrive together must not be granted the same memory, so each sees the effect of the earlier ones.
-        """
-        log = self._state.log
-        first = self._state.commit + 1  # a leader applies all committed entries before it handles the next event
-        pending = [*(log.entry(index).command for index in range(first, log.last_index + 1)), *after]
-        if not pending:
-            return self._database()
-        database = Database(self._database().image())
-        for command in pending:
-            database.apply(command)
-        return database
-
-    def check_watches(self) -> None:
-        """Reply to each request whose result is now visible in the database or in the latest plan."""
-        if not self._watched:
-            return
-        database = self._database()
-        still: list[_Watched] = []
-        for watched in self._watched:
-            outcome = watched.watch(database)
-            if outcome is None:
-                still.append(watched)
-            else:
-                self._out.fact(FactKind.REQUEST_DONE, outcome.text, asker=watched.requester)
-                self._reply(watched.requester, watched.ticket, outcome)
-        self._watched = still
-
-    def resigned(self) -> None:
-        """Fail all pending requests after losing leadership. They may still take effect under the next leader."""
-        for watched in self._watched:
-            self._reply(watched.requester, watched.ticket, CHANGED)
-        self._watched = []
+    def reply(self, ticket: int, outcome: Outcome) -> None:
+        """Reply to the caller."""
+        self._out.add(Reply(ticket, outcome.ok, outcome.code, outcome.text))
 
     def leader_changed(self) -> None:
-        """Fail the requests that were forwarded to a previous leader, which may never reply."""
-        for ticket in [ticket for ticket, (_, leader) in self.awaiting_leader.items() if leader != self._state.leader]:
-            del self.awaiting_leader[ticket]
-            self._out.add(Reply(ticket, CHANGED.ok, CHANGED.code, CHANGED.text))
+        """End the requests that were passed to a previous leader, which may never reply."""
+        self._end_sent(lambda sent: sent.leader != self._state.leader, INTERRUPTED)
 
     def timer(self, now: Instant) -> None:
-        """Fail the requests that have timed out."""
-        late = RequestOutcome(False, "timeout", "the request timed out; it may still take effect")
-        for ticket in [ticket for ticket, (until, _) in self.awaiting_leader.items() if until <= now]:
-            del self.awaiting_leader[ticket]
-            self._out.add(Reply(ticket, late.ok, late.code, late.text))
-        for watched in [w for w in self._watched if w.until <= now]:
-            self._watched.remove(watched)
-            self._reply(watched.requester, watched.ticket, late)
-        pending = [*(until for until, _ in self.awaiting_leader.values()), *(w.until for w in self._watched)]
-        if pending:
-            self._out.timer(TIMER, min(pending))
+        """End the requests that have timed out."""
+        self._end_sent(lambda sent: sent.until <= now, TIMED_OUT)
+        self.pending = {name: pending for name, pending in self.pending.items() if pending.until > now}
+        self._set_timer()
+
+    def _end_sent(self, is_over: Callable[[_Sent], bool], outcome: Outcome) -> None:
+        for ticket in [ticket for ticket, sent in self.sent.items() if is_over(sent)]:
+            del self.sent[ticket]
+            self.reply(ticket, outcome)
+
+    def _set_timer(self) -> None:
+        deadlines = [*(each.until for each in self.sent.values()), *(each.until for each in self.pending.values())]
+        if deadlines:
+            self._out.timer(TIMER, min(deadlines))
+
+    # On the leader
+
+    def forward(self, now: Instant, sender: NodeId, message: Forward) -> None:
+        """Decide a request, unless it has been decided before, and send its result once that is committed."""
+        request, is_new = message.request, message.request.id not in self.pending
+        if not self._state.leads:
+            self._answer(sender, request.id, INTERRUPTED)
+        elif isinstance(request.operation, op.Stop):  # an approval changes nothing, so it needs no record
+            refusal = self._node.refusal_to_stop(sender)
+            self._answer(sender, request.id, MAY_LEAVE if refusal is None else failed(refusal, "quorum"))
+        elif is_new and len(self.pending) >= MAX_PENDING:
+            self._answer(sender, request.id, BUSY)
+        else:
+            pending = self.pending.setdefault(request.id, _Pending(request, sender, now))
+            pending.until = Instant(now + self._timeout_us)
+            (pending.early if request.early else pending.requesters).add(sender)
+            self._set_timer()
+            if is_new:
+                self._decide(request, now, {})
+            self._check(now, pending)
+
+    def _decide(self, request: Request, now: Instant, probed: Mapping[WitnessResource, str]) -> None:
+        log = self._state.log
+        first = self._state.commit + 1  # a leader applies all committed entries before it handles the next event
+        expected = self._database().after([log.entry(index).command for index in range(first, log.last_index + 1)])
+        pending = self.pending[request.id]
+        pending.record, pending.index = expected.requests.records.get(request.id), log.last_index
+        if pending.record is not None:
+            return
+        if request.since < expected.requests.discarded:
+            self._finish(pending, EXPIRED)
+            return
+        view = self._view(now, expected, request, probed)
+        try:
+            request.operation.check()
+            decision = decide(resolved(request.operation, expected), view)
+        except Failure as error:
+            decision = Decision(outcome_of(error))
+        if isinstance(decision, Probe):
+            self._votes.probe(now, request.id, decision.witness, partial(self._probed, request, decision.witness))
+        else:
+            self._propose(pending, log.last_index + 1, decision)
+
+    def _propose(self, pending: _Pending, decided_at: int, decision: Decision) -> None:
+        result = decision.result
+        if isinstance(result, Outcome):
+            result = replace(result, text=result.text[:MAX_RESULT_TEXT])
+        pending.record = RecordRequest(pending.request.id, decided_at, result)
+        self._node.propose((Batch((*decision.commands, pending.record)),))
+        pending.index = self._state.log.last_index
+
+    def _probed(self, request: Request, witness: WitnessResource, now: Instant, problem: str) -> None:
+        if self._state.leads and request.id in self.pending:
+            self._decide(request, now, {witness: problem})
+
+    def _view(
+        self, now: Instant, database: Database, request: Request, probed: Mapping[WitnessResource, str]
+    ) -> Cluster:
+        is_planned = self._state.commit == self._state.log.last_index and database is self._database()
+        blocked = self._node.blocked if is_planned else {}
+        return Cluster(
+            now, self._state.me, database, self._initial, self._node.candidates, blocked, self._votes, self._out,
+            request, probed,
+        )  # fmt: skip
+
+    def check_pending(self, now: Instant) -> None:
+        """Send the results that are committed, and propose those of the operations that have ended."""
+        if self._checked != self._state.commit or self._node.blocked:
+            self._checked = self._state.commit
+            for pending in list(self.pending.values()):
+                self._check(now, pending)
+
+    def _check(self, now: Instant, pending: _Pending) -> None:
+        database, request, record = self._database(), pending.request, pending.record
+        if record is None or self._state.commit < pending.index:
+            return
+        if isinstance(record.result, Outcome):
+            if record.result.ok or record.index < pending.index:  # a success, or the failure of a lasting operation
+                self._out.fact(FactKind.REQUEST_DONE, record.result.text, asker=pending.asker)
+            self._finish(pending, record.result)
+            return
+        try:
+            result = result_of(record.result, self._view(now, database, request, {}))
+        except Failure as error:
+            result = outcome_of(error)
+        if result is not None:
+            self._propose(pending, record.index, Decision(result))
+            return
+        for requester in sorted(pending.early):
+            self._answer(requester, request.id, STARTED)
+        pending.early.clear()
+
+    def _finish(self, pending: _Pending, outcome: Outcome) -> None:
+        del self.pending[pending.request.id]
+        for requester in sorted(pending.requesters | pending.early):
+            self._answer(requester, pending.request.id, outcome)
+
+    def _answer(self, requester: NodeId, request: str, outcome: Outcome) -> None:
+        if requester == self._state.me:
+            self.forwarded(self._out.now, Forwarded(request, outcome))
+        else:
+            self._out.send(requester, Forwarded(request, outcome))
+
+    def resigned(self) -> None:
+        """End all pending requests after losing leadership. The next leader has the records of those that count."""
+        for pending in list(self.pending.values()):
+            self._finish(pending, INTERRUPTED)
+
+
+def outcome_of(error: Failure) -> Outcome:
+    """Return the reply for a Failure."""
+    return failed(str(error), error.code or _CODES.get(error.status, "refused"))

@@ -8,6 +8,7 @@ from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
 from hvcluster.v1 import heartbeat_pb2 as _heartbeat_pb2
+from hvcluster.v1 import operations_pb2 as _operations_pb2
 import builtins as _builtins
 import sys
 import typing as _typing
@@ -623,19 +624,33 @@ Global___ResourceReport: _TypeAlias = ResourceReport  # noqa: Y015
 class Forward(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    TICKET_FIELD_NUMBER: _builtins.int
-    COMMAND_FIELD_NUMBER: _builtins.int
-    ticket: _builtins.int
-    command: _builtins.bytes
+    OPERATION_FIELD_NUMBER: _builtins.int
+    ID_FIELD_NUMBER: _builtins.int
+    SINCE_FIELD_NUMBER: _builtins.int
+    EARLY_FIELD_NUMBER: _builtins.int
+    WALL_S_FIELD_NUMBER: _builtins.int
+    READING_FIELD_NUMBER: _builtins.int
+    id: _builtins.str
+    since: _builtins.int
+    early: _builtins.bool
+    wall_s: _builtins.int
+    reading: _builtins.bytes
+    """a DiskReading as canonical JSON, or empty"""
+    @_builtins.property
+    def operation(self) -> _operations_pb2.Operation: ...
     def __init__(
         self,
         *,
-        ticket: _builtins.int = ...,
-        command: _builtins.bytes = ...,
+        operation: _operations_pb2.Operation | None = ...,
+        id: _builtins.str = ...,
+        since: _builtins.int = ...,
+        early: _builtins.bool = ...,
+        wall_s: _builtins.int = ...,
+        reading: _builtins.bytes = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["operation", b"operation"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "ticket", b"ticket"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["early", b"early", "id", b"id", "operation", b"operation", "reading", b"reading", "since", b"since", "wall_s", b"wall_s"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
@@ -645,25 +660,25 @@ Global___Forward: _TypeAlias = Forward  # noqa: Y015
 class Forwarded(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
-    TICKET_FIELD_NUMBER: _builtins.int
+    REQUEST_FIELD_NUMBER: _builtins.int
     OK_FIELD_NUMBER: _builtins.int
     CODE_FIELD_NUMBER: _builtins.int
     TEXT_FIELD_NUMBER: _builtins.int
-    ticket: _builtins.int
+    request: _builtins.str
     ok: _builtins.bool
     code: _builtins.str
     text: _builtins.str
     def __init__(
         self,
         *,
-        ticket: _builtins.int = ...,
+        request: _builtins.str = ...,
         ok: _builtins.bool = ...,
         code: _builtins.str = ...,
         text: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "ok", b"ok", "text", b"text", "ticket", b"ticket"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["code", b"code", "ok", b"ok", "request", b"request", "text", b"text"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

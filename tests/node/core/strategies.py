@@ -5,9 +5,12 @@ Most numbers come from small ranges, so that values often refer to the same node
 
 from __future__ import annotations
 
+from typing import Any
+
 from hypothesis import strategies as st
 
-from model.cluster.definition import GroupDefinition, WitnessResource
+from model import operations as op
+from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, GroupSet, Policy, Priority, RestartAction, RuleKind
 from model.cluster.properties import CHANGEABLE
 from model.cluster.resources import ResourceDefinition, ResourcePolicy
@@ -26,6 +29,7 @@ from model.cluster.vocabulary import (
     StoreId,
 )
 from model.cluster.votes import Configuration, Voter
+from model.operations.definition import Field
 from model.storage.journal import Tail
 from model.storage.scsi import (
     Capacity,
@@ -41,9 +45,9 @@ from model.storage.scsi import (
     Status,
 )
 from node.core.interface import commands as cmd
-from node.core.interface import events as ev
 from node.core.interface import messages as msg
 from node.core.interface.messages import GuestImage
+from node.core.interface.requests import DiskReading, DrainEnds, Outcome, RecordRequest, Request
 from node.core.interface.saved_state import SavedState, Snapshot
 
 numbers = st.integers(0, 12) | st.integers(0, 2**63 - 1)
@@ -100,7 +104,31 @@ states = st.lists(st.tuples(texts, st.sampled_from(ResourceState)), max_size=3).
 group_sets = st.builds(GroupSet, texts, st.tuples(texts), st.just(()) | st.tuples(texts), st.integers(-1, 10**7))
 rules = st.builds(AffinityRule, texts, st.sampled_from(RuleKind), st.lists(texts, max_size=3).map(tuple), st.booleans())
 
+
+def _values(field: Field) -> st.SearchStrategy[Any]:
+    words = texts | st.sampled_from(("1", "2", "hyperv-3", "LUN 2", "1 MiB", "new"))
+    keys = st.sampled_from((*CHANGEABLE, "priority", "preferred", "possible"))
+    by_type: dict[type, st.SearchStrategy[Any]] = {
+        str: words,
+        int: st.integers(-1, 2**63),
+        bool: st.booleans(),
+        tuple: st.lists(words, max_size=2).map(tuple),
+        dict: st.dictionaries(keys, st.integers(-1, 3) | words | st.lists(words, max_size=2), max_size=2),
+    }
+    given = st.sampled_from(field.choices) if field.choices else by_type[field.type]
+    return given if field.required else st.just(field.default) | given
+
+
+operations = st.one_of(
+    [st.builds(kind, **{each.name: _values(each) for each in kind.fields()}) for kind in op.OPERATIONS.values()]
+)
+outcomes = st.builds(Outcome, st.booleans(), texts, texts)
+readings = st.builds(DiskReading, numbers, numbers, numbers, numbers, texts, st.none() | outcomes)
+requests = st.builds(Request, operations, texts, numbers, st.booleans(), numbers, st.none() | readings)
+records = st.builds(RecordRequest, texts, numbers, outcomes | st.builds(DrainEnds, nodes))
+
 commands: st.SearchStrategy[cmd.Command] = st.one_of(
+    st.builds(cmd.Batch, st.tuples(st.builds(cmd.EvictMember, nodes) | st.builds(cmd.AddMember, nodes), records)),
     st.just(cmd.Noop()),
     st.builds(cmd.Configure, configurations, texts),
     st.builds(cmd.FormCluster, texts, st.booleans()),
@@ -210,8 +238,8 @@ messages: st.SearchStrategy[msg.Message] = st.one_of(
     st.builds(msg.TimeoutNow, numbers),
     st.builds(msg.Nominate, appends, st.none() | installs),
     st.builds(msg.GroupReport, texts, fencing_tokens, texts, texts, texts, numbers, states),
-    st.builds(msg.Forward, numbers, st.binary(max_size=30)),
-    st.builds(msg.Forwarded, numbers, st.booleans(), texts, texts),
+    st.builds(msg.Forward, requests),
+    st.builds(msg.Forwarded, texts, outcomes),
 )
 
 nexuses = st.builds(Nexus, st.sampled_from(("a", "iqn.1991-05.com.microsoft:hyperv-1")), st.just(PathName("A")))
@@ -236,28 +264,3 @@ payloads = st.one_of(
 )
 senses = st.builds(Sense, st.sampled_from(SenseKey), st.integers(0, 255), st.integers(0, 255))
 results = st.builds(Result, st.sampled_from(Status), st.none() | senses, payloads)
-
-requests: st.SearchStrategy[ev.Request] = st.one_of(
-    st.builds(ev.MoveGroup, texts, nodes, st.sampled_from(MoveKind), st.booleans()),
-    st.builds(ev.CancelMigration, texts),
-    st.builds(ev.SetGroup, texts, policies, st.just((NodeId(1),)), st.just((NodeId(1), NodeId(2)))),
-    st.builds(ev.SetGroupOnline, texts, st.booleans()),
-    st.builds(ev.StopNode, nodes, st.booleans()),
-    st.builds(ev.SetNodePaused, nodes, st.booleans(), st.booleans(), st.booleans(), st.sampled_from(Failback), nodes),
-    st.builds(ev.ClearQuarantine, nodes),
-    st.builds(ev.ClearDiskReservation, luns),
-    st.builds(ev.SetResourceOnline, texts, st.booleans()),
-    st.builds(ev.FailResource, texts),
-    st.builds(ev.SetAffinityRule, rules),
-    st.builds(ev.MoveVolume, texts, nodes),
-    st.builds(ev.RemoveAffinityRule, texts),
-    st.builds(ev.SetGroupSet, texts, st.none() | group_sets),
-    st.builds(ev.SetLabel, texts, texts),
-    st.builds(ev.SetSwitch, nodes, texts, st.booleans()),
-    st.builds(ev.SetVmHardware, texts, st.none() | st.booleans(), st.none() | texts, st.none() | st.booleans()),
-    st.builds(ev.SetNodeWeight, nodes, st.integers(-1, 2)),
-    st.builds(ev.EvictNode, nodes, st.booleans()),
-    st.builds(ev.SetClusterProperty, st.sampled_from(CHANGEABLE) | texts, st.integers(-1, 2**63)),
-    st.builds(ev.AddNode, nodes),
-    st.builds(ev.SetQuorum, st.booleans(), st.booleans(), st.none() | st.from_type(WitnessResource)),
-)

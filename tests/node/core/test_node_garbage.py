@@ -14,6 +14,7 @@ from node.core.interface import events as ev
 from node.core.interface.commands import Noop
 from node.core.interface.effects import Reply, SubmitScsi
 from node.core.interface.messages import AppendEntries, Entry, Heartbeat, InstallSnapshot, Message
+from node.core.interface.requests import Request
 from node.core.raft.state import Role
 from tests.conftest import amount
 from tests.node.core import strategies as some
@@ -122,7 +123,7 @@ def test_core_survives_arbitrary_scsi_results(
 @MANY
 @given(st.lists(some.requests, max_size=12))
 def test_arbitrary_requests_get_at_most_one_reply_each(
-    start: Callable[[ClusterDefinition], NodeHarness], requests: list[ev.Request]
+    start: Callable[[ClusterDefinition], NodeHarness], requests: list[Request]
 ) -> None:
     harness = start(cluster(3, witness=True))
     replied: list[int] = []

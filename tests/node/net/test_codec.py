@@ -7,10 +7,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from hvcluster.v1 import consensus_pb2, heartbeat_pb2
+from model import operations as op
 from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
 from node.core.interface import messages as m
 from node.core.interface.commands import AssignGroup, Command, Configure, Noop, PauseNode
+from node.core.interface.requests import DiskReading, Outcome, Request
 from node.net import codec
 from node.net.codec import Delivery, Membership, Reason, Rejected
 
@@ -78,8 +80,19 @@ messages: st.SearchStrategy[m.Message] = st.one_of(
     st.builds(m.TimeoutNow, numbers),
     st.builds(m.Nominate, appends(), st.none() | snapshots),
     st.builds(m.GroupReport, texts, numbers.map(FencingToken), outcomes, texts, texts),
-    st.builds(m.Forward, numbers, st.binary(max_size=99)),
-    st.builds(m.Forwarded, numbers, st.booleans(), texts, texts),
+    st.builds(
+        m.Forward,
+        st.builds(
+            Request,
+            st.sampled_from([kind.from_values(kind.SPEC.example) for kind in op.OPERATIONS.values()]),
+            st.text(max_size=64),
+            numbers,
+            st.booleans(),
+            numbers,
+            st.none() | st.builds(DiskReading, numbers),
+        ),
+    ),
+    st.builds(m.Forwarded, st.text(max_size=64), st.builds(Outcome, st.booleans(), texts, texts)),
 )
 
 

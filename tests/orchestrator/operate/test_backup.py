@@ -9,8 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from model.cluster.policy import AffinityRule, Policy, Priority, RuleKind
-from model.cluster.vocabulary import NodeId
+from model import operations as op
+from model.cluster.definition import FileWitnessKind, WitnessResource
+from model.cluster.policy import AffinityRule, GroupSet, Policy, Priority, RuleKind
+from model.cluster.vocabulary import LunId, NodeId
 from model.errors import Failure
 from orchestrator.operate import backups
 from orchestrator.operate.backups import Backup, GroupSettings
@@ -21,7 +23,10 @@ GROUPS = (
     GroupSettings("D1", Policy(), (ONE,), (), True),
     GroupSettings("D2", Policy(priority=Priority.LOW), (), (ONE, TWO), False),
 )
-SAVED = Backup("C", "c1", GROUPS, (APART,), (ONE, TWO, THREE), True, changes=(("auto_balancer_mode", 0),))
+DISK = WitnessResource(LunId(1))
+SAVED = Backup(
+    "C", "c1", GROUPS, (APART,), (ONE, TWO, THREE), True, changes=(("auto_balancer_mode", 0),), witness_resource=DISK
+)
 
 
 def test_backup_round_trips_and_never_overwrites_a_file(tmp_path: Path) -> None:
@@ -31,7 +36,7 @@ def test_backup_round_trips_and_never_overwrites_a_file(tmp_path: Path) -> None:
         backups.save(tmp_path / "saved.json", SAVED)
 
 
-@pytest.mark.parametrize("text", ["", "{}", "[1]", "\0\0", '{"form": 1}'])
+@pytest.mark.parametrize("text", ["", "{}", "[1]", "\0\0", '{"form": 2}'])
 def test_invalid_or_missing_backup_is_rejected(text: str, tmp_path: Path) -> None:
     (tmp_path / "other").write_text(text)
     with pytest.raises(Failure, match="is not a cluster backup"):
@@ -62,9 +67,9 @@ def test_restore_orders_steps_and_adds_votes_before_removing_them() -> None:
         "remove rule other",
         "restore rule apart",
         "restore the policy of D1",
-        "use the witness",
         "set NodeWeight of node 2 to 1",
         "set NodeWeight of node 3 to 1",
+        "use Cluster Disk 1 as the witness",
         "set NodeWeight of node 1 to 0",
         "take D2 offline",
     ]
@@ -94,6 +99,7 @@ settings = st.builds(
     st.booleans(),
     st.just(backups.FORM),
     st.sampled_from((0, 1, 2)).map(lambda mode: (("auto_balancer_mode", mode),)),
+    witness_resource=st.just(DISK),
 )
 
 
@@ -112,6 +118,29 @@ def test_restore_has_a_step_exactly_for_each_difference(saved: Backup, now: Back
 def test_disk_only_quorum_is_restored() -> None:
     only = replace(SAVED, disk_only=True)
     (step,) = backups.differences(only, SAVED)
-    assert (step.text, step.request.set_quorum.only) == ("switch to Disk Only quorum", True)
+    assert step.operation == op.SetQuorum("disk-only", "1")
     (step,) = backups.differences(SAVED, only)
-    assert (step.text, step.request.set_quorum.only) == ("use the witness", False)
+    assert step.operation == op.SetQuorum("disk", "1")
+
+
+def test_replaced_witness_is_restored() -> None:
+    share = replace(SAVED, witness_resource=WitnessResource(None, FileWitnessKind.FILE_SHARE, "fs-w"))
+    assert [step.operation for step in backups.differences(SAVED, share)] == [op.SetQuorum("disk", "1")]
+    assert [step.operation for step in backups.differences(share, SAVED)] == [op.SetQuorum("file-share", name="fs-w")]
+
+
+def test_group_sets_are_restored_without_forming_a_cycle() -> None:
+    saved = replace(SAVED, sets=(GroupSet("a", ("D1",), ("b",)), GroupSet("b", ("D2",))))
+    now = replace(SAVED, sets=(GroupSet("a", ("D2",)), GroupSet("b", ("D2",), ("a",)), GroupSet("c", ())))
+    assert [step.operation for step in backups.differences(saved, now)] == [
+        op.SetGroupSet("b", drop_providers=("a",)),
+        op.RemoveGroupSet("c"),
+        op.SetGroupSet("a", ("D1",), ("D2",), startup_delay_s=20, trigger="delay"),
+        op.SetGroupSet("a", add_providers=("b",)),
+    ]
+
+
+def test_backup_of_an_older_format_names_the_format(tmp_path: Path) -> None:
+    (tmp_path / "old").write_text('{"form": 1}')
+    with pytest.raises(Failure, match="has backup format 1"):
+        backups.load(tmp_path / "old")

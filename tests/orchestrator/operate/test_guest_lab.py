@@ -9,6 +9,7 @@ from pathlib import Path
 
 import pytest
 
+from model import operations as op
 from model.errors import Failure
 from model.lab import lab_file
 from orchestrator.driver import processes
@@ -25,8 +26,9 @@ from orchestrator.driver.state import (
 )
 from orchestrator.launch import plan
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import layout, nodes
+from orchestrator.operate import nodes
 from orchestrator.operate.guest_lab import GuestLab
+from orchestrator.operate.operations import perform
 from runtime.process.durable_files import boot_id
 from tests.orchestrator.test_guest_clusters import LAB
 
@@ -108,4 +110,4 @@ async def test_vm_cannot_be_added_to_a_guest_cluster(guests: GuestLab) -> None:
     """The refusal comes before any process is contacted, even to look up the node."""
     async with Observer(guests) as observer:
         with pytest.raises(Failure, match="in a guest cluster"):
-            await layout.add_vm(observer, "Web", node="G1")
+            await perform(observer, op.AddVm("Web", node="G1"))

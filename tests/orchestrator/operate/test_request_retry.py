@@ -1,13 +1,17 @@
-"""Tests for `Observer.request_with_retry`, over real gRPC."""
+"""Tests for how a `Request` is repeated, over real gRPC."""
 
 from __future__ import annotations
 
+import math
+from collections.abc import Awaitable, Callable
 from types import SimpleNamespace
 from typing import cast
 
 import grpc.aio
+import pytest
 
 from hvcluster.v1 import node_pb2, node_pb2_grpc
+from model import operations as op
 from model.cluster.definition import ClusterDefinition, NodeDefinition
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
@@ -15,11 +19,12 @@ from model.formats.version import FORMAT
 from orchestrator.driver.driver import Address, Addresses, Driver, Member
 from orchestrator.driver.known_layout import KnownLayout
 from orchestrator.driver.state import ProcessState, Role
-from orchestrator.observe.observer import LEADERLESS, RESTARTED, Observer
+from orchestrator.observe.observer import Observer
+from orchestrator.operate.requests import Request
 from runtime.rpc import servers
 
 ME = NodeId(1)
-PAUSE = node_pb2.OperatorRequest(set_node_paused=node_pb2.SetNodePausedRequest(node=1, paused=True))
+PAUSE = op.Pause("HyperV-1", drain=True)
 
 
 class Node(node_pb2_grpc.NodeAdminServicer):
@@ -27,7 +32,7 @@ class Node(node_pb2_grpc.NodeAdminServicer):
 
     def __init__(self, codes: list[str]) -> None:
         self.codes = codes
-        self.requests = 0
+        self.requests: list[node_pb2.OperatorRequest] = []
         self.early_requests = 0
         self.polls = 3
         self.joined = True
@@ -37,16 +42,22 @@ class Node(node_pb2_grpc.NodeAdminServicer):
         self.joined = self.polls >= 3
         service = "UP" if self.joined else "JOINING"
         return node_pb2.StatusReply(
-            format=FORMAT, cluster_id="c", node=1, service=service, quorum=self.joined, leader=int(self.joined)
+            format=FORMAT,
+            cluster_id="c",
+            node=1,
+            service=service,
+            commit=len(self.requests) + 1,
+            quorum=self.joined,
+            leader=int(self.joined),
         )
 
     async def Request(self, request: node_pb2.OperatorRequest, context: object) -> node_pb2.OperatorReply:
-        self.requests += 1
+        self.requests.append(request)
         self.early_requests += not self.joined
         code = self.codes.pop(0)
-        if code in (RESTARTED, LEADERLESS):
+        if code in ("restarted", "no-leader", "interrupted"):
             self.polls, self.joined = 0, False
-        return node_pb2.OperatorReply(ok=not code, code=code, text=code)
+        return node_pb2.OperatorReply(ok=code in ("ok", "started"), code=code, text=code)
 
 
 class OneNodeDriver(SimpleNamespace):
@@ -61,7 +72,9 @@ class OneNodeDriver(SimpleNamespace):
         return Addresses({ME: Address("127.0.0.1", self.port)})
 
 
-async def _request(codes: list[str]) -> tuple[Node, node_pb2.OperatorReply | Failure]:
+async def _request(
+    codes: list[str], call: Callable[[Request], Awaitable[str | None]] = Request.result
+) -> tuple[Node, str | Failure | None]:
     node = Node(codes)  # type: ignore[abstract]  # the base class handles the other calls
 
     def register(server: grpc.aio.Server) -> None:
@@ -76,27 +89,46 @@ async def _request(codes: list[str]) -> tuple[Node, node_pb2.OperatorReply | Fai
         )
         async with Observer(cast("Driver", driver)) as observer:
             try:
-                return node, await observer.request_with_retry(PAUSE)
+                return node, await call(Request(observer, PAUSE))
             except Failure as failure:
                 return node, failure
     finally:
         await served.stop(0)
 
 
-async def test_request_is_retried_after_a_restarted_node_has_rejoined() -> None:
-    node, reply = await _request([RESTARTED, RESTARTED, ""])
-    assert (node.requests, isinstance(reply, node_pb2.OperatorReply)) == (3, True)
-    assert node.early_requests == 0
+@pytest.mark.parametrize("code", ["restarted", "no-leader", "interrupted", "timeout"])
+async def test_request_is_repeated_with_the_same_id_once_there_is_a_leader(code: str) -> None:
+    node, result = await _request([code, code, "ok"])
+    assert (result, len(node.requests), node.early_requests) == ("ok", 3, 0)
+    assert len({request.id for request in node.requests}) == 1
 
 
-async def test_request_is_retried_after_an_election() -> None:
-    node, reply = await _request([LEADERLESS, ""])
-    assert (node.requests, isinstance(reply, node_pb2.OperatorReply)) == (2, True)
-    assert node.early_requests == 0
+async def test_commit_index_stays_once_an_attempt_may_have_taken_effect() -> None:
+    node, _ = await _request(["no-leader", "interrupted", "no-leader", "ok"])
+    assert [request.since for request in node.requests] == [1, 2, 2, 2]
 
 
-async def test_refused_request_is_not_retried() -> None:
-    node, failure = await _request(["no-such-node", ""])
+async def test_refused_request_is_not_repeated() -> None:
+    node, failure = await _request(["locked", "ok"])
     assert isinstance(failure, Failure)
-    assert (node.requests, failure.text) == (1, "no-such-node")
-    assert failure.status is not Exit.OK
+    assert (len(node.requests), failure.status, failure.code) == (1, Exit.REFUSED, "locked")
+
+
+async def test_unknown_outcome_is_never_reported_as_a_refusal() -> None:
+    _, failure = await _request(["interrupted", "expired"])
+    assert isinstance(failure, Failure)
+    assert failure.status is Exit.TIMEOUT
+    assert "may have taken effect" in failure.text
+
+
+async def test_zero_wait_returns_once_the_operation_has_started_but_reports_a_refusal() -> None:
+    node, result = await _request(["started"], lambda request: request.within(0))
+    assert (result, node.requests[0].early) == (None, True)
+    assert (await _request(["ok"], lambda request: request.within(0)))[1] == "ok"
+    assert isinstance((await _request(["no-candidate"], lambda request: request.within(0)))[1], Failure)
+
+
+async def test_operation_that_outlasts_its_attempts_is_followed_to_the_end() -> None:
+    _, failure = await _request(["timeout", "timeout", "drain-failed"], lambda request: request.within(None, math.inf))
+    assert isinstance(failure, Failure)
+    assert failure.code == "drain-failed"

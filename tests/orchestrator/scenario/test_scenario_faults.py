@@ -8,22 +8,22 @@ from typing import cast
 import pytest
 
 from hvcluster.v1 import node_pb2
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.lab.scenario_file import parse
-from model.scenario.faults import LAYOUT_FAULTS, REQUESTS, Direction, Fault, FaultKind
-from model.scenario.injection import OperatorAction, action_of, layout_action
+from model.scenario.faults import Direction, Fault, FaultKind
 from model.scenario.replies import RequestReply
 from model.storage.scsi import Transport
-from node.admin_requests import parse_request as decode_request
 from orchestrator.driver.driver import Cut, CutDirection, Driver, LinkKind, LinkQuality, Member, StartMode
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.scenario.injector import MESSAGE_US, FaultInjector, request_message
+from orchestrator.operate.requests import Request
+from orchestrator.scenario.injector import MESSAGE_US, FaultInjector
 from orchestrator.scenario.lab import lab_for, require_real
-from sim.faults.injector import request_of
+from runtime.rpc import operation_codec
 
 LAB = 'why = "a test"\n[lab]\nnodes = 4\npaths = 2\n'
 ONE, TWO, THREE, FOUR = (f"HyperV-{number}" for number in (1, 2, 3, 4))
@@ -38,7 +38,6 @@ class FakeLab:
         self.states |= {"san": ProcessState.RUNNING, "bus-A": ProcessState.RUNNING}
         self.cuts: dict[str, set[Cut]] = {name: set() for name in self.states}
         self.quality: dict[str, LinkQuality] = {}
-        self.requests: list[tuple[node_pb2.OperatorRequest, NodeId | None]] = []
 
     async def members(self) -> tuple[Member, ...]:
         ids = {node.name: node.id for node in self.definition.nodes}
@@ -85,9 +84,7 @@ class FakeLab:
         }
         return Snapshot(self.definition, await self.members(), answers, None)
 
-    async def request(self, request: node_pb2.OperatorRequest, at: NodeId | None = None) -> node_pb2.OperatorReply:
-        self.requests.append((request, at))
-        raise Failure(Exit.REFUSED, "not now", code="busy")
+    poll = poll_all
 
 
 @pytest.fixture
@@ -208,38 +205,25 @@ async def test_repair_heals_links_and_restores_all_processes(lab: FakeLab) -> No
     await faults.end()
 
 
-async def test_request_goes_to_via_node_and_refusal_is_reported(lab: FakeLab) -> None:
+async def test_request_goes_to_via_node_and_refusal_is_reported(lab: FakeLab, monkeypatch: pytest.MonkeyPatch) -> None:
     output: list[str] = []
+    sent: list[tuple[op.Operation, NodeId]] = []
+
+    async def refuse(request: Request, node: NodeId, name: str, timeout_s: float) -> node_pb2.OperatorReply:
+        sent.append((operation_codec.from_proto(request._message.operation), node))
+        return node_pb2.OperatorReply(code="busy", text="not now")
+
+    monkeypatch.setattr(Request, "_call", refuse)
     faults = injector(lab, output)
     await faults.inject(Fault(FaultKind.MOVE, "D1", via="holder of the witness"))
     await faults.inject(Fault(FaultKind.PAUSE, "leader"))
     await faults.inject(Fault(FaultKind.RESUME, THREE, via=FOUR))
     for _ in range(3):
         await asyncio.sleep(0)  # let the background requests run
-    sent = [(r.WhichOneof("request"), r.set_node_paused.node, r.set_node_paused.paused, at) for r, at in lab.requests]
-    assert sent == [
-        ("move_group", 0, False, 2),
-        ("set_node_paused", 1, True, 1),
-        ("set_node_paused", 3, False, 4),
-    ]
+    assert sent == [(op.Move("D1"), 2), (op.Pause(ONE), 1), (op.Resume(THREE), 4)]
     assert output.count("request was refused with the code 'busy' (not now)") == 3
     assert faults.last_reply() == RequestReply("busy", "not now")
     await faults.end()
-
-
-PROCEDURES = (FaultKind.STOP, FaultKind.CHECKPOINT_VM, FaultKind.RESTORE_VM, FaultKind.REMOVE_CHECKPOINT)
-"""Each injector carries these out in several steps, not as one request."""
-
-
-@pytest.mark.parametrize("kind", [kind for kind in REQUESTS if kind not in PROCEDURES], ids=lambda kind: kind.name)
-def test_both_injectors_deliver_the_same_request_to_the_core(kind: FaultKind) -> None:
-    fault = Fault(kind, "D1", amount=1, link="Production")
-    if kind in LAYOUT_FAULTS:
-        action: OperatorAction | None = layout_action(fault, ClusterDefinition("C", "c", ()), {})[0]
-    else:
-        action = action_of(fault, node=2)
-    assert action is not None
-    assert decode_request(request_message(action)) == request_of(action)
 
 
 def test_simulator_only_features_are_all_reported_before_start() -> None:

@@ -7,12 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from model import operations as op
 from model.lab.scenario_file import parse
 from orchestrator.clients.probe import Probe
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
-from orchestrator.operate import checkpoints
+from orchestrator.operate.operations import perform
 from orchestrator.scenario import run
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.lab import lab_for
@@ -50,9 +51,9 @@ async def test_writes_that_an_added_vm_loses_are_reported_even_after_its_removal
         runner = run.ScenarioRunner(scenario, [cluster])
         try:
             assert await runner.step(add) == ""
-            await checkpoints.take(observer, "Web", "early")
+            await perform(observer, op.TakeCheckpoint("Web", "early"))
             await written()
-            await checkpoints.restore(observer, "Web", "early")
+            await perform(observer, op.RestoreCheckpoint("Web", "early"))
             await written()
             assert await runner.step(remove) == ""
             await observer.until(lambda now: now.quorum and not now.group("Web"), "the removal", run.HEALTHY_S)

@@ -7,15 +7,17 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.policy import AffinityRule, Policy, Priority, RuleKind
-from model.cluster.vocabulary import NO_NODE, Failback, GroupState, MoveKind, NodeId
+from model.cluster.vocabulary import GroupState, NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import leader, owners, send_request, since, wait
+from tests.sim.lab import leader, owners, send_request, set_group, set_rule, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 PROMPT_S = 0.5
@@ -49,15 +51,15 @@ def events(world: Lab, began: int, name: str) -> list[int]:
 
 
 def fill(world: Lab) -> None:
-    assert send_request(world, ev.SetGroupOnline("D2", True), seconds=20).ok
+    assert send_request(world, op.Online("D2"), seconds=20).ok
 
 
 def forbid_owner(world: Lab) -> None:
-    assert send_request(world, ev.SetGroup("D1", Policy(), (), (ONE,)), seconds=1).ok
+    assert send_request(world, set_group("D1", Policy(), (), (ONE,)), seconds=1).ok
 
 
 def pause(world: Lab) -> None:
-    assert send_request(world, ev.SetNodePaused(TWO, True), seconds=1).ok
+    assert send_request(world, op.Pause("HyperV-2"), seconds=1).ok
 
 
 def kill(world: Lab) -> None:
@@ -83,9 +85,9 @@ def unplug(world: Lab) -> None:
 def test_moves_and_drains_are_refused_for_the_same_reason(block: Callable[[Lab], None], reason: str) -> None:
     world = lab(1, 2, D2=Policy(Priority.NO_AUTO_START))
     block(world)
-    kinds = (MoveKind.LIVE, MoveKind.QUICK)
-    requests: list[ev.Request] = [ev.MoveGroup("D1", node, kind) for node in (TWO, NO_NODE) for kind in kinds]
-    requests += [ev.SetNodePaused(ONE, True, drain=True, target=node) for node in (TWO, NO_NODE)]
+    kinds: tuple[op.MoveType, ...] = ("live", "quick")
+    requests: list[op.Operation] = [op.Move("D1", node, kind) for node in ("HyperV-2", None) for kind in kinds]
+    requests += [op.Pause("HyperV-1", drain=True, to=node) for node in ("HyperV-2", None)]
     for request in requests:
         reply = send_request(world, request, seconds=PROMPT_S)
         assert not reply.ok
@@ -96,16 +98,16 @@ def test_moves_and_drains_are_refused_for_the_same_reason(block: Callable[[Lab],
 def test_move_to_full_host_logs_event_21502() -> None:
     world = lab(1, 2)
     began = world.now - 1
-    assert send_request(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).code == "no-memory"
+    assert send_request(world, op.Move("D1", "HyperV-2"), seconds=PROMPT_S).code == "no-memory"
     assert events(world, began, "D1") == [21502]
 
 
-@pytest.mark.parametrize("kind", [MoveKind.LIVE, MoveKind.QUICK])
-def test_simultaneous_moves_do_not_share_the_free_memory(kind: MoveKind) -> None:
+@pytest.mark.parametrize("kind", ["live", "quick"])
+def test_simultaneous_moves_do_not_share_the_free_memory(kind: op.MoveType) -> None:
     world = lab(1, 2, memory_mb=(1500, 1500, 1500))
     machine = leader(world)
     for ticket, name in enumerate(("D1", "D2")):
-        machine.deliver(ev.Requested(ticket, ev.MoveGroup(name, THREE, kind)))
+        machine.deliver(ev.Requested(ticket, Request(op.Move(name, "HyperV-3", type=kind))))
     wait(world, 60)
     assert [machine.replies[ticket].code for ticket in (0, 1)] == ["ok", "no-memory"]
     assert owners(world) == {"D1": THREE, "D2": TWO}
@@ -113,9 +115,9 @@ def test_simultaneous_moves_do_not_share_the_free_memory(kind: MoveKind) -> None
 
 def test_immediate_failback_respects_possible_owners() -> None:
     world = lab(1, 1, memory_mb=(2500, 2500))
-    assert send_request(world, ev.SetNodePaused(ONE, True, drain=True)).ok
-    assert send_request(world, ev.SetGroup("D1", Policy(), (), (TWO,)), seconds=1).ok
-    assert send_request(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE)).ok
+    assert send_request(world, op.Pause("HyperV-1", drain=True)).ok
+    assert send_request(world, set_group("D1", Policy(), (), (TWO,)), seconds=1).ok
+    assert send_request(world, op.Resume("HyperV-1", "immediate")).ok
     assert owners(world) == {"D1": TWO, "D2": ONE}
 
 
@@ -139,18 +141,18 @@ def test_vm_without_memory_after_failover_is_failed_until_memory_is_free() -> No
     assert status(world, "D1") == (GroupState.FAILED, ONE)
     assert events(world, began, "D1") == [21502, 1069, 1205]
     assert "1024 MB" in since(world, began, FactKind.VM_START_FAILED)[0].reason
-    reply = send_request(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S)
+    reply = send_request(world, op.Online("D1"), seconds=PROMPT_S)
     assert (reply.ok, "476 MB" in reply.text) == (False, True)
-    assert send_request(world, ev.SetGroupOnline("D2", False)).ok
+    assert send_request(world, op.Offline("D2")).ok
     assert owners(world) == {"D1": TWO}
 
 
 def test_starting_a_vm_without_memory_fails_promptly() -> None:
     world = lab(1, 2, 1, D3=Policy(Priority.NO_AUTO_START))
-    reply = send_request(world, ev.SetGroupOnline("D3", True), seconds=PROMPT_S)
+    reply = send_request(world, op.Online("D3"), seconds=PROMPT_S)
     assert (reply.ok, "insufficient resources" in reply.text) == (False, True)
     assert status(world, "D3") == (GroupState.FAILED, ONE)
-    assert send_request(world, ev.SetGroupOnline("D3", False), seconds=PROMPT_S).ok
+    assert send_request(world, op.Offline("D3"), seconds=PROMPT_S).ok
     assert status(world, "D3") == (GroupState.OFFLINE, ONE)
 
 
@@ -161,43 +163,45 @@ def test_group_without_an_available_owner_logs_event_1205() -> None:
     world.machines[ONE].kill()
     wait(world, 60)
     assert events(world, began, "D1") == [1205]
-    assert "HyperV-2 is paused" in send_request(world, ev.SetGroupOnline("D1", True), seconds=PROMPT_S).text
+    assert "HyperV-2 is paused" in send_request(world, op.Online("D1"), seconds=PROMPT_S).text
 
 
-@pytest.mark.parametrize("target", [TWO, NO_NODE])
-def test_offline_vm_moves_to_a_full_host_and_stays_offline(target: NodeId) -> None:
+@pytest.mark.parametrize("target", ["HyperV-2", None])
+def test_offline_vm_moves_to_a_full_host_and_stays_offline(target: str | None) -> None:
     world = lab(1, 2)
-    assert send_request(world, ev.SetGroupOnline("D1", False), seconds=20).ok
-    assert send_request(world, ev.MoveGroup("D1", target), seconds=20).text == "D1 is offline on HyperV-2"
+    assert send_request(world, op.Offline("D1"), seconds=20).ok
+    assert send_request(world, op.Move("D1", target), seconds=20).text == "D1 is offline on HyperV-2, fencing token 1"
     assert status(world, "D1") == (GroupState.OFFLINE, TWO)
-    assert send_request(world, ev.SetGroupOnline("D2", False), seconds=20).ok
-    assert send_request(world, ev.SetGroupOnline("D1", True), seconds=30).ok
+    assert send_request(world, op.Offline("D2"), seconds=20).ok
+    assert send_request(world, op.Online("D1"), seconds=30).ok
     assert owners(world) == {"D1": TWO}
 
 
 def test_failed_vm_moves_and_stays_failed() -> None:
     world = lab(1, 2)
     kill(world)
-    assert send_request(world, ev.MoveGroup("D2", ONE), seconds=10).text == "D2 is failed on HyperV-1"
+    assert (
+        send_request(world, op.Move("D2", "HyperV-1"), seconds=10).text == "D2 is failed on HyperV-1, fencing token 1"
+    )
     assert status(world, "D2") == (GroupState.FAILED, ONE)
 
 
 def test_drain_failback_and_eviction_move_offline_groups() -> None:
     world = lab(1, memory_mb=(0, 0, 0), D1=Policy(Priority.NO_AUTO_START))
-    assert send_request(world, ev.SetNodePaused(ONE, True, drain=True), seconds=2).ok
+    assert send_request(world, op.Pause("HyperV-1", drain=True), seconds=2).ok
     assert status(world, "D1") == (GroupState.OFFLINE, TWO)
-    assert send_request(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE), seconds=2).ok
+    assert send_request(world, op.Resume("HyperV-1", "immediate"), seconds=2).ok
     assert status(world, "D1") == (GroupState.OFFLINE, ONE)
-    assert send_request(world, ev.EvictNode(ONE), seconds=20).ok
+    assert send_request(world, op.RemoveNode("HyperV-1"), seconds=20).ok
     assert status(world, "D1") == (GroupState.OFFLINE, TWO)
 
 
 def test_enforced_anti_affinity_binds_running_groups_only() -> None:
     world = lab(1, 2, memory_mb=(0, 0))
     apart = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
-    assert send_request(world, ev.SetAffinityRule(apart), seconds=1).ok
-    assert "'apart' forbids D1" in send_request(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).text
-    assert send_request(world, ev.SetGroupOnline("D1", False), seconds=20).ok
-    assert send_request(world, ev.MoveGroup("D1", TWO), seconds=PROMPT_S).ok
-    assert send_request(world, ev.SetGroupOnline("D1", True), seconds=30).ok
+    assert send_request(world, set_rule(apart), seconds=1).ok
+    assert "'apart' forbids D1" in send_request(world, op.Move("D1", "HyperV-2"), seconds=PROMPT_S).text
+    assert send_request(world, op.Offline("D1"), seconds=20).ok
+    assert send_request(world, op.Move("D1", "HyperV-2"), seconds=PROMPT_S).ok
+    assert send_request(world, op.Online("D1"), seconds=30).ok
     assert owners(world) == {"D1": ONE, "D2": TWO}

@@ -6,10 +6,12 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
 from tests.sim.groups.test_live_migration import TICKET
@@ -30,7 +32,7 @@ def lab(nodes: int = 3, *, drain: bool = True, possible: tuple[NodeId, ...] = ()
 
 
 def shut_down(world: Lab, node: NodeId) -> None:
-    world.machines[node].deliver(ev.Requested(TICKET, ev.StopNode(node, shutdown=True)))
+    world.machines[node].deliver(ev.Requested(TICKET, Request(op.Shutdown(str(node)))))
 
 
 def move_types(world: Lab, began: int) -> list[str]:
@@ -89,7 +91,7 @@ def test_shutdown_does_not_save_vm_that_may_have_been_handed_over() -> None:
     world = Lab(replace(definition, groups=groups, properties=properties), 1, append_every_us=50_000)
     world.start()
     wait(world, 60)
-    leader(world).deliver(ev.Requested(TICKET, ev.MoveGroup("D1", TWO)))
+    leader(world).deliver(ev.Requested(TICKET, Request(op.Move("D1", "HyperV-2"))))
     source, began = world.machines[ONE], world.now
     while "D1" not in source.core.migrations.moves or not source.core.migrations.moves["D1"].handed():
         world.run_for(100)

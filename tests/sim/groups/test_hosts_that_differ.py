@@ -7,12 +7,14 @@ from typing import Any
 
 import pytest
 
+from model import operations as op
 from model.cluster.hardware import incompatibilities
 from model.cluster.policy import Policy, RestartAction
-from model.cluster.vocabulary import GroupState, MoveKind, NodeId
+from model.cluster.vocabulary import GroupState, NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from node.core.status import shown_state
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -50,28 +52,28 @@ def errors(world: Lab) -> list[str]:
 @pytest.mark.parametrize(
     ("host", "vm", "reason", "workaround"),
     [
-        (NO_SWITCH, {}, "Ethernet switch 'Production'", ev.SetSwitch(TWO, "Production", True)),
-        (NO_SWITCH, {}, "33012", ev.SetVmHardware("D1", connected=False)),
-        ({}, LOCAL_ISO, "0x80070002", ev.SetVmHardware("D1", iso="")),
-        ({}, LOCAL_ISO, "setup.iso", ev.SetVmHardware("D1", iso=r"C:\ClusterStorage\Volume1\setup.iso")),
+        (NO_SWITCH, {}, "Ethernet switch 'Production'", op.SetSwitch("Production", "HyperV-2", present=True)),
+        (NO_SWITCH, {}, "33012", op.SetHardware("D1", connected=False)),
+        ({}, LOCAL_ISO, "0x80070002", op.SetHardware("D1", iso="")),
+        ({}, LOCAL_ISO, "setup.iso", op.SetHardware("D1", iso=r"C:\ClusterStorage\Volume1\setup.iso")),
     ],
 )
 def test_missing_device_blocks_migration_and_failover_until_workaround(
-    host: dict[str, Any], vm: dict[str, Any], reason: str, workaround: ev.Request
+    host: dict[str, Any], vm: dict[str, Any], reason: str, workaround: op.Operation
 ) -> None:
     """The warning, the refused move and the failed start all give the same reason."""
     world = lab(host, **vm)
     (warning,) = incompatibilities(world.definition, world.definition.groups[0])
-    assert send_request(world, ev.MoveGroup("D1", TWO), seconds=2).code == "incompatible"
+    assert send_request(world, op.Move("D1", "HyperV-2"), seconds=2).code == "incompatible"
     assert state(world) == (GroupState.ONLINE, ONE)
     world.machines[ONE].kill()
     wait(world, 40)
     assert state(world) == (GroupState.FAILED, TWO)
     assert {reason in text for text in (warning, *errors(world))} == {True}
-    assert reason in send_request(world, ev.SetGroupOnline("D1", True)).text
+    assert reason in send_request(world, op.Online("D1")).text
     assert send_request(world, workaround).ok
     assert state(world) == (GroupState.FAILED, TWO)
-    assert send_request(world, ev.SetGroupOnline("D1", True)).ok
+    assert send_request(world, op.Online("D1")).ok
     assert state(world) == (GroupState.ONLINE, TWO)
     assert not [*incompatibilities(world.definition, world.definition.groups[0])]
     assert world.machines[TWO].cables.carries("D1") is world.definition.groups[0].adapter_connected
@@ -129,12 +131,14 @@ def test_restart_action_that_forbids_failover_leaves_vm_on_host_without_switch()
 def test_compatibility_mode_is_set_while_off_and_allows_migration_to_older_processor() -> None:
     """Quick migration keeps the processor state too, so it fails in the same way."""
     world = lab(OLDER)
-    for kind in (MoveKind.LIVE, MoveKind.QUICK):
-        assert "processor-specific features" in send_request(world, ev.MoveGroup("D1", TWO, kind), seconds=2).text
+    for kind in ("live", "quick"):
+        assert (
+            "processor-specific features" in send_request(world, op.Move("D1", "HyperV-2", type=kind), seconds=2).text
+        )
     assert len(errors(world)) == 2
-    enable = ev.SetVmHardware("D1", compatibility=True)
+    enable = op.SetHardware("D1", processor_compatibility=True)
     assert "take it offline first" in send_request(world, enable, seconds=2).text
-    for request in (ev.SetGroupOnline("D1", False), enable, ev.SetGroupOnline("D1", True), ev.MoveGroup("D1", TWO)):
+    for request in (op.Offline("D1"), enable, op.Online("D1"), op.Move("D1", "HyperV-2")):
         assert send_request(world, request).ok
     assert state(world) == (GroupState.ONLINE, TWO)
 
@@ -142,16 +146,16 @@ def test_compatibility_mode_is_set_while_off_and_allows_migration_to_older_proce
 def test_vm_keeps_the_processor_features_of_the_host_that_it_booted_on() -> None:
     """After a boot on the older host, the VM migrates both ways. A boot on the newer host ends that."""
     world = lab(OLDER)
-    moves = [(TWO, MoveKind.SHUTDOWN), (ONE, MoveKind.LIVE), (TWO, MoveKind.QUICK), (ONE, MoveKind.QUICK)]
-    moves += [(TWO, MoveKind.LIVE), (ONE, MoveKind.SHUTDOWN), (TWO, MoveKind.LIVE)]
-    results = [send_request(world, ev.MoveGroup("D1", node, kind), seconds=40).ok for node, kind in moves]
+    moves: list[tuple[NodeId, op.MoveType]] = [(TWO, "shutdown"), (ONE, "live"), (TWO, "quick"), (ONE, "quick")]
+    moves += [(TWO, "live"), (ONE, "shutdown"), (TWO, "live")]
+    results = [send_request(world, op.Move("D1", str(node), type=kind), seconds=40).ok for node, kind in moves]
     assert results == [*[True] * 6, False]
 
 
 def test_another_vendor_blocks_migration_in_compatibility_mode_but_not_failover() -> None:
     """A failover boots the VM."""
     world = lab({"processor_vendor": "amd"}, processor_compatibility=True)
-    assert "another vendor" in send_request(world, ev.MoveGroup("D1", NodeId(0)), seconds=2).text
+    assert "another vendor" in send_request(world, op.Move("D1"), seconds=2).text
     world.machines[ONE].kill()
     wait(world, 40)
     assert state(world) == (GroupState.ONLINE, TWO)
@@ -160,8 +164,8 @@ def test_another_vendor_blocks_migration_in_compatibility_mode_but_not_failover(
 def test_change_that_would_strand_a_running_vm_is_refused() -> None:
     """A connected VM keeps its switch, and a VM cannot connect on a host without one."""
     world = lab({})
-    remove = ev.SetSwitch(ONE, "Production", False)
-    requests = (remove, ev.SetVmHardware("D1", connected=False), remove, ev.SetVmHardware("D1", connected=True))
+    remove = op.SetSwitch("Production", "HyperV-1", present=False)
+    requests = (remove, op.SetHardware("D1", connected=False), remove, op.SetHardware("D1", connected=True))
     assert [send_request(world, request, seconds=2).ok for request in requests] == [False, True, True, False]
 
 
@@ -170,7 +174,7 @@ def test_disk_of_a_vm_that_is_off_moves_on_a_host_that_cannot_start_it() -> None
     world = lab(NO_SWITCH)
     world.machines[ONE].kill()
     wait(world, 40)
-    assert send_request(world, ev.SetGroupOnline("D1", False)).ok
+    assert send_request(world, op.Offline("D1")).ok
     failures = len(errors(world))
     FaultInjector(world).inject(Fault(FaultKind.MOVE_STORAGE, "D1", amount=40))
     wait(world, 10)
@@ -181,11 +185,11 @@ def test_disk_of_a_vm_that_is_off_moves_on_a_host_that_cannot_start_it() -> None
 def test_disabling_compatibility_ends_a_quick_migration_that_was_taken_offline() -> None:
     """The older host could take the VM only in compatibility mode."""
     world = lab(OLDER, processor_compatibility=True)
-    leader(world).deliver(ev.Requested(9, ev.MoveGroup("D1", TWO, MoveKind.QUICK)))
+    leader(world).deliver(ev.Requested(9, Request(op.Move("D1", "HyperV-2", type="quick"))))
     wait(world, 1)
-    assert send_request(world, ev.SetGroupOnline("D1", False)).ok
-    assert send_request(world, ev.SetVmHardware("D1", compatibility=False)).ok
-    assert send_request(world, ev.SetGroupOnline("D1", True)).ok
+    assert send_request(world, op.Offline("D1")).ok
+    assert send_request(world, op.SetHardware("D1", processor_compatibility=False)).ok
+    assert send_request(world, op.Online("D1")).ok
     assert state(world) == (GroupState.ONLINE, ONE)
 
 
@@ -197,6 +201,6 @@ def test_failed_drain_gives_the_reason_of_each_vm() -> None:
     world = Lab(replace(cluster, nodes=nodes, groups=groups), 1)
     world.start()
     wait(world, 30)
-    text = send_request(world, ev.SetNodePaused(ONE, True, drain=True)).text
+    text = send_request(world, op.Pause("HyperV-1", drain=True)).text
     assert "D1: could not find Ethernet switch" in text
     assert "D2: attachment" in text

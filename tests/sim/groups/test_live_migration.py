@@ -9,10 +9,12 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.properties import defaults
-from model.cluster.vocabulary import MigrationState, MoveKind, NodeId
+from model.cluster.vocabulary import MigrationState, NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
 from tests.sim.lab import leader, owners, since, wait
@@ -34,9 +36,9 @@ def lab(*first: int, profile: str = "ws2012r2") -> Lab:
     return world
 
 
-def submit(world: Lab, *requests: ev.Request) -> None:
+def submit(world: Lab, *requests: op.Operation) -> None:
     for number, request in enumerate(requests):
-        leader(world).deliver(ev.Requested(TICKET + number, request))
+        leader(world).deliver(ev.Requested(TICKET + number, Request(request)))
 
 
 def kinds(world: Lab, kind: FactKind, began: int) -> list[str]:
@@ -48,7 +50,7 @@ def test_live_migration_causes_no_reboot_and_no_failed_request() -> None:
     world = lab(1)
     boots = world.machines[ONE].guests["D1"].guest.boots
     began, requested, acknowledged = world.now, world.clients.request_count, world.clients.acknowledged_count
-    submit(world, ev.MoveGroup("D1", TWO))
+    submit(world, op.Move("D1", "HyperV-2"))
     wait(world, 10)
     assert leader(world).replies[TICKET].ok
     assert owners(world) == {"D1": TWO}
@@ -64,7 +66,7 @@ def test_live_migration_causes_no_reboot_and_no_failed_request() -> None:
 def test_move_by_shutdown_reboots_vm() -> None:
     world = lab(1)
     boots = world.machines[ONE].guests["D1"].guest.boots
-    submit(world, ev.MoveGroup("D1", TWO, MoveKind.SHUTDOWN))
+    submit(world, op.Move("D1", "HyperV-2", type="shutdown"))
     wait(world, 20)
     assert owners(world) == {"D1": TWO}
     assert world.machines[TWO].guests["D1"].guest.boots == boots + 1
@@ -75,7 +77,7 @@ def test_failed_live_migration_leaves_vm_running_on_source() -> None:
     """The owner is unchanged and MigrationState is 5."""
     world = lab(1)
     began = world.now
-    submit(world, ev.MoveGroup("D1", TWO))
+    submit(world, op.Move("D1", "HyperV-2"))
     wait(world, 0.3)
     world.network.cut_peers(ONE, (TWO,), "both")
     wait(world, 5)
@@ -85,7 +87,7 @@ def test_failed_live_migration_leaves_vm_running_on_source() -> None:
     assert not leader(world).replies[TICKET].ok
     world.network.heal()
     wait(world, 10)
-    submit(world, ev.MoveGroup("D1", TWO))
+    submit(world, op.Move("D1", "HyperV-2"))
     wait(world, 10)
     assert owners(world) == {"D1": TWO}
 
@@ -94,7 +96,7 @@ def test_live_migration_completes_on_slow_network() -> None:
     world = lab(1)
     world.network.slowness = 5.0
     events = world.events
-    submit(world, ev.MoveGroup("D1", TWO))
+    submit(world, op.Move("D1", "HyperV-2"))
     wait(world, 60)
     assert owners(world) == {"D1": TWO}
     assert world.events - events < 60 * 1000
@@ -106,7 +108,7 @@ def test_excess_migrations_are_queued(profile: str, limit: int) -> None:
     """The limit is two per host. Since 2022 a cluster-wide limit of one takes precedence."""
     world = lab(1, 1, 1, profile=profile)
     began = world.now
-    submit(world, *(ev.MoveGroup(f"D{n}", TWO) for n in (1, 2, 3)))
+    submit(world, *(op.Move(f"D{n}", "HyperV-2") for n in (1, 2, 3)))
     wait(world, 0.3)
     assert len(kinds(world, FactKind.MIGRATION_STARTED, began)) == limit
     wait(world, 20)
@@ -121,7 +123,7 @@ def test_excess_migrations_are_queued(profile: str, limit: int) -> None:
 def test_drain_live_migrates_vms() -> None:
     world = lab(1, 1)
     boots = {name: sim.guest.boots for name, sim in world.machines[ONE].guests.items()}
-    submit(world, ev.SetNodePaused(ONE, True, drain=True))
+    submit(world, op.Pause("HyperV-1", drain=True))
     wait(world, 20)
     where = owners(world)
     assert ONE not in where.values()
@@ -138,7 +140,7 @@ def test_compression_halves_memory_copy_time(option: int, mib: int) -> None:
     world.start()
     wait(world, 60)
     began = world.now
-    submit(world, ev.MoveGroup("D1", TWO))
+    submit(world, op.Move("D1", "HyperV-2"))
     wait(world, 10)
     assert owners(world) == {"D1": TWO}
     started = next(f.at for f in since(world, began) if f.kind is FactKind.MIGRATION_STARTED)

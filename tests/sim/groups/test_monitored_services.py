@@ -9,10 +9,9 @@ import pytest
 from model.cluster.policy import Policy
 from model.cluster.properties import defaults
 from model.history.facts import FactKind
-from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.lab import leader, send_request, since, wait
+from tests.sim.lab import leader, send_request, set_group, since, wait
 
 SPOOLER = "spooler"
 
@@ -59,7 +58,7 @@ def test_unmonitored_service_failure_is_ignored() -> None:
     assert fail(world, SPOOLER) == []
     group = leader(world).core.replica.database.groups["D1"]
     monitored = replace(group.definition.policy, monitored_services=(SPOOLER,))
-    assert send_request(world, ev.SetGroup("D1", monitored, group.definition.preferred, group.definition.possible)).ok
+    assert send_request(world, set_group("D1", monitored, group.definition.preferred, group.definition.possible)).ok
     wait(world, 30)
     assert fencing_token(world) == 2
     assert fail(world, "journal") == []

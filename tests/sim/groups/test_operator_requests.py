@@ -9,13 +9,15 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.policy import AffinityRule, GroupSet, Policy, Priority, RuleKind
-from model.cluster.vocabulary import NO_NODE, DrainStatus, Failback, GroupState, MoveKind, NodeId
+from model.cluster.vocabulary import NO_NODE, DrainStatus, GroupState, MoveKind, NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
-from tests.sim.lab import leader, owners, send_request, since, wait
+from tests.sim.lab import leader, owners, send_request, set_group, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 HOUR_S = 3600
@@ -45,25 +47,25 @@ def lab(
 def test_resume_with_immediate_failback_returns_drained_groups() -> None:
     """A group that was moved manually after the drain stays where it is."""
     world = lab(1, 1, 2)
-    reply = send_request(world, ev.SetNodePaused(ONE, True, drain=True))
-    assert (reply.ok, reply.text) == (True, "HyperV-1 is paused and drained")
+    reply = send_request(world, op.Pause("HyperV-1", drain=True))
+    assert (reply.ok, reply.text) == (True, "HyperV-1 is drained and paused")
     assert leader(world).core.replica.database.members[ONE].drain is DrainStatus.COMPLETED
     assert owners(world)["D1"] != ONE != owners(world)["D2"]
     target = THREE if owners(world)["D2"] == TWO else TWO
-    assert send_request(world, ev.MoveGroup("D2", target)).ok
-    assert send_request(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE)).ok
+    assert send_request(world, op.Move("D2", str(target))).ok
+    assert send_request(world, op.Resume("HyperV-1", "immediate")).ok
     wait(world, 30)
     assert owners(world) == {"D1": ONE, "D2": target, "D3": TWO}
     assert leader(world).core.replica.database.members[ONE].drain is DrainStatus.NOT_INITIATED
 
 
 @pytest.mark.conforms("drain")
-@pytest.mark.parametrize(("failback", "back"), [(Failback.NO_FAILBACK, set[str]()), (Failback.POLICY, {"D1"})])
-def test_resume_returns_only_groups_that_failback_mode_allows(failback: Failback, back: set[str]) -> None:
+@pytest.mark.parametrize(("failback", "back"), [("none", set[str]()), ("policy", {"D1"})])
+def test_resume_returns_only_groups_that_failback_mode_allows(failback: op.FailbackType, back: set[str]) -> None:
     """-Failback NoFailback returns no group. -Failback Policy returns those with `auto_failback`."""
     world = lab(1, 1, D1=Policy(auto_failback=True))
-    assert send_request(world, ev.SetNodePaused(ONE, True, drain=True)).ok
-    assert send_request(world, ev.SetNodePaused(ONE, False, failback=failback)).ok
+    assert send_request(world, op.Pause("HyperV-1", drain=True)).ok
+    assert send_request(world, op.Resume("HyperV-1", failback)).ok
     wait(world, 30)
     assert {name for name, owner in owners(world).items() if owner == ONE} == back
 
@@ -73,12 +75,12 @@ def test_resume_returns_only_groups_that_failback_mode_allows(failback: Failback
 def test_resume_returns_group_that_is_still_moving(seconds: float) -> None:
     """This includes a VM that is being saved or is starting on the other node."""
     world = lab(1, D1=Policy(default_move_type=MoveKind.QUICK))
-    world.machines[ONE].deliver(ev.Requested(1, ev.SetNodePaused(ONE, True, drain=True)))
+    world.machines[ONE].deliver(ev.Requested(1, Request(op.Pause("HyperV-1", drain=True))))
     wait(world, seconds)
-    assert send_request(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE)).ok
+    assert send_request(world, op.Resume("HyperV-1", "immediate")).ok
     wait(world, 30)
     assert owners(world) == {"D1": ONE}
-    assert send_request(world, ev.MoveGroup("D1", TWO)).ok
+    assert send_request(world, op.Move("D1", "HyperV-2")).ok
     wait(world, 30)
     assert owners(world) == {"D1": TWO}
 
@@ -88,28 +90,28 @@ def test_drain_prefers_target_node_and_places_other_groups_elsewhere() -> None:
     """A group that a rule keeps off -TargetNode goes to another node. All groups fail back on resume."""
     apart = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D2", "D4"))
     world = lab(1, 1, 1, 3, nodes=4, rules=(apart,))
-    assert send_request(world, ev.SetNodePaused(ONE, True, drain=True, target=THREE)).ok
+    assert send_request(world, op.Pause("HyperV-1", drain=True, to="HyperV-3")).ok
     drained = owners(world)
     assert (drained["D1"], drained["D3"], drained["D4"]) == (THREE, THREE, THREE)
     assert drained["D2"] in (TWO, 4)
-    assert send_request(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE)).ok
+    assert send_request(world, op.Resume("HyperV-1", "immediate")).ok
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": ONE, "D4": THREE}
 
 
 @pytest.mark.conforms("drain")
 def test_drain_to_paused_node_or_to_itself_is_refused() -> None:
     world = lab(1, 2)
-    assert send_request(world, ev.SetNodePaused(TWO, True)).ok
+    assert send_request(world, op.Pause("HyperV-2")).ok
     for target, code in ((TWO, "no-candidate"), (ONE, "refused")):
-        assert send_request(world, ev.SetNodePaused(ONE, True, drain=True, target=target)).code == code
+        assert send_request(world, op.Pause("HyperV-1", drain=True, to=str(target))).code == code
     assert not leader(world).core.replica.database.members[ONE].paused
     assert owners(world) == {"D1": ONE, "D2": TWO}
 
 
 def test_ignore_locked_moves_locked_vm() -> None:
     world = lab(1, D1=Policy(locked_from_moving=True))
-    assert send_request(world, ev.MoveGroup("D1", TWO)).code == "locked"
-    assert send_request(world, ev.MoveGroup("D1", TWO, ignore_locked=True)).ok
+    assert send_request(world, op.Move("D1", "HyperV-2")).code == "locked"
+    assert send_request(world, op.Move("D1", "HyperV-2", ignore_locked=True)).ok
     assert owners(world) == {"D1": TWO}
 
 
@@ -121,10 +123,10 @@ def test_drain_of_last_node_is_refused_unless_forced() -> None:
     assert len(definition.groups) == 2
     world.machines[TWO].kill()
     wait(world, 60)
-    refused = send_request(world, ev.SetNodePaused(ONE, True, drain=True))
+    refused = send_request(world, op.Pause("HyperV-1", drain=True))
     assert (refused.ok, refused.code) == (False, "no-candidate")
     assert not leader(world).core.replica.database.members[ONE].paused
-    forced = send_request(world, ev.SetNodePaused(ONE, True, drain=True, force=True))
+    forced = send_request(world, op.Pause("HyperV-1", drain=True, force=True))
     assert forced.ok, forced.text
     assert owners(world) == {}
     groups = leader(world).core.replica.database.groups.values()
@@ -137,13 +139,13 @@ def test_drain_fails_when_rule_forbids_every_other_node() -> None:
     apart = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
     world = lab(1, 2, 2, nodes=2, rules=(apart,))
     began = world.now
-    reply = send_request(world, ev.SetNodePaused(ONE, True, drain=True))
+    reply = send_request(world, op.Pause("HyperV-1", drain=True))
     assert (reply.ok, reply.code) == (False, "drain-failed")
     assert "D1" in reply.text
     assert owners(world) == {"D1": ONE, "D2": TWO, "D3": TWO}
     (failed,) = since(world, began, FactKind.DRAIN_FAILED)
     assert failed.kind.event_id == 1677
-    again = send_request(world, ev.SetNodePaused(ONE, True, drain=True))
+    again = send_request(world, op.Pause("HyperV-1", drain=True))
     assert again.code == "drain-failed", "the second drain should run and fail on its own"
 
 
@@ -165,7 +167,7 @@ def test_failback_waits_for_its_window() -> None:
 def test_failback_does_not_undo_manual_move() -> None:
     """Only the return of a preferred node triggers failback. A leader change does not."""
     world = lab(1, nodes=3, preferred=(1, 2), D1=Policy(auto_failback=True))
-    assert send_request(world, ev.MoveGroup("D1", TWO)).ok
+    assert send_request(world, op.Move("D1", "HyperV-2")).ok
     leads = leader(world)
     assert leads.node == THREE, "the leader must not be a preferred owner in this test"
     leads.kill()
@@ -200,7 +202,7 @@ def test_no_auto_start_vm_starts_only_on_request() -> None:
     """With priority 0, the VM starts neither when the cluster forms nor after its node fails."""
     world = lab(1, 2, D1=Policy(priority=Priority.NO_AUTO_START))
     assert owners(world) == {"D2": TWO}
-    assert send_request(world, ev.SetGroupOnline("D1", True)).ok
+    assert send_request(world, op.Online("D1")).ok
     assert owners(world)["D1"] == ONE
     world.machines[ONE].kill()
     wait(world, 60)
@@ -224,7 +226,7 @@ def test_move_is_refused_for_rule_lock_or_unknown_group() -> None:
     apart = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
     world = lab(1, 2, 3, rules=(apart,), D3=Policy(locked_from_moving=True))
     before = owners(world)
-    replies = [send_request(world, ev.MoveGroup(vm, node)) for vm, node in (("D1", TWO), ("D3", ONE), ("D9", ONE))]
+    replies = [send_request(world, op.Move(vm, str(node))) for vm, node in (("D1", TWO), ("D3", ONE), ("D9", ONE))]
     assert [(reply.ok, reply.code) for reply in replies] == [
         (False, "refused"), (False, "locked"), (False, "unknown-group"),
     ]  # fmt: skip
@@ -235,8 +237,8 @@ def test_move_is_refused_for_rule_lock_or_unknown_group() -> None:
 def test_request_for_current_state_succeeds_immediately() -> None:
     world = lab(1, 2)
     for request in (
-        ev.SetGroupOnline("D1", True), ev.SetNodePaused(TWO, False), ev.SetNodePaused(THREE, True),
-        ev.SetNodePaused(THREE, True),
+        op.Online("D1"), op.Resume("HyperV-2"), op.Pause("HyperV-3"),
+        op.Pause("HyperV-3"),
     ):  # fmt: skip
         assert send_request(world, request, seconds=2).ok
 
@@ -250,8 +252,8 @@ def test_starting_failed_group_retries_immediately() -> None:
             machine.break_vm("D1", "crash")
         wait(world, 20)
     assert leader(world).core.replica.database.groups["D1"].state is GroupState.FAILED
-    assert send_request(world, ev.SetGroupOnline("D1", False), seconds=1).text == "D1 is offline"
-    assert send_request(world, ev.SetGroupOnline("D1", True), seconds=20).ok
+    assert send_request(world, op.Offline("D1"), seconds=1).text == "D1 is offline"
+    assert send_request(world, op.Online("D1"), seconds=20).ok
     assert "D1" in owners(world)
     assert owners(world)["D1"] != NO_NODE
 
@@ -260,14 +262,14 @@ def test_policy_change_applies_immediately_and_invalid_change_is_refused() -> No
     """Covers Set-ClusterOwnerNode and the common group properties."""
     world = lab(1, 2)
     policy = Policy(restart_threshold=0)
-    assert send_request(world, ev.SetGroup("D1", policy, (TWO, ONE), ()), seconds=5).ok
+    assert send_request(world, set_group("D1", policy, (TWO, ONE), ()), seconds=5).ok
     definition = leader(world).core.replica.database.groups["D1"].definition
     assert (definition.policy, definition.preferred, owners(world)["D1"]) == (policy, (TWO, ONE), ONE)
     for preferred, possible, code in (
         ((NodeId(9),), (), "unknown-node"), ((ONE,), (TWO,), "refused"), ((), (TWO, THREE), "refused"),
     ):  # fmt: skip
-        assert send_request(world, ev.SetGroup("D1", policy, preferred, possible), seconds=5).code == code
-    assert send_request(world, ev.SetGroup("D9", policy, (), ()), seconds=5).code == "unknown-group"
+        assert send_request(world, set_group("D1", policy, preferred, possible), seconds=5).code == code
+    assert send_request(world, set_group("D9", policy, (), ()), seconds=5).code == "unknown-group"
     assert leader(world).core.replica.database.groups["D1"].definition == definition
     for machine in world.machines.values():
         machine.break_vm("D1", "crash")
@@ -287,8 +289,8 @@ def test_preemption_frees_memory_on_node_required_by_rule() -> None:
     world.start()
     wait(world, 60)
     assert owners(world) == {"D1": ONE, "D2": ONE}
-    assert send_request(world, ev.SetGroup("D3", Policy(), (), ()), seconds=5).ok
-    assert send_request(world, ev.SetGroupOnline("D3", True)).ok
+    assert send_request(world, set_group("D3", Policy(), (), ()), seconds=5).ok
+    assert send_request(world, op.Online("D3")).ok
     assert owners(world) == {"D1": ONE, "D2": TWO, "D3": ONE}
     assert [f.get("group") for f in world.facts if f.kind is FactKind.GROUP_PREEMPTED] == ["D2"]
 

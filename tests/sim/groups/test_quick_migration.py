@@ -9,11 +9,11 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.policy import Policy, Priority
 from model.cluster.properties import defaults
-from model.cluster.vocabulary import GroupState, MoveKind, NodeId, OfflineAction
+from model.cluster.vocabulary import GroupState, NodeId, OfflineAction
 from model.history.facts import FactKind
-from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
 from tests.sim.groups.test_live_migration import TICKET, submit
@@ -47,7 +47,7 @@ def test_quick_migration_saves_and_restores_vm() -> None:
     """Downtime is proportional to memory: 1 GiB is written and read back at 100 MB/s."""
     world = lab(Policy())
     before, began = boots(world, "D1"), world.now
-    submit(world, ev.MoveGroup("D1", TWO, MoveKind.QUICK))
+    submit(world, op.Move("D1", "HyperV-2", type="quick"))
     wait(world, 40)
     assert leader(world).replies[TICKET].ok
     assert owners(world) == {"D1": TWO}
@@ -56,12 +56,12 @@ def test_quick_migration_saves_and_restores_vm() -> None:
     assert world.checker.problems() == []
 
 
-@pytest.mark.parametrize("kind", [MoveKind.SHUTDOWN, MoveKind.SHUTDOWN_FORCE, MoveKind.TURN_OFF])
-def test_move_without_save_reboots_vm_on_target(kind: MoveKind) -> None:
+@pytest.mark.parametrize("kind", ["shutdown", "shutdown-force", "turn-off"])
+def test_move_without_save_reboots_vm_on_target(kind: op.MoveType) -> None:
     """-MigrationType Shutdown, ShutdownForce and TurnOff discard the memory but keep the data on disk."""
     world = lab(Policy())
     before = boots(world, "D1")
-    submit(world, ev.MoveGroup("D1", TWO, kind))
+    submit(world, op.Move("D1", "HyperV-2", type=kind))
     wait(world, 40)
     assert leader(world).replies[TICKET].ok
     assert owners(world) == {"D1": TWO}
@@ -74,7 +74,7 @@ def test_move_without_save_reboots_vm_on_target(kind: MoveKind) -> None:
 def test_node_failure_during_quick_migration_loses_no_data(victim: NodeId, seconds: float) -> None:
     """A saved state is written atomically and restored at most once, so the VM always comes back."""
     world = lab(Policy())
-    submit(world, ev.MoveGroup("D1", TWO, MoveKind.QUICK))
+    submit(world, op.Move("D1", "HyperV-2", type="quick"))
     wait(world, seconds)
     world.machines[victim].kill()
     wait(world, 120)
@@ -88,10 +88,10 @@ def test_offline_vm_is_saved_and_restored_by_default() -> None:
     """The default OfflineAction is Save."""
     world = lab(Policy())
     before = boots(world, "D1")
-    submit(world, ev.SetGroupOnline("D1", False))
+    submit(world, op.Offline("D1"))
     wait(world, 30)
     assert leader(world).core.replica.database.groups["D1"].state is GroupState.OFFLINE
-    submit(world, ev.SetGroupOnline("D1", True))
+    submit(world, op.Online("D1"))
     wait(world, 30)
     assert boots(world, "D1") == before
 
@@ -102,9 +102,9 @@ def test_other_offline_actions_reboot_vm(action: OfflineAction) -> None:
     """Turn Off, Shut Down and Shut Down (Forced) discard the memory."""
     world = lab(Policy(offline_action=action))
     before = boots(world, "D1")
-    submit(world, ev.SetGroupOnline("D1", False))
+    submit(world, op.Offline("D1"))
     wait(world, 30)
-    submit(world, ev.SetGroupOnline("D1", True))
+    submit(world, op.Online("D1"))
     wait(world, 30)
     assert boots(world, "D1") == before + 1
 
@@ -118,7 +118,7 @@ def test_drain_uses_quick_migration_below_move_type_threshold(threshold: int, mo
     """Reference case 17: live, live and quick with MoveTypeThreshold 2000; all live with 1000. No VM reboots."""
     world = lab(*(Policy(priority=p) for p in (Priority.HIGH, Priority.MEDIUM, Priority.LOW)), threshold=threshold)
     before, began = {name: boots(world, name) for name in owners(world)}, world.now
-    submit(world, ev.SetNodePaused(ONE, True, drain=True))
+    submit(world, op.Pause("HyperV-1", drain=True))
     wait(world, 60)
     assert ONE not in owners(world).values()
     assert {name: boots(world, name) for name in owners(world)} == before
@@ -130,7 +130,7 @@ def test_drain_falls_back_to_quick_migration() -> None:
     world = lab(Policy(), possible=(TWO, THREE))
     before, began = boots(world, "D1"), world.now
     world.network.cut_peers(THREE, (TWO,), "both")
-    submit(world, ev.SetNodePaused(THREE, True, drain=True))
+    submit(world, op.Pause("HyperV-3", drain=True))
     wait(world, 15)
     world.network.heal()
     wait(world, 60)

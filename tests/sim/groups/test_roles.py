@@ -9,6 +9,7 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy, RestartAction
 from model.cluster.resources import EntryPoint, ResourceDefinition, ResourcePolicy
@@ -17,7 +18,6 @@ from model.history.facts import Fact, FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.database.database import Group
 from node.core.interface import effects as ef
-from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -244,17 +244,17 @@ def test_starting_role_reports_resources_that_stay_offline() -> None:
     world = lab(*WEB[:3], once)
     for machine in world.machines.values():
         machine.monitor.refuses.add("Web")
-    assert send_request(world, ev.SetGroupOnline("Shop", False)).ok
+    assert send_request(world, op.Offline("Shop")).ok
     for _ in range(2):
-        reply = send_request(world, ev.SetGroupOnline("Shop", True))
+        reply = send_request(world, op.Online("Shop"))
         assert not reply.ok
         assert "Web failed" in reply.text
-    assert not send_request(world, ev.SetResourceOnline("Web", True)).ok
+    assert not send_request(world, op.Online("Web")).ok
     for machine in world.machines.values():
         machine.monitor.refuses.clear()
-    assert send_request(world, ev.SetGroupOnline("Shop", True)).text == "Shop is online"
-    assert send_request(world, ev.SetResourceOnline("Web", False)).ok
-    assert send_request(world, ev.SetGroupOnline("Shop", True)).text == "except for Web, Shop is online already"
+    assert send_request(world, op.Online("Shop")).text == "Shop is online"
+    assert send_request(world, op.Offline("Web")).ok
+    assert send_request(world, op.Online("Shop")).text == "except for Web, Shop is online already"
 
 
 def test_planned_move_takes_role_offline_first() -> None:

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.policy import AffinityRule, RuleKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from node.core.interface import events as ev
 from tests.sim.groups.test_operator_requests import lab
-from tests.sim.lab import leader, owners, send_request, since, wait
+from tests.sim.lab import database, leader, owners, send_request, set_rule, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 APART = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
@@ -19,15 +19,13 @@ APART = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
 def test_new_rule_applies_to_later_moves_until_removed() -> None:
     world = lab(1, 2, 3)
     began = world.now
-    assert (
-        send_request(world, ev.SetAffinityRule(APART), node=TWO).text == "rule apart is set: different-node for D1, D2"
-    )
+    assert send_request(world, set_rule(APART), node=TWO).text == "rule apart is set: different-node for D1, D2"
     assert owners(world) == {"D1": ONE, "D2": TWO, "D3": THREE}
-    refused = send_request(world, ev.MoveGroup("D1", TWO))
+    refused = send_request(world, op.Move("D1", "HyperV-2"))
     assert (refused.ok, refused.code) == (False, "refused")
     assert owners(world)["D1"] == ONE
-    assert send_request(world, ev.RemoveAffinityRule("apart")).ok
-    assert send_request(world, ev.MoveGroup("D1", TWO)).ok
+    assert send_request(world, op.RemoveAffinityRule("apart")).ok
+    assert send_request(world, op.Move("D1", "HyperV-2")).ok
     assert owners(world)["D1"] == TWO
     assert [fact.get("rule") for fact in since(world, began, FactKind.RULE_CHANGED)] == ["apart", "apart"]
 
@@ -35,7 +33,7 @@ def test_new_rule_applies_to_later_moves_until_removed() -> None:
 @pytest.mark.conforms("affinity-rules")
 def test_rule_survives_cluster_restart() -> None:
     world = lab(1, 2, 3)
-    assert send_request(world, ev.SetAffinityRule(APART)).ok
+    assert send_request(world, set_rule(APART)).ok
     for machine in world.machines.values():
         machine.kill()
     for machine in world.machines.values():
@@ -51,29 +49,28 @@ def test_rule_survives_cluster_restart() -> None:
 def test_vms_that_violate_new_rule_separate_at_next_placement() -> None:
     """Creating the rule moves nothing. A rule with the same name replaces it."""
     world = lab(1, 1, 2)
-    assert send_request(world, ev.SetAffinityRule(APART)).ok
+    assert send_request(world, set_rule(APART)).ok
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": TWO}
     world.machines[ONE].kill()
     wait(world, 60)
     assert owners(world)["D1"] != owners(world)["D2"]
     together = AffinityRule("apart", RuleKind.SAME_NODE, ("D1", "D2"))
-    assert send_request(world, ev.SetAffinityRule(together)).ok
+    assert send_request(world, set_rule(together)).ok
     assert leader(world).core.replica.database.rules == (together,)
 
 
 @pytest.mark.conforms("affinity-rules")
 def test_invalid_rule_is_refused_and_changes_nothing() -> None:
-    """Cases: unknown group, duplicate group, blank name, contradiction, and removal of an unknown rule."""
+    """Cases: unknown group, blank name, contradiction, and removal of an unknown rule."""
     world = lab(1, 2, 3)
-    assert send_request(world, ev.SetAffinityRule(APART)).ok
-    before = leader(world).core.replica.database.encode()
+    assert send_request(world, set_rule(APART)).ok
+    before = database(world)
     different = RuleKind.DIFFERENT_NODE
     for rule, code in (
         (AffinityRule("x", different, ("D1", "D9")), "unknown-group"),
-        (AffinityRule("x", different, ("D1", "D1")), "refused"),
         (AffinityRule(" ", different, ("D1", "D3")), "refused"),
         (AffinityRule("x", RuleKind.SAME_NODE, ("D1", "D2")), "refused"),
     ):
-        assert send_request(world, ev.SetAffinityRule(rule), seconds=2).code == code, rule
-    assert send_request(world, ev.RemoveAffinityRule("x"), seconds=2).code == "unknown-rule"
-    assert leader(world).core.replica.database.encode() == before
+        assert send_request(world, set_rule(rule), seconds=2).code == code, rule
+    assert send_request(world, op.RemoveAffinityRule("x"), seconds=2).code == "unknown-rule"
+    assert database(world) == before

@@ -12,12 +12,14 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, Policy, Priority, RuleKind
-from model.cluster.vocabulary import NO_NODE, Failback, MoveKind, NodeId, OfflineAction
+from model.cluster.vocabulary import NodeId, OfflineAction
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from node.core.placement.search import Seeker
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -54,11 +56,10 @@ def test_manual_move_takes_same_node_partners_along() -> None:
     """They use the same move type, and the reply names them and the rule."""
     world = lab(1, 1, 2, rules=(PAIR,))
     began = world.now
-    reply = send_request(world, ev.MoveGroup("D1", THREE, MoveKind.QUICK))
+    reply = send_request(world, op.Move("D1", "HyperV-3", type="quick"))
     assert (reply.ok, reply.text) == (
         True,
-        "D1 is online on HyperV-3 with fencing token 2; "
-        "D2 also moved to HyperV-3: affinity rule 'pair' keeps it with D1",
+        "D1 is online on HyperV-3, fencing token 2; D2 also moved to HyperV-3: affinity rule 'pair' keeps it with D1",
     )
     assert owners(world) == {"D1": THREE, "D2": THREE, "D3": TWO}
     moving = since(world, began, FactKind.GROUP_MOVING)
@@ -68,14 +69,14 @@ def test_manual_move_takes_same_node_partners_along() -> None:
 @pytest.mark.conforms("affinity-rules")
 def test_move_is_refused_when_same_node_partner_is_locked() -> None:
     world = lab(1, 1, 2, rules=(PAIR,), D2=Policy(locked_from_moving=True))
-    reply = send_request(world, ev.MoveGroup("D1", THREE), seconds=5)
+    reply = send_request(world, op.Move("D1", "HyperV-3"), seconds=5)
     assert (reply.ok, reply.code) == (False, "refused")
     assert reply.text == (
         "affinity rule 'pair' forbids D1 on HyperV-3: D2 would have to move too but is locked against moves"
     )
-    assert not send_request(world, ev.MoveGroup("D1", NO_NODE), seconds=5).ok
+    assert not send_request(world, op.Move("D1"), seconds=5).ok
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": TWO}
-    assert send_request(world, ev.SetNodePaused(ONE, True, drain=True)).ok, "a drain should also move locked VMs"
+    assert send_request(world, op.Pause("HyperV-1", drain=True)).ok, "a drain should also move locked VMs"
     assert owners(world)["D1"] == owners(world)["D2"] != ONE
 
 
@@ -84,21 +85,21 @@ def test_move_is_refused_when_same_node_partner_is_locked() -> None:
 def test_drain_moves_same_node_vms_to_target_together(possible: tuple[int, ...], both: NodeId) -> None:
     """If one of them may not run on -TargetNode, neither goes there. They fail back together."""
     world = constrained_lab(1, 1, 3, rules=(PAIR,), D2=possible)
-    assert send_request(world, ev.SetNodePaused(ONE, True, drain=True, target=THREE)).ok
+    assert send_request(world, op.Pause("HyperV-1", drain=True, to="HyperV-3")).ok
     assert owners(world) == {"D1": both, "D2": both, "D3": THREE}
-    assert send_request(world, ev.SetNodePaused(ONE, False, failback=Failback.IMMEDIATE)).ok
+    assert send_request(world, op.Resume("HyperV-1", "immediate")).ok
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": THREE}
 
 
 @pytest.mark.conforms("affinity-rules")
-@pytest.mark.parametrize("failback", [Failback.IMMEDIATE, Failback.POLICY])
-def test_same_node_vms_fail_back_together_after_drain(failback: Failback) -> None:
+@pytest.mark.parametrize("failback", ["immediate", "policy"])
+def test_same_node_vms_fail_back_together_after_drain(failback: op.FailbackType) -> None:
     """This also holds when only one of them has a failback policy."""
     world = lab(1, 1, 2, rules=(PAIR,), D1=Policy(auto_failback=True))
-    assert send_request(world, ev.SetNodePaused(ONE, True, drain=True)).ok
+    assert send_request(world, op.Pause("HyperV-1", drain=True)).ok
     away = owners(world)
     assert away["D1"] == away["D2"] != ONE
-    assert send_request(world, ev.SetNodePaused(ONE, False, failback=failback)).ok
+    assert send_request(world, op.Resume("HyperV-1", failback)).ok
     wait(world, 60)
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": TWO}
 
@@ -122,7 +123,7 @@ def test_same_node_vms_with_different_preferred_owners_fail_back_once() -> None:
 @pytest.mark.conforms("affinity-rules")
 def test_graceful_stop_moves_same_node_vms_together() -> None:
     world = lab(1, 1, 2, rules=(PAIR,))
-    assert send_request(world, ev.StopNode(ONE), node=ONE).ok
+    assert send_request(world, op.Stop("HyperV-1"), node=ONE).ok
     assert owners(world)["D1"] == owners(world)["D2"] != ONE
 
 
@@ -154,7 +155,7 @@ def test_failover_without_valid_placement_names_the_rule() -> None:
     assert owners(world) == {"D2": TWO, "D3": THREE}
     (conflict,) = since(world, began, FactKind.GROUP_CONFLICT)
     assert conflict.reason == "affinity rule 'apart': no node can take D1"
-    assert send_request(world, ev.RemoveAffinityRule("apart")).ok
+    assert send_request(world, op.RemoveAffinityRule("apart")).ok
     wait(world, 10)
     assert owners(world) == {"D1": TWO, "D2": TWO, "D3": THREE}
 
@@ -172,11 +173,11 @@ def test_waiting_vm_keeps_its_place_on_its_node() -> None:
     world = Lab(replace(plan, nodes=machines, groups=groups, rules=(APART,)), 1)
     world.start()
     wait(world, 60)
-    assert send_request(world, ev.SetGroupOnline("D1", False)).ok
-    assert send_request(world, ev.MoveGroup("D2", TWO)).ok
+    assert send_request(world, op.Offline("D1")).ok
+    assert send_request(world, op.Move("D2", "HyperV-2")).ok
     began = world.now
-    leader(world).deliver(ev.Requested(8, ev.MoveGroup("D2", THREE)))
-    assert send_request(world, ev.SetGroupOnline("D1", True)).ok
+    leader(world).deliver(ev.Requested(8, Request(op.Move("D2", "HyperV-3"))))
+    assert send_request(world, op.Online("D1")).ok
     assert owners(world) == {"D1": TWO, "D2": THREE, "D3": ONE}
     assert len(since(world, began, FactKind.GROUP_PREEMPTED)) == 1
     waited = [fact.reason for fact in since(world, began, FactKind.GROUP_WAITING)]
@@ -187,15 +188,15 @@ def test_waiting_vm_keeps_its_place_on_its_node() -> None:
 def test_refused_move_drain_and_stop_name_the_rule() -> None:
     """Only node 1 may own both VMs."""
     world = constrained_lab(1, 1, 3, rules=(PAIR,), D1=(1, 2), D2=(1, 3))
-    reply = send_request(world, ev.MoveGroup("D1", NO_NODE), seconds=5)
+    reply = send_request(world, op.Move("D1"), seconds=5)
     assert reply.text == "no other node can take D1, D2 together: blocked by affinity rule 'pair'"
-    reply = send_request(world, ev.SetNodePaused(ONE, True, drain=True))
+    reply = send_request(world, op.Pause("HyperV-1", drain=True))
     assert reply.text == (
         "no other node could take D1, D2: blocked by affinity rule 'pair'; HyperV-1 stays paused; "
-        "fix the cause, or force the drain"
+        "fix the cause (see `hvc log`), or force the drain"
     )
-    assert send_request(world, ev.SetNodePaused(ONE, False)).ok
-    reply = send_request(world, ev.StopNode(ONE), node=ONE, seconds=20)
+    assert send_request(world, op.Resume("HyperV-1")).ok
+    reply = send_request(world, op.Stop("HyperV-1"), node=ONE, seconds=20)
     assert reply.text == "no other node can take D1, D2: blocked by affinity rule 'pair'; HyperV-1 stays in the cluster"
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": THREE}
 

@@ -4,28 +4,31 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.policy import GroupSet
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from tests.sim.groups.test_operator_requests import lab
 from tests.sim.lab import send_request, since, wait
 
 FIRST = GroupSet("first", ("D1",), trigger_delay=False)
 SECOND = GroupSet("second", ("D2",), ("first",))
+CREATE_FIRST = op.SetGroupSet("first", ("D1",), trigger="online")
 
 
 def test_new_set_holds_a_group_back_until_it_is_removed() -> None:
     """D2 waits for the offline D1 only while the set that says so exists."""
     world = lab(1, 2)
     for name in ("D1", "D2"):
-        assert send_request(world, ev.SetGroupOnline(name, online=False)).ok
-    for each in (FIRST, SECOND):
-        assert send_request(world, ev.SetGroupSet(each.name, each)).ok
+        assert send_request(world, op.Offline(name)).ok
+    for each in (CREATE_FIRST, op.SetGroupSet("second", ("D2",), add_providers=("first",))):
+        assert send_request(world, each).ok
     began = world.now
-    next(iter(world.machines.values())).deliver(ev.Requested(999, ev.SetGroupOnline("D2", online=True)))
+    next(iter(world.machines.values())).deliver(ev.Requested(999, Request(op.Online("D2"))))
     wait(world, 20)
     assert not since(world, began, FactKind.VM_ONLINE)
-    assert send_request(world, ev.SetGroupSet("second", None)).ok
+    assert send_request(world, op.RemoveGroupSet("second")).ok
     wait(world, 20)
     assert [fact.get("group") for fact in since(world, began, FactKind.VM_ONLINE)] == ["D2"]
 
@@ -33,9 +36,9 @@ def test_new_set_holds_a_group_back_until_it_is_removed() -> None:
 def test_sets_and_labels_survive_cluster_restart() -> None:
     """Both are in the cluster database."""
     world = lab(1, 2)
-    assert send_request(world, ev.SetGroupSet("first", FIRST)).ok
+    assert send_request(world, CREATE_FIRST).ok
     for key, value in (("a", "kept"), ("b", "removed"), ("b", "")):
-        assert send_request(world, ev.SetLabel(key, value)).ok
+        assert send_request(world, op.SetLabel(key, value)).ok
     for machine in world.machines.values():
         machine.kill()
     for machine in world.machines.values():
@@ -47,15 +50,15 @@ def test_sets_and_labels_survive_cluster_restart() -> None:
 @pytest.mark.parametrize(
     ("request_", "code"),
     [
-        (ev.SetGroupSet("first", None), "refused"),
-        (ev.SetGroupSet("first", GroupSet("first", (), ("second",))), "refused"),
-        (ev.SetGroupSet("third", None), "unknown-set"),
-        (ev.SetGroupSet("third", GroupSet("third", ("D9",))), "unknown-group"),
-        (ev.SetLabel("key", "x" * 2000), "refused"),
+        (op.RemoveGroupSet("first"), "refused"),
+        (op.SetGroupSet("first", add_providers=("second",)), "refused"),
+        (op.RemoveGroupSet("third"), "unknown-set"),
+        (op.SetGroupSet("third", ("D9",)), "unknown-group"),
+        (op.SetLabel("key", "x" * 2000), "invalid"),
     ],
     ids=["provider in use", "cycle", "unknown set", "unknown group", "long label"],
 )
-def test_invalid_change_is_refused(request_: ev.Request, code: str) -> None:
+def test_invalid_change_is_refused(request_: op.Operation, code: str) -> None:
     """A refused request changes nothing."""
     world = lab(1, 2, sets=(FIRST, SECOND))
     assert send_request(world, request_).code == code

@@ -10,11 +10,10 @@ from model.cluster.policy import Policy
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
-from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
-from tests.sim.lab import leader, owners, send_request, since, wait
+from tests.sim.lab import leader, owners, send_request, set_group, since, wait
 
 NETWORK = "Production"
 UNPLUG, HEAL = FaultKind.CUT_NETWORK, FaultKind.HEAL
@@ -101,7 +100,7 @@ def test_unprotected_network_does_not_move_vm() -> None:
     wait(world, 30)
     assert owners(world)["D1"] == 1
     group = leader(world).core.replica.database.groups["D1"].definition
-    assert send_request(world, ev.SetGroup("D1", Policy(), group.preferred, group.possible)).ok
+    assert send_request(world, set_group("D1", Policy(), group.preferred, group.possible)).ok
     wait(world, 30)
     assert owners(world)["D1"] != 1
 

@@ -6,10 +6,10 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.properties import defaults, problems
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
 from tests.sim.lab import owners, send_request, since, wait
@@ -26,7 +26,7 @@ def moved(profile: str, *, workgroup: bool, drain: bool) -> tuple[bool, list[str
     world.start()
     wait(world, 60)
     began = world.now
-    request = ev.SetNodePaused(NodeId(1), True, drain=True) if drain else ev.MoveGroup("D1", TWO)
+    request = op.Pause("HyperV-1", drain=True) if drain else op.Move("D1", "HyperV-2")
     assert send_request(world, request).ok
     assert owners(world) == {"D1": TWO}
     assert world.checker.problems() == []

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster import health
 from model.history.facts import FactKind
 from model.scenario.faults import Direction, Fault, FaultKind
 from model.storage.checkpoints import MAX_CHECKPOINTS
 from model.storage.journal import decode
 from node.core.guest.state import GuestState
-from node.core.interface import events as ev
 from node.core.interface.effects import Reply
 from sim.checkers.lab import Lab
 from sim.checkers.space import SpaceChecker
@@ -33,7 +33,7 @@ class Operator:
         wait(self.world, 15)
         assert owners(self.world) == {"D1": 1}
 
-    def send(self, request: ev.Request, seconds: float = 3) -> Reply:
+    def send(self, request: op.Operation, seconds: float = 3) -> Reply:
         """Send a request to HyperV-2 and return the reply that has arrived after `seconds`."""
         machine = self.faults.machine("HyperV-2")
         ticket = self.faults.send_request(machine, request)
@@ -63,13 +63,13 @@ class Operator:
 def test_checkpoint_leaves_vm_running_and_survives_loss_of_every_node(volumes: int) -> None:
     """A later restart must not apply the restore again."""
     lab = Operator(volumes)
-    assert lab.send(ev.TakeCheckpoint("D1", "monday")).ok
+    assert lab.send(op.TakeCheckpoint("D1", "monday")).ok
     assert (lab.count(FactKind.VM_STOPPED), lab.world.clients.slow_writes) == (0, [])
     taken = lab.checkpoints()
     lab.do(FaultKind.KILL_ALL)
     lab.do(FaultKind.START_ALL, seconds=30)
     assert lab.checkpoints() == taken
-    assert lab.send(ev.RestoreCheckpoint("D1", "MONDAY")).ok
+    assert lab.send(op.RestoreCheckpoint("D1", "MONDAY")).ok
     written = lab.world.checker.records("D1")
     lab.do(FaultKind.CRASH_VM, "D1", 10)
     assert lab.restores() == [taken["monday"]]
@@ -78,22 +78,22 @@ def test_checkpoint_leaves_vm_running_and_survives_loss_of_every_node(volumes: i
 
 def test_restore_removes_newer_checkpoints_only_on_request() -> None:
     lab = Operator()
-    assert [lab.send(ev.TakeCheckpoint("D1")).ok for _ in range(2)] == [True, True]
-    refused = lab.send(ev.RestoreCheckpoint("D1", "Checkpoint 1"))
+    assert [lab.send(op.TakeCheckpoint("D1")).ok for _ in range(2)] == [True, True]
+    refused = lab.send(op.RestoreCheckpoint("D1", "Checkpoint 1"))
     assert (refused.ok, "('Checkpoint 2')" in refused.text, lab.restores()) == (False, True, [])
-    assert lab.send(ev.RestoreCheckpoint("D1", "Checkpoint 1", remove_newer=True)).ok
+    assert lab.send(op.RestoreCheckpoint("D1", "Checkpoint 1", remove_newer=True)).ok
     assert list(lab.checkpoints()) == ["Checkpoint 1"]
 
 
 def test_bad_checkpoint_requests_are_refused() -> None:
     """The limit on checkpoints is that of Hyper-V."""
     lab = Operator()
-    assert lab.send(ev.RemoveCheckpoint("D1"), 1).code == "unknown-checkpoint"
-    assert lab.send(ev.TakeCheckpoint("D9"), 1).code == "unknown-group"
-    assert all(lab.send(ev.TakeCheckpoint("D1"), 0.1).ok for _ in range(MAX_CHECKPOINTS))
-    assert "already has" in lab.send(ev.TakeCheckpoint("D1", "checkpoint 1"), 1).text
-    assert "maximum of 50" in lab.send(ev.TakeCheckpoint("D1"), 1).text
-    assert lab.send(ev.RemoveCheckpoint("D1", every=True), 1).ok
+    assert lab.send(op.RemoveCheckpoint("D1"), 1).code == "unknown-checkpoint"
+    assert lab.send(op.TakeCheckpoint("D9"), 1).code == "unknown-group"
+    assert all(lab.send(op.TakeCheckpoint("D1"), 0.1).ok for _ in range(MAX_CHECKPOINTS))
+    assert "already has" in lab.send(op.TakeCheckpoint("D1", "checkpoint 1"), 1).text
+    assert "maximum of 50" in lab.send(op.TakeCheckpoint("D1"), 1).text
+    assert lab.send(op.RemoveCheckpoint("D1", every=True), 1).ok
     assert lab.checkpoints() == {}
 
 
@@ -102,7 +102,7 @@ def test_restore_completes_after_a_crash_at_any_step(kind: FaultKind) -> None:
     """The array or the owner dies after each of many numbers of effects. Erasing the records takes four writes."""
     for effects in range(1, 70, amount(23, 1)):
         lab = Operator()
-        assert lab.send(ev.TakeCheckpoint("D1"), 8).ok
+        assert lab.send(op.TakeCheckpoint("D1"), 8).ok
         lab.do(kind, "HyperV-1" if kind is FaultKind.CRASH else "", amount=effects)
         lab.do(FaultKind.RESTORE_VM, "D1", 1)
         lab.do(FaultKind.REPAIR, seconds=25)
@@ -113,7 +113,7 @@ def test_restore_completes_after_a_crash_at_any_step(kind: FaultKind) -> None:
 def test_delayed_erase_cannot_destroy_records_written_after_the_restore() -> None:
     """One path stalls while the guest erases records, and delivers the write long after its retry has succeeded."""
     lab = Operator()
-    assert lab.send(ev.TakeCheckpoint("D1"), 10).ok
+    assert lab.send(op.TakeCheckpoint("D1"), 10).ok
     lab.do(FaultKind.RESTORE_VM, "D1")
     owner = lab.faults.machine("HyperV-1")
     while "D1" not in owner.guests or owner.guests["D1"].guest.state is not GuestState.REVERTING:
@@ -137,9 +137,9 @@ def test_dynamic_disk_fills_its_volume_and_resumes_when_the_volume_grows() -> No
         "Volume1 is full, and a failover does not help (grow it with `hvc volume grow Volume1 SIZE`)",
         "D1 is Paused-Critical",
     ]
-    refused = lab.send(ev.TakeCheckpoint("D1"))
+    refused = lab.send(op.TakeCheckpoint("D1"))
     assert (refused.code, "0x80070070" in refused.text, lab.count(FactKind.CHECKPOINT_FAILED)) == ("no-space", True, 1)
-    assert "can only grow" in lab.send(ev.SetVolume("Volume1", 8)).text
+    assert "can only grow" in lab.send(op.GrowVolume("Volume1", op.size_of(8))).text
     lab.do(FaultKind.GROW_VOLUME, "Volume1", 1, amount=4)
     assert health.problems(lab_state(lab.world)) == []
     assert lab.count(FactKind.VM_STOPPED) == 0

@@ -7,12 +7,12 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.vocabulary import GroupState, LunId
 from model.scenario.faults import FaultKind
 from model.storage.location import Origin
 from node.core.database.database import Group
 from node.core.guest.ownership import EMPTY, NOT_ERASED
-from node.core.interface.disk_requests import AddDisk, AddVm, MoveStorage, RemoveGroup
 from tests.sim.storage.test_checkpoints_and_space import Operator
 from tests.sim.storage.test_layout_changes import BLOCKS, SPARE, assert_serves, database_of, whole_disks
 
@@ -73,12 +73,15 @@ def test_new_disks_are_refused_until_every_vm_has_found_its_disk() -> None:
     lab.do(FaultKind.OFFLINE, "D1", seconds=12)
     leave_behind(lab).do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
     force_old_database(lab)
-    for request in (AddVm("Web", SPARE, BLOCKS), MoveStorage("D1", SPARE, BLOCKS)):
+    for request in (
+        op.AddVm("Web", f"LUN {SPARE}", op.size_of(BLOCKS)),
+        op.MoveStorage("D1", f"LUN {SPARE}", blocks=BLOCKS),
+    ):
         assert "`hvc online D1`" in lab.send(request, 0.1).text
     lab.do(FaultKind.ONLINE, "D1", seconds=15)
     assert group(lab).definition.lun == SPARE
     assert_serves(lab)
-    assert lab.send(AddVm("Web", OWN, BLOCKS)).ok
+    assert lab.send(op.AddVm("Web", f"LUN {OWN}", op.size_of(BLOCKS))).ok
 
 
 def test_vm_follows_its_disk_once_the_lost_volume_is_added_again() -> None:
@@ -88,7 +91,7 @@ def test_vm_follows_its_disk_once_the_lost_volume_is_added_again() -> None:
     lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=VOLUME)
     force_old_database(lab)
     assert f"hvc add volume {VOLUME}" in group(lab).reason
-    assert lab.send(AddDisk(VOLUME, "Late", lab.world.array.media[VOLUME].blocks)).ok
+    assert lab.send(op.AddVolume(f"LUN {VOLUME}", op.size_of(lab.world.array.media[VOLUME].blocks), name="Late")).ok
     lab.do(FaultKind.ONLINE, "D1", seconds=15)
     assert group(lab).definition.lun == VOLUME
     assert_serves(lab)
@@ -97,7 +100,7 @@ def test_vm_follows_its_disk_once_the_lost_volume_is_added_again() -> None:
 def test_removed_vm_returns_with_all_its_records() -> None:
     """A removal does not erase the disk."""
     lab = leave_behind(Operator())
-    assert lab.send(RemoveGroup("D1", force=True)).ok
+    assert lab.send(op.RemoveVm("D1", force=True)).ok
     before = contents(lab, OWN)
     force_old_database(lab)
     assert group(lab).state is GroupState.ONLINE
@@ -108,15 +111,15 @@ def test_removed_vm_that_never_started_does_not_erase_its_successor() -> None:
     """The old database still has Web on the LUN to which D1 has moved."""
     lab = Operator()
     lab.do(FaultKind.ADD_DISK, seconds=1, amount=SPARE)
-    assert lab.send(AddVm("Web", SPARE, BLOCKS, online=False)).ok
-    assert leave_behind(lab).send(RemoveGroup("Web")).ok
+    assert lab.send(op.AddVm("Web", f"LUN {SPARE}", op.size_of(BLOCKS), start=False)).ok
+    assert leave_behind(lab).send(op.RemoveVm("Web")).ok
     lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
     force_old_database(lab)
     before = contents(lab, SPARE)
     lab.do(FaultKind.ONLINE, "Web", seconds=5)
     assert (group(lab, "Web").reason, contents(lab, SPARE)) == (NOT_ERASED, before)
     assert "start or remove Web" in group(lab).reason
-    assert lab.send(RemoveGroup("Web", force=True)).ok
+    assert lab.send(op.RemoveVm("Web", force=True)).ok
     lab.do(FaultKind.ONLINE, "D1", seconds=15)
     assert (group(lab).state, group(lab).definition.lun) == (GroupState.ONLINE, SPARE)
 
@@ -126,8 +129,8 @@ def test_vm_does_not_start_on_the_disk_of_its_successor(started: bool, reason: s
     """D1 was removed, and the disk of Web has moved to its LUN."""
     lab = leave_behind(Operator())
     lab.do(FaultKind.ADD_DISK, seconds=1, amount=SPARE)
-    assert lab.send(RemoveGroup("D1", force=True)).ok
-    assert lab.send(AddVm("Web", SPARE, BLOCKS, online=started), 5).ok
+    assert lab.send(op.RemoveVm("D1", force=True)).ok
+    assert lab.send(op.AddVm("Web", f"LUN {SPARE}", op.size_of(BLOCKS), start=started), 5).ok
     lab.do(FaultKind.MOVE_STORAGE, "Web", seconds=2, amount=OWN)
     lab.do(FaultKind.KILL_ALL, seconds=1)
     before = contents(lab, OWN)
@@ -142,7 +145,7 @@ def test_vm_whose_extent_was_reused_blames_no_outside_host() -> None:
     volume, extent = group(lab).definition.lun, group(lab).definition.extent
     assert extent is not None
     lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
-    assert lab.send(AddVm("Web", volume, extent.disk_blocks, online=True), 5).ok
+    assert lab.send(op.AddVm("Web", f"LUN {volume}", op.size_of(extent.disk_blocks), start=True), 5).ok
     force_old_database(lab)
     assert group(lab).state is GroupState.FAILED
     assert "another VM's disk" in group(lab).reason

@@ -6,10 +6,10 @@ import random
 
 import pytest
 
+from model import operations as op
 from model.cluster.vocabulary import US_PER_MS, US_PER_S, LunId, PathName
 from model.scenario.faults import Fault, FaultKind
 from model.storage.scsi import Command, Nexus, PersistentReserveOut, ReservationType, ReserveOut, Result
-from node.core.interface import events as ev
 from san.core import interface as array_io
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector, NoSuchTarget
@@ -74,7 +74,7 @@ def run_random_faults(seed: int, *, volumes: int = 0) -> Lab:
                 case 0:
                     foreign.take(lun, draw.choice(tuple(ReservationType)))
                 case 1 | 2 | 3:
-                    injector.send_request(injector.machine(node), ev.ClearDiskReservation(lun))
+                    injector.send_request(injector.machine(node), op.ClearDiskReservation((f"LUN {lun}",)))
                 case 4:
                     injector.inject(Fault(FaultKind.ONLINE, draw.choice(("D1", "D2", "D3"))))
                 case 5:
@@ -92,7 +92,7 @@ def run_random_faults(seed: int, *, volumes: int = 0) -> Lab:
     injector.inject(Fault(FaultKind.REPAIR))
     world.run_for(120 * US_PER_S)
     for lun in luns:
-        injector.send_request(injector.machine("leader"), ev.ClearDiskReservation(lun))
+        injector.send_request(injector.machine("leader"), op.ClearDiskReservation((f"LUN {lun}",)))
     world.run_for(10 * US_PER_S)
     for name in ("D1", "D2", "D3"):
         injector.inject(Fault(FaultKind.ONLINE, name))

@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import Extent
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_MS, GroupState, LunId
 from model.history.facts import FactKind
@@ -14,15 +15,6 @@ from model.storage.location import StorageMoveState
 from model.storage.space import volume_space
 from model.storage.vhd import footer_problem
 from node.core.database.database import Database
-from node.core.interface import events as ev
-from node.core.interface.disk_requests import (
-    AddDisk,
-    AddVm,
-    CancelMoveStorage,
-    MoveStorage,
-    RemoveDisk,
-    RemoveGroup,
-)
 from tests.conftest import amount
 from tests.sim.lab import wait
 from tests.sim.storage.test_checkpoints_and_space import Operator
@@ -99,9 +91,9 @@ def test_vm_keeps_running_on_the_source(outcome: StorageMoveState) -> None:
     lab = Operator()
     lab.world.array.slow_us = 20 * US_PER_MS
     lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=0.2, amount=SPARE)
-    assert lab.send(ev.MoveGroup("D1", lab.world.definition.nodes[1].id), 0.02).code == "busy"
+    assert lab.send(op.Move("D1", str(lab.world.definition.nodes[1].id)), 0.02).code == "busy"
     if outcome is StorageMoveState.CANCELLED:
-        assert "stays on LUN 2" in lab.send(CancelMoveStorage("D1")).text
+        assert "stays on LUN 2" in lab.send(op.CancelMoveStorage("D1")).text
     else:
         lab.do(FaultKind.MASK_LUN, seconds=3, amount=SPARE)
     database = database_of(lab)
@@ -128,22 +120,24 @@ def test_moving_off_a_full_volume_frees_it_and_resumes_the_vm() -> None:
     volume = lab.world.definition.volumes[0]
     lab.do(FaultKind.FILL_VOLUME, volume.name, seconds=2)
     assert lab.count(FactKind.VM_OUT_OF_SPACE) == 1
-    assert lab.send(AddVm("Web", volume.lun, BLOCKS)).code == "no-space"
+    assert lab.send(op.AddVm("Web", f"LUN {volume.lun}", op.size_of(BLOCKS))).code == "no-space"
     lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
     assert database_of(lab).storage.space(volume.name).free == BLOCKS + 1
     assert not lab.world.array.media[volume.lun].used(range(2, BLOCKS))
     assert_serves(lab)
     lab.do(FaultKind.FILL_VOLUME, volume.name, seconds=2)
-    assert lab.send(MoveStorage("D1", volume.lun, BLOCKS)).code == "no-space"
+    assert lab.send(op.MoveStorage("D1", f"LUN {volume.lun}", blocks=BLOCKS)).code == "no-space"
 
 
 def test_owner_grows_the_lun_for_dynamic_disks_that_exceed_their_volume() -> None:
     """The volume is added at run time. Two disks arrive at once, and one of them then moves to the other volume."""
     lab, large = Operator(volumes=1), (40 << 30) // BLOCK_BYTES
     lab.do(FaultKind.ADD_VOLUME, "Spare", seconds=1, amount=SPARE)
-    lab.faults.send_request(lab.faults.machine("HyperV-1"), AddVm("Web", SPARE, large, dynamic_disk=True))
-    assert lab.send(AddVm("Shop", SPARE, large, dynamic_disk=True), 10).ok
-    assert lab.send(AddVm("Fixed", SPARE, large)).code == "no-space"
+    lab.faults.send_request(
+        lab.faults.machine("HyperV-1"), op.AddVm("Web", f"LUN {SPARE}", op.size_of(large), dynamic_disk=True)
+    )
+    assert lab.send(op.AddVm("Shop", f"LUN {SPARE}", op.size_of(large), dynamic_disk=True), 10).ok
+    assert lab.send(op.AddVm("Fixed", f"LUN {SPARE}", op.size_of(large))).code == "no-space"
     assert lab.world.array.images[SPARE].blocks == 1 + 2 * (1 + large)
     home = database_of(lab).groups["D1"].definition.lun
     lab.do(FaultKind.MOVE_STORAGE, "Web", seconds=2, amount=home)
@@ -163,12 +157,12 @@ def test_disk_that_grew_on_its_own_lun_is_refused_by_a_volume_that_it_would_fill
     """The volume has room for the disk as it was when it left, and for 64 KiB more."""
     lab = Operator() if checkpoint else Operator(volumes=1, volume_kib=512)
     if checkpoint:
-        assert lab.send(ev.TakeCheckpoint("D1")).ok
+        assert lab.send(op.TakeCheckpoint("D1")).ok
     else:
         lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
     small = add_volume_with_room(lab, 128)
     wait(lab.world, 20)
-    assert lab.send(MoveStorage("D1", small, BLOCKS)).code == "no-space"
+    assert lab.send(op.MoveStorage("D1", f"LUN {small}", blocks=BLOCKS)).code == "no-space"
     assert_serves(lab)
 
 
@@ -183,7 +177,7 @@ def test_migration_fails_if_records_that_were_not_reported_would_fill_the_volume
     wait(lab.world, 2)
     if off:
         lab.do(FaultKind.OFFLINE, "D1", seconds=20)
-    assert lab.send(MoveStorage("D1", small, BLOCKS), 1).ok
+    assert lab.send(op.MoveStorage("D1", f"LUN {small}", blocks=BLOCKS), 1).ok
     move = database_of(lab).disks.moves["D1"]
     assert (move.state, "0x80070070" in move.reason) == (StorageMoveState.FAILED, True)
     assert lab.count(FactKind.VM_OUT_OF_SPACE) == 0
@@ -196,8 +190,8 @@ def add_volume_with_room(lab: Operator, spare_blocks: int) -> LunId:
     needed = volume_space(0, [(vm, database.storage.of("D1"))]).used
     filler = 1 + BLOCKS  # a volume has at least 1 MiB, so a fixed disk takes the rest
     lab.world.array.create_lun(lun, needed + spare_blocks + filler)
-    assert lab.send(AddDisk(lun, "Small", needed + spare_blocks + filler), 0.5).ok
-    assert lab.send(AddVm("Filler", lun, BLOCKS, online=False), 0.5).ok
+    assert lab.send(op.AddVolume(f"LUN {lun}", op.size_of(needed + spare_blocks + filler), name="Small"), 0.5).ok
+    assert lab.send(op.AddVm("Filler", f"LUN {lun}", op.size_of(BLOCKS), start=False), 0.5).ok
     return lun
 
 
@@ -207,9 +201,9 @@ def test_frozen_host_of_a_removed_vm_cannot_write_to_its_successor(volumes: int)
     lab = Operator(volumes=volumes)
     old = lab.world.definition.groups[0]
     lab.do(FaultKind.FREEZE, "HyperV-1", seconds=15)
-    assert lab.send(RemoveGroup("D1")).code == "refused"
-    assert lab.send(RemoveGroup("D1", force=True)).ok
-    assert lab.send(AddVm("D1", old.lun, BLOCKS), 5).ok
+    assert lab.send(op.RemoveVm("D1")).code == "refused"
+    assert lab.send(op.RemoveVm("D1", force=True)).ok
+    assert lab.send(op.AddVm("D1", f"LUN {old.lun}", op.size_of(BLOCKS)), 5).ok
     new = lab.world.definition.groups[0]
     assert (new.lun, new.extent) == (old.lun, old.extent)
     lab.do(FaultKind.THAW, "HyperV-1", seconds=10)
@@ -221,14 +215,15 @@ def test_frozen_host_of_a_removed_vm_cannot_write_to_its_successor(volumes: int)
 def test_names_and_luns_in_use_are_refused() -> None:
     """A LUN that held a VM cannot become a volume, because the VM's keys could outrank the nodes' keys."""
     lab = Operator()
-    own = LunId(2)
-    refusals: dict[ev.Request, str] = {
-        AddVm("d1", SPARE): "exists", AddVm("HyperV-1", SPARE): "exists", AddVm("a/b", SPARE): "refused",
-        AddVm("Web", own): "in-use", AddDisk(own): "in-use", RemoveDisk(own): "in-use",
-        RemoveDisk(SPARE): "unknown-disk", MoveStorage("D1", own): "refused", CancelMoveStorage("D1"): "refused",
+    own, spare = "LUN 2", f"LUN {SPARE}"
+    refusals: dict[op.Operation, str] = {
+        op.AddVm("d1", spare): "exists", op.AddVm("HyperV-1", spare): "exists", op.AddVm("a/b", spare): "refused",
+        op.AddVm("Web", own): "in-use", op.AddDisk(own): "in-use", op.RemoveDisk(own): "in-use",
+        op.RemoveDisk(spare): "unknown-disk", op.MoveStorage("D1", own): "refused",
+        op.CancelMoveStorage("D1"): "refused", op.AddVm("Cluster Group", spare): "exists",
     }  # fmt: skip
     assert {request: lab.send(request, 0.1).code for request in refusals} == refusals
-    assert lab.send(RemoveGroup("D1", force=True), 0.1).ok
-    assert "stays reserved" in lab.send(AddDisk(own, "Volume1", BLOCKS), 0.1).text
-    assert lab.send(RemoveDisk(own), 0.1).ok
+    assert lab.send(op.RemoveVm("D1", force=True), 0.1).ok
+    assert "stays reserved" in lab.send(op.AddVolume(own, op.size_of(BLOCKS), name="Volume1"), 0.1).text
+    assert lab.send(op.RemoveDisk(own), 0.1).ok
     assert Database.decode(database_of(lab).encode()).image() == database_of(lab).image()

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.vocabulary import LunId
 from model.history.facts import FactKind
 from model.scenario.faults import LEADER, OWNER_OF, Fault, FaultKind
 from model.storage import vhd
 from model.storage.location import StorageMoveState
-from node.core.interface.disk_requests import AddVm, CancelMoveStorage, MoveStorage, RemoveGroup
 from tests.conftest import amount
 from tests.sim.lab import wait
 from tests.sim.storage.test_checkpoints_and_space import Operator
@@ -74,7 +74,7 @@ def test_another_owner_ends_the_migration_of_a_dead_node() -> None:
     while not lab.count(FactKind.STORAGE_SWITCHED):
         lab.world.run_for(50)
     lab.do(FaultKind.KILL, "HyperV-1", seconds=15)
-    assert "HyperV-1, is down" in lab.send(CancelMoveStorage("D1")).text
+    assert "HyperV-1, is down" in lab.send(op.CancelMoveStorage("D1")).text
     lab.do(FaultKind.MOVE, "D1", seconds=3)
     group = database_of(lab).groups["D1"]
     assert (group.definition.lun, group.is_off) == (SPARE, True)
@@ -87,7 +87,7 @@ def test_migration_fails_if_a_lun_is_missing(lun: LunId) -> None:
     lab = with_vm_off()
     lab.do(FaultKind.ADD_DISK, seconds=1, amount=SPARE)
     lab.do(FaultKind.MASK_LUN, seconds=1, amount=lun)
-    assert lab.send(MoveStorage("D1", SPARE, BLOCKS)).ok
+    assert lab.send(op.MoveStorage("D1", f"LUN {SPARE}", blocks=BLOCKS)).ok
     database = database_of(lab)
     assert database.disks.moves["D1"].state is StorageMoveState.FAILED
     assert (database.groups["D1"].definition.lun, database.groups["D1"].is_off) == (OWN, True)
@@ -96,8 +96,8 @@ def test_migration_fails_if_a_lun_is_missing(lun: LunId) -> None:
 def test_disk_of_a_vm_that_has_never_started_moves_without_old_data() -> None:
     """The new VM's LUN still holds the journal of a removed VM."""
     lab = Operator()
-    assert lab.send(RemoveGroup("D1", force=True)).ok
-    assert lab.send(AddVm("D1", OWN, BLOCKS, online=False)).ok
+    assert lab.send(op.RemoveVm("D1", force=True)).ok
+    assert lab.send(op.AddVm("D1", f"LUN {OWN}", op.size_of(BLOCKS), start=False)).ok
     lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
     assert database_of(lab).groups["D1"].definition.lun == SPARE
     assert not lab.world.array.media[SPARE].used(range(BLOCKS - 1))
@@ -118,7 +118,7 @@ def test_cancellation_gives_the_remedy_while_the_owner_cannot_reach_the_array() 
     lab = with_vm_off()
     lab.do(FaultKind.CUT_ARRAY, "HyperV-1")
     lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=30, amount=SPARE)
-    text = lab.send(CancelMoveStorage("D1")).text
+    text = lab.send(op.CancelMoveStorage("D1")).text
     assert text == "the owner of D1, HyperV-1, has no path to the array; restore a path, or run `hvc move D1`"
     lab.do(FaultKind.MOVE, "D1", seconds=5)
     assert database_of(lab).disks.moving("D1") is None

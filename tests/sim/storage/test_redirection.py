@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.vocabulary import NodeId, VolumeState
 from model.history.facts import FactKind
-from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from tests.sim.lab import leader, owners, send_request, wait
 from tests.sim.storage.test_volumes import lab, nodes_registered, since, states, volume
@@ -118,9 +118,9 @@ def test_redirected_node_gives_up_vms_and_receives_none() -> None:
     world = lab(1, 1)
     cut(world, ONE)
     wait(world, 30)
-    assert send_request(world, ev.MoveGroup("D1", THREE)).ok
+    assert send_request(world, op.Move("D1", "HyperV-3")).ok
     assert owners(world) == {"D1": THREE, "D2": ONE}
-    reply = send_request(world, ev.MoveGroup("D1", ONE))
+    reply = send_request(world, op.Move("D1", "HyperV-1"))
     assert not reply.ok
     world.machines[THREE].kill()
     wait(world, 40)
@@ -136,7 +136,7 @@ def test_key_change_unregisters_unused_redirected_path() -> None:
     reconnect(world)
     wait(world, 20)
     began = world.now
-    assert send_request(world, ev.MoveGroup("D1", THREE)).ok
+    assert send_request(world, op.Move("D1", "HyperV-3")).ok
     ports = {nexus.port for nexus, _ in world.array.images[volume(world)].registrations}
     assert ports == set(world.definition.paths)
     assert not since(world, began, FactKind.DISK_PREEMPTED)

@@ -9,9 +9,11 @@ from dataclasses import replace
 
 import pytest
 
-from model.cluster.vocabulary import NO_NODE, LunId, MoveKind, NodeId, VolumeState
+from model import operations as op
+from model.cluster.vocabulary import LunId, NodeId, VolumeState
 from model.history.facts import Fact, FactKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from node.core.status import view_of
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan
@@ -77,12 +79,12 @@ def test_coordinator_failover_does_not_affect_vms() -> None:
 
 
 @pytest.mark.conforms("csv")
-@pytest.mark.parametrize("kind", [MoveKind.LIVE, MoveKind.SHUTDOWN])
-def test_moving_vm_does_not_affect_volume_or_other_vms(kind: MoveKind) -> None:
+@pytest.mark.parametrize("kind", ["live", "shutdown"])
+def test_moving_vm_does_not_affect_volume_or_other_vms(kind: op.MoveType) -> None:
     """The disk is not part of the VM's group, so the old owner's other VM keeps writing."""
     world = lab(1, 1, 2)
     began = world.now
-    leader(world).deliver(ev.Requested(TICKET, ev.MoveGroup("D1", THREE, kind)))
+    leader(world).deliver(ev.Requested(TICKET, Request(op.Move("D1", "HyperV-3", type=kind))))
     wait(world, 20)
     assert owners(world) == {"D1": THREE, "D2": ONE, "D3": TWO}
     assert not since(world, began, FactKind.DISK_PREEMPTED)
@@ -148,8 +150,8 @@ def test_operator_moves_volume_coordinator() -> None:
     world.start()
     wait(world, 60)
     for name in ("Volume1", "Volume2"):
-        assert send_request(world, ev.MoveVolume(name, THREE)).ok
-    assert "already" in send_request(world, ev.MoveVolume("Volume1", THREE)).text
+        assert send_request(world, op.MoveCsv(name, "HyperV-3")).ok
+    assert "already" in send_request(world, op.MoveCsv("Volume1", "HyperV-3")).text
     wait(world, 60)
     assert {v.coordinator for v in leader(world).core.replica.get().volumes.values()} == {THREE}
     assert owners(world) == {"D1": ONE, "D2": TWO, "D3": THREE}
@@ -158,10 +160,10 @@ def test_operator_moves_volume_coordinator() -> None:
     wait(world, 60)
     volumes = leader(world).core.replica.get().volumes
     assert {v.coordinator for v in volumes.values()} == {ONE, TWO}
-    refused = send_request(world, ev.MoveVolume("Volume1", THREE))
+    refused = send_request(world, op.MoveCsv("Volume1", "HyperV-3"))
     assert (refused.ok, refused.code) == (False, "no-candidate")
-    assert send_request(world, ev.MoveVolume("Volume9", ONE)).code == "unknown-volume"
-    assert send_request(world, ev.MoveVolume("Volume1", NodeId(9))).code == "unknown-node"
+    assert send_request(world, op.MoveCsv("Volume9", "HyperV-1")).code == "unknown-volume"
+    assert send_request(world, op.MoveCsv("Volume1", "HyperV-9")).code == "unknown-node"
     here = volumes["Volume1"].coordinator
-    assert send_request(world, ev.MoveVolume("Volume1", NO_NODE)).ok
+    assert send_request(world, op.MoveCsv("Volume1")).ok
     assert leader(world).core.replica.get().volumes["Volume1"].coordinator not in (here, THREE)

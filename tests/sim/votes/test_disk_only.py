@@ -4,18 +4,20 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import HOLDER, Fault, FaultKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from tests.sim.lab import database, leader, owners, send_request, since, votes, wait
 from tests.sim.votes.test_quorum_settings import lab
 
-ONLY = ev.SetQuorum(True, only=True)
+ONLY = op.SetQuorum("disk-only")
 DISK_VOTE_ONLY: tuple[set[int], bool] = (set(), True)
 
 
@@ -98,7 +100,7 @@ def test_leader_without_disk_access_is_replaced() -> None:
 def test_graceful_stop_of_leader_hands_over_the_disk() -> None:
     world = disk_only(3)
     first, began = leader(world).node, world.now
-    assert send_request(world, ev.StopNode(first), node=first).ok
+    assert send_request(world, op.Stop(str(first)), node=first).ok
     wait(world, 20)
     assert leader(world).node != first
     assert set(owners(world)) == {"D1", "D2", "D3"}
@@ -113,13 +115,13 @@ def test_leaving_disk_only_restores_node_votes(static: bool) -> None:
     world = disk_only(4, static=static)
     world.machines[NodeId(4)].kill()
     wait(world, 60)
-    assert send_request(world, ev.SetQuorum(True)).ok
+    assert send_request(world, op.SetQuorum("configured")).ok
     wait(world, 5)
     assert votes(world) == (({1, 2, 3, 4}, True) if static else ({1, 2, 3}, False))
     assert send_request(world, ONLY).ok
     wait(world, 5)
     assert votes(world) == DISK_VOTE_ONLY
-    assert send_request(world, ev.SetQuorum(False)).ok
+    assert send_request(world, op.SetQuorum("none")).ok
     wait(world, 5)
     assert votes(world) == (({1, 2, 3, 4}, False) if static else ({1, 2, 3}, False))
     assert world.checker.problems() == []
@@ -193,7 +195,7 @@ def test_brief_array_outage_moves_no_vm() -> None:
     """A witness write gets no response, so the leader reacquires the disk. Its last proof keeps quorum until then."""
     world = disk_only(3)
     injector, first, began = FaultInjector(world), leader(world), world.now
-    first.deliver(ev.Requested(9, ev.SetNodeWeight(NodeId(1), 0)))
+    first.deliver(ev.Requested(9, Request(op.SetNode("HyperV-1", 0))))
     injector.inject(Fault(FaultKind.SAN_KILL))
     wait(world, 0.2)
     injector.inject(Fault(FaultKind.SAN_START))
@@ -211,7 +213,7 @@ def test_leader_hands_over_to_node_that_reaches_the_disk() -> None:
     others = sorted(node for node in world.machines if node != first)
     FaultInjector(world).inject(Fault(FaultKind.CUT_ARRAY, f"HyperV-{others[0]}"))
     wait(world, 30)
-    assert send_request(world, ev.StopNode(first), node=first).ok
+    assert send_request(world, op.Stop(str(first)), node=first).ok
     wait(world, 20)
     assert leader(world).node == others[1]
     assert since(world, began, FactKind.QUORUM_LOST) == []
@@ -223,12 +225,12 @@ def test_node_weight_is_ignored_in_disk_only() -> None:
     world = disk_only(2)
     first, began = leader(world).node, world.now
     other = next(node for node in world.machines if node != first)
-    assert send_request(world, ev.SetNodeWeight(other, 0)).ok
-    assert send_request(world, ev.StopNode(first), node=first).ok
+    assert send_request(world, op.SetNode(str(other), 0)).ok
+    assert send_request(world, op.Stop(str(first)), node=first).ok
     wait(world, 20)
     assert leader(world).node == other
     assert since(world, began, FactKind.QUORUM_LOST) == []
-    reply = send_request(world, ev.SetQuorum(False))
+    reply = send_request(world, op.SetQuorum("none"))
     assert (reply.ok, reply.code) == (False, "quorum"), "no running node may have a vote, so the change must be refused"
     assert votes(world) == DISK_VOTE_ONLY
 
@@ -240,7 +242,7 @@ def test_evicted_node_does_not_lead_with_the_disk() -> None:
     gone = next(node for node in world.machines if node != leader(world).node)
     world.machines[gone].kill()
     wait(world, 40)
-    assert send_request(world, ev.EvictNode(gone)).ok
+    assert send_request(world, op.RemoveNode(str(gone))).ok
     for machine in world.machines.values():
         machine.kill()
     began = world.now

@@ -6,11 +6,13 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from node.core.quorum.force_quorum import refusal
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -26,7 +28,7 @@ def test_evicted_node_loses_vote_and_vms() -> None:
     world = lab(3, witness=True)
     gone = next(node for node in (ONE, TWO, THREE) if node != leader(world).node)
     began = world.now
-    assert send_request(world, ev.EvictNode(gone, force=True)).ok
+    assert send_request(world, op.RemoveNode(str(gone), force=True)).ok
     wait(world, 60)
     nodes, witness = votes(world)
     assert (nodes, witness) == ({1, 2, 3} - {int(gone)}, True)
@@ -34,7 +36,7 @@ def test_evicted_node_loses_vote_and_vms() -> None:
     assert len(owners(world)) == 3
     (fact,) = since(world, began, FactKind.NODE_EVICTED)
     assert fact.get("peer") == gone
-    assert "not in the cluster" in send_request(world, ev.MoveGroup("D1", gone), seconds=5).text
+    assert "not in the cluster" in send_request(world, op.Move("D1", str(gone)), seconds=5).text
     assert world.checker.problems() == []
     for machine in (world.machines[gone], leader(world)):
         machine.kill()
@@ -43,7 +45,7 @@ def test_evicted_node_loses_vote_and_vms() -> None:
     assert gone not in votes(world)[0]
     assert gone not in owners(world).values()
     assert since(world, began, FactKind.QUORUM_LOST) == []
-    assert send_request(world, ev.AddNode(gone)).ok
+    assert send_request(world, op.AddNode(str(gone))).ok
     wait(world, 60)
     assert votes(world) == ({1, 2, 3}, False)
     assert world.checker.problems() == []
@@ -53,7 +55,7 @@ def test_evicted_node_loses_vote_and_vms() -> None:
 def test_evicted_leader_hands_over_without_quorum_loss(static: bool) -> None:
     world = lab(3, witness=True, static=static)
     first, began = leader(world).node, world.now
-    assert send_request(world, ev.EvictNode(first, force=True)).ok
+    assert send_request(world, op.RemoveNode(str(first), force=True)).ok
     wait(world, 60)
     assert leader(world).node != first
     assert first not in votes(world)[0]
@@ -65,13 +67,13 @@ def test_evicted_leader_hands_over_without_quorum_loss(static: bool) -> None:
 def test_evicting_node_with_vms_requires_drain_or_force() -> None:
     world = lab(3, witness=True)
     before = database(world)
-    reply = send_request(world, ev.EvictNode(TWO), seconds=5)
+    reply = send_request(world, op.RemoveNode("HyperV-2"), seconds=5)
     assert (reply.ok, reply.code) == (False, "refused")
     assert "drain it first" in reply.text
     assert database(world) == before
-    assert send_request(world, ev.SetNodePaused(TWO, True, drain=True)).ok
+    assert send_request(world, op.Pause("HyperV-2", drain=True)).ok
     wait(world, 60)
-    assert send_request(world, ev.EvictNode(TWO)).ok
+    assert send_request(world, op.RemoveNode("HyperV-2")).ok
     assert TWO not in votes(world)[0]
 
 
@@ -81,10 +83,10 @@ def test_eviction_that_would_lose_quorum_is_refused() -> None:
     world.machines[THREE].kill()
     wait(world, 60)
     before = database(world), votes(world)
-    reply = send_request(world, ev.EvictNode(TWO, force=True), seconds=5)
+    reply = send_request(world, op.RemoveNode("HyperV-2", force=True), seconds=5)
     assert (reply.ok, reply.code) == (False, "quorum")
     assert (database(world), votes(world)) == before
-    assert send_request(world, ev.EvictNode(THREE)).ok
+    assert send_request(world, op.RemoveNode("HyperV-3")).ok
     assert votes(world) == ({1, 2}, False)
 
 
@@ -93,9 +95,9 @@ def test_last_node_and_unknown_node_cannot_be_evicted() -> None:
     world.machines[TWO].kill()
     wait(world, 60)
     before = database(world)
-    assert send_request(world, ev.EvictNode(ONE, force=True), seconds=5).code == "quorum"
-    assert send_request(world, ev.EvictNode(NodeId(9)), seconds=5).code == "unknown-node"
-    assert send_request(world, ev.AddNode(NodeId(9)), seconds=5).code == "unknown-node"
+    assert send_request(world, op.RemoveNode("HyperV-1", force=True), seconds=5).code == "quorum"
+    assert send_request(world, op.RemoveNode("HyperV-9"), seconds=5).code == "unknown-node"
+    assert send_request(world, op.AddNode("HyperV-9"), seconds=5).code == "unknown-node"
     assert database(world) == before
 
 
@@ -104,10 +106,10 @@ def test_concurrent_evictions_leave_one_node(only: bool) -> None:
     """Both are requested before either is committed. The second would remove the last node."""
     world = lab(2, witness=True)
     if only:
-        assert send_request(world, ev.SetQuorum(True, only=True)).ok
+        assert send_request(world, op.SetQuorum("disk-only")).ok
     first = leader(world)
     for ticket, node in ((8, TWO), (9, ONE)):
-        first.deliver(ev.Requested(ticket, ev.EvictNode(node, force=True)))
+        first.deliver(ev.Requested(ticket, Request(op.RemoveNode(str(node), force=True))))
     wait(world, 60)
     members = leader(world).core.replica.database.members.values()
     assert [member.id for member in members if not member.outside] == [ONE]
@@ -121,7 +123,7 @@ def test_node_evicted_while_down_does_not_rejoin() -> None:
     world = lab(3, witness=False)
     world.machines[THREE].kill()
     wait(world, 60)
-    assert send_request(world, ev.EvictNode(THREE)).ok
+    assert send_request(world, op.RemoveNode("HyperV-3")).ok
     wait(world, 10)
     world.machines[THREE].start()
     wait(world, 60)
@@ -141,7 +143,7 @@ def test_cluster_grows_from_one_node() -> None:
     assert votes(world) == ({1}, False)
     assert set(owners(world).values()) == {ONE}
     for node, expected in ((TWO, ({1, 2}, True)), (THREE, ({1, 2, 3}, False))):
-        assert send_request(world, ev.AddNode(node), node=node).ok, "the new node should accept the request"
+        assert send_request(world, op.AddNode(str(node)), node=node).ok, "the new node should accept the request"
         wait(world, 20)
         assert votes(world) == expected
     assert world.checker.problems() == []
@@ -150,7 +152,7 @@ def test_cluster_grows_from_one_node() -> None:
 def test_forcing_quorum_on_evicted_node_is_refused() -> None:
     """Its own database says that it is not a member. The refusal names the remedy."""
     world = lab(3, witness=True)
-    assert send_request(world, ev.EvictNode(THREE, force=True)).ok
+    assert send_request(world, op.RemoveNode("HyperV-3", force=True)).ok
     wait(world, 10)
     assert "then add this node" in (refusal(THREE, world.machines[THREE].saved) or "")
     assert refusal(ONE, world.machines[ONE].saved) is None
@@ -163,7 +165,7 @@ def test_evicted_node_with_newest_log_helps_elect_successor() -> None:
     gone, other = (node for node in (ONE, TWO, THREE) if node != first)
     injector = FaultInjector(world)
     injector.inject(Fault(FaultKind.PARTITION, side=(f"HyperV-{other}",)))
-    world.machines[first].deliver(ev.Requested(9, ev.EvictNode(gone, force=True)))
+    world.machines[first].deliver(ev.Requested(9, Request(op.RemoveNode(str(gone), force=True))))
     state = world.machines[gone].core.state
     before = state.log.last_index
     while state.log.last_index == before:
@@ -186,7 +188,7 @@ def test_evicted_leader_keeps_witness_until_it_has_a_successor(kind: FileWitness
     wait(world, 60)
     first, began = leader(world), world.now
     other = next(machine for machine in world.machines.values() if machine is not first)
-    first.deliver(ev.Requested(9, ev.EvictNode(first.node, force=True)))
+    first.deliver(ev.Requested(9, Request(op.RemoveNode(first.name, force=True))))
     other.kill()
     wait(world, 120)
     assert not since(world, began, FactKind.QUORUM_LOST)

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from node.core.quorum.file_arbitration import TagRecord
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
@@ -74,7 +76,7 @@ def test_leader_waits_only_once_for_node_whose_replies_are_lost() -> None:
     waited: list[int] = []
     for threshold in (5, 6, 7, 8):
         began = world.now
-        leader.deliver(ev.Requested(threshold, ev.SetClusterProperty("quarantine_threshold", threshold)))
+        leader.deliver(ev.Requested(threshold, Request(op.SetCluster({"quarantine_threshold": threshold}))))
         while not count(world, FactKind.PROPERTY_CHANGED, began):
             world.run_for(US_PER_S // 10)
         waited.append(world.now - began)

@@ -2,13 +2,17 @@
 
 from __future__ import annotations
 
+from typing import Any
+
 import pytest
 
+from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from sim.checkers.lab import Lab
 from sim.checkers.liveness import MajorityChecker
 from sim.faults.injector import FaultInjector
@@ -34,13 +38,13 @@ def test_node_weight_removes_and_restores_vote() -> None:
     world = lab(3, witness=True)
     began, before = world.now, owners(world)
     assert votes(world) == ({1, 2, 3}, False)
-    reply = send_request(world, ev.SetNodeWeight(THREE, 0))
+    reply = send_request(world, op.SetNode("HyperV-3", 0))
     assert (reply.ok, reply.text) == (True, "NodeWeight of HyperV-3 is 0")
     assert votes(world) == ({1, 2}, True)
     assert owners(world) == before
     (fact,) = since(world, began, FactKind.QUORUM_CHANGED)
     assert (fact.get("peer"), fact.get("weight")) == (3, 0)
-    assert send_request(world, ev.SetNodeWeight(THREE, 1)).ok
+    assert send_request(world, op.SetNode("HyperV-3", 1)).ok
     assert votes(world) == ({1, 2, 3}, False)
 
 
@@ -49,7 +53,7 @@ def test_leader_with_weight_zero_hands_over_and_keeps_its_vms() -> None:
     """A leader never removes its own vote; its successor does."""
     world = lab(3, witness=False)
     first, before = leader(world).node, owners(world)
-    assert send_request(world, ev.SetNodeWeight(first, 0)).ok
+    assert send_request(world, op.SetNode(str(first), 0)).ok
     assert leader(world).node != first
     assert first not in votes(world)[0]
     assert owners(world) == before
@@ -61,7 +65,7 @@ def test_checker_tolerates_leaderless_moment_of_handover() -> None:
     MajorityChecker(world)
     wait(world, 60)
     first = leader(world)
-    first.deliver(ev.Requested(9, ev.SetNodeWeight(first.node, 0)))
+    first.deliver(ev.Requested(9, Request(op.SetNode(first.name, 0))))
     led = set[bool]()
     while first.core.state.leads or not any(machine.core.state.leads for machine in world.machines.values()):
         world.run_until(world._heap[0][0])
@@ -77,26 +81,26 @@ def test_static_votes_change_only_on_request() -> None:
     world.machines[NodeId(5)].kill()
     wait(world, 60)
     assert votes(world) == ({1, 2, 3, 4, 5}, False)
-    assert send_request(world, ev.SetNodeWeight(NodeId(5), 0)).ok
+    assert send_request(world, op.SetNode("HyperV-5", 0)).ok
     assert votes(world) == ({1, 2, 3, 4}, False)
     world.machines[NodeId(5)].start()
     wait(world, 60)
     assert votes(world) == ({1, 2, 3, 4}, False)
-    assert send_request(world, ev.SetNodeWeight(NodeId(5), 1)).ok
+    assert send_request(world, op.SetNode("HyperV-5", 1)).ok
     assert votes(world) == ({1, 2, 3, 4, 5}, False)
 
 
 @pytest.mark.parametrize("weight", [-1, 2, 7])
 @pytest.mark.conforms("node-weight")
-def test_weight_other_than_zero_or_one_is_refused(weight: int) -> None:
+def test_weight_other_than_zero_or_one_is_refused(weight: Any) -> None:
     world = lab(3, witness=True)
     before = database(world), votes(world)
     for node in (ONE, TWO, THREE):
-        reply = send_request(world, ev.SetNodeWeight(TWO, weight), node=node, seconds=5)
-        assert (reply.ok, reply.code) == (False, "refused")
-        assert "0 or 1" in reply.text
+        reply = send_request(world, op.SetNode("HyperV-2", weight), node=node, seconds=5)
+        assert (reply.ok, reply.code) == (False, "invalid")
+        assert "one of 0, 1" in reply.text
     assert (database(world), votes(world)) == before
-    assert send_request(world, ev.SetNodeWeight(NodeId(9), 0), seconds=5).code == "unknown-node"
+    assert send_request(world, op.SetNode("HyperV-9", 0), seconds=5).code == "unknown-node"
 
 
 @pytest.mark.conforms("node-weight")
@@ -106,11 +110,11 @@ def test_weight_change_that_would_lose_quorum_is_refused() -> None:
     world.machines[THREE].kill()
     wait(world, 60)
     before = database(world), votes(world)
-    reply = send_request(world, ev.SetNodeWeight(TWO, 0), seconds=5)
+    reply = send_request(world, op.SetNode("HyperV-2", 0), seconds=5)
     assert (reply.ok, reply.code) == (False, "quorum")
     assert "quorum would be lost" in reply.text
     assert (database(world), votes(world)) == before
-    assert send_request(world, ev.SetNodeWeight(THREE, 0)).ok, "removing the dead node's vote should be allowed"
+    assert send_request(world, op.SetNode("HyperV-3", 0)).ok, "removing the dead node's vote should be allowed"
     assert votes(world) == ({1, 2}, False)
 
 
@@ -118,10 +122,10 @@ def test_weight_change_that_would_lose_quorum_is_refused() -> None:
 def test_last_vote_cannot_be_removed() -> None:
     world = lab(3, witness=False)
     for node in (ONE, TWO):
-        assert send_request(world, ev.SetNodeWeight(node, 0)).ok
+        assert send_request(world, op.SetNode(str(node), 0)).ok
     before = database(world), votes(world)
     assert before[1] == ({3}, False)
-    reply = send_request(world, ev.SetNodeWeight(THREE, 0), seconds=5)
+    reply = send_request(world, op.SetNode("HyperV-3", 0), seconds=5)
     assert (reply.ok, reply.code) == (False, "quorum")
     assert (database(world), votes(world)) == before
 
@@ -133,11 +137,11 @@ def test_witness_can_be_disabled_and_enabled_again(static: bool) -> None:
     world = lab(4, witness=True, static=static)
     before = owners(world)
     assert votes(world) == ({1, 2, 3, 4}, True)
-    reply = send_request(world, ev.SetQuorum(witness=False))
+    reply = send_request(world, op.SetQuorum("none"))
     assert (reply.ok, reply.text) == (True, "only the nodes have votes")
     nodes, witness = votes(world)
     assert (len(nodes), witness) == (4 if static else 3, False)
-    assert send_request(world, ev.SetQuorum(witness=True)).ok
+    assert send_request(world, op.SetQuorum("configured")).ok
     assert votes(world) == ({1, 2, 3, 4}, True)
     assert owners(world) == before
 
@@ -149,7 +153,7 @@ def test_disabling_witness_is_refused_while_quorum_needs_it() -> None:
     world.machines[TWO if leader(world).node == ONE else ONE].kill()
     wait(world, 90)
     before = database(world), votes(world)
-    reply = send_request(world, ev.SetQuorum(witness=False), seconds=5)
+    reply = send_request(world, op.SetQuorum("none"), seconds=5)
     assert (reply.ok, reply.code) == (False, "quorum")
     assert (database(world), votes(world)) == before
 
@@ -158,7 +162,7 @@ def test_disabling_witness_is_refused_while_quorum_needs_it() -> None:
 def test_enabling_witness_is_refused_when_lab_has_none() -> None:
     world = lab(3, witness=False)
     before = database(world)
-    reply = send_request(world, ev.SetQuorum(witness=True), seconds=5)
+    reply = send_request(world, op.SetQuorum("configured"), seconds=5)
     assert (reply.ok, reply.code) == (False, "refused")
     assert database(world) == before
 
@@ -175,7 +179,7 @@ def test_leader_with_weight_zero_hands_witness_to_successor(kind: FileWitnessKin
     wait(world, 60)
     first = leader(world).node
     successor = TWO if first == ONE else ONE
-    assert send_request(world, ev.SetNodeWeight(first, 0)).ok
+    assert send_request(world, op.SetNode(str(first), 0)).ok
     assert votes(world) == ({int(successor)}, True)
     injector, cut = FaultInjector(world), world.now
     injector.inject(Fault(FaultKind.CUT_ARRAY if kind is None else FaultKind.CUT_WITNESS, f"HyperV-{successor}"))

@@ -6,9 +6,11 @@ from dataclasses import replace
 
 import pytest
 
-from model.cluster.vocabulary import NO_NODE, US_PER_S, GroupState, NodeId
+from model import operations as op
+from model.cluster.vocabulary import US_PER_S, GroupState, NodeId
 from model.history.facts import FactKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from sim.checkers.lab import Lab
 from sim.faults.run_seed import Plan, run_seed
 from sim.world.machine import Machine
@@ -35,7 +37,7 @@ def test_only_voter_transfers_its_vote_before_stopping() -> None:
     world = running(Plan(nodes=2, vms=2, witness=False))
     first = leader(world)
     assert len(first.core.state.log.configuration.voters) == 1, "the tie-breaker should leave one voter"
-    first.deliver(ev.Requested(TICKET, ev.StopNode(first.node)))
+    first.deliver(ev.Requested(TICKET, Request(op.Stop(first.name))))
     world.run_for(60 * US_PER_S)
     assert first.exited
     assert first.replies[TICKET].ok
@@ -51,7 +53,7 @@ def test_shutdown_does_not_wait_when_no_node_can_take_vms() -> None:
     world.start()
     world.run_for(60 * US_PER_S)
     owner = world.machines[NodeId(1)]
-    owner.deliver(ev.Requested(TICKET, ev.StopNode(owner.node, shutdown=True)))
+    owner.deliver(ev.Requested(TICKET, Request(op.Shutdown(owner.name))))
     world.run_for(60 * US_PER_S)
     assert owner.exited
     assert leader(world).core.replica.database.groups["D1"].state is GroupState.OFFLINE
@@ -98,7 +100,7 @@ def test_path_changes_cost_last_node_neither_witness_nor_quorum() -> None:
             lost.cut_out = lost.cut_in = True
         world.run_for(30 * US_PER_S)
         for paused in (True, False):  # create entries that must be written to the witness
-            node.deliver(ev.Requested(TICKET, ev.SetNodePaused(node.node, paused)))
+            node.deliver(ev.Requested(TICKET, Request(op.Pause(node.name) if paused else op.Resume(node.name))))
             world.run_for(10 * US_PER_S)
             assert node.replies.pop(TICKET).ok
     assert world.checker.counts.get("QUORUM_LOST", 0) == 0
@@ -113,7 +115,7 @@ def test_graceful_stop_completes_with_static_quorum() -> None:
     world = running(Plan(nodes=3, vms=3, witness=False, profile="ws2008r2"))
     first, second, third = world.machines.values()
     for machine in (second, first if leader(world) is first else third):
-        machine.deliver(ev.Requested(TICKET, ev.StopNode(machine.node)))
+        machine.deliver(ev.Requested(TICKET, Request(op.Stop(machine.name))))
         world.run_for(60 * US_PER_S)
     assert second.exited
     assert second.replies[TICKET].ok
@@ -126,10 +128,10 @@ def test_stopping_node_does_not_count_toward_next_stop() -> None:
     """With static quorum, a second stop is requested while the first node is still moving its VMs."""
     world = running(Plan(nodes=3, vms=3, witness=False, profile="ws2008r2"))
     first, second = (machine for machine in world.machines.values() if machine is not leader(world))
-    first.deliver(ev.Requested(TICKET, ev.StopNode(first.node)))
+    first.deliver(ev.Requested(TICKET, Request(op.Stop(first.name))))
     world.run_for(US_PER_S + 200_000)
     assert first.alive, "the first stop should still be in progress"
-    second.deliver(ev.Requested(TICKET, ev.StopNode(second.node)))
+    second.deliver(ev.Requested(TICKET, Request(op.Stop(second.name))))
     world.run_for(60 * US_PER_S)
     assert first.replies[TICKET].ok
     assert "5925" in second.replies[TICKET].text
@@ -141,7 +143,7 @@ def test_one_of_two_stopping_nodes_leads_when_leader_dies(profile: str) -> None:
     first = leader(world)
     others = [machine for machine in world.machines.values() if machine is not first]
     for machine in others:
-        machine.deliver(ev.Requested(TICKET, ev.StopNode(machine.node)))
+        machine.deliver(ev.Requested(TICKET, Request(op.Stop(machine.name))))
     world.run_for(100_000)
     assert all(machine.core.leaving.requested for machine in others)
     first.kill()
@@ -162,7 +164,7 @@ def test_graceful_stop_after_undetected_failure_keeps_quorum() -> None:
     world.machines[voters[0]].kill()
     world.run_for(1 * US_PER_S)
     leaving = world.machines[voters[1]]
-    leaving.deliver(ev.Requested(TICKET, ev.StopNode(leaving.node)))
+    leaving.deliver(ev.Requested(TICKET, Request(op.Stop(leaving.name))))
     world.run_for(120 * US_PER_S)
     assert world.checker.problems() == []
     assert world.checker.counts.get("QUORUM_LOST", 0) == 0
@@ -224,7 +226,7 @@ def test_late_write_during_planned_move_is_rejected() -> None:
     successor = leader(world)
     assert successor.core.replica.database.groups[group].owner != node
     world.array.slow_us = 2 * US_PER_S  # stalls the move before the new owner reserves the disk
-    successor.deliver(ev.Requested(TICKET, ev.MoveGroup(group, NO_NODE)))
+    successor.deliver(ev.Requested(TICKET, Request(op.Move(group))))
     while successor.core.replica.database.groups[group].fencing_token == fencing_token + 1:
         world.run_for(US_PER_S // 100)
     frozen.thaw()
@@ -260,11 +262,11 @@ def test_node_frozen_between_effects_is_checked_after_it_completes_them() -> Non
         world = running(Plan(nodes=1, vms=2, witness=False))
         machine = world.machines[NodeId(1)]
         for online, wait_us in ((False, 20 * US_PER_S), (True, US_PER_S // 5)):
-            machine.deliver(ev.Requested(TICKET, ev.SetGroupOnline("D1", online)))
+            machine.deliver(ev.Requested(TICKET, Request(op.Online("D1") if online else op.Offline("D1"))))
             world.run_for(wait_us)
         assert sorted(machine.guests) == ["D1", "D2"], "D1 should be booting, so that it turns off immediately"
         machine.freeze(effects)
-        machine.deliver(ev.Requested(TICKET, ev.SetGroupOnline("D1", False)))
+        machine.deliver(ev.Requested(TICKET, Request(op.Offline("D1"))))
         world.run_for(5 * US_PER_S)
         assert machine.frozen
         machine.thaw()

@@ -4,12 +4,14 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.lab.scenario_file import parse
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
@@ -124,7 +126,7 @@ def test_stopping_node_stays_when_other_node_dies() -> None:
         before = world.now
         first = leader(world)
         (last,) = [machine for machine in world.machines.values() if machine is not first]
-        last.deliver(ev.Requested(9, ev.StopNode(last.node)))
+        last.deliver(ev.Requested(9, Request(op.Stop(last.name))))
         while not since(world, before, FactKind.NODE_LEAVING):
             wait(world, 0.001)
         first.kill()
@@ -143,10 +145,10 @@ def test_stopping_leader_leads_again_when_successor_cannot_win() -> None:
         world = running(Plan(nodes=2, vms=2, witness=False), seed=seed)
         before = world.now
         first = leader(world)
-        first.deliver(ev.Requested(9, ev.StopNode(first.node)))
+        first.deliver(ev.Requested(9, Request(op.Stop(first.name))))
         while not since(world, before, FactKind.ELECTION_STARTED):
             wait(world, 0.0001)
-        first.deliver(ev.Requested(10, ev.SetClusterProperty("quarantine_threshold", 5)))
+        first.deliver(ev.Requested(10, Request(op.SetCluster({"quarantine_threshold": 5}))))
         wait(world, 4)
         assert any(machine.core.state.leads for machine in world.machines.values()), f"seed {seed}"
         wait(world, 60)
@@ -160,7 +162,7 @@ def test_leader_regains_lease_and_witness_when_successor_dies() -> None:
         world = running(Plan(nodes=2, vms=0), seed=seed)
         before = world.now
         first = leader(world)
-        first.deliver(ev.Requested(9, ev.StopNode(first.node)))
+        first.deliver(ev.Requested(9, Request(op.Stop(first.name))))
         while not (first.core.quorum.handed_over or (first.core.witness is not None and first.core.witness.given)):
             wait(world, 0.0001)
         next(machine for machine in world.machines.values() if machine is not first).kill()

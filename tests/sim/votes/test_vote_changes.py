@@ -4,12 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
-from node.core.interface.operator_requests import SetNodeWeight
+from node.core.interface.requests import Request
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
@@ -187,7 +188,7 @@ def test_vote_change_is_reverted_when_new_voter_dies() -> None:
     assert [voter.node for voter in alone.voters] == [leader.node]
     world.run_for(30 * US_PER_S)
     # Move the vote to the other node, which gets its vote before the leader's is removed.
-    leader.deliver(ev.Requested(1, SetNodeWeight(leader.node, 0)))
+    leader.deliver(ev.Requested(1, Request(op.SetNode(leader.name, 0))))
     while len(log.quorums) == 1:
         world.run_for(50)
     assert log.configuration.votes == 2

@@ -4,11 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
+from node.core.interface.requests import Request
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -36,7 +38,7 @@ def test_stopped_node_keeps_the_third_vote(witness: FileWitnessKind | None, stop
     """One of two nodes stops gracefully; both nodes and the witness still have a vote."""
     world = running(Plan(nodes=2, vms=2, file_witness=witness))
     stopped = leader(world) if stop_leader else followers(world)[0]
-    assert send_request(world, ev.StopNode(stopped.node), node=stopped.node, seconds=30).ok
+    assert send_request(world, op.Stop(stopped.name), node=stopped.node, seconds=30).ok
     assert stopped.exited
     assert votes(world) == ({1, 2}, True)
 
@@ -46,7 +48,7 @@ def test_two_of_three_nodes_that_stop_together_leave_three_votes() -> None:
     world = running(Plan(nodes=3, vms=0))
     stopped = followers(world)
     for machine in stopped:
-        machine.deliver(ev.Requested(9, ev.StopNode(machine.node)))
+        machine.deliver(ev.Requested(9, Request(op.Stop(machine.name))))
     wait(world, 30)
     assert [machine.replies[9].ok for machine in stopped] == [True, True]
     nodes, witness = votes(world)
@@ -70,7 +72,7 @@ def test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s: int) 
     began, stopped = world.now, followers(world)[0]
     FaultInjector(world).inject(Fault(FaultKind.WITNESS_KILL))
     wait(world, dead_for_s)
-    reply = send_request(world, ev.StopNode(stopped.node), node=stopped.node, seconds=130)
+    reply = send_request(world, op.Stop(stopped.name), node=stopped.node, seconds=130)
     assert reply.ok
     assert since(world, began, FactKind.QUORUM_LOST) == []
     assert votes(world) == ({leader(world).node}, False)
@@ -83,7 +85,7 @@ def test_stop_with_static_quorum_is_refused_when_the_witness_is_dead(stop_leader
     FaultInjector(world).inject(Fault(FaultKind.WITNESS_KILL))
     wait(world, 60)
     began, node = world.now, (leader(world) if stop_leader else followers(world)[0]).node
-    reply = send_request(world, ev.StopNode(node), node=node, seconds=1)
+    reply = send_request(world, op.Stop(str(node)), node=node, seconds=1)
     assert (reply.ok, reply.code) == (False, "quorum")
     assert "restore the witness first (status 5925)" in reply.text
     assert since(world, began, FactKind.NODE_LEAVING) == []
@@ -99,10 +101,10 @@ def test_request_is_refused_when_quorum_would_rest_on_a_wiped_voter(kind: str) -
     while peer.store != wiped.saved.store:
         wait(world, 0.001)
     node = NodeId(other.node)
-    requests: dict[str, ev.Request] = {
-        "stop": ev.StopNode(node),
-        "weight": ev.SetNodeWeight(node, 0),
-        "evict": ev.EvictNode(node),
+    requests: dict[str, op.Operation] = {
+        "stop": op.Stop(str(node)),
+        "weight": op.SetNode(str(node), 0),
+        "evict": op.RemoveNode(str(node)),
     }
     reply = send_request(world, requests[kind], node=node, seconds=1)
     assert (reply.ok, reply.code) == (False, "quorum")

@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import FileWitnessKind, WitnessResource
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
 from model.scenario.injection import witness_of
-from node.core.interface import events as ev
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -96,7 +96,7 @@ def test_disk_only_quorum_moves_to_another_disk_and_back() -> None:
         (WitnessResource(LunId(8)), "5027"),
         (WitnessResource(LunId(9)), "holds other data"),
         (WitnessResource(None, FileWitnessKind.CLOUD, "dead"), "did not respond"),
-        (WitnessResource(None, FileWitnessKind.CLOUD, "No Name"), "valid witness"),
+        (WitnessResource(None, FileWitnessKind.CLOUD, "?"), "invalid witness"),
     ],
 )
 def test_unusable_witness_is_refused_and_old_one_keeps_its_vote(resource: WitnessResource, message: str) -> None:
@@ -106,7 +106,7 @@ def test_unusable_witness_is_refused_and_old_one_keeps_its_vote(resource: Witnes
     world.array.media[LunId(9)].write(0, b"x" * BLOCK_BYTES)
     world.share.dead.add("cloud-dead")
     before = database(world)
-    reply = send_request(world, ev.SetQuorum(True, resource=resource))
+    reply = send_request(world, op.SetQuorum.of(resource))
     assert not reply.ok
     assert message in reply.text
     assert database(world) == before
@@ -119,7 +119,7 @@ def test_evicted_leader_keeps_its_vote_until_a_successor_can_switch_to_disk_only
     first = leader(world)
     (other,) = (machine for machine in world.machines.values() if machine is not first)
     inject(world, FaultKind.FREEZE, other.name, seconds=0)
-    assert send_request(world, ev.EvictNode(first.node, force=True), seconds=1).ok
+    assert send_request(world, op.RemoveNode(first.name, force=True), seconds=1).ok
     FaultInjector(world).inject(Fault(FaultKind.SET_WITNESS, "disk-only:40", via=first.name))
     wait(world, 40)
     assert first.core.witness_resource == WitnessResource(LunId(40))
@@ -140,5 +140,5 @@ def test_leader_is_not_evicted_while_no_other_node_knows_the_only_vote() -> None
     inject(world, FaultKind.FREEZE, other.name, seconds=4)
     inject(world, FaultKind.SET_WITNESS, "disk-only:41", seconds=2)
     assert first.core.witness_resource == WitnessResource(LunId(41))
-    reply = send_request(world, ev.EvictNode(first.node, force=True))
+    reply = send_request(world, op.RemoveNode(first.name, force=True))
     assert (reply.ok, reply.code) == (False, "quorum")

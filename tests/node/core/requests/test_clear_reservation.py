@@ -11,8 +11,8 @@ from hypothesis import strategies as st
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId, ReservationKey
 from model.storage.scsi import PersistentReserveOut, ReservationType, ReserveOut, Status, Write
 from node.core.fencing.disk_online import SPARE, DiskOutcome, bring_online
+from node.core.interface.requests import Outcome
 from node.core.requests.clear_reservation import clear
-from node.core.requests.decision import RequestOutcome
 from tests.node.core.scsi_steps import (
     Delivery,
     ProcedureRun,
@@ -39,7 +39,7 @@ def clearing(
     lun: LunId = LUN,
     shared: bool = False,
     idle: Callable[[], bool] = lambda: True,
-) -> ProcedureRun[RequestOutcome]:
+) -> ProcedureRun[Outcome]:
     """Start clearing the disk on a node."""
     usable = paths_up(*(paths or ("A",)))
     return ProcedureRun(bench, node, clear(usable, initiator(node), OURS, lun, NodeId(node), idle, shared=shared))
@@ -97,7 +97,7 @@ def test_disk_without_foreign_keys_is_unchanged() -> None:
     assert starting(bench, 1, 1).run()[0] is DiskOutcome.ONLINE
     before = registrations(bench)
     run = clearing(bench, 2)
-    assert run.run() == RequestOutcome(True, "ok", "no host outside the cluster is registered on LUN 2")
+    assert run.run() == Outcome(True, "ok", "no host outside the cluster is registered on LUN 2")
     assert registrations(bench) == before
     assert not any(isinstance(command, PersistentReserveOut) for command in run.commands)
 

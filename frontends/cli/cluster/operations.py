@@ -1,0 +1,129 @@
+"""Derives `hvc` commands from the definitions in `model.operations`."""
+
+from __future__ import annotations
+
+import shlex
+import tomllib
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+import click
+
+from frontends.cli.terminal import complete
+from frontends.cli.terminal.options import WAIT, LabSelector, lab_options, operate, progress
+from model import operations as op
+from model.operations.definition import Field, Ref, usage
+
+_COMPLETIONS: Final = {
+    Ref.NODE: complete.nodes,
+    Ref.GROUP: complete.groups,
+    Ref.VM: complete.groups,
+    Ref.GROUP_OR_RESOURCE: complete.groups,
+    Ref.VOLUME: complete.volumes,
+    Ref.DISK: complete.volumes,
+}
+_METAVARS: Final = {Ref.NODE: "NODE", Ref.GROUP: "VM", Ref.VM: "VM", Ref.GROUP_OR_RESOURCE: "VM", Ref.GROUP_SET: "SET"}
+_LIST_SETTINGS: Final = (*op.OWNER_LISTS, "anti_affinity_class_names", "monitored_services")
+
+
+def perform(selector: LabSelector, operation: op.Operation, wait_s: float | None = None) -> None:
+    """Perform an operation on the selected lab and print its result. Raises Failure."""
+    operation.check()
+    from orchestrator.operate import operations  # imports gRPC, which would slow down `hvc --help`
+
+    operate(selector, lambda observer: operations.perform(observer, operation, wait_s, progress))
+
+
+def add_commands(group: click.Group) -> None:
+    """Add a command for each operation that belongs to `group` and has no hand-written command there."""
+    for kind in op.OPERATIONS.values():
+        parent, _, name = kind.SPEC.command.rpartition(" ")
+        if parent == group.name and name not in group.commands:
+            group.add_command(command(kind))
+
+
+def command(kind: type[op.Operation]) -> click.Command:
+    """Return the command for an operation."""
+
+    def callback(selector: LabSelector, wait_s: float | None = None, **values: Any) -> None:
+        for field in _offered(kind):
+            if field.type is dict:
+                values[field.name] = dict(map(_setting, values[field.name]))
+            elif field.default is True:
+                values[field.name] = not values[field.name]
+        perform(selector, kind(**values), wait_s)
+
+    function: Any = lab_options(callback)
+    function = WAIT(function) if kind.SPEC.lasts else function
+    for field in reversed(_offered(kind)):
+        function = _parameter(field)(function)
+    text = kind.description().partition("\n\nRaises:")[0]
+    examples = "\n".join(kind.SPEC.usage or (command_line(kind.from_values(kind.SPEC.example)),))
+    return click.command(kind.SPEC.command.rpartition(" ")[2], help=f"{text}\n\n\b\n{examples}")(function)
+
+
+def _offered(kind: type[op.Operation]) -> list[Field]:
+    return [field for field in kind.fields() if not field.measured]
+
+
+def _option(field: Field) -> str:
+    """Return a field's option, or "" if it is an argument."""
+    if field.cli is not None:
+        return field.cli.option
+    return "" if field.required else f"--{field.name.replace('_', '-')}"
+
+
+def _parameter(field: Field) -> Any:
+    """Return the decorator that adds a field to a command."""
+    option, many = _option(field), field.type in (tuple, dict)
+    settings: dict[str, Any] = {"required": field.required, "metavar": field.cli and field.cli.metavar}
+    if field.ref is not None:
+        settings["shell_complete"] = _COMPLETIONS.get(field.ref)
+        settings["metavar"] = settings["metavar"] or _METAVARS.get(field.ref)
+    if not field.required and field.default not in ((), True):
+        settings["default"] = field.default
+    if field.choices:
+        settings["type"] = click.Choice(field.choices, case_sensitive=False)
+    elif field.type in (int, bool):
+        settings["type"] = field.type
+    if not option:
+        settings["metavar"] = settings["metavar"] or ("KEY=VALUE..." if field.type is dict else None)
+        return click.argument(field.name, nargs=-1 if many else 1, **settings)
+    text = field.description + (" Repeatable." if many else "")
+    if field.default is True:
+        text = field.cli.help if field.cli is not None else text
+    is_flag = field.type is bool and (not field.nullable or "/" in option)
+    shown = isinstance(field.default, str) and bool(field.default)
+    return click.option(option, field.name, multiple=many, is_flag=is_flag, help=text, show_default=shown, **settings)
+
+
+def command_line(operation: op.Operation) -> str:
+    """Return the derived command that performs an operation."""
+    return shlex.join(("hvc", *operation.SPEC.command.split(), *_words(operation)))
+
+
+def _words(operation: op.Operation) -> Iterator[str]:
+    values = operation.values()
+    for field in (each for each in _offered(type(operation)) if each.name in values):
+        option, value = _option(field), values[field.name]
+        if isinstance(value, Mapping):
+            yield from (f"{key}={each}" for key, each in value.items())
+        elif isinstance(value, bool) and ("/" in option or not field.nullable):
+            yield option.split("/")[0 if value else -1]
+        else:
+            for each in value if isinstance(value, tuple) else (value,):
+                yield from (option, str(each)) if option else (str(each),)
+
+
+def _setting(text: str) -> tuple[str, Any]:
+    """Parse KEY=VALUE. The value is TOML; unquoted text is a string or, for some keys, a comma-separated list."""
+    key, equals, value = (part.strip() for part in text.partition("="))
+    if not equals or not key or not value:
+        raise usage(f"invalid setting {text!r}", "write KEY=VALUE, such as priority=high; KEY=default resets it")
+    key, words = key.replace("-", "_"), [word.strip() for word in value.split(",")]
+    if key in op.OWNER_LISTS and value != op.DEFAULT:
+        return key, words
+    try:
+        return key, tomllib.loads(f"value = {value.lower() if value.lower() in ('true', 'false') else value}")["value"]
+    except ValueError:
+        return key, words if key in _LIST_SETTINGS and value != op.DEFAULT else value

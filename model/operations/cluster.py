@@ -1,0 +1,143 @@
+"""Operations on the whole cluster: its properties and its witness."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Annotated, Final, Literal, TypeAlias
+
+from model.cluster.definition import ClusterDefinition, FileWitnessKind, WitnessResource
+from model.cluster.identity import label_key
+from model.cluster.properties import CHANGEABLE
+from model.formats.suggestions import suggest
+
+from .definition import Cli, Operation, Ref, Spec, usage
+from .storage import lun_number
+
+MAX_PROPERTY_VALUE: Final = 10**9
+"""No cluster property accepts a larger value."""
+DEFAULT_WITNESS_NAME: Final = "default"
+WitnessChoice: TypeAlias = Literal["none", "configured", "disk", "disk-only", "file-share", "cloud"]
+
+
+@dataclass(frozen=True)
+class SetCluster(Operation):
+    """Change cluster properties.
+
+    Either all of them change, or none. `hvc get cluster -o yaml` lists the properties. Some cannot be changed while the
+    cluster is running.
+
+    Raises:
+        NOT_FOUND: `lower_quorum_priority_node_id` names no node.
+        REFUSED: A value is not allowed, or the cluster has no quorum.
+        USAGE: A property is unknown, or cannot change at run time.
+    """
+
+    settings: Annotated[
+        Mapping[str, int | bool],
+        Cli(metavar="PROPERTY=VALUE..."),
+        "New values by property name, in the lab file's spelling. Case and underscores are ignored.",
+    ]
+
+    SPEC = Spec(
+        "cluster",
+        "set cluster",
+        {"settings": {"lower_quorum_priority_node_id": 2}},
+        ("hvc set cluster lower_quorum_priority_node_id=2", "hvc set cluster AutoBalancerMode=0 QuarantineThreshold=5"),
+    )
+
+    def _check_combination(self) -> None:
+        self.properties()
+
+    def properties(self) -> dict[str, int]:
+        """Return the settings under their canonical names, such as auto_balancer_mode. Raises Failure USAGE."""
+        known = {name.replace("_", ""): name for name in CHANGEABLE}
+        found: dict[str, int] = {}
+        for key, value in self.settings.items():
+            name = known.get(key.lower().replace("_", ""))
+            if name is None:
+                remedy = suggest(key, CHANGEABLE) or f"changeable properties: {', '.join(CHANGEABLE)}"
+                raise usage(f"{key!r} cannot be changed while the cluster is running", remedy)
+            if type(value) not in (int, bool):
+                raise usage(f"{value!r} is not a valid value for {name}", "write a whole number, true or false")
+            if abs(value) > MAX_PROPERTY_VALUE:
+                raise usage(f"{value} is out of range for {name}", "use a smaller number")
+            found[name] = int(value)
+        return found
+
+
+@dataclass(frozen=True)
+class SetQuorum(Operation):
+    """Stop using a witness (`none`), use the `configured` one again, or replace it with another one.
+
+    The lab creates a LUN or starts a server that does not exist yet. If the new witness is unusable, the old one stays.
+    The voter set changes by one voter at a time. In `disk-only` mode, the disk has the only vote, so the cluster has
+    quorum if and only if a node holds the disk.
+
+    Raises:
+        REFUSED: The witness is unusable or the profile lacks its kind, or the cluster has no quorum or would lose it.
+        USAGE: `disk` or `name` is invalid, or does not apply to this kind of witness.
+    """
+
+    witness: Annotated[WitnessChoice, "The kind of witness."]
+    disk: Annotated[
+        str | None,
+        Ref.DISK,
+        "The disk, as `4`, `LUN4` or `Cluster Disk 4`. Default: the configured disk witness, or a new LUN.",
+    ] = None
+    name: Annotated[
+        str | None,
+        Ref.NEW,
+        "The path of the file share, or the name of the storage account. If empty, the one in the lab file. "
+        "Default: the configured one.",
+    ] = None
+
+    SPEC = Spec("cluster", "set quorum", {"witness": "none"}, ("hvc set quorum --node-majority",))
+
+    def _check_combination(self) -> None:
+        if self.disk is not None and not self.witness.startswith("disk"):
+            raise usage("only a disk witness has a disk", "omit the disk")
+        if self.name and self.witness not in ("file-share", "cloud"):
+            raise usage("only a file share or cloud witness has a name", "omit the name")
+        if self.disk is not None:
+            lun_number(self.disk)
+
+    def resource(self, current: ClusterDefinition, initial: ClusterDefinition) -> WitnessResource | None:
+        """Return the witness to use, or None if there is none. Raises Failure USAGE if the name is invalid."""
+        if self.witness in ("none", "configured"):
+            return None if self.witness == "none" else current.witness
+        if self.witness.startswith("disk"):
+            return WitnessResource.of(current.witness_lun if self.disk is None else lun_number(self.disk), None, "")
+        kind, path = FileWitnessKind(self.witness), dict(current.labels).get(label_key("witness", "", "SharePath"), "")
+        if not self.name:
+            witnesses = (initial.witness,) if self.name == "" else (current.witness, initial.witness)
+            known = (each for each in witnesses if each is not None and each.kind is kind)
+            return next(known, WitnessResource(None, kind, DEFAULT_WITNESS_NAME))
+        if kind is FileWitnessKind.FILE_SHARE and self.name.lower() == path.lower():
+            return WitnessResource(None, kind)  # the share of the lab file
+        resource = WitnessResource(None, kind, re.sub(r"[^a-z0-9.]+", "-", self.name.lower()).strip("-."))
+        if not resource.name or not resource.is_valid:
+            raise usage(f"invalid witness name {self.name[:64]!r}", "use 1 to 48 letters and digits")
+        return resource
+
+    @staticmethod
+    def of(resource: WitnessResource, *, only: bool = False) -> SetQuorum:
+        """Return the operation that makes `resource` the witness. With `only`, a disk has the only vote."""
+        if resource.kind is None:
+            return SetQuorum("disk-only" if only else "disk", str(resource.lun))
+        return SetQuorum("cloud" if resource.kind is FileWitnessKind.CLOUD else "file-share", name=resource.name)
+
+
+@dataclass(frozen=True)
+class SetLabel(Operation):
+    """Store a value that only scripts read, such as a description.
+
+    Raises:
+        REFUSED: The cluster has too many labels, or no quorum.
+    """
+
+    key: Annotated[str, "The key."]
+    value: Annotated[str, "The value. If empty, the label is removed."]
+
+    SPEC = Spec("cluster", "set label", {"key": "owner", "value": "payroll"})

@@ -1,0 +1,221 @@
+"""The parts of an operation's definition, and the conversion of an operation to and from plain values.
+
+A field is `Annotated` with its description, and optionally with a `Ref` and a `Cli`. Its type is `str`, `int`, `bool`
+or a `Literal`, each with or without None; `tuple[str, ...]`; or a `Mapping` of settings.
+
+The docstring is the operation's public description. Its `Raises:` section lists names of `model.errors.Exit`.
+"""
+
+from __future__ import annotations
+
+import dataclasses
+import inspect
+import json
+import re
+import typing
+from collections.abc import Mapping
+from dataclasses import dataclass
+from enum import Enum, auto
+from functools import cache
+from types import NoneType, UnionType
+from typing import Annotated, Any, ClassVar, Final, Literal, Self, TypeAlias, get_args, get_origin
+
+from model.errors import Exit, Failure
+from model.formats.suggestions import suggest
+
+MAX_NAME: Final = 256
+"""The most characters in a field that has a `Ref`."""
+MAX_TEXT: Final = 1024
+MAX_ITEMS: Final = 8000
+MAX_NUMBER: Final = 2**63 - 1
+
+
+class Ref(Enum):
+    """What the text in a field refers to. The leader resolves it, the shell completes it, and campaigns draw it."""
+
+    NODE = auto()
+    GROUP = auto()
+    VM = auto()
+    RESOURCE = auto()
+    GROUP_OR_RESOURCE = auto()
+    VOLUME = auto()
+    NETWORK = auto()
+    RULE = auto()
+    GROUP_SET = auto()
+    NEW = auto()
+    """The name of an object that the operation may create."""
+    CHECKPOINT = auto()
+    DISK = auto()
+    """A LUN, a volume or a path on it, or `new`."""
+    SIZE = auto()
+
+
+@dataclass(frozen=True, slots=True)
+class Cli:
+    """A field's spelling on the command line: its option, or none for an argument.
+
+    By default a required field is an argument, and any other is an option with the field's name. The option for a
+    `bool` reverses its default; if that is True, `help` describes the option.
+    """
+
+    option: str = ""
+    metavar: str | None = None
+    help: str = ""
+
+
+MEASURED: Final = object()
+"""Marks a field that the lab reads from the array. It is not offered to users."""
+
+
+@dataclass(frozen=True, slots=True)
+class Spec:
+    """The rest of an operation's definition.
+
+    Attributes:
+        tag: The heading under which the API reference lists the operation.
+        command: Its `hvc` command, such as "set node".
+        example: The fields of an example, which is valid in the lab `clients/python/examples/lab.toml`.
+        usage: Examples for `hvc COMMAND --help`. By default, `example` is shown.
+        lasts: The operation continues after it has started, so callers may choose how long to wait.
+        receiver: The field that names the node to execute the operation, if the leader does not.
+    """
+
+    tag: Literal["node", "group", "resource", "volume", "cluster"]
+    command: str
+    example: Mapping[str, Any]
+    usage: tuple[str, ...] = ()
+    lasts: bool = False
+    receiver: str = ""
+
+
+@dataclass(frozen=True, slots=True)
+class Field:
+    """A field of an operation. `type` is str, int, bool, tuple or dict, and `hint` is the full type."""
+
+    name: str
+    hint: Any
+    type: type
+    choices: tuple[Any, ...]
+    nullable: bool
+    default: Any
+    description: str
+    ref: Ref | None
+    cli: Cli | None
+    measured: bool
+
+    @property
+    def required(self) -> bool:
+        """Whether the field has no default."""
+        return self.default is dataclasses.MISSING
+
+    def problem(self, value: Any) -> str:
+        """Return what the field must be if `value` is not valid, or else ""."""
+        if value is None and self.nullable:
+            return ""
+        if type(value) is not self.type or (self.choices and value not in self.choices):
+            return f"one of {', '.join(map(str, self.choices))}" if self.choices else _EXPECTED[self.type]
+        if isinstance(value, int):
+            return "" if abs(value) <= MAX_NUMBER else "a smaller number"
+        items: Any = (value,) if isinstance(value, str) else value
+        limit = MAX_TEXT if self.ref is None else MAX_NAME
+        if len(items) > MAX_ITEMS or not all(isinstance(each, str) for each in items):
+            return f"a list of at most {MAX_ITEMS} strings"
+        if any(len(each) > limit or _SURROGATE.search(each) for each in items):
+            return f"text of at most {limit} characters"
+        return ""
+
+
+_EXPECTED: Final = {str: "a string", int: "an integer", bool: "true or false", tuple: "a list", dict: "a table"}
+_SURROGATE: Final = re.compile("[\ud800-\udfff]")
+
+OPERATIONS: Final[dict[str, type[Operation]]] = {}
+"""Every operation, by `NAME`."""
+
+
+@dataclass(frozen=True)
+class Operation:
+    """The base of all operations. A subclass is a frozen dataclass that sets `SPEC`."""
+
+    NAME: ClassVar[str]
+    """The name of the class in lower case, with hyphens."""
+    SPEC: ClassVar[Spec]
+
+    def __init_subclass__(cls) -> None:
+        cls.NAME = re.sub(r"(?<=.)(?=[A-Z])", "-", cls.__name__).lower()
+        OPERATIONS[cls.NAME] = cls
+
+    @classmethod
+    @cache
+    def fields(cls) -> tuple[Field, ...]:
+        """Return the fields in the order of their definition."""
+        hints = typing.get_type_hints(cls, include_extras=True)
+        return tuple(_field(each.name, hints[each.name], each.default) for each in dataclasses.fields(cls))
+
+    @classmethod
+    def description(cls) -> str:
+        """Return the docstring without its indentation."""
+        return inspect.cleandoc(cls.__doc__ or "")
+
+    @classmethod
+    def from_values(cls, values: Mapping[str, Any]) -> Self:
+        """Return the operation with these JSON or TOML values. Raises Failure USAGE if it is not valid."""
+        known = {field.name: field for field in cls.fields()}
+        for name in values.keys() - known.keys():
+            raise usage(f"{cls.NAME} has no field {name!r}", suggest(name, known) or f"use {', '.join(known)}")
+        for field in known.values():
+            if field.required and field.name not in values:
+                raise usage(f"{cls.NAME} needs the field {field.name!r}", field.description)
+        operation = cls(**{name: tuple(each) if isinstance(each, list) else each for name, each in values.items()})
+        operation.check()
+        return operation
+
+    def values(self) -> dict[str, Any]:
+        """Return the fields that differ from their defaults."""
+        found = ((field, getattr(self, field.name)) for field in self.fields())
+        return {field.name: value for field, value in found if value != field.default}
+
+    def check(self) -> None:
+        """Raise Failure USAGE if the operation is invalid in any cluster."""
+        for field in self.fields():
+            if expected := field.problem(getattr(self, field.name)):
+                raise usage(f"{field.name} must be {expected}")
+            if field.type is dict and not _is_json(getattr(self, field.name)):
+                raise usage(f"{field.name} may hold only text, numbers, true, false and lists")
+        self._check_combination()
+
+    def _check_combination(self) -> None:
+        """Raise Failure USAGE for values that have the right types, but are not allowed."""
+
+
+def usage(text: str, remedy: str = "") -> Failure:
+    """Return the failure for an invalid operation."""
+    return Failure(Exit.USAGE, text, remedy)
+
+
+def _is_json(value: object) -> bool:
+    try:
+        return not _SURROGATE.search(json.dumps(value, ensure_ascii=False))
+    except (TypeError, ValueError, RecursionError):
+        return False
+
+
+def _field(name: str, annotated: Any, default: Any) -> Field:
+    hint, *notes = get_args(annotated)
+    arms = get_args(hint) if get_origin(hint) in (typing.Union, UnionType) else (hint,)
+    (plain,) = (arm for arm in arms if arm is not NoneType)
+    choices = get_args(plain) if get_origin(plain) is Literal else ()
+    kind = type(choices[0]) if choices else get_origin(plain) or plain
+    noted = {type(note): note for note in notes}  # a later note overrides that of an alias
+    return Field(
+        name, hint, dict if kind is Mapping else kind, choices, NoneType in arms, default, noted[str], noted.get(Ref),
+        noted.get(Cli), MEASURED in notes,
+    )  # fmt: skip
+
+
+UNKNOWN_OUTCOME: Final = frozenset({"timeout", "interrupted", "restarted"})
+"""The codes of the replies after which an operation may have taken effect, and may be sent again with the same id."""
+
+NodeName: TypeAlias = Annotated[str, Ref.NODE, "A node's name (case-insensitive) or id."]
+VmName: TypeAlias = Annotated[str, Ref.VM, "A VM's name (case-insensitive)."]
+GroupName: TypeAlias = Annotated[str, Ref.GROUP, "The name of a VM or another group (case-insensitive)."]
+VolumeName: TypeAlias = Annotated[str, Ref.VOLUME, "The name of a Cluster Shared Volume (case-insensitive)."]

@@ -1,0 +1,185 @@
+"""Operations that move, start, stop and configure groups and their resources."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass
+from typing import Annotated, Any, Final, Literal, TypeAlias
+
+from model.cluster.policy import Policy
+from model.formats.suggestions import suggest
+from model.formats.toml_groups import POLICY_KEYS, policy_values, read_policy
+
+from .definition import GroupName, Operation, Ref, Spec, VolumeName, usage
+
+DEFAULT: Final = "default"
+"""The value that resets a setting."""
+OWNER_LISTS: Final = ("preferred", "possible")
+
+MoveType: TypeAlias = Literal["live", "quick", "shutdown", "shutdown-force", "turn-off", "offline-action"]
+_Target: TypeAlias = Annotated[
+    str | None, Ref.NODE, "The name or id of the target node. Default: the best available node."
+]
+_Name: TypeAlias = Annotated[
+    str, Ref.GROUP_OR_RESOURCE, "The name of a VM, another group or a resource (case-insensitive)."
+]
+_Kind: TypeAlias = Annotated[
+    Literal["group", "resource"] | None, "What the name means if both have it. Default: the resource."
+]
+
+
+@dataclass(frozen=True)
+class Move(Operation):
+    """Move a VM to another node.
+
+    Any VMs that an affinity rule ties to this VM also move, and are listed in the result.
+
+    Raises:
+        NOT_FOUND: The lab has no such group or node.
+        REFUSED: The VM is locked, busy or already there, no node can take it, the migration failed or was cancelled, or
+            the cluster has no quorum.
+    """
+
+    vm: GroupName
+    to: _Target = None
+    type: Annotated[
+        MoveType,
+        "`live` copies the memory while the VM runs. `quick` saves the VM and resumes it on the target. "
+        "`offline-action` follows the VM's policy. The other types reboot the VM.",
+    ] = "live"
+    ignore_locked: Annotated[bool, "Move the VM even if its policy has `locked_from_moving`."] = False
+
+    SPEC = Spec("group", "move", {"vm": "D1", "to": "HyperV-2"}, ("hvc move D1 HyperV-2",), lasts=True)
+
+
+@dataclass(frozen=True)
+class CancelMove(Operation):
+    """Cancel a running or queued live migration. The VM stays on its current node.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM.
+        REFUSED: The VM has no live migration that can still be cancelled, or the cluster has no quorum.
+    """
+
+    vm: GroupName
+
+    SPEC = Spec("group", "move", {"vm": "D1"}, ("hvc move D1 --cancel",))
+
+
+@dataclass(frozen=True)
+class MoveCsv(Operation):
+    """Move the coordinator role of a shared volume to another node, without interrupting its VMs.
+
+    Raises:
+        NOT_FOUND: The lab has no such volume or node.
+        REFUSED: The target is not available, no other node is, or the cluster has no quorum.
+    """
+
+    volume: VolumeName
+    to: _Target = None
+
+    SPEC = Spec("volume", "move", {"volume": "Volume1", "to": "HyperV-2"}, ("hvc move Volume1 --volume --to HyperV-2",))
+
+
+@dataclass(frozen=True)
+class Online(Operation):
+    """Bring a VM, role or resource online.
+
+    A resource's dependencies are also brought online. To bring a failed witness online, pass "File Share Witness" or
+    "Cloud Witness" as the name.
+
+    Raises:
+        NOT_FOUND: The lab has no such group or resource.
+        REFUSED: It failed to start, or the cluster has no quorum.
+    """
+
+    name: _Name
+    kind: _Kind = None
+
+    SPEC = Spec("group", "online", {"name": "D1"}, lasts=True)
+
+
+@dataclass(frozen=True)
+class Offline(Operation):
+    """Take a VM, role or resource offline.
+
+    It stays offline until it is brought online again. A VM is stopped according to its offline_action, usually by
+    saving it. A resource's dependents go offline too.
+
+    Raises:
+        NOT_FOUND: The lab has no such group or resource.
+        REFUSED: It is a core group or resource, its owner is isolated, or the cluster has no quorum.
+    """
+
+    name: _Name
+    kind: _Kind = None
+
+    SPEC = Spec("group", "offline", {"name": "D1"}, lasts=True)
+
+
+@dataclass(frozen=True)
+class FailResource(Operation):
+    """Fail a resource of a role (Test-ClusterResourceFailure).
+
+    Its restart policy determines what happens next.
+
+    Raises:
+        NOT_FOUND: The lab has no such resource.
+        REFUSED: The resource is not online, is the witness or part of a VM, or the cluster has no quorum.
+    """
+
+    resource: Annotated[str, Ref.RESOURCE, "A resource's name (case-insensitive)."]
+
+    SPEC = Spec("resource", "break resource", {"resource": "Shop name"})
+
+
+@dataclass(frozen=True)
+class SetGroup(Operation):
+    """Change a VM's policy, preferred owners or possible owners.
+
+    The keys and values are the same as in a [[vm]] table of a lab file. The value "default" resets a key. Other
+    settings keep their values.
+
+    Raises:
+        NOT_FOUND: The lab has no such group or node.
+        REFUSED: The cluster rejects the owners, or has no quorum.
+        USAGE: A setting is unknown, or its value is invalid.
+    """
+
+    name: GroupName
+    settings: Annotated[Mapping[str, Any], "The settings to change, including `preferred` and `possible`."]
+
+    SPEC = Spec(
+        "group",
+        "set group",
+        {"name": "D1", "settings": {"priority": "high"}},
+        (
+            "hvc set group D1 priority=high",
+            "hvc set group D1 preferred=HyperV-1,HyperV-2 auto_failback=true",
+            "hvc set group D1 failback_window=[22,4] restart_threshold=default",
+            "hvc set group D1 monitored_services=journal,spooler",
+        ),
+    )
+
+    def _check_combination(self) -> None:
+        known = (*POLICY_KEYS, *OWNER_LISTS)
+        for key in self.settings:
+            if key not in known:
+                raise usage(f"unknown setting {key!r}", suggest(key, known) or f"use {', '.join(known)}")
+        self.policy(Policy())
+
+    def policy(self, before: Policy) -> Policy:
+        """Return a policy with these settings applied. Raises Failure USAGE if a value is invalid."""
+        values = {**policy_values(before), **self.settings}
+        policy, errors = read_policy({key: values[key] for key in POLICY_KEYS if values.get(key, DEFAULT) != DEFAULT})
+        if errors:
+            text, _, remedy = errors[0][1].partition("; ")
+            raise usage(text, remedy)
+        return policy
+
+    def owners(self, key: str) -> list[str] | None:
+        """Return the nodes for one of OWNER_LISTS, or None if that list does not change."""
+        if key not in self.settings:
+            return None
+        value = self.settings[key]
+        return [] if value == DEFAULT else [str(each) for each in (value if isinstance(value, list) else [value])]

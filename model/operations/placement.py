@@ -1,0 +1,92 @@
+"""Operations on affinity rules and group sets, which decide where and in which order groups start."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Annotated, Literal, TypeAlias
+
+from .definition import Cli, Operation, Ref, Spec
+
+RuleKindName: TypeAlias = Literal["same-node", "different-node", "same-fault-domain", "different-fault-domain"]
+_Groups: TypeAlias = Annotated[tuple[str, ...], Ref.GROUP]
+_Sets: TypeAlias = Annotated[tuple[str, ...], Ref.GROUP_SET]
+
+
+@dataclass(frozen=True)
+class SetAffinityRule(Operation):
+    """Create or change an affinity rule.
+
+    The rule applies to future placements; it does not move any group.
+
+    Raises:
+        NOT_FOUND: A group does not exist, or the rule is new and has no `kind`.
+        REFUSED: The rule contradicts another one, or the cluster has no quorum.
+    """
+
+    name: Annotated[str, Ref.NEW, "The name of the rule (case-insensitive)."]
+    kind: Annotated[RuleKindName | None, "The rule type. Required for a new rule."] = None
+    level: Annotated[Literal["site", "rack", "chassis"] | None, "The fault domain level. Default: site."] = None
+    add: Annotated[_Groups, "Groups to add to the rule."] = ()
+    drop: Annotated[_Groups, "Groups to remove from the rule."] = ()
+    soft: Annotated[bool | None, Cli("--soft/--hard"), "Allow a violation if no node satisfies the rule."] = None
+
+    SPEC = Spec("cluster", "set affinityrule", {"name": "apart", "kind": "different-node", "add": ["D1", "Web"]})
+
+
+@dataclass(frozen=True)
+class RemoveAffinityRule(Operation):
+    """Remove an affinity rule.
+
+    Raises:
+        NOT_FOUND: There is no such rule.
+        REFUSED: The cluster has no quorum.
+    """
+
+    name: Annotated[str, Ref.RULE, "The name of the rule (case-insensitive)."]
+
+    SPEC = Spec("cluster", "remove affinityrule", {"name": "apart"})
+
+
+@dataclass(frozen=True)
+class SetGroupSet(Operation):
+    """Create or change a group set, which defines the start order.
+
+    The change applies the next time that the set's groups start.
+
+    Raises:
+        NOT_FOUND: A group or set to add does not exist, or one to drop is not listed.
+        REFUSED: The sets would form a cycle, the delay is not between 0 and an hour, or the cluster has no quorum.
+    """
+
+    name: Annotated[str, Ref.NEW, "The name of the group set (case-insensitive)."]
+    add: Annotated[_Groups, "Groups to add to the set."] = ()
+    drop: Annotated[_Groups, "Groups to remove from the set."] = ()
+    add_providers: Annotated[_Sets, Cli("--after"), "Sets that must be online before this set starts."] = ()
+    drop_providers: Annotated[_Sets, Cli("--not-after"), "Sets that this set no longer waits for."] = ()
+    startup_delay_s: Annotated[
+        int | None,
+        Cli("--delay", "SECONDS"),
+        "Seconds that dependent sets wait after this set is online, before the lab's time scale is applied.",
+    ] = None
+    trigger: Annotated[Literal["delay", "online"] | None, "With `online`, dependent sets do not wait."] = None
+
+    SPEC = Spec(
+        "cluster",
+        "set groupset",
+        {"name": "databases", "add": ["D1"], "startup_delay_s": 30},
+        ("hvc set groupset databases --add D1 --delay 30", "hvc set groupset web --add Web --after databases"),
+    )
+
+
+@dataclass(frozen=True)
+class RemoveGroupSet(Operation):
+    """Remove a group set on which no other set depends.
+
+    Raises:
+        NOT_FOUND: There is no such set.
+        REFUSED: Another set depends on it, or the cluster has no quorum.
+    """
+
+    name: Annotated[str, Ref.GROUP_SET, "The name of the group set (case-insensitive)."]
+
+    SPEC = Spec("cluster", "remove groupset", {"name": "databases"})

@@ -1,0 +1,369 @@
+"""Operations that add and remove VMs, disks and volumes, migrate storage, and change a volume's space.
+
+Only the array knows its LUNs. The lab therefore creates a missing LUN and reads sizes before it sends an operation; see
+`lun_wanted` and `measured` (decisions 0035 and 0036).
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Annotated, Any, Final, TypeAlias
+
+from model.cluster.definition import ClusterDefinition
+from model.cluster.identity import volume_at
+from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, MAX_LUNS, LunId
+from model.errors import Exit, Failure, find
+from model.formats.sizes import describe_size, parse_size
+from model.storage.space import DISK_FULL
+
+from .definition import MEASURED, Cli, GroupName, Operation, Ref, Spec, VmName, VolumeName, usage
+
+NEW_LUN: Final = "new"
+MIN_DISK_BYTES: Final = 1 << 20
+_LUN: Final = re.compile(r"\s*(?:cluster disk|lun)?\s*([0-9]+)\s*", re.IGNORECASE)
+
+_NewDisk: TypeAlias = Annotated[
+    str, Ref.DISK, Cli(metavar="[LUN]"), "A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created."
+]
+_LunSize: TypeAlias = Annotated[str, Ref.SIZE, 'The size of a LUN that is created, such as "64 MiB".']
+
+
+def blocks_of(size: str, minimum_bytes: int = MIN_DISK_BYTES) -> int:
+    """Return the number of blocks in a size such as "64 MiB". Raises Failure USAGE."""
+    count = parse_size(size)
+    if count is None or count % BLOCK_BYTES or not minimum_bytes <= count <= MAX_LUN_BYTES:
+        limits = f"from {describe_size(minimum_bytes)} to {describe_size(MAX_LUN_BYTES)}"
+        raise usage(
+            f"{size!r} is not a valid size", f'write a multiple of {BLOCK_BYTES} bytes {limits}, such as "64 MiB"'
+        )
+    return count // BLOCK_BYTES
+
+
+def size_of(blocks: int) -> str:
+    """Return the exact size of a number of blocks, as `blocks_of` reads it."""
+    return f"{blocks * BLOCK_BYTES} B"
+
+
+def lun_number(disk: str) -> LunId:
+    """Return the LUN that `2`, `LUN2` or `Cluster Disk 2` names. Raises Failure USAGE."""
+    number = _LUN.fullmatch(disk)
+    if number is None or int(number[1]) >= MAX_LUNS:
+        raise usage(f"invalid disk {disk!r}", "use its LUN number; `hvc get luns` lists them")
+    return LunId(int(number[1]))
+
+
+def lun_of(cluster: ClusterDefinition, disk: str) -> LunId | None:
+    """Return the LUN that a `Ref.DISK` names, or None for `new`. The LUN may not exist. Raises Failure."""
+    volumes = {each.name: each.lun for each in cluster.volumes}
+    name = volume.name if (volume := volume_at(cluster.volumes, disk)) else disk
+    if name.lower() not in map(str.lower, volumes):
+        if name.lower() == NEW_LUN:
+            return None
+        if _LUN.fullmatch(name):
+            return lun_number(name)
+    return volumes[find("disk or shared volume", name, volumes)]
+
+
+@dataclass(frozen=True)
+class AddVm(Operation):
+    """Create a VM with an empty disk, and start it.
+
+    Whatever an earlier user left on the disk is erased before the VM first starts. The cluster database stores the VM,
+    so it survives `hvc down`. The lab file is not changed.
+
+    Raises:
+        NOT_FOUND: The lab has no such node or volume.
+        REFUSED: The name is invalid or taken, the storage is in use or full, the new VM failed to start, or the cluster
+            has no quorum or is a guest cluster.
+        USAGE: A size is invalid.
+    """
+
+    name: Annotated[str, Ref.NEW, "The name of the new VM."]
+    storage: Annotated[
+        str,
+        Ref.DISK,
+        "Where the disk goes: a volume, a LUN or `new`. If empty, the volume with the most free space, or `new`.",
+    ] = ""
+    size: Annotated[
+        str,
+        Ref.SIZE,
+        'The size of the disk, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.',
+    ] = "64 MiB"
+    memory: Annotated[str, Ref.SIZE, 'The memory size, such as "512 MiB".'] = "1 GiB"
+    node: Annotated[str | None, Ref.NODE, "The first owner. Default: the node with the fewest VMs."] = None
+    start: Annotated[
+        bool, Cli("--no-start", help="Leave the VM offline."), "Bring the VM online, and wait until it runs."
+    ] = True
+    dynamic_disk: Annotated[bool, "On a volume, take only the space that the VM has written."] = False
+
+    SPEC = Spec(
+        "group",
+        "add vm",
+        {"name": "App"},
+        ("hvc add vm App", "hvc add vm App --storage Volume1 --size 1GiB --memory 2GiB"),
+    )
+
+    def _check_combination(self) -> None:
+        blocks_of(self.size)
+        blocks_of(self.memory)
+
+
+@dataclass(frozen=True)
+class RemoveVm(Operation):
+    """Remove a VM or role. Its data and checkpoints are lost.
+
+    A LUN that it had to itself returns to Available Storage. To keep the data, run `hvc vhd export` first.
+
+    Raises:
+        NOT_FOUND: The lab has no such group.
+        REFUSED: It is running and `force` is not set, it is a node of a guest cluster, or the cluster has no quorum or
+            is a guest cluster.
+    """
+
+    name: GroupName
+    force: Annotated[bool, "Turn it off if it is running."] = False
+
+    SPEC = Spec("group", "remove vm", {"name": "Web"}, ("hvc offline Web", "hvc remove vm Web"))
+
+
+@dataclass(frozen=True)
+class AddDisk(Operation):
+    """Add a disk to Available Storage. A missing LUN is created.
+
+    Raises:
+        NOT_FOUND: `disk` names neither a LUN nor a volume.
+        REFUSED: The LUN is already in the cluster or belongs to other hosts, or the cluster has no quorum or is a guest
+            cluster.
+        USAGE: The size or the LUN number is invalid.
+    """
+
+    disk: _NewDisk = NEW_LUN
+    size: _LunSize = "1 GiB"
+
+    SPEC = Spec("volume", "add disk", {"size": "16GiB"}, ("hvc add disk --size 16GiB", "hvc add disk 7"))
+
+    def _check_combination(self) -> None:
+        blocks_of(self.size)
+
+
+@dataclass(frozen=True)
+class AddVolume(Operation):
+    """Add a Cluster Shared Volume. A missing LUN is created.
+
+    Raises:
+        NOT_FOUND: `disk` names neither a LUN nor a volume.
+        REFUSED: The LUN is in use, the name is invalid or taken, or the cluster has no quorum or is a guest cluster.
+        USAGE: The size or the LUN number is invalid.
+    """
+
+    disk: _NewDisk = NEW_LUN
+    size: _LunSize = "1 GiB"
+    name: Annotated[str, Ref.NEW, "The volume's name. If empty, a name such as Volume2."] = ""
+
+    SPEC = Spec(
+        "volume", "add volume", {"size": "64GiB"}, ("hvc add volume --size 64GiB", "hvc add volume 7 --name Archive")
+    )
+
+    def _check_combination(self) -> None:
+        blocks_of(self.size)
+
+
+@dataclass(frozen=True)
+class RemoveDisk(Operation):
+    """Remove an available disk or an empty shared volume. Its LUN stays on the array.
+
+    Raises:
+        NOT_FOUND: The cluster has no such disk or volume.
+        REFUSED: A VM, a role or the witness uses the disk, or the cluster has no quorum or is a guest cluster.
+        USAGE: The LUN number is invalid.
+    """
+
+    disk: Annotated[
+        str,
+        Ref.DISK,
+        Cli(metavar="LUN|VOLUME"),
+        "A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`.",
+    ]
+
+    SPEC = Spec("volume", "remove disk", {"disk": "7"}, ("hvc remove disk 7", "hvc remove disk Volume2"))
+
+
+@dataclass(frozen=True)
+class MoveStorage(Operation):
+    """Move a VM's disk to a shared volume, a LUN number, or a `new` LUN.
+
+    The VM keeps running or stays off, and keeps its old disk if the target fails. A disk that moves to a larger LUN
+    grows to fill it. The migration continues if the caller stops waiting; `hvc get vm -o wide` shows its progress.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM or volume.
+        REFUSED: The target is too small or in use, the VM is busy, the move failed or was cancelled, or the cluster has
+            no quorum or is a guest cluster.
+        TIMEOUT: The move is still running after `wait_s`.
+        USAGE: The LUN number is invalid.
+    """
+
+    vm: VmName
+    to: Annotated[
+        str,
+        Ref.DISK,
+        Cli(metavar="TARGET"),
+        "A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`. `new` is a new LUN.",
+    ]
+    source_lun: Annotated[int | None, MEASURED, "The LUN that had the disk when it was measured."] = None
+    blocks: Annotated[int, MEASURED, "The size of the disk."] = 0
+
+    SPEC = Spec(
+        "group",
+        "storage move",
+        {"vm": "D1", "to": "Volume1"},
+        ("hvc storage move D1 Volume1", "hvc storage move D1 new --wait 0"),
+        lasts=True,
+    )
+
+
+@dataclass(frozen=True)
+class CancelMoveStorage(Operation):
+    """Cancel a storage migration. The VM keeps its current disk.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM.
+        REFUSED: The disk is not being moved, or the cluster has no quorum.
+    """
+
+    vm: VmName
+
+    SPEC = Spec("group", "storage cancel", {"vm": "D1"})
+
+
+@dataclass(frozen=True)
+class FillVolume(Operation):
+    """Fill a volume with a file, so that its VMs become Paused-Critical.
+
+    Raises:
+        NOT_FOUND: The lab has no such volume.
+        REFUSED: The cluster has no quorum.
+    """
+
+    volume: VolumeName
+
+    SPEC = Spec(
+        "volume",
+        "volume fill",
+        {"volume": "Volume1"},
+        ("hvc volume fill Volume1", "hvc why D1", "hvc volume clean Volume1"),
+    )
+
+
+@dataclass(frozen=True)
+class CleanVolume(Operation):
+    """Delete the file that filled a volume. Its VMs resume if that leaves free space.
+
+    Raises:
+        NOT_FOUND: The lab has no such volume.
+        REFUSED: The cluster has no quorum.
+    """
+
+    volume: VolumeName
+
+    SPEC = Spec("volume", "volume clean", {"volume": "Volume1"})
+
+
+@dataclass(frozen=True)
+class GrowVolume(Operation):
+    """Grow a volume, and its LUN if necessary. VMs that were paused for lack of space resume.
+
+    Raises:
+        NOT_FOUND: The lab has no such volume.
+        REFUSED: The volume would shrink, the array cannot grow the LUN, or the cluster has no quorum.
+        USAGE: The size is invalid.
+    """
+
+    volume: VolumeName
+    size: Annotated[str, Ref.SIZE, 'The new size, such as "64 MiB".']
+
+    SPEC = Spec("volume", "volume grow", {"volume": "Volume1", "size": "8GiB"})
+
+    def _check_combination(self) -> None:
+        blocks_of(self.size, BLOCK_BYTES)
+
+
+@dataclass(frozen=True)
+class ClearDiskReservation(Operation):
+    """Clear the keys and reservations that non-cluster hosts hold on disks.
+
+    This is the equivalent of Clear-ClusterDiskReservation. The cluster's own keys remain, and a running VM keeps its
+    disk. The other hosts lose write access, so make sure that they no longer use the disk.
+
+    Raises:
+        NOT_FOUND: The lab has no such node or disk.
+        REFUSED: The node cannot clear the disk. The message says why.
+        USAGE: A disk name is invalid.
+    """
+
+    disks: Annotated[
+        tuple[str, ...], Ref.DISK, Cli(metavar="DISK..."), "The disks, as `2`, `LUN2` or `Cluster Disk 2`."
+    ]
+    node: Annotated[
+        str | None, Ref.NODE, "The node that clears the disks. Default: each disk's owner, or else the leader."
+    ] = None
+
+    SPEC = Spec(
+        "cluster",
+        "remove reservation",
+        {"disks": ["2"]},
+        ("hvc get reservations", "hvc remove reservation 2", "hvc online D1     retry a VM that was blocked"),
+        receiver="node",
+    )
+
+    def _check_combination(self) -> None:
+        for disk in self.disks:
+            lun_number(disk)
+
+
+LunOperation: TypeAlias = AddVm | AddDisk | AddVolume | MoveStorage
+"""The operations that may need a LUN which does not exist yet."""
+
+
+def lun_wanted(operation: LunOperation, cluster: ClusterDefinition) -> tuple[LunId | None, int] | None:
+    """Return the LUN that a `measured` operation uses (None for a new one), and its blocks if it must be created.
+
+    Return None if the leader chooses a volume. Raises Failure if the operation names no disk.
+    """
+    match operation:
+        case AddVm(storage="") if cluster.volumes:
+            return None
+        case AddVm():
+            return lun_of(cluster, operation.storage or NEW_LUN), blocks_of(operation.size)
+        case MoveStorage():
+            return lun_of(cluster, operation.to), operation.blocks
+        case _:
+            return lun_of(cluster, operation.disk), blocks_of(operation.size)
+
+
+def on_lun(operation: LunOperation, lun: LunId) -> LunOperation:
+    """Return the operation with the LUN that was created for it in place of `new`."""
+    (field,) = (each.name for each in operation.fields() if each.ref is Ref.DISK)
+    changes: dict[str, Any] = {field: f"LUN {lun}"}
+    return replace(operation, **changes)
+
+
+def measured(operation: LunOperation, cluster: ClusterDefinition, sizes: Mapping[int, int]) -> LunOperation:
+    """Return the operation with the sizes that the leader cannot know. `sizes` has the blocks of the array's LUNs.
+
+    Raises Failure if the operation names no VM or disk, or if the target of a storage migration is too small.
+    """
+    if isinstance(operation, AddVolume) and (lun := lun_of(cluster, operation.disk)) is not None and lun in sizes:
+        return replace(operation, size=size_of(sizes[lun]))
+    if not isinstance(operation, MoveStorage):
+        return operation
+    vms = {each.name: each for each in cluster.groups if not each.resources}
+    vm, lun = vms[find("VM", operation.vm, vms)], lun_of(cluster, operation.to)
+    blocks = sizes.get(vm.lun, 0) if vm.extent is None else vm.extent.disk_blocks
+    if lun is not None and all(each.lun != lun for each in cluster.volumes) and sizes.get(lun, blocks) < blocks:
+        need, has = describe_size(blocks * BLOCK_BYTES), describe_size(sizes[lun] * BLOCK_BYTES)
+        text = f"the disk of {vm.name} has {need}, but LUN {lun} has only {has}: {DISK_FULL}"
+        raise Failure(Exit.REFUSED, text, "choose a larger disk or volume, or `new`", code="no-space")
+    return replace(operation, vm=vm.name, source_lun=vm.lun, blocks=blocks)

@@ -1,0 +1,100 @@
+"""Resolves the names in an operation, which may be in any case, against the cluster database."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Collection
+from dataclasses import replace
+from typing import Any, Final, TypeVar
+
+from model.cluster.definition import GroupDefinition
+from model.cluster.resources import disk_name
+from model.errors import Exit, Failure, find
+from model.operations import Operation, Ref
+from node.core.database.database import Database
+
+OperationT = TypeVar("OperationT", bound=Operation)
+
+
+def fixed_resources(group: GroupDefinition) -> tuple[str, ...]:
+    """Return the names of the resources that cannot be controlled separately from their group."""
+    if group.resources:
+        return (disk_name(group.lun),)
+    return disk_name(group.lun), f"Virtual Machine Configuration {group.name}", f"Virtual Machine {group.name}"
+
+
+def witness_resources(database: Database) -> tuple[str, ...]:
+    """Return the name of the witness's resource, if a witness is configured."""
+    if database.file_witness is not None:
+        return (database.file_witness.resource_name,)
+    return () if database.witness_lun is None else (disk_name(database.witness_lun),)
+
+
+def _resources(database: Database) -> list[str]:
+    own = (each.name for group in database.definitions for each in group.resources)
+    fixed = (name for group in database.definitions for name in fixed_resources(group))
+    return [*own, *fixed, *witness_resources(database)]
+
+
+def _networks(database: Database) -> list[str]:
+    used = {group.network for group in database.definitions} | {name for _, name in database.missing_switches}
+    return sorted(used - {""})
+
+
+_KNOWN: Final[dict[Ref, tuple[str, str, Callable[[Database], Collection[str]]]]] = {
+    Ref.NODE: ("node", "unknown-node", lambda database: [each.name for each in database.members.values()]),
+    Ref.GROUP: ("VM", "unknown-group", lambda database: database.groups),
+    Ref.VM: ("VM", "unknown-group", lambda database: [g.name for g in database.definitions if not g.resources]),
+    Ref.RESOURCE: ("resource", "unknown-resource", _resources),
+    Ref.VOLUME: ("shared volume", "unknown-volume", lambda database: database.volumes),
+    Ref.NETWORK: ("network", "unknown-network", _networks),
+    Ref.RULE: ("affinity rule", "unknown-rule", lambda database: [each.name for each in database.rules]),
+    Ref.GROUP_SET: ("group set", "unknown-set", lambda database: [each.name for each in database.sets]),
+}
+"""For each kind of existing object: its noun, the code for an unknown name, and the names in a database."""
+
+
+def resolve(ref: Ref, name: str, database: Database) -> str:
+    """Return the exact name of an object. A node may be given by its id. Raises Failure NOT_FOUND."""
+    noun, code, names_in = _KNOWN[ref]
+    names = names_in(database)
+    if name in names:
+        return name
+    try:
+        return find(noun, name, names)
+    except Failure as error:
+        remedy = error.remedy
+    if ref is Ref.NODE:
+        for member in database.members.values():
+            if str(member.id) == name:
+                return member.name
+        if name in database.groups:
+            remedy = f"{name} is a VM or role; use `hvc online`, `hvc offline`, `hvc move` or `hvc break` instead"
+    raise Failure(Exit.NOT_FOUND, f"there is no {noun} {name!r}", remedy, code=code)
+
+
+def resolved(operation: OperationT, database: Database) -> OperationT:
+    """Return the operation with the exact name of every object that must exist. Raises Failure NOT_FOUND.
+
+    A name that may be a group's or a resource's also gets its `kind`.
+    """
+    changes: dict[str, Any] = {}
+    for field in operation.fields():
+        ref, given = field.ref, getattr(operation, field.name)
+        if ref is Ref.GROUP_OR_RESOURCE:
+            changes["kind"] = vars(operation)["kind"] or _kind_of(given, database)
+            ref = Ref.GROUP if changes["kind"] == "group" else Ref.RESOURCE
+        if ref is None or ref not in _KNOWN or given is None:
+            continue
+        if isinstance(given, tuple):
+            changes[field.name] = tuple(resolve(ref, each, database) for each in given)
+        else:
+            changes[field.name] = resolve(ref, given, database)
+    return replace(operation, **changes)
+
+
+def _kind_of(name: str, database: Database) -> str:
+    own = [each.name for group in database.definitions for each in group.resources]
+    if name.lower() in map(str.lower, own):
+        return "resource"
+    is_group = name in database.groups or name.lower() in map(str.lower, database.groups)
+    return "group" if is_group or name.lower() not in map(str.lower, _resources(database)) else "resource"

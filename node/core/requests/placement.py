@@ -1,0 +1,87 @@
+"""Decides the operations on affinity rules and group sets. They constrain future placements, and move nothing."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from typing import Final, TypeVar
+
+from model import operations as op
+from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, RuleKind, placement_problems
+from model.errors import find
+from node.core.interface.commands import DropRule, PutRule, PutSet
+
+from .decision import Cluster, Decision, decide, done, ensured, refused
+
+MAX_RULES: Final = 1000  # far more than an operator can manage
+MAX_SETS: Final = 1000
+MAX_DELAY_S: Final = 3600
+
+T = TypeVar("T", AffinityRule, GroupSet)
+
+
+def _named(name: str, known: Iterable[T]) -> T | None:
+    """Return the rule or set with this name, preferably in the same case."""
+    found = [each for each in known if each.name.lower() == name.lower()]
+    return min(found, key=lambda each: each.name != name, default=None)
+
+
+@decide.register
+def _set_rule(operation: op.SetAffinityRule, cluster: Cluster) -> Decision:
+    before = _named(operation.name, cluster.database.rules)
+    if not operation.name.strip():
+        return refused("refused", "a rule must have a name")
+    if before is None and operation.kind is None:
+        return refused("unknown-rule", f"there is no affinity rule {operation.name!r}; create it with --kind")
+    rule = before or AffinityRule(operation.name, RuleKind(operation.kind), ())
+    rule = replace(
+        rule,
+        kind=RuleKind(operation.kind or rule.kind),
+        groups=tuple(sorted({*rule.groups, *operation.add} - {*operation.drop})),
+        soft=rule.soft if operation.soft is None else operation.soft,
+        level=FaultDomain(operation.level or rule.level),
+    )
+    others = [each for each in cluster.database.rules if each is not before]
+    if len(others) >= MAX_RULES:
+        return refused("busy", f"the limit of {MAX_RULES} rules has been reached; remove one first")
+    if wrong := placement_problems((*others, rule), ()):
+        return refused("refused", wrong[0][1])
+    text = f"rule {rule.name} is set: {rule.kind.value} for {', '.join(rule.groups) or 'no groups'}"
+    return ensured(text, PutRule(rule), holds=rule == before)
+
+
+@decide.register
+def _remove_rule(operation: op.RemoveAffinityRule, cluster: Cluster) -> Decision:
+    return done(f"rule {operation.name} is removed", DropRule(operation.name))
+
+
+@decide.register
+def _set_group_set(operation: op.SetGroupSet, cluster: Cluster) -> Decision:
+    before, delay_s = _named(operation.name, cluster.database.sets), operation.startup_delay_s
+    if not operation.name.strip():
+        return refused("refused", "a group set must have a name")
+    if delay_s is not None and not 0 <= delay_s <= MAX_DELAY_S:
+        return refused("refused", f"the startup delay must be between 0 and {MAX_DELAY_S} s")
+    old = before or GroupSet(operation.name, ())
+    dropped = {find("group in this set named", each, old.groups) for each in operation.drop}
+    unwanted = {find("provider of this set named", each, old.after) for each in operation.drop_providers}
+    new = replace(
+        old,
+        groups=tuple(sorted({*old.groups, *operation.add} - dropped)),
+        after=tuple(each for each in dict.fromkeys((*old.after, *operation.add_providers)) if each not in unwanted),
+        startup_delay_ms=old.startup_delay_ms if delay_s is None else delay_s * 1000,
+        trigger_delay=old.trigger_delay if operation.trigger is None else operation.trigger == "delay",
+    )
+    others = [each for each in cluster.database.sets if each is not before]
+    if len(others) >= MAX_SETS:
+        return refused("busy", f"the limit of {MAX_SETS} group sets has been reached; remove one first")
+    if wrong := placement_problems((), (*others, new)):
+        return refused("refused", wrong[0][1])
+    return ensured(f"group set {new.name} is set", PutSet(new.name, new), holds=new == before)
+
+
+@decide.register
+def _remove_group_set(operation: op.RemoveGroupSet, cluster: Cluster) -> Decision:
+    if wrong := placement_problems((), [each for each in cluster.database.sets if each.name != operation.name]):
+        return refused("refused", wrong[0][1])
+    return done(f"group set {operation.name} is removed", PutSet(operation.name, None))

@@ -1,0 +1,31 @@
+"""The work that the lab does before and after it sends an operation, such as creating a LUN or waiting.
+
+A step is a function that is registered with `run` for one operation. Most operations need none.
+"""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from functools import singledispatch
+
+from model.operations import Operation
+from orchestrator.observe.observer import Observer
+
+from .done import Done, Progress
+from .requests import Request
+
+
+@dataclass(frozen=True, slots=True)
+class Caller:
+    """The lab on which an operation runs, and how its caller waits. See `done.Wait`."""
+
+    observer: Observer
+    wait_s: float | None
+    progress: Progress
+
+
+@singledispatch
+async def run(operation: Operation, caller: Caller) -> Done:
+    """Send an operation, and return its result. Raises Failure."""
+    text = await Request(caller.observer, operation).within(caller.wait_s)
+    return Done(text or f"{operation.NAME} has started")

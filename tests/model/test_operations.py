@@ -1,0 +1,107 @@
+"""Every operation is offered by every front end, and arrives as the value that it was."""
+
+from __future__ import annotations
+
+import shlex
+from typing import Any
+
+import pytest
+
+from frontends import cli
+from frontends.api.live.actions import ACTIONS
+from frontends.cli.cluster import checkpoints, groups, nodes, operations, settings
+from hvcluster.v1 import operations_pb2
+from model import operations as op
+from model.errors import Exit, Failure
+from runtime.rpc import operation_codec
+
+EVERY = pytest.mark.parametrize("kind", op.OPERATIONS.values(), ids=op.OPERATIONS)
+
+
+def example(kind: type[op.Operation]) -> op.Operation:
+    return kind.from_values(kind.SPEC.example)
+
+
+@pytest.fixture
+def performed(monkeypatch: pytest.MonkeyPatch) -> list[op.Operation]:
+    """The operations that `hvc` commands would perform."""
+    found: list[op.Operation] = []
+    for module in (checkpoints, groups, nodes, operations, settings):
+        monkeypatch.setattr(module, "perform", lambda _selector, operation, _wait_s=None: found.append(operation))
+    return found
+
+
+@EVERY
+def test_example_survives_the_wire(kind: type[op.Operation]) -> None:
+    data = operation_codec.to_proto(example(kind)).SerializeToString()
+    assert operation_codec.from_proto(operations_pb2.Operation.FromString(data)) == example(kind)
+
+
+@EVERY
+def test_api_has_a_route_with_the_fields(kind: type[op.Operation]) -> None:
+    model = ACTIONS[kind.NAME].model
+    assert {field.name for field in kind.fields() if not field.measured} <= model.model_fields.keys()
+    model.model_validate(kind.SPEC.example)
+
+
+@EVERY
+def test_documented_command_performs_the_example(kind: type[op.Operation], performed: list[op.Operation]) -> None:
+    """`hvc start` is the exception: it starts a dead node first, so only its options are parsed here."""
+    lines = kind.SPEC.usage or (operations.command_line(example(kind)),)
+    own = [shlex.split(line)[1:] for line in lines if line.startswith(f"hvc {kind.SPEC.command} ")]
+    if kind is op.ClearQuarantine:
+        assert cli.command_of(["start"]).make_context("start", own[0][1:]).params["clear_quarantine"]
+        return
+    assert [cli.run(words) for words in own] == [Exit.OK] * len(own)
+    assert example(kind) in performed
+
+
+@pytest.mark.parametrize(
+    ("line", "expected"),
+    [
+        ("add vm Web --no-start --dynamic-disk", op.AddVm("Web", start=False, dynamic_disk=True)),
+        ("set switch LAN --node 2 --remove", op.SetSwitch("LAN", "2", present=False)),
+        ("set hardware D1 --disconnect", op.SetHardware("D1", connected=False)),
+        ("set hardware D1 --processor-compatibility false", op.SetHardware("D1", processor_compatibility=False)),
+        ("set affinityrule R --hard --drop D1 --drop D2", op.SetAffinityRule("R", drop=("D1", "D2"), soft=False)),
+        (
+            "set group D1 preferred=A,B priority=default",
+            op.SetGroup("D1", {"preferred": ["A", "B"], "priority": "default"}),
+        ),
+        ("set cluster DrainOnShutdown=False", op.SetCluster({"DrainOnShutdown": False})),
+        ("set node A --weight 1", op.SetNode("A", 1)),
+        ("remove reservation 2 LUN3 --node A", op.ClearDiskReservation(("2", "LUN3"), "A")),
+    ],
+)
+def test_options_become_fields(line: str, expected: op.Operation, performed: list[op.Operation]) -> None:
+    assert cli.run(line.split()) == Exit.OK
+    assert performed == [expected]
+
+
+@pytest.mark.parametrize(
+    ("kind", "values", "problem"),
+    [
+        (op.Move, {}, "needs the field 'vm'"),
+        (op.Move, {"vm": "D1", "target": "A"}, "has no field 'target'"),
+        (op.Move, {"vm": 1}, "vm must be a string"),
+        (op.Move, {"vm": "D1", "type": "fast"}, "type must be one of live, quick"),
+        (op.Move, {"vm": "x" * 257}, "at most 256 characters"),
+        (op.SetNode, {"name": "A", "weight": True}, "weight must be one of 0, 1"),
+        (op.SetAffinityRule, {"name": "R", "add": [1]}, "list of at most 8000 strings"),
+        (op.SetGroupSet, {"name": "S", "startup_delay_s": 2**63}, "a smaller number"),
+        (op.SetGroup, {"name": "D1", "settings": {"priorty": "high"}}, "did you mean 'priority'"),
+        (op.SetGroup, {"name": "D1", "settings": {"priority": object()}}, "only text, numbers"),
+        (op.SetCluster, {"settings": {"SameSubnetDelay": 1}}, "cannot be changed while the cluster is running"),
+        (op.AddVm, {"name": "A", "size": "1 KiB"}, "not a valid size"),
+        (op.Pause, {"name": "A", "force": True}, "requires a drain"),
+    ],
+)
+def test_invalid_values_are_rejected(kind: type[op.Operation], values: dict[str, Any], problem: str) -> None:
+    with pytest.raises(Failure, match=problem) as raised:
+        kind.from_values(values)
+    assert raised.value.status is Exit.USAGE
+
+
+def test_message_of_an_unknown_operation_is_rejected() -> None:
+    with pytest.raises(Failure, match="newer version"):
+        operation_codec.from_proto(operations_pb2.Operation())
