@@ -85,10 +85,21 @@ class Outages:
         if "group" not in fact.about:
             self._apply_to_host(fact)
         elif (group := self._groups.get(fact.about["group"])) is not None:
+            if fact.kind == "VM_CREATED":
+                group = self._start_anew(group.definition)
             self._apply_to_group(group, fact)
             self._enter(group, fact.wall_us)
         self._logged_us[self._name(fact.node)] = fact.wall_us
         return tuple(self._changes)
+
+    def _start_anew(self, definition: GroupDefinition) -> _Group:
+        """Forget a removed VM that had the name of a new one."""
+        row = self.rows[definition.name]
+        row.bars, row.ready_us = [], None
+        if self.latest_failover is not None and self.latest_failover[0] == row.name:
+            self.latest_failover = None
+        group = self._groups[row.name] = _Group(definition)
+        return group
 
     def _name(self, node: int) -> str:
         return self._names.get(node, "")

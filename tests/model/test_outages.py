@@ -56,6 +56,18 @@ def test_failover_that_has_not_ended_is_not_the_latest() -> None:
     assert (outage.end_us, outages.latest_failover, outages.rows["D1"].outage_at(outage.start_us)) == (None,) * 3
 
 
+def test_new_vm_has_none_of_the_outages_of_a_removed_vm_with_its_name() -> None:
+    """Its first start, on another node, is no failover."""
+    outages, found = folded(
+        *FAILOVER,
+        fact(2000, "GROUP_REMOVED", group="D1"),
+        fact(3000, "VM_CREATED", group="D1", owner=3),
+        fact(3010, "GROUP_ASSIGNED", group="D1", owner=3, fencing_token=4),
+        fact(3100, "VM_ONLINE", group="D1", fencing_token=4),
+    )
+    assert (found, outages.latest_failover, outages.rows["D1"].ready_us) == ([], None, (FAULT_MS + 3100) * 1000)
+
+
 def test_wait_of_a_client_is_an_outage_although_no_node_records_it() -> None:
     outages, (outage,) = folded(fact(0, CLIENT_WAITING, group="D1"), fact(1500, CLIENT, group="D1"))
     assert (outage.length_us, outages.latest_failover) == (1_500_000, None)

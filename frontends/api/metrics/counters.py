@@ -91,6 +91,10 @@ class FactCounters:
         match fact.kind:
             case "DISK_LOST" | "DISK_MISSING":
                 self.disk_failures[group, fact.event_id] += 1
+            case "GROUP_REMOVED":  # a later VM with this name starts from zero
+                del self.failovers[group]
+                self._open.pop(group, None)
+                self.disk_failures = Counter({key: n for key, n in self.disk_failures.items() if key[0] != group})
             case "CONNECTION_LOST":
                 self._disconnected.add(pair)
             case "ROUTE_UP":

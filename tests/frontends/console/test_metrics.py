@@ -230,6 +230,20 @@ def test_failover_during_or_after_an_aborted_move_counts() -> None:
     assert counters.failovers == {"D1": 2}
 
 
+def test_new_vm_does_not_inherit_the_counts_of_a_removed_vm_with_its_name() -> None:
+    counters = FactCounters(definition("ws2012r2"))
+    facts = [
+        fact(0, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=1),
+        fact(10, 1, "DISK_LOST", group="D1", fencing_token=1),
+        fact(20, 1, "GROUP_ASSIGNED", group="D1", owner=2, fencing_token=2),
+        fact(30, 1, "GROUP_REMOVED", group="D1"),
+        fact(40, 1, "VM_CREATED", group="D1", owner=1),
+        fact(50, 1, "GROUP_ASSIGNED", group="D1", owner=1, fencing_token=4, previous=0),
+    ]
+    counters.read(FactLog(definition("ws2012r2"), facts), now_us=0)
+    assert (counters.failovers, counters.disk_failures) == ({}, {})
+
+
 def test_missed_heartbeats_count_for_silent_routes_only() -> None:
     """Each silent route adds SameSubnetThreshold. A refused connection adds nothing."""
     counters = FactCounters(definition("ws2012r2"))
