@@ -9,7 +9,8 @@ import pytest
 
 from frontends import cli
 from frontends.api.live.actions import ACTIONS
-from frontends.cli.cluster import checkpoints, groups, nodes, operations, settings
+from frontends.cli.cluster import checkpoints, groups, nodes, settings
+from frontends.cli.terminal import operations
 from hvcluster.v1 import operations_pb2
 from model import operations as op
 from model.errors import Exit, Failure

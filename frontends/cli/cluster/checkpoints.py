@@ -12,6 +12,7 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
+from frontends.cli.terminal.operations import add_commands, perform
 from frontends.cli.terminal.options import LabSelector, current_driver, json_option, lab_options
 from model import operations as op
 from model.errors import find
@@ -20,7 +21,6 @@ from model.formats.sizes import describe_size
 from orchestrator.driver.driver import Driver
 from runtime.process import loop
 
-from .operations import add_commands, perform
 from .vhd import FILE, show_percent
 
 if TYPE_CHECKING:

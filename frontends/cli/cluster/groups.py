@@ -7,11 +7,10 @@ from typing import Any, get_args
 import click
 
 from frontends.cli.terminal import complete
+from frontends.cli.terminal.operations import command, perform
 from frontends.cli.terminal.options import WAIT, LabSelector, lab_options
 from model import operations as op
 from model.errors import Exit, Failure
-
-from .operations import command, perform
 
 online, offline = command(op.Online), command(op.Offline)
 

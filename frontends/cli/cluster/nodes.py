@@ -8,11 +8,10 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
+from frontends.cli.terminal.operations import add_commands, command, perform
 from frontends.cli.terminal.options import WAIT, LabSelector, lab_options, operate
 from model import operations as op
 from orchestrator.operate.done import Done
-
-from .operations import add_commands, command, perform
 
 if TYPE_CHECKING:
     from orchestrator.observe.observer import Observer

@@ -5,11 +5,10 @@ from __future__ import annotations
 import click
 
 from frontends.cli.terminal.groups import SuggestingGroup
+from frontends.cli.terminal.operations import add_commands, perform
 from frontends.cli.terminal.options import LabSelector, lab_options
 from model import operations as op
 from model.errors import Exit, Failure
-
-from .operations import add_commands, perform
 
 
 @click.group("set", cls=SuggestingGroup)

@@ -6,9 +6,8 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
+from frontends.cli.terminal.operations import add_commands
 from frontends.cli.terminal.options import LabSelector, lab_options, operate
-
-from .operations import add_commands
 
 
 @click.group(cls=SuggestingGroup)

@@ -6,9 +6,9 @@ import asyncio
 
 import click
 
-from frontends.cli.cluster.operations import add_commands
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
+from frontends.cli.terminal.operations import add_commands
 from frontends.cli.terminal.options import LabSelector, lab_options, operate, print_result
 from model.errors import Exit, Failure
 from orchestrator.driver.driver import CutDirection, StartMode
