@@ -11,7 +11,7 @@ from analysis.assess.start_state import StartState
 from model.cluster.definition import initiator_name
 from model.cluster.policy import Priority
 from model.cluster.properties import with_changes
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import GroupState, NodeId, NodeState
 from model.errors import Exit, Failure
 from model.lab.lab import BUS_NAMES, Lab
 from model.lab.lab_document import lab_of
@@ -58,10 +58,10 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
     if best is None or not snapshot.has_leader or best.leader not in snapshot.replies:
         remedy = "wait for it with `hvc wait`, or assess its lab file"
         raise Failure(Exit.UNREACHABLE, f"{cluster.name} has no leader with quorum", remedy)
-    properties = with_changes(cluster.properties, tuple(sorted(best.changes.items())))
+    properties = with_changes(cluster.properties, best.changes)
     settings = backup_of(best, cluster, properties)
     nodes, groups = {row.id: row for row in best.nodes}, {each.name: each for each in settings.groups}
-    owners = {row.name: NodeId(row.owner) for row in best.groups}
+    owners = {row.name: row.owner for row in best.groups}
     current = replace(
         cluster,
         properties=properties,
@@ -72,8 +72,10 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
             for group, now in ((group, groups[group.name]) for group in cluster.groups)
         ),
     )
-    up = {row.id for row in best.nodes if row.state != "DOWN" and row.id in snapshot.replies}
-    placed = {row.name for row in best.groups if row.owner in up and row.state not in ("OFFLINE", "FAILED")}
+    up = {row.id for row in best.nodes if row.state is not NodeState.DOWN and row.id in snapshot.replies}
+    placed = {
+        row.name for row in best.groups if row.owner in up and row.state not in (GroupState.OFFLINE, GroupState.FAILED)
+    }
     # A group that waits for a node stays offline until the faults are in place, so that it displaces no other.
     requests = [Fault(FaultKind.OFFLINE, name) for name in groups if name not in placed]
     manual = (name for name, group in groups.items() if group.policy.priority is Priority.NO_AUTO_START)
@@ -88,11 +90,11 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
     return lab_of(current), StartState(tuple(requests), snapshot.node_name(best.leader), faults, without_vote)
 
 
-def _faults(snapshot: Snapshot, up: set[int]) -> Iterator[Fault]:
+def _faults(snapshot: Snapshot, up: set[NodeId]) -> Iterator[Fault]:
     assert snapshot.best is not None
     rows = [row for row in snapshot.best.nodes if not row.outside]
     stopped = [member.name for member in snapshot.members if member.state is not ProcessState.RUNNING]
-    yield from (Fault(FaultKind.PAUSE, row.name) for row in rows if row.state == "PAUSED")
+    yield from (Fault(FaultKind.PAUSE, row.name) for row in rows if row.state is NodeState.PAUSED)
     yield from (Fault(FaultKind.FILL_VOLUME, name) for name, space in snapshot.spaces().items() if space.full)
     if "witness" in stopped:  # before the nodes, because the last two of them may keep quorum only in this order
         yield SERVICE_FAULTS["witness"]
@@ -104,5 +106,5 @@ def _faults(snapshot: Snapshot, up: set[int]) -> Iterator[Fault]:
     masked = (row.lun for row in snapshot.luns or () if row.lun in used and initiators.isdisjoint(row.initiators))
     yield from (Fault(FaultKind.MASK_LUN, amount=lun) for lun in masked)
     for row in (row for row in rows if row.id in up and "san" not in stopped):
-        paths = snapshot.replies[NodeId(row.id)].paths
+        paths = snapshot.replies[row.id].paths
         yield from (Fault(FaultKind.CUT_ARRAY, row.name, link=p.name) for p in paths if p.transport and not p.up)

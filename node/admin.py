@@ -9,45 +9,35 @@ from __future__ import annotations
 import time
 from collections import Counter
 from collections.abc import AsyncIterator, Callable, Mapping
-from dataclasses import asdict
+from dataclasses import replace
 from typing import Final, Protocol, TypeVar
 
 import grpc
 import grpc.aio
 
 from hvcluster.v1 import node_pb2, node_pb2_grpc
-from model.cluster.definition import ClusterDefinition, FileWitnessKind
-from model.cluster.policy import AffinityRule
+from model.cluster.definition import ClusterDefinition
+from model.cluster.layout import Layout
 from model.cluster.vocabulary import (
-    US_PER_MS,
     FencingToken,
     NodeId,
     PathName,
 )
 from model.errors import Failure
-from model.formats import canonical_json, packed_layout
-from model.formats.toml_groups import MOVE_KINDS
+from model.formats import packed_layout
 from model.formats.version import FORMAT
+from model.status.view import View
 from model.storage.scsi import Transport
-from runtime.rpc import operation_codec
+from runtime.rpc import operation_codec, view_codec
 
 from .core.interface.effects import Reply
 from .core.interface.requests import MAX_REQUEST_ID, Request
-from .core.interface.view import GroupView, ProblemView, StorageMoveView, View
-from .driver import monotonic_us
 from .state.fact_log import FactLog, NumberedFact
 
 SERVICE: Final = node_pb2.DESCRIPTOR.services_by_name["NodeAdmin"].full_name
 DEFAULT_DEADLINE_S: Final = 30.0
 """The timeout for calls that have no deadline. A planned move takes only seconds."""
 MAX_DEADLINE_S: Final = 600.0
-DISK_MODE: Final = "NodeAndDiskMajority"
-DISK_ONLY_MODE: Final = "DiskOnly"
-NODE_MODE: Final = "NodeMajority"
-TAG_MODES: Final = {
-    FileWitnessKind.FILE_SHARE: "NodeAndFileShareMajority",
-    FileWitnessKind.CLOUD: "NodeAndCloudMajority",
-}
 
 RequestT = TypeVar("RequestT")
 ReplyT = TypeVar("ReplyT")
@@ -55,6 +45,9 @@ ReplyT = TypeVar("ReplyT")
 
 class Driver(Protocol):
     """The part of `driver.ClusterService` that handles requests."""
+
+    @property
+    def layout(self) -> Layout: ...
 
     def view(self, *, brief: bool = False) -> View: ...
 
@@ -105,58 +98,28 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         context: grpc.aio.ServicerContext[node_pb2.StatusRequest, node_pb2.StatusReply],
     ) -> node_pb2.StatusReply:
         """Return this node's view of the cluster."""
-        view = self._driver.view(brief=request.brief)
-        reply = self.status_reply(view)
-        reply.last_fact = self._facts.last
-        if request.layout:
-            reply.layout = packed_layout.pack(view.layout)
-        return reply
-
-    def status_reply(self, view: View) -> node_pb2.StatusReply:
-        """Convert a view to protobuf."""
-        rejected: Counter[str] = Counter()
-        for (reason, _), count in self._ignored().items():
-            rejected[reason] += count
         return node_pb2.StatusReply(
             format=FORMAT,
-            cluster=self._definition.name,
             cluster_id=self._definition.id,
             node=self._node,
             name=self._definition.node_name(self._node),
-            incarnation=view.incarnation,
-            service=view.service.name,
-            term=view.term,
-            leader=view.leader,
-            quorum=view.quorum,
-            commit=view.commit,
-            last_index=view.last_index,
-            nodes=_nodes(view),
-            groups=[_group(group) for group in view.groups],
-            quorum_row=_quorum(view),
-            routes=[node_pb2.RouteRow(bus=row.bus, peer=row.peer, up=row.up) for row in view.routes],
-            paths=[self._path(name, up) for name, up in view.paths],
-            vms=self._vm_rows(view),
-            rejected_messages=rejected,
-            monotonic_us=monotonic_us(),
-            rules=[_rule_row(rule) for rule in view.rules],
-            changes=dict(view.changes),
-            layout_version=view.layout.version,
-            volumes=[
-                node_pb2.VolumeRow(
-                    name=row.name,
-                    lun=row.lun,
-                    state=row.state.name,
-                    number=row.number,
-                    coordinator=row.coordinator,
-                    space=node_pb2.VolumeSpace(**asdict(row.space)),
-                )
-                for row in view.volumes
-            ],
+            view=view_codec.to_proto(self._completed(self._driver.view(brief=request.brief))),
+            layout=packed_layout.pack(self._driver.layout) if request.layout else b"",
         )
 
-    def _path(self, name: PathName, up: bool) -> node_pb2.PathRow:
-        transport = self._transports.get(name)  # None for a redirected path
-        return node_pb2.PathRow(name=name, up=up, transport="" if transport is None else transport.value)
+    def _completed(self, view: View) -> View:
+        """Add what only the shell knows to the core's view."""
+        rejected: Counter[str] = Counter()
+        for (reason, _), count in self._ignored().items():
+            rejected[reason] += count
+        addresses = (self._vms.address(run.group, run.fencing_token) or "" for run in view.runs)
+        return replace(
+            view,
+            paths=tuple(replace(path, transport=self._transports.get(path.name)) for path in view.paths),
+            runs=tuple(replace(run, address=address) for run, address in zip(view.runs, addresses, strict=True)),
+            last_fact=self._facts.last,
+            rejected_messages=tuple(rejected.items()),
+        )
 
     async def Request(
         self,
@@ -211,105 +174,6 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
             ]
         )
 
-    def _vm_rows(self, view: View) -> list[node_pb2.VmRow]:
-        return [
-            node_pb2.VmRow(
-                group=run.group,
-                fencing_token=run.fencing_token,
-                phase=run.phase,
-                disk_full=run.disk_full,
-                out_of_space=run.out_of_space,
-                address=self._vms.address(run.group, run.fencing_token) or "",
-            )
-            for run in view.runs
-        ]
-
-
-def _nodes(view: View) -> list[node_pb2.NodeRow]:
-    return [
-        node_pb2.NodeRow(
-            id=row.id,
-            name=row.name,
-            state=row.state.name,
-            incarnation=row.incarnation,
-            weight=row.weight,
-            dynamic_weight=row.dynamic_weight,
-            drain=row.drain.name,
-            drains=row.drains,
-            admission=row.admission,
-            status=row.status.name,
-            needs_prevent_quorum=row.needs_prevent_quorum,
-            outside=row.outside,
-        )
-        for row in view.nodes
-    ]
-
-
-def _group(row: GroupView) -> node_pb2.GroupRow:
-    return node_pb2.GroupRow(
-        name=row.name,
-        state=row.state.name,
-        owner=row.owner,
-        fencing_token=row.fencing_token,
-        lun=row.lun,
-        preferred=row.preferred,
-        possible=row.possible,
-        desired_online=row.desired_online,
-        moving_to=row.moving_to,
-        reason=row.reason,
-        policy=canonical_json.dump(row.policy).decode(),
-        migration=row.migration.name,
-        move_type=next(name for name, kind in MOVE_KINDS.items() if kind is row.move_kind) if row.moving_to else "",
-        queued=row.queued,
-        resources=[
-            node_pb2.ResourceRow(
-                name=r.name, type=r.type, state=r.state.name, depends=r.depends,
-                problem=_reason(r.problem), retry_in_ms=_retry_ms(r.problem),
-            )
-            for r in row.resources
-        ],
-        unmonitored=row.unmonitored,
-        drained_from=row.drained_from,
-        created=row.created,
-        storage_move=None if row.storage_move is None else _storage_move(row.storage_move),
-        disk_blocks=row.disk_blocks,
-        checkpoints=[node_pb2.CheckpointRow(**asdict(each)) for each in row.checkpoints],
-        problem=_reason(row.problem),
-        retry_in_ms=_retry_ms(row.problem),
-    )  # fmt: skip
-
-
-def _storage_move(move: StorageMoveView) -> node_pb2.StorageMoveRow:
-    return node_pb2.StorageMoveRow(**asdict(move) | {"state": move.state.value})
-
-
-def _reason(problem: ProblemView | None) -> str:
-    return "" if problem is None else problem.reason
-
-
-def _retry_ms(problem: ProblemView | None) -> int | None:
-    """Return the time until the next retry, rounded up, or 0 if the retry happens as soon as the problem clears."""
-    return None if problem is None or problem.retry_us is None else -(-problem.retry_us // US_PER_MS)
-
-
-def _quorum(view: View) -> node_pb2.QuorumRow:
-    kind = view.file_witness
-    mode = NODE_MODE if view.witness_lun is None else DISK_MODE
-    if view.disk_only:
-        mode = DISK_ONLY_MODE
-    disk = "" if view.witness_lun is None else "disk"
-    return node_pb2.QuorumRow(
-        mode=mode if kind is None else TAG_MODES[kind],
-        witness=disk if kind is None else kind.value,
-        votes=view.votes,
-        needed=view.needed,
-        witness_lun=-1 if view.witness_lun is None else view.witness_lun,
-        witness_dynamic_weight=view.witness_dynamic_weight,
-        witness_name=view.witness_name,
-        witness_held_here=view.witness_held_here,
-        forced=view.forced,
-    )
-
 
 def _fact(item: NumberedFact) -> node_pb2.FactLine:
     fact = item.fact
@@ -323,12 +187,6 @@ def _fact(item: NumberedFact) -> node_pb2.FactLine:
         reason=fact.reason,
         line=fact.line(),
         about={key: str(value) for key, value in fact.about},
-    )
-
-
-def _rule_row(rule: AffinityRule) -> node_pb2.AffinityRuleRow:
-    return node_pb2.AffinityRuleRow(
-        name=rule.name, kind=rule.kind.value, groups=rule.groups, soft=rule.soft, level=rule.level.value
     )
 
 

@@ -20,8 +20,10 @@ from pathlib import Path
 from typing import Final, Protocol, TypeAlias
 
 from model.cluster.definition import ClusterDefinition, WitnessResource
+from model.cluster.layout import Layout
 from model.cluster.vocabulary import FencingToken, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
+from model.status.view import View
 from model.storage.scsi import UNKNOWN, Command, Result
 from model.storage.witness_file import ShareReply, ShareRequest
 from runtime.process.logs import Logger
@@ -33,7 +35,6 @@ from .core.interface.events import Event, ProbeOutcome
 from .core.interface.messages import Heartbeat, Message
 from .core.interface.requests import Request
 from .core.interface.saved_state import SavedState
-from .core.interface.view import View
 from .timers import Timer, Timers
 
 MAX_INBOX: Final = 20_000
@@ -60,6 +61,9 @@ class Core(Protocol):
     def definition(self) -> ClusterDefinition: ...
 
     def handle(self, now: Instant, event: Event) -> Sequence[Effect]: ...
+
+    @property
+    def layout(self) -> Layout: ...
 
     def view(self, now: Instant, *, brief: bool = False) -> View: ...
 
@@ -176,6 +180,11 @@ class ClusterService:
     def definition(self) -> ClusterDefinition:
         """The current definition of the cluster, according to this node's database."""
         return self._core.definition
+
+    @property
+    def layout(self) -> Layout:
+        """The groups, volumes and witness, according to this node's database."""
+        return self._core.layout
 
     def view(self, *, brief: bool = False) -> View:
         """Return the core's current view. If `brief` is set, include only the groups that this node owns."""

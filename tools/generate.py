@@ -20,6 +20,12 @@ def _operations() -> dict[Path, str]:
     return operations_proto.generate()
 
 
+def _view() -> dict[Path, str]:
+    from tools import view_proto
+
+    return view_proto.generate()
+
+
 def _client() -> dict[Path, str]:
     from tools import client
 
@@ -43,11 +49,12 @@ def _references() -> dict[Path, str]:
 
 RENDERED: Final[dict[str, Callable[[], dict[Path, str]]]] = {
     "operations": _operations,
+    "view": _view,
     "client": _client,
     "conformance": _conformance,
     "references": _references,
 }
-FAST: Final = ("operations", "protobuf", "client", "conformance", "references")
+FAST: Final = ("operations", "view", "protobuf", "client", "conformance", "references")
 _STUDY: Final = (sys.executable, "-m", "hvcluster", "study")
 
 
@@ -91,6 +98,7 @@ def main(name: str | None, arguments: tuple[str, ...], check: bool) -> None:
 
     \b
     operations   protos/hvcluster/v1/operations.proto, from model/operations
+    view         protos/hvcluster/v1/view.proto, from model/status/view.py
     protobuf     the code in protos/hvcluster/v1
     client       the Python client and the Chaos Toolkit actions, from the HTTP API
     conformance  docs/reference/conformance.md

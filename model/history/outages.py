@@ -218,6 +218,8 @@ class Outages:
                 self._link(fact, "network", works=fact.kind == "LINK_UP")
             case "VOLUME_PAUSED" | "VOLUME_DIRECT" | "VOLUME_REDIRECTED":
                 self._link(fact, "lun", works=fact.kind != "VOLUME_PAUSED")
+            case _:
+                pass
 
     def _link(self, fact: RecordedFact, attribute: str, *, works: bool) -> None:
         host = self._name(fact.node)

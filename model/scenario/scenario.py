@@ -11,6 +11,8 @@ from typing import Final
 
 from model.cluster.vocabulary import MigrationState
 from model.history.facts import VM_BOOTED, VM_RESTORED_FROM_SAVE, VM_RESUMED_FROM_MEMORY
+from model.status.cluster_view import ClusterView
+from model.status.view import RunPhase, View
 
 from .faults import ANSWERED, Fault
 
@@ -58,7 +60,7 @@ class Expectation:
     - `not_on`: nodes that own no online VM. `off`: nodes that run no VM.
     - `node`, `state`: a node's state in the cluster database.
     - `refused`: nodes from which the array has rejected a write.
-    - `healthy`: `model.cluster.health` finds no problem.
+    - `healthy`: `model.status.health` finds no problem.
     - `witness`: the cluster's witness in the form of `witness_label`. Unless it is NO_WITNESS, a node must hold it.
     - `answered`: every request of the steps so far has its reply.
     """
@@ -132,7 +134,7 @@ class Observation:
     unserved: frozenset[str] = frozenset()
     """VMs whose latest client write failed or got a wrong reply."""
     problems: tuple[str, ...] | None = None
-    """The result of `model.cluster.health.problems`; None if health was not checked."""
+    """The result of `model.status.health.problems`; None if health was not checked."""
     silent: frozenset[str] = frozenset()
     """Running nodes that did not reply. `running` says nothing about them."""
     witness: str = ""
@@ -142,20 +144,40 @@ class Observation:
     """The numbers of the steps whose request has no reply yet."""
 
 
-def migration_of(state: MigrationState, online_reason: str) -> str:
-    """Return one of MIGRATIONS, or "" if it is unknown.
+def observation_of(cluster: ClusterView, online_reasons: Mapping[tuple[str, int], str]) -> Observation:
+    """Return the part of an observation that the nodes report.
 
-    `state` is what the VM's owner reports. `online_reason` is that of the VM_ONLINE fact with the current fencing
-    token. It tells whether the VM really kept its memory, which the cluster database does not record.
+    `online_reasons` has the reason of the VM_ONLINE fact of each VM and fencing token. It tells whether the VM really
+    kept its memory, which the cluster database does not record.
     """
-    return _LIVE_MIGRATION.get(state) or _STARTED_BY.get(online_reason, "")
+    groups, running = {}, dict[str, tuple[str, ...]]()
+    for group in cluster.groups:
+        own, migration, storage = cluster.on_owner(group), "", ""
+        if own is not None:
+            started = online_reasons.get((own.name, own.fencing_token), "")
+            migration = _LIVE_MIGRATION.get(own.migration) or _STARTED_BY.get(started, "")
+            storage = "" if own.storage_move is None else own.storage_move.state.value
+        owner = cluster.node_name(group.owner)
+        groups[group.name] = GroupObservation(
+            group.state.name, owner, group.fencing_token, group.lun, migration, storage
+        )
+    for node, view in sorted(cluster.replies.items()):
+        for name in {run.group for run in view.runs if run.phase in (RunPhase.RUNNING, RunPhase.PAUSED)}:
+            running[name] = (*running.get(name, ()), cluster.node_name(node))
+    return Observation(
+        groups,
+        {node.name: node.state.name for node in cluster.nodes if cluster.quorum},
+        dict(sorted(running.items())),
+        witness="" if cluster.best is None else witness_label(cluster.best),
+        witness_held=cluster.witness_holder is not None,
+    )
 
 
-def witness_label(kind: str, lun: int | None, name: str, *, disk_only: bool) -> str:
-    """Name a witness as `set_witness` does. `kind` is "disk", "file-share", "cloud", or "" for no witness."""
-    if kind == "disk":
-        return f"disk-only:{lun}" if disk_only else f"disk:{lun}"
-    return f"{kind}:{name}" if name else kind or NO_WITNESS
+def witness_label(view: View) -> str:
+    """Name the witness as `set_witness` does."""
+    if view.witness == "disk":
+        return f"disk-only:{view.witness_lun}" if view.disk_only else f"disk:{view.witness_lun}"
+    return f"{view.witness}:{view.witness_name}" if view.witness_name else view.witness or NO_WITNESS
 
 
 def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> str:

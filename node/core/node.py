@@ -12,10 +12,12 @@ from typing import Final
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of, format_epoch
+from model.cluster.layout import Layout
 from model.cluster.properties import timeout_factor
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.errors import Exit, Failure
 from model.history.facts import FactKind
+from model.status.view import View
 from model.storage.scsi import TestUnitReady
 
 from .interface import events as ev
@@ -26,7 +28,6 @@ from .interface.procedure import PREFIX
 from .interface.requests import Outcome, Request
 from .interface.saved_state import SavedState
 from .interface.storage_commands import ReportDisk
-from .interface.view import View
 from .leader.waits import TIMER as GROUPS_TIMER
 from .membership.heartbeats import DIRECT, Peer
 from .membership.relayed_heartbeats import planning_inputs
@@ -131,6 +132,11 @@ class NodeCore(Parts):
     def next_start(self) -> Start:
         """The start mode for the next incarnation in this process."""
         return self.start.after(self.joined)
+
+    @property
+    def layout(self) -> Layout:
+        """The groups, volumes and witness in this node's copy of the database."""
+        return self.replica.database.layout
 
     def view(self, now: Instant, *, brief: bool = False) -> View:
         """Return a snapshot of this node's state. If `brief` is set, include only the groups that this node owns."""

@@ -17,13 +17,24 @@ from model.cluster.vocabulary import (
     ResourceState,
     ServiceState,
 )
+from model.status.view import (
+    GroupView,
+    NodeView,
+    PathView,
+    ProblemView,
+    ResourceView,
+    RouteView,
+    RunPhase,
+    RunView,
+    StorageMoveView,
+    View,
+)
 from model.storage.checkpoints import DiskHistory
 from model.storage.location import INTERRUPTED
 from model.storage.space import volume_space
 
 from .database.database import Group, Member
 from .interface.messages import Heartbeat
-from .interface.view import GroupView, NodeView, ProblemView, ResourceView, RouteView, RunView, StorageMoveView, View
 from .membership.heartbeats import DIRECT
 from .migration.handover import admitted
 from .migration.source import MigrationStage
@@ -40,9 +51,6 @@ _RESOURCE = {
     GroupState.PENDING: ResourceState.ONLINE_PENDING,
     GroupState.PARTIAL_ONLINE: ResourceState.ONLINE,
 }
-
-PAUSED = "PAUSED"
-"""The phase shown for a VM that is Paused-Critical, because its disk is inaccessible or its volume is full."""
 
 
 def heartbeat_of(core: Parts, now: Instant, audience: NodeId) -> Heartbeat:
@@ -92,6 +100,7 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
     if core.isolation.since is not None:
         unmonitored.add(core.me)
     return View(
+        node=core.me,
         service=service_of(core, now),
         incarnation=core.incarnation,
         term=state.term,
@@ -109,7 +118,7 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         witness_dynamic_weight=int(configuration.witness),
         witness_held_here=witness is not None and witness.hold is HoldState.HELD,
         routes=_routes(core, now),
-        paths=tuple(core.up_paths.items()),
+        paths=tuple(PathView(name, up) for name, up in core.up_paths.items()),
         runs=tuple(
             RunView(run.group, run.fencing_token, _phase(run), run.disk_full, run.out_of_space)
             for run in core.groups.runs.values()
@@ -120,15 +129,14 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         disk_only=database.disk_only,
         rules=database.rules,
         volumes=tuple(core.volumes.views()),
-        layout=database.layout,
-        definition=core.definition,
+        layout_version=database.layout.version,
     )
 
 
-def _phase(run: Run) -> str:
+def _phase(run: Run) -> RunPhase:
     if run.paused or (run.out_of_space and run.phase is Phase.RUNNING):
-        return PAUSED
-    return Phase.ARBITRATING.name if run.phase is Phase.WAITING else run.phase.name
+        return RunPhase.PAUSED
+    return RunPhase.ARBITRATING if run.phase is Phase.WAITING else RunPhase[run.phase.name]
 
 
 def shown_node_state(member: Member) -> NodeState:

@@ -90,7 +90,7 @@ class StaleClients:
         snapshot = await self._observer.until(lambda seen: node in seen.replies, "a reply from the host", TIMEOUT_S)
         reply = snapshot.replies[node]
         host = (await self._driver.addresses()).nodes.get(node)
-        for vm in reply.vms if host is not None else ():
+        for vm in reply.runs if host is not None else ():
             place = split_address(vm.address)
             if host is not None and place is not None:  # use the address at which this process reaches the host
                 writer = await self._stack.enter_async_context(LateWriter(f"{host.host}:{place[1]}"))

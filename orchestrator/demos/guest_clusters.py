@@ -7,7 +7,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import GroupDefinition, NodeDefinition
-from model.cluster.vocabulary import US_PER_S
+from model.cluster.vocabulary import US_PER_S, GroupState
 from model.errors import Failure
 from orchestrator.driver.driver import Member
 from orchestrator.driver.state import ProcessState
@@ -167,7 +167,7 @@ async def kill_host(stage: Stage) -> AsyncGenerator[Plan, None]:
     stage.outcomes.append(FaultOutcome(f"{host} dies", ROLE, host_action, guest_action, recovery.gap.seconds))
     if pinned:
         row = (await stage.hosts.snapshot()).group(vm)
-        running = row is not None and row.state == "ONLINE"
+        running = row is not None and row.state is GroupState.ONLINE
         success = f"{vm} is down with {host}, and {ROLE} runs without it"
         stage.narrator.check(not running, success, f"{vm} is unexpectedly running on another host")
         return

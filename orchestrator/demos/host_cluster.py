@@ -71,11 +71,11 @@ async def inspect(stage: Stage) -> AsyncGenerator[Plan, None]:
     snapshot = await stage.hosts.snapshot()
     best = snapshot.best
     assert best is not None, "the lab was healthy a moment ago"
-    row, owner = best.quorum_row, owner_in(snapshot, VM)
-    states = ", ".join(f"{n.name} {n.state.lower()}" for n in best.nodes)
+    owner = owner_in(snapshot, VM)
+    states = ", ".join(f"{n.name} {n.state.name.lower()}" for n in best.nodes)
     narrator.note(f"nodes    {states}; {snapshot.node_name(best.leader)} is the leader")
-    witness = f"the witness on LUN {row.witness_lun} has {'a' if row.witness_dynamic_weight else 'no'} vote"
-    narrator.note(f"quorum   {row.needed} of {row.votes} votes needed; {witness}")
+    witness = f"the witness on LUN {best.witness_lun} has {'a' if best.witness_dynamic_weight else 'no'} vote"
+    narrator.note(f"quorum   {best.needed} of {best.votes} votes needed; {witness}")
     where = f"runs on {owner.name} with fencing token {owner.fencing_token}"
     narrator.note(f"{VM}       {where}; its VHD is on LUN {definition.groups[0].lun}")
     _show_holder(stage, snapshot)
@@ -168,10 +168,10 @@ async def restart_host(stage: Stage) -> AsyncGenerator[Plan, None]:
     except Failure as error:
         narrator.check(False, "", f"{dead.name} did not rejoin: {error.text}")
         return
-    best = after.best
-    row = next((n for n in best.nodes if n.id == dead.node), None) if best is not None else None
+    row = after.node(dead.node)
     if row is not None:
-        narrator.note(f"{dead.name} is {row.state.lower()} (incarnation {row.incarnation}, vote {row.dynamic_weight}).")
+        state = row.state.name.lower()
+        narrator.note(f"{dead.name} is {state} (incarnation {row.incarnation}, vote {row.dynamic_weight}).")
     now = owner_in(after, VM)
     narrator.check(
         now == before,
@@ -217,7 +217,7 @@ async def _freeze_once(stage: Stage) -> int | None:
     snapshot = await stage.hosts.snapshot(retry=True)
     lost = owner_in(snapshot, VM)
     reply = snapshot.replies[NodeId(lost.node)]
-    guest = next((vm.address for vm in reply.vms if vm.group == VM and vm.fencing_token == lost.fencing_token), "")
+    guest = next((vm.address for vm in reply.runs if vm.group == VM and vm.fencing_token == lost.fencing_token), "")
     async with LateWriter(guest) as late:
         await late.warm()
         recovery = await stage.inject(VM, lambda: faults.freeze(driver, lost.name))
@@ -259,8 +259,8 @@ async def _check_late_writes(stage: Stage, name: str, mark: int, acknowledged: i
     text = f"{acknowledged} late writes were acknowledged"
     narrator.check(acknowledged == 0, "no late write was acknowledged to the old client", text)
     snapshot = await stage.hosts.snapshot(retry=True)
-    reply = next((a for a in snapshot.replies.values() if a.name == name), None)
-    running = [vm.group for vm in reply.vms] if reply is not None else []
+    reply = next((a for a in snapshot.replies.values() if snapshot.node_name(a.node) == name), None)
+    running = [vm.group for vm in reply.runs] if reply is not None else []
     narrator.check(not running, f"{name} turned off its copy of {VM}", f"{name} still runs {', '.join(running)}")
     problems = snapshot.unhealthy()
     narrator.check(not problems, "the cluster is healthy again", f"the cluster is not healthy: {'; '.join(problems)}")

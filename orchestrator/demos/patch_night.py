@@ -7,6 +7,7 @@ from collections.abc import AsyncGenerator, Awaitable, Callable
 from typing import Final
 
 from model import operations as op
+from model.cluster.vocabulary import NodeState, ServiceState
 from model.history.facts import FactKind
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults, rolling_update
@@ -78,9 +79,11 @@ async def restart(stage: Stage) -> AsyncGenerator[Plan, None]:
     )
 
     def paused(snapshot: Snapshot) -> bool:
-        rejoined = any(reply.name == HOST and reply.service == "UP" for reply in snapshot.replies.values())
-        rows = snapshot.best.nodes if snapshot.best is not None else ()
-        return rejoined and any(row.name == HOST and row.state == "PAUSED" for row in rows)
+        rejoined = any(
+            snapshot.node_name(n) == HOST and v.service is ServiceState.UP for n, v in snapshot.replies.items()
+        )
+        rows = snapshot.nodes
+        return rejoined and any(row.name == HOST and row.state is NodeState.PAUSED for row in rows)
 
     async with stage.narrating():
         stage.narrator.action((await faults.stop(stage.hosts, HOST)).text)

@@ -49,16 +49,15 @@ def _votes(snapshot: Snapshot) -> str:
     """Return a sentence on who votes and how many votes are needed."""
     best = snapshot.best
     assert best is not None, "a node has just replied"
-    row = best.quorum_row
-    voters = [node.name for node in best.nodes if node.dynamic_weight] + ["the witness"] * row.witness_dynamic_weight
-    return f"{row.needed} of {row.votes} votes are needed. The voters are {', '.join(voters)}."
+    voters = [node.name for node in best.nodes if node.dynamic_weight] + ["the witness"] * best.witness_dynamic_weight
+    return f"{best.needed} of {best.votes} votes are needed. The voters are {', '.join(voters)}."
 
 
 async def _settled(stage: Stage) -> Snapshot:
     """Wait until the lab is healthy and the votes, which change one at a time, add up to an odd number."""
 
     def settled(snapshot: Snapshot) -> bool:
-        return not snapshot.unhealthy() and snapshot.best is not None and snapshot.best.quorum_row.votes % 2 == 1
+        return not snapshot.unhealthy() and snapshot.best is not None and snapshot.best.votes % 2 == 1
 
     return await stage.hosts.until(settled, "a healthy lab with an odd number of votes", HEALTHY_S)
 
@@ -94,7 +93,7 @@ async def kill_idle_host(stage: Stage) -> AsyncGenerator[Plan, None]:
 
     def adjusted(snapshot: Snapshot) -> bool:
         best = snapshot.best
-        if best is None or not snapshot.has_leader or not best.quorum_row.witness_dynamic_weight:
+        if best is None or not snapshot.has_leader or not best.witness_dynamic_weight:
             return False
         return not any(row.id == idle.id and row.dynamic_weight for row in best.nodes)
 
@@ -206,7 +205,7 @@ async def cut_sites(stage: Stage) -> AsyncGenerator[Plan, None]:
 
     def yielded(snapshot: Snapshot) -> bool:
         replies = [snapshot.replies.get(node.id) for node in losers]
-        return all(reply is not None and not reply.quorum and not reply.vms for reply in replies)
+        return all(reply is not None and not reply.quorum and not reply.runs for reply in replies)
 
     await stage.hosts.until(yielded, f"the hosts in {losers[0].site} to stop their VMs", TAKEOVER_S)
     await _check_quorum_lost(stage, {node.name for node in losers}, recovery.fault_us)

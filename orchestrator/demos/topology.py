@@ -16,7 +16,7 @@ from rich.table import Table
 from rich.text import Text
 
 from model.cluster.definition import GroupDefinition, initiator_name
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import NodeId, ServiceState
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.json_views import lun_use
 from orchestrator.observe.snapshot import Snapshot
@@ -85,12 +85,12 @@ def _state(snapshot: Snapshot, node: NodeId) -> str:
     if life is not ProcessState.RUNNING or reply is None:
         return life.value if life is not ProcessState.RUNNING else "not responding"
     leads = best is not None and best.leader == node and best.quorum
-    return reply.service.lower() + (", leader" if leads else "")
+    return reply.service.name.lower() + (", leader" if leads else "")
 
 
 def _up(snapshot: Snapshot, node: NodeId) -> bool:
     reply = snapshot.replies.get(node)
-    return reply is not None and reply.service == "UP"
+    return reply is not None and reply.service is ServiceState.UP
 
 
 def _owner(snapshot: Snapshot, group: GroupDefinition) -> tuple[NodeId, str]:
@@ -98,7 +98,7 @@ def _owner(snapshot: Snapshot, group: GroupDefinition) -> tuple[NodeId, str]:
     row = snapshot.group(group.name)
     if row is None or not snapshot.quorum:
         return group.owner or group.possible[0] if group.possible else NodeId(1), "LOST"
-    return NodeId(row.owner), row.state
+    return row.owner, row.state.name
 
 
 def _rows(hosts: Snapshot, guests: Snapshot | None, node: NodeId) -> Iterator[WorkloadRow]:

@@ -20,7 +20,7 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Final
 
-from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, NodeState, ReservationKey
 from model.errors import Exit, Failure
 from model.storage import vhd
 from model.storage.checkpoints import Checkpoint
@@ -266,7 +266,7 @@ async def fence(observer: Observer, session: ArraySession, disk: VmDisk) -> None
     if best is None or not isinstance(found, Keys):
         raise Failure(Exit.UNREACHABLE, f"cannot determine which hosts may write to LUN {disk.lun}", "see `hvc status`")
     shared = any(volume.lun == disk.lun for volume in observer.driver.definition.volumes)
-    down = {row.id: row.admission for row in best.nodes if row.state == "DOWN"}
+    down = {row.id: row.admission for row in best.nodes if row.state is NodeState.DOWN}
     for key in sorted(set(found.keys)):
         parts = ReservationKey.decode(key)
         if parts is not None and parts.node in down and not (shared and parts.fencing_token == down[parts.node]):

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import shlex
 
-from hvcluster.v1 import node_pb2
-from model.cluster.policy import Policy, Priority
-from model.cluster.vocabulary import NodeId
-from model.formats import canonical_json
+from model.cluster.policy import Priority
+from model.cluster.vocabulary import GroupState, ResourceState
+from model.status.cluster_view import group_problem
+from model.status.view import GroupView
 from model.storage.space import remedy
 
 from .json_views import group_state
 from .records import with_node_names
-from .snapshot import Snapshot, group_problem
+from .snapshot import Snapshot
 
 
 def describe(snapshot: Snapshot, name: str) -> str:
@@ -31,49 +31,51 @@ def describe(snapshot: Snapshot, name: str) -> str:
 def _without_quorum(snapshot: Snapshot, name: str) -> str:
     """Infer a group's state from what each node is running, because the database may be stale without quorum."""
     for node, reply in sorted(snapshot.replies.items()):
-        if any(run.group == name for run in reply.vms):
+        if any(run.group == name for run in reply.runs):
             return f"unmonitored on {snapshot.node_name(node)}"
     return "offline" if len(snapshot.replies) == len(snapshot.definition.nodes) else "offline on every responding node"
 
 
-def _cause(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
+def _cause(snapshot: Snapshot, row: GroupView) -> str:
     if row.unmonitored:
         return "its owner is isolated; it will fail over when the resiliency period ends"
     if not row.desired_online:
         return _why_left_offline(row)
     if row.problem:
         return group_problem(row)
-    if row.moving_to and row.state != "FAILED":
+    if row.moving_to and row.state is not GroupState.FAILED:
         return f"it is moving to node {row.moving_to}"
-    return _why_impaired(snapshot, row) or ("" if row.state == "ONLINE" else _last_change(row))
+    return _why_impaired(snapshot, row) or ("" if row.state is GroupState.ONLINE else _last_change(row))
 
 
-def _why_left_offline(row: node_pb2.GroupRow) -> str:
-    if row.state in ("ONLINE", "PENDING"):
+def _why_left_offline(row: GroupView) -> str:
+    if row.state in (GroupState.ONLINE, GroupState.PENDING):
         return "it is being taken offline at an operator's request"
     start = f"start it with `hvc online {shlex.quote(row.name)}`"
-    if row.policy and canonical_json.load(Policy, row.policy.encode()).priority is Priority.NO_AUTO_START:
+    if row.policy.priority is Priority.NO_AUTO_START:
         return f"its priority is No Auto Start ({row.reason}); {start}"
     return f"it was left offline by an operator, a forced drain or --ignore-persistent-state; {start}"
 
 
-def _why_impaired(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
+def _why_impaired(snapshot: Snapshot, row: GroupView) -> str:
     """Return what is wrong inside a group that is running on its owner, or ""."""
-    owner = snapshot.replies.get(NodeId(row.owner))
-    if owner is None:
-        return "its owner is not responding" if row.state in ("ONLINE", "PENDING") else ""
-    if not any(run.group == row.name for run in owner.vms):
+    if row.owner not in snapshot.replies:
+        return "its owner is not responding" if row.state in (GroupState.ONLINE, GroupState.PENDING) else ""
+    run, own = snapshot.run(row), snapshot.on_owner(row)
+    if run is None:
         return ""
-    volume = next((each.name for each in owner.volumes if each.lun == row.lun), "")
-    if any(run.group == row.name and run.out_of_space for run in owner.vms) and volume in snapshot.spaces():
+    volume = next((each.name for each in snapshot.definition.volumes if each.lun == row.lun), "")
+    if run.out_of_space and volume in snapshot.spaces():
         ways = remedy(volume, snapshot.spaces()[volume])
         return f"its VM is Paused-Critical because {volume} is full; a failover does not help; {ways}"
     if snapshot.is_paused_critical(row):
         return "its VM is Paused-Critical because its disk is not responding"
-    resources = next((each.resources for each in owner.groups if each.name == row.name), ())
-    down = [each for each in resources if each.state in ("FAILED", "OFFLINE") and row.state != "PENDING"]
-    found = [f"{each.name} is {each.state.lower()}{each.problem and f' ({each.problem})'}" for each in down]
-    if any(run.group == row.name and run.disk_full for run in owner.vms):
+    found = [
+        f"{each.name} is {each.state.name.lower()}" + (f" ({each.problem.reason})" if each.problem else "")
+        for each in (own.resources if own is not None and row.state is not GroupState.PENDING else ())
+        if each.state in (ResourceState.FAILED, ResourceState.OFFLINE)
+    ]
+    if run.disk_full:
         found.append("its disk is full")
     if row.name in snapshot.client_errors:
         found.append(f"it is not serving clients ({snapshot.client_errors[row.name]})")
@@ -82,5 +84,5 @@ def _why_impaired(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
     return "; ".join(found)
 
 
-def _last_change(row: node_pb2.GroupRow) -> str:
-    return f"it is being brought online ({row.reason})" if row.state == "PENDING" else row.reason
+def _last_change(row: GroupView) -> str:
+    return f"it is being brought online ({row.reason})" if row.state is GroupState.PENDING else row.reason

@@ -61,7 +61,8 @@ async def why(observer: Observer, group: str, fencing_token: int = 0) -> Explana
         raise Failure(Exit.FAILED, f"{now} No readable log shows the assignment of {what}", "see `hvc status`")
     unknown = list(account.unknown)
     if row is not None and not fencing_token and row.fencing_token > account.fencing_token:
-        if row.storage_move.token > account.fencing_token and not row.desired_online and not found.unread:
+        moved = row.storage_move is not None and row.storage_move.token > account.fencing_token
+        if moved and not row.desired_online and not found.unread:
             unknown.append(f"a storage migration raised the fencing token to {row.fencing_token} while {name} was off")
         else:
             unknown.append(f"the database has a newer assignment (fencing token {row.fencing_token}) that no log shows")

@@ -9,27 +9,23 @@ import bisect
 from collections.abc import Callable, Collection
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from model.cluster import identity
 from model.cluster.definition import GroupDefinition
-from model.cluster.policy import FaultDomain, Policy
-from model.cluster.properties import CHANGEABLE, Properties, with_changes
+from model.cluster.policy import FaultDomain
+from model.cluster.properties import Properties, with_changes
 from model.cluster.resources import PHYSICAL_DISK, SERVICES
-from model.cluster.vocabulary import BLOCK_BYTES, NodeId
-from model.formats import canonical_json
+from model.cluster.vocabulary import BLOCK_BYTES, DrainStatus, NodeId, NodeState
 from model.formats.toml_groups import policy_values
 from model.lab.lab import BUS_NAMES
-from model.storage.scsi import Transport
+from model.status.view import GroupView, NodeView, PathView
 from orchestrator.driver.driver import Addresses
 from orchestrator.driver.state import ProcessState
 
-from .json_views import Json, group_state, members, node_state, resource_state, witness_holder
+from .json_views import Json, group_state, members, node_state, resource_state
 from .logs import WITH_SECTIONS as MODERN
 from .snapshot import Snapshot
-
-if TYPE_CHECKING:
-    from hvcluster.v1 import node_pb2
 
 Row = dict[str, Json]
 NETWORK_PREFIX: Final = "Cluster Network "
@@ -51,12 +47,10 @@ def state_name(state: str) -> str:
 
 
 def _nodes(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    best = snapshot.best
-    rows = {row.id: row for row in best.nodes} if best is not None else {}
     processes = {member.node: member.state for member in snapshot.members}
     found: list[Row] = []
     for node in members(snapshot):  # members only, as in Windows Server; `hvc status` also shows evicted nodes
-        row, reply = rows.get(node.id), snapshot.replies.get(node.id)
+        row, reply = snapshot.node(node.id), snapshot.replies.get(node.id)
         found.append(
             {
                 "Name": node.name,
@@ -64,41 +58,31 @@ def _nodes(snapshot: Snapshot, _: Addresses) -> list[Row]:
                 "State": state_name(node_state(snapshot, row)) if row is not None else "Unknown",
                 "NodeWeight": node.weight if row is None else row.weight,
                 "DynamicWeight": None if row is None else row.dynamic_weight,
-                "DrainStatus": None if row is None else state_name(row.drain),
+                "DrainStatus": None if row is None else state_name(row.drain.name),
                 "Site": node.site or None,
                 "Incarnation": None if row is None else row.incarnation,
-                "Service": None if reply is None else state_name(reply.service),
+                "Service": None if reply is None else state_name(reply.service.name),
                 "Process": processes.get(node.id, ProcessState.DEAD).value,
-                "Groups": [] if reply is None else [vm.group for vm in reply.vms],
+                "Groups": [] if reply is None else [vm.group for vm in reply.runs],
                 "Transport": [] if reply is None else [*sorted({_transport_name(path) for path in reply.paths})],
             }
         )
     return found
 
 
-def _transport_name(path: node_pb2.PathRow) -> str:
+def _transport_name(path: PathView) -> str:
     """Return the name of a path's transport, or the path's own name if its I/O is redirected through another node."""
-    known = {each.value: each.title for each in Transport}
-    return known.get(path.transport, path.name)
-
-
-def policy_of(row: node_pb2.GroupRow) -> Policy | None:
-    """Return a group's policy, or None if another version of hvcluster wrote it in a different format."""
-    try:
-        return canonical_json.load(Policy, row.policy.encode())
-    except canonical_json.Malformed:
-        return None
+    return path.name if path.transport is None else path.transport.title
 
 
 def _groups(snapshot: Snapshot, addresses: Addresses) -> list[Row]:
-    best = snapshot.best
     return [
         {
             "Name": row.name,
             "OwnerNode": snapshot.node_name(row.owner) if row.owner else None,
             "State": state_name(group_state(snapshot, row)),
             "GroupType": group_type([resource.type for resource in row.resources]),
-            "Priority": None if (policy := policy_of(row)) is None else int(policy.priority),
+            "Priority": int(row.policy.priority),
             "FencingToken": row.fencing_token,
             "PreferredOwners": [snapshot.node_name(node) for node in row.preferred],
             "PossibleOwners": [snapshot.node_name(node) for node in row.possible],
@@ -107,18 +91,18 @@ def _groups(snapshot: Snapshot, addresses: Addresses) -> list[Row]:
             "Lun": row.lun,
             "StorageMigration": _storage_move(snapshot, row),
             "Reason": "the VM is Paused-Critical" if snapshot.is_paused_critical(row) else row.reason,
-            "Policy": None if policy is None else policy_values(policy),
+            "Policy": policy_values(row.policy),
         }
-        for row in (best.groups if best is not None else ())
+        for row in snapshot.groups
     ]
 
 
-def _storage_move(snapshot: Snapshot, row: node_pb2.GroupRow) -> str | None:
+def _storage_move(snapshot: Snapshot, row: GroupView) -> str | None:
     """Describe a VM's latest storage migration."""
-    if not row.storage_move.token:
-        return None
     move = snapshot.storage_move(row.name)
-    return f"to LUN {move.lun}: " + (f"{move.stage}, {move.percent} %" if move.stage else move.state)
+    if move is None:
+        return None
+    return f"to LUN {move.lun}: " + (f"{move.stage}, {move.percent} %" if move.stage else move.state.value)
 
 
 def group_definitions(snapshot: Snapshot) -> dict[str, GroupDefinition]:
@@ -133,7 +117,7 @@ def label(snapshot: Snapshot, kind: str, name: object, field: str) -> str:
     return labels[at][1] if at < len(labels) and labels[at][0] == key else ""
 
 
-def tenure(row: node_pb2.NodeRow) -> str:
+def tenure(row: NodeView) -> str:
     """Return a text that identifies a node until it restarts or is drained."""
     return f"{row.id}:{row.incarnation}:{row.drains}"
 
@@ -149,10 +133,14 @@ def core_owner(snapshot: Snapshot, group: str = identity.CORE_GROUP) -> str | No
         return None
     chosen = label(snapshot, "group", group, "OwnerNode")
 
-    def rank(row: node_pb2.NodeRow) -> tuple[bool, bool, bool]:
-        return tenure(row) == chosen, row.drain == "NOT_INITIATED" or row.state == "UP", row.id == best.leader
+    def rank(row: NodeView) -> tuple[bool, bool, bool]:
+        return (
+            tenure(row) == chosen,
+            row.drain is DrainStatus.NOT_INITIATED or row.state is NodeState.UP,
+            row.id == best.leader,
+        )
 
-    owner = max((row for row in best.nodes if row.state in ("UP", "PAUSED")), key=rank, default=None)
+    owner = max((row for row in best.nodes if row.active), key=rank, default=None)
     return None if owner is None else owner.name
 
 
@@ -193,7 +181,7 @@ def core_resources(snapshot: Snapshot) -> list[Row]:
     ]
     if (name := witness_name(snapshot)) is not None:
         kind = PHYSICAL_DISK if snapshot.definition.file_witness is None else name
-        found.append((name, kind, "Offline" if witness_holder(snapshot) is None else "Online"))
+        found.append((name, kind, "Offline" if snapshot.witness_holder is None else "Online"))
     return [
         {"Name": name, "State": state, "OwnerGroup": identity.CORE_GROUP, "ResourceType": kind, "OwnerNode": owner}
         for name, kind, state in found
@@ -209,13 +197,12 @@ def group_type(types: Collection[str]) -> str:
 def _dependencies(snapshot: Snapshot, _: Addresses) -> list[Row]:
     return [
         {"Resource": resource.name, "DependencyExpression": resource.depends}
-        for row in (snapshot.best.groups if snapshot.best is not None else ())
+        for row in snapshot.groups
         for resource in row.resources
     ]
 
 
 def _resources(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    best = snapshot.best
     found: list[Row] = [
         {
             "Name": resource.name,
@@ -224,12 +211,12 @@ def _resources(snapshot: Snapshot, _: Addresses) -> list[Row]:
             "ResourceType": resource.type,
             "OwnerNode": snapshot.node_name(row.owner) if row.owner else None,
         }
-        for row in (best.groups if best is not None else ())
+        for row in snapshot.groups
         for resource in row.resources
     ]
     name = witness_name(snapshot)
     if name is not None:
-        holder = witness_holder(snapshot)
+        holder = snapshot.witness_holder
         found.append(
             {
                 "Name": name,
@@ -245,7 +232,7 @@ def _resources(snapshot: Snapshot, _: Addresses) -> list[Row]:
 def witness_name(snapshot: Snapshot) -> str | None:
     """Return the resource name of the witness, or None if the cluster has no witness."""
     definition = snapshot.definition
-    if snapshot.best is not None and snapshot.best.quorum_row.mode == "NodeMajority":
+    if snapshot.best is not None and snapshot.best.mode == "NodeMajority":
         return None  # an operator removed the witness
     if definition.file_witness is not None:
         return definition.file_witness.resource_name
@@ -256,18 +243,17 @@ def _quorum(snapshot: Snapshot, _: Addresses) -> list[Row]:
     best = snapshot.best
     if best is None:
         return []
-    row = best.quorum_row
     modern = snapshot.definition.properties.profile in MODERN
     return [
         {
             "Cluster": snapshot.definition.name,
             "QuorumResource": witness_name(snapshot),
-            "QuorumType": "Majority" if modern and row.mode.endswith("Majority") else row.mode,
+            "QuorumType": "Majority" if modern and best.mode.endswith("Majority") else best.mode,
             "QuorumHeld": snapshot.quorum,
-            "Votes": row.votes,
-            "VotesNeeded": row.needed,
-            "WitnessDynamicWeight": row.witness_dynamic_weight,
-            "WitnessOwner": witness_holder(snapshot),
+            "Votes": best.votes,
+            "VotesNeeded": best.needed,
+            "WitnessDynamicWeight": best.witness_dynamic_weight,
+            "WitnessOwner": snapshot.witness_holder,
             "Leader": snapshot.node_name(best.leader) if best.leader else None,
             "Term": best.term,
         }
@@ -353,7 +339,7 @@ def _checkpoints(snapshot: Snapshot, _: Addresses) -> list[Row]:
             "ParentSnapshotName": row.checkpoints[at - 1].name if at else None,
             "Records": each.records,
         }
-        for row in (snapshot.best.groups if snapshot.best is not None else ())
+        for row in snapshot.groups
         for at, each in enumerate(row.checkpoints)
     ]
 
@@ -361,7 +347,7 @@ def _checkpoints(snapshot: Snapshot, _: Addresses) -> list[Row]:
 def _owners(snapshot: Snapshot, _: Addresses) -> list[Row]:
     """Return the preferred owners of each group and the possible owners of its resources."""
     found: list[Row] = []
-    for row in snapshot.best.groups if snapshot.best is not None else ():
+    for row in snapshot.groups:
         found.append({"ClusterObject": row.name, "OwnerNodes": [snapshot.node_name(node) for node in row.preferred]})
         possible: list[Json] = [n.name for n in members(snapshot) if not row.possible or n.id in row.possible]
         found += [{"ClusterObject": resource.name, "OwnerNodes": possible} for resource in row.resources]
@@ -380,7 +366,7 @@ def _volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
                 {
                     "Name": volume.name,
                     "Node": node.name,
-                    "State": state_name(row.state) if row is not None else "Unknown",
+                    "State": state_name(row.state.name) if row is not None else "Unknown",
                     "Lun": int(volume.lun),
                     "Coordinator": snapshot.node_name(row.coordinator) if row is not None else None,
                     "Number": row.number if row is not None else None,
@@ -420,9 +406,7 @@ def _interfaces(snapshot: Snapshot, _: Addresses) -> list[Row]:
 
 def properties_of(snapshot: Snapshot) -> Properties:
     """Return the cluster's current properties, including changes made at run time."""
-    initial, best = snapshot.definition.properties, snapshot.best
-    known = {name: value for name, value in (best.changes if best is not None else {}).items() if name in CHANGEABLE}
-    return with_changes(initial, tuple(sorted(known.items())))
+    return with_changes(snapshot.definition.properties, () if snapshot.best is None else snapshot.best.changes)
 
 
 def _cluster(snapshot: Snapshot, _: Addresses) -> list[Row]:
@@ -446,7 +430,7 @@ def _rules(snapshot: Snapshot, _: Addresses) -> list[Row]:
     return [
         {
             "Name": rule.name,
-            "RuleType": state_name(rule.kind.upper().replace("-", "_")),
+            "RuleType": state_name(rule.kind.name),
             "Groups": [*rule.groups],
             "SoftAntiAffinity": rule.soft,
         }

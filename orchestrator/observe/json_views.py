@@ -7,18 +7,17 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition, initiator_name
 from model.cluster.force_epochs import format_tag
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import GroupState, NodeState, NodeStatus, ResourceState, ServiceState
+from model.status.view import GroupView, NodeView, ResourceView
 from orchestrator.driver.driver import Addresses
 
 from . import json_models as models
 from .snapshot import Snapshot, key_text, port_text
 
 if TYPE_CHECKING:
-    from hvcluster.v1 import node_pb2, san_pb2
+    from hvcluster.v1 import san_pb2
 
 Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | None"
-_STATUSES: Final = ("ISOLATED", "QUARANTINED")
-"""Node statuses that are shown instead of the state, because they are more specific."""
 _NODE_ATTRIBUTES: Final = frozenset(
     {"asker", "candidates", "challenger", "holder", "leader", "node", "nodes", "owner", "peer", "target", "victim"}
 )
@@ -27,12 +26,12 @@ _NODE_ATTRIBUTES: Final = frozenset(
 
 def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
     """Return the document of `hvc status --json`."""
-    best = snapshot.best
+    best, problems = snapshot.best, snapshot.unhealthy()
     return {
         "cluster": snapshot.definition.name,
         "cluster_id": snapshot.definition.id,
-        "healthy": not snapshot.unhealthy(),
-        "problems": snapshot.unhealthy(),
+        "healthy": not problems,
+        "problems": problems,
         "waiting": [
             {"name": each.name, "reason": each.reason, "retry_in_s": each.retry_s, "remedy": each.remedy}
             for each in snapshot.problems()
@@ -67,29 +66,20 @@ def fact_attributes(attributes: Mapping[str, str], definition: ClusterDefinition
 
 
 def _quorum(snapshot: Snapshot) -> models.Quorum | None:
-    best = snapshot.best
-    if best is None:
+    row = snapshot.best
+    if row is None:
         return None
-    row = best.quorum_row
     return {
         "held": snapshot.quorum,
         "mode": row.mode,
         "votes": row.votes,
         "votes_needed": row.needed,
-        "witness_lun": None if row.witness_lun < 0 else row.witness_lun,
+        "witness_lun": row.witness_lun,
         "witness": row.witness or None,
         "witness_vote": row.witness_dynamic_weight,
-        "witness_holder": witness_holder(snapshot),
+        "witness_holder": snapshot.witness_holder,
         "forced": row.forced,
     }
-
-
-def witness_holder(snapshot: Snapshot) -> str | None:
-    """Return the name of the node that reports holding the witness, or None."""
-    for number, answer in sorted(snapshot.replies.items()):
-        if answer.quorum_row.witness_held_here:
-            return snapshot.node_name(number)
-    return None
 
 
 def members(snapshot: Snapshot) -> list[NodeDefinition]:
@@ -98,70 +88,63 @@ def members(snapshot: Snapshot) -> list[NodeDefinition]:
     return [node for node in snapshot.definition.nodes if node.id not in outside]
 
 
-def node_state(snapshot: Snapshot, row: node_pb2.NodeRow) -> str:
+def node_state(snapshot: Snapshot, row: NodeView) -> str:
     """Return the node state to display. Without quorum, the database is stale, so the node's own report is used."""
-    if row.status in _STATUSES:
-        return row.status
-    answer = snapshot.replies.get(NodeId(row.id))
-    service = answer.service if answer is not None else ""
-    if snapshot.quorum and (row.state != "DOWN" or service != "JOINING"):
-        return row.state
-    return service if service in ("ISOLATED", "JOINING") else "DOWN"
+    if row.status is not NodeStatus.NORMAL:  # more specific than the state
+        return row.status.name
+    service = view.service if (view := snapshot.replies.get(row.id)) is not None else None
+    if snapshot.quorum and (row.state is not NodeState.DOWN or service is not ServiceState.JOINING):
+        return row.state.name
+    return service.name if service is ServiceState.ISOLATED or service is ServiceState.JOINING else "DOWN"
 
 
-def group_state(snapshot: Snapshot, row: node_pb2.GroupRow) -> str:
+def group_state(snapshot: Snapshot, row: GroupView) -> str:
     """Return the group state to display. Without quorum, this is the owner's report, or UNKNOWN if there is none."""
-    if snapshot.quorum or row.state in ("OFFLINE", "FAILED"):
-        return "UNMONITORED" if row.unmonitored else row.state
-    owner = snapshot.replies.get(NodeId(row.owner))
-    if owner is None:
+    if snapshot.quorum or row.state in (GroupState.OFFLINE, GroupState.FAILED):
+        return "UNMONITORED" if row.unmonitored else row.state.name
+    if row.owner not in snapshot.replies:
         return "UNKNOWN"
-    return "UNMONITORED" if row.name in [run.group for run in owner.vms] else "OFFLINE"
+    return "OFFLINE" if snapshot.run(row) is None else "UNMONITORED"
 
 
-def resource_state(snapshot: Snapshot, row: node_pb2.GroupRow, resource: node_pb2.ResourceRow) -> str:
+def resource_state(snapshot: Snapshot, row: GroupView, resource: ResourceView) -> str:
     """Return the resource state to display. An online state is treated as stale if the group's state is stale."""
     state = group_state(snapshot, row)
-    return state if resource.state == "ONLINE" and state != row.state else resource.state
+    return state if resource.state is ResourceState.ONLINE and state != row.state.name else resource.state.name
 
 
 def _nodes(snapshot: Snapshot) -> list[models.Node]:
-    best = snapshot.best
-    rows = {row.id: row for row in best.nodes} if best is not None else {}
     found: list[models.Node] = []
     for node in snapshot.definition.nodes:
-        row = rows.get(node.id)
+        row = snapshot.node(node.id)
         answer = snapshot.replies.get(node.id)
         found.append(
             {
                 "id": node.id,
                 "name": node.name,
-                "state": None if row is None else row.state,
-                "status": None if row is None else row.status,
+                "state": None if row is None else row.state.name,
+                "status": None if row is None else row.status.name,
                 "evicted": None if row is None else row.outside,
                 "vote": None if row is None else row.dynamic_weight,
                 "needs_prevent_quorum": None if row is None else row.needs_prevent_quorum,
                 "weight": node.weight if row is None else row.weight,
                 "incarnation": None if row is None else row.incarnation,
-                "service": None if answer is None else answer.service,
+                "service": None if answer is None else answer.service.name,
                 "routes_down": [
                     f"{bus}:{snapshot.node_name(peer)}" for bus, peer, up in snapshot.routes(node.id) if not up
                 ],
                 "paths_down": [] if answer is None else [p.name for p in answer.paths if not p.up],
-                "vms": [] if answer is None else [vm.group for vm in answer.vms],
+                "vms": [] if answer is None else [vm.group for vm in answer.runs],
             }
         )
     return found
 
 
 def _groups(snapshot: Snapshot, addresses: Addresses) -> list[models.Group]:
-    best = snapshot.best
-    if best is None:
-        return []
     return [
         {
             "name": row.name,
-            "state": row.state,
+            "state": row.state.name,
             "unmonitored": row.unmonitored,
             "owner": snapshot.node_name(row.owner) if row.owner else None,
             "fencing_token": row.fencing_token,
@@ -169,15 +152,15 @@ def _groups(snapshot: Snapshot, addresses: Addresses) -> list[models.Group]:
             "desired_online": row.desired_online,
             "moving_to": snapshot.node_name(row.moving_to) if row.moving_to else None,
             "move_type": row.move_type or None,
-            "migration": snapshot.migration(row.name),
+            "migration": snapshot.migration(row).name,
             "queued": row.queued,
             "address": addresses.of(row.name),
             "reason": row.reason,
             "resources": [
-                {"name": r.name, "type": r.type, "state": r.state, "depends": r.depends} for r in row.resources
+                {"name": r.name, "type": r.type, "state": r.state.name, "depends": r.depends} for r in row.resources
             ],
         }
-        for row in best.groups
+        for row in snapshot.groups
     ]
 
 

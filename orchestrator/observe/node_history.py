@@ -28,8 +28,7 @@ _LOGGED_BY_ITSELF: Final = {kind.name: label for kind, label in (
 
 def describe(snapshot: Snapshot, node: NodeId) -> str:
     """Return one sentence with the node's state in the cluster and the state of its process."""
-    rows = snapshot.best.nodes if snapshot.best is not None else ()
-    row = next((each for each in rows if each.id == node), None)
+    row = snapshot.node(node)
     if row is None:
         state = "in an unknown state"
     else:

@@ -15,19 +15,21 @@ from typing import Final
 import grpc.aio
 
 from hvcluster.v1 import node_pb2, node_pb2_grpc, san_pb2, san_pb2_grpc
-from model.cluster import health
 from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import GroupState, NodeId
 from model.errors import Exit, Failure
 from model.formats import packed_layout
 from model.formats.version import FORMAT, KEEP_DISKS
 from model.history.recorded import RecordedFact
+from model.status import health
+from model.status.cluster_view import ClusterView
+from model.status.view import View
 from orchestrator.driver import owner
 from orchestrator.driver.driver import Address, Driver, Member
 from orchestrator.driver.state import ProcessState
 from orchestrator.waiting import waiting_for
-from runtime.rpc import channels
+from runtime.rpc import channels, view_codec
 
 from .client_check import client_errors
 from .obstacles import Blocked, Obstacles, to_health, to_quorum
@@ -150,7 +152,7 @@ class Observer:
         definition = self.driver.definition
         brief = len(targets) * len(definition.groups) > MAX_GROUP_ROWS
 
-        async def query_all() -> dict[NodeId, node_pb2.StatusReply]:
+        async def query_all() -> dict[NodeId, View]:
             found = await self._query_nodes(targets, BUSY_TIMEOUT_S if brief else STATUS_TIMEOUT_S, brief=brief)
             return found or await self._query_nodes(targets, BUSY_TIMEOUT_S, brief=brief)
 
@@ -159,20 +161,16 @@ class Observer:
             epoch = epoch_of(replies[seen_by].term)
             replies = {node: r for node, r in replies.items() if not r.quorum or epoch_of(r.term) == epoch}
         abridged = set(replies) if brief else set()
-        while (best := Snapshot(definition, members, replies).best) is not None and best.node in abridged:
-            node = NodeId(best.node)  # the most authoritative reply must list all groups
+        while (best := ClusterView(definition, replies).best) is not None and best.node in abridged:
+            node = best.node  # the most authoritative reply must list all groups
             abridged.remove(node)
             del replies[node]
             replies |= await self._query_nodes({node: targets[node]}, BUSY_TIMEOUT_S, brief=False)
         await self._refresh_layout(replies, targets)
         definition = self.driver.definition
-        for reply in replies.values():
-            _drop_unknown(reply, definition)
-        return Snapshot(definition, members, replies, luns)
+        return Snapshot(definition, _without_unknown(replies, definition), members, luns)
 
-    async def _refresh_layout(
-        self, replies: Mapping[NodeId, node_pb2.StatusReply], addresses: Mapping[NodeId, Address]
-    ) -> None:
+    async def _refresh_layout(self, replies: Mapping[NodeId, View], addresses: Mapping[NodeId, Address]) -> None:
         """Fetch the groups, volumes and witness if a node has applied a change that the driver does not know yet."""
         newest = max(replies.values(), key=lambda reply: reply.layout_version, default=None)
         if (
@@ -182,16 +180,16 @@ class Observer:
         ):
             return
         call, request = (
-            self.node_stub(addresses[NodeId(newest.node)]).Status,
+            self.node_stub(addresses[newest.node]).Status,
             node_pb2.StatusRequest(brief=True, layout=True),
         )
         reply = (await channels.unary(call, request, BUSY_TIMEOUT_S)).reply
-        if reply is not None and reply.cluster_id == newest.cluster_id:
+        if reply is not None and reply.cluster_id == self.driver.definition.id:
             self.driver.known_layout.update(packed_layout.unpack(reply.layout))
 
     async def _query_nodes(
         self, targets: Mapping[NodeId, Address], deadline_s: float, *, brief: bool
-    ) -> dict[NodeId, node_pb2.StatusReply]:
+    ) -> dict[NodeId, View]:
         """Return the status replies that arrive in time, ignoring any that come from the wrong cluster or node.
 
         Raises Failure REFUSED if a node runs another version, which might misread a request.
@@ -203,7 +201,8 @@ class Observer:
         if others := [reply.name for reply in found.values() if reply.format != FORMAT]:
             text = f"another version of hvcluster runs {', '.join(others)}; nothing was changed"
             raise Failure(Exit.REFUSED, text, f"use that version; {KEEP_DISKS}")
-        return found
+        views = ((node, view_codec.from_proto(reply.view)) for node, reply in found.items())
+        return {node: view for node, view in views if view is not None}
 
     async def _luns(self, address: Address | None) -> tuple[san_pb2.LunRow, ...] | None:
         if address is None:
@@ -283,7 +282,7 @@ class Observer:
     async def until_healthy(
         self, deadline_s: float, on_snapshot: Callable[[Snapshot], None] | None = None, obstacles: Obstacles = to_health
     ) -> Snapshot:
-        """Wait until the lab is healthy, as `model.cluster.health` defines it. Raises Failure as `until` does."""
+        """Wait until the lab is healthy, as `model.status.health` defines it. Raises Failure as `until` does."""
         goal = "a healthy lab"
         return await self.until(
             lambda now: not now.unhealthy(), goal, deadline_s, on_snapshot, clients=True, obstacles=obstacles
@@ -298,7 +297,7 @@ class Observer:
                 snapshot.quorum
                 and group is not None
                 and group.fencing_token > fencing_token
-                and group.state == "ONLINE"
+                and group.state is GroupState.ONLINE
             )
 
         return await self.until(moved, f"{vm} to come online with a fencing token above {fencing_token}", deadline_s)
@@ -356,12 +355,15 @@ def _reason(snapshot: Snapshot) -> str:
     return health.summarize([each.text + why.get(each.subject, "") for each in health.problems(snapshot.lab_state())])
 
 
-def _drop_unknown(reply: node_pb2.StatusReply, definition: ClusterDefinition) -> None:
-    """Remove the rows of groups and volumes that `definition` lacks, which a node with an older database reports."""
+def _without_unknown(replies: Mapping[NodeId, View], definition: ClusterDefinition) -> dict[NodeId, View]:
+    """Leave out the groups and volumes that `definition` lacks, which a node with an older database reports."""
     groups, volumes = {each.name for each in definition.groups}, {(each.name, each.lun) for each in definition.volumes}
-    for row in [row for row in reply.groups if row.name not in groups]:
-        reply.groups.remove(row)
-    for run in [run for run in reply.vms if run.group not in groups]:
-        reply.vms.remove(run)
-    for volume in [volume for volume in reply.volumes if (volume.name, volume.lun) not in volumes]:
-        reply.volumes.remove(volume)
+    return {
+        node: replace(
+            view,
+            groups=tuple(each for each in view.groups if each.name in groups),
+            runs=tuple(each for each in view.runs if each.group in groups),
+            volumes=tuple(each for each in view.volumes if (each.name, each.lun) in volumes),
+        )
+        for node, view in replies.items()
+    }

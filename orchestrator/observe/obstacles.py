@@ -10,9 +10,9 @@ import shlex
 from collections.abc import Callable, Collection, Iterable
 from typing import TypeAlias
 
-from model.cluster import health
-from model.cluster.vocabulary import US_PER_S
+from model.cluster.vocabulary import US_PER_S, GroupState, NodeState, NodeStatus, ServiceState
 from model.errors import Exit, Failure
+from model.status import health
 from orchestrator.driver.driver import Member
 from orchestrator.driver.state import ProcessState
 
@@ -35,13 +35,13 @@ def to_health(snapshot: Snapshot, within_s: float) -> dict[str, str]:
     """Return what keeps the lab from becoming healthy."""
     state, outside = snapshot.lab_state(), snapshot.outside()
     stopped = _processes(each for each in snapshot.members if each.is_needed and each.node not in outside)
-    if state.view is None or not snapshot.has_leader:  # without a leader, the database may be out of date
+    if not snapshot.has_leader:  # without a leader, the database may be out of date
         return stopped
     found = {problem.subject: problem.text for problem in health.problems(state) if problem.needs_operator}
-    for node in state.view.nodes:
-        if node.quarantined and snapshot.definition.timing().quarantine < within_s * US_PER_S:
+    for node in snapshot.nodes:
+        if node.status is NodeStatus.QUARANTINED and snapshot.definition.timing().quarantine < within_s * US_PER_S:
             found.pop(node.name, None)
-        elif node.state == "PAUSED":
+        elif node.state is NodeState.PAUSED:
             found[node.name] = f"{node.name} is paused (resume it with `hvc resume {node.name}`)"
     return found | stopped | _not_starting(snapshot, within_s)
 
@@ -49,9 +49,9 @@ def to_health(snapshot: Snapshot, within_s: float) -> dict[str, str]:
 def remaining(snapshot: Snapshot, within_s: float) -> dict[str, str]:
     """Return what keeps the lab from becoming healthy, but only once every other node and group has settled."""
     found, state = to_health(snapshot, within_s), snapshot.lab_state()
-    if state.view is None or not snapshot.has_leader:
+    if not snapshot.has_leader:
         return to_quorum(snapshot, within_s)
-    paused = {name for report in state.reports.values() for name in report.paused}
+    paused = {group.name for group in snapshot.groups if snapshot.is_paused_critical(group)}
     unsettled = {problem.subject for problem in health.problems(state)} - {"", *found, *paused}
     failed_roles = {g.name for g in snapshot.definition.groups if any(each.name in found for each in g.resources)}
     return {} if unsettled - failed_roles else found
@@ -62,10 +62,9 @@ def to_start(names: Collection[str]) -> Obstacles:
 
     def find(snapshot: Snapshot, within_s: float) -> dict[str, str]:
         found = to_quorum(snapshot, within_s)
-        state = snapshot.lab_state()
-        if state.view is None or not snapshot.has_leader:
+        if not snapshot.has_leader:
             return found
-        desired = {group.name: group.desired_online for group in state.view.groups}
+        desired = {group.name: group.desired_online for group in snapshot.groups}
         failed = _not_starting(snapshot, within_s)
         for name in names:
             if name not in desired:
@@ -111,12 +110,11 @@ def _not_starting(snapshot: Snapshot, within_s: float) -> dict[str, str]:
 
 def _is_at_rest(snapshot: Snapshot) -> bool:
     """Return True if no node is joining or reconnecting and no group is on its way, so that no room will appear."""
-    assert snapshot.best is not None, "there is a leader"
     outside = snapshot.outside()
     replies = [reply for node, reply in snapshot.replies.items() if node not in outside]
-    ready = all(reply.service == "UP" and any(path.up for path in reply.paths) for reply in replies)
+    ready = all(reply.service is ServiceState.UP and any(path.up for path in reply.paths) for reply in replies)
     busy = any(
-        row.moving_to or (not row.problem and (row.state == "ONLINE") != row.desired_online)
-        for row in snapshot.best.groups
+        row.moving_to or (not row.problem and (row.state is GroupState.ONLINE) != row.desired_online)
+        for row in snapshot.groups
     )
     return not snapshot.silent and not busy and (ready or "san" in _processes(snapshot.members))

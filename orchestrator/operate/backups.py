@@ -12,15 +12,15 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final, Literal
 
-from hvcluster.v1 import node_pb2
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, WitnessResource
-from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, RuleKind
+from model.cluster.policy import AffinityRule, GroupSet, Policy
 from model.cluster.properties import CHANGEABLE, Changes, Properties
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.formats import canonical_json
 from model.formats.toml_groups import POLICY_KEYS, policy_values
+from model.status.view import View
 from orchestrator.observe.inventory import properties_of
 from orchestrator.observe.observer import Observer
 
@@ -64,34 +64,22 @@ class RestoreStep:
     operation: op.Operation
 
 
-def backup_of(status: node_pb2.StatusReply, definition: ClusterDefinition, properties: Properties) -> Backup:
-    """Return the settings in a status reply. Raises canonical_json.Malformed for a policy from a newer version."""
-    groups = tuple(
-        GroupSettings(
-            row.name,
-            canonical_json.load(Policy, row.policy.encode()),
-            tuple(NodeId(node) for node in row.preferred),
-            tuple(NodeId(node) for node in row.possible),
-            row.desired_online,
-        )
-        for row in status.groups
-    )
-    rules = tuple(
-        AffinityRule(row.name, RuleKind(row.kind), tuple(sorted(row.groups)), row.soft, _level(row.level))
-        for row in status.rules
-    )
+def backup_of(status: View, definition: ClusterDefinition, properties: Properties) -> Backup:
+    """Return the settings in a node's view."""
+    groups = tuple(GroupSettings(g.name, g.policy, g.preferred, g.possible, g.desired_online) for g in status.groups)
+    rules = tuple(replace(rule, groups=tuple(sorted(rule.groups))) for rule in status.rules)
     changes = tuple((name, int(getattr(properties, name))) for name in CHANGEABLE)
-    voters = tuple(NodeId(row.id) for row in status.nodes if row.weight and not row.outside)
+    voters = tuple(row.id for row in status.nodes if row.weight and not row.outside)
     return Backup(
-        status.cluster,
-        status.cluster_id,
+        definition.name,
+        definition.id,
         groups,
         rules,
         voters,
-        status.quorum_row.mode != "NodeMajority",
+        bool(status.witness),
         FORM,
         changes,
-        status.quorum_row.mode == "DiskOnly",
+        status.mode == "DiskOnly",
         definition.witness,
         definition.sets,
     )
@@ -180,10 +168,6 @@ def _properties(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
     if changes := {name: value for name, value in backup.changes if dict(now.changes).get(name) != value}:
         text = ", ".join(f"{name} to {value}" for name, value in changes.items())
         yield RestoreStep(f"set {text}", op.SetCluster(changes))
-
-
-def _level(name: str) -> FaultDomain:
-    return FaultDomain(name) if name else FaultDomain.SITE
 
 
 def _rules(backup: Backup, now: Backup) -> Iterator[RestoreStep]:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import shlex
 from collections.abc import Sequence
 
-from hvcluster.v1 import node_pb2
 from model import operations as op
 from model.errors import Exit, Failure, find
 from model.storage.checkpoints import Checkpoint
@@ -20,24 +19,19 @@ from .vm import state
 from .vm_disk import find_vm
 
 
-def checkpoints_of(row: node_pb2.GroupRow) -> list[Checkpoint]:
-    """Return the checkpoints in a VM's status row, oldest first."""
-    return [Checkpoint(each.name, each.records, each.checksum, each.created_s) for each in row.checkpoints]
-
-
 def listing(snapshot: Snapshot, vms: Sequence[str] = ()) -> list[tuple[str, Checkpoint]]:
     """Return the checkpoints of these VMs, or of all VMs. Raises Failure if no node responds."""
     if snapshot.best is None:
         raise Failure(Exit.UNREACHABLE, "no node is responding", "see `hvc status`")
     known = [group.name for group in snapshot.definition.groups if not group.resources]
     chosen = {find("VM", vm, known) for vm in vms} or set(known)
-    return [(row.name, each) for row in snapshot.best.groups if row.name in chosen for each in checkpoints_of(row)]
+    return [(row.name, each) for row in snapshot.best.groups if row.name in chosen for each in row.checkpoints]
 
 
 async def lookup(observer: Observer, vm: str, name: str = "") -> Checkpoint:
     """Return a VM's checkpoint, by default the latest. Raises Failure NOT_FOUND."""
     vm = find_vm(observer, vm).name
-    known = {each.name: each for each in checkpoints_of(await state(observer, vm))}
+    known = {each.name: each for each in (await state(observer, vm)).checkpoints}
     if not known:
         raise Failure(Exit.NOT_FOUND, f"{vm} has no checkpoint", f"take one with `hvc checkpoint vm {shlex.quote(vm)}`")
     return known[find("checkpoint", name, known)] if name else list(known.values())[-1]

@@ -10,11 +10,12 @@ from collections.abc import Sequence
 from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 from model import operations as op
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import GroupState, NodeId, NodeStatus, ServiceState
 from model.errors import Exit, Failure, find
 from model.formats.suggestions import suggest
 from model.lab.lab import BUS_NAMES
 from model.scenario.fault_domains import is_domain
+from model.status.view import RunPhase
 from orchestrator.driver.driver import Cut, CutDirection, Driver, LinkKind, Member, StartMode, member
 from orchestrator.driver.state import ProcessState, Role
 
@@ -106,7 +107,7 @@ async def start_and_report(observer: Observer, name: ProcessOrDomain, mode: Mode
         return await start(observer.driver, name, mode)
     found = await member(observer.driver, name)
     best = (await observer.poll()).best if found.role is Role.NODE else None
-    if best is None or not any(row.id == found.node and row.status == "QUARANTINED" for row in best.nodes):
+    if best is None or not any(row.id == found.node and row.status is NodeStatus.QUARANTINED for row in best.nodes):
         return await start(observer.driver, name, mode)
     command = f"hvc start {found.name} --clear-quarantine"
     if found.state is ProcessState.RUNNING:
@@ -218,7 +219,7 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
         raise Failure(Exit.REFUSED, f"{found.name} is {found.state.value}", "only a running node can be stopped")
     before = await observer.snapshot()
     reply = before.replies.get(found.node)
-    if not before.quorum and reply is not None and not any(vm.phase == "RUNNING" for vm in reply.vms):
+    if not before.quorum and reply is not None and not any(vm.phase is RunPhase.RUNNING for vm in reply.runs):
         await observer.driver.end(found.name, found.pid or 0)
         return found
     await send(observer, (op.Shutdown if shutdown else op.Stop)(found.name), via or found.node)
@@ -227,7 +228,7 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
         now = next(each for each in snapshot.members if each.node == found.node)
         reply = snapshot.replies.get(found.node)
         ended = now.state is ProcessState.DEAD or now.pid != found.pid  # a guest node restarts together with its VM
-        return ended or (reply is not None and reply.service == "STOPPED")
+        return ended or (reply is not None and reply.service is ServiceState.STOPPED)
 
     try:
         stopped = await observer.until(has_stopped, f"{found.name} to stop", STOP_S)
@@ -296,8 +297,8 @@ async def break_vm(observer: Observer, vm: Vm, fault: Fault = "crash") -> Done:
     group = snapshot.group(find("VM", vm, names))
     if group is None:
         raise Failure(Exit.UNREACHABLE, "no node is responding", "see `hvc status`")
-    if group.state in ("OFFLINE", "FAILED"):
-        state = "has failed" if group.state == "FAILED" else "is offline"
+    if group.state in (GroupState.OFFLINE, GroupState.FAILED):
+        state = "has failed" if group.state is GroupState.FAILED else "is offline"
         raise Failure(
             Exit.REFUSED, f"{group.name} {state}", f"bring it online first: `hvc online {shlex.quote(group.name)}`"
         )

@@ -10,11 +10,11 @@ from typing import Final
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.identity import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP, label_key
+from model.cluster.vocabulary import MigrationState, NodeState
 from model.errors import Exit, Failure, find, not_emulated
 from orchestrator.driver.driver import Addresses, member
 from orchestrator.driver.state import Role
 from orchestrator.observe.inventory import NOUNS, core_owner, tenure
-from orchestrator.observe.json_views import witness_holder
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.records import with_node_names
 
@@ -25,9 +25,9 @@ from .steps import Caller, run
 PROGRESS_S: Final = 0.1
 """The polling interval for migration progress."""
 _MIGRATION: Final = {
-    "SETUP": "setting up",
-    "DATA_TRANSFER": "copying memory",
-    "MOVE": "paused for the final transfer",
+    MigrationState.SETUP: "setting up",
+    MigrationState.DATA_TRANSFER: "copying memory",
+    MigrationState.MOVE: "paused for the final transfer",
 }
 
 
@@ -71,7 +71,7 @@ async def _move_core_group(observer: Observer, name: str, to: str | None) -> Don
     wanted = None if to is None else (await member(observer.driver, to, Role.NODE)).name
     if wanted == owner:
         raise Failure(Exit.REFUSED, f"{name} is already on {owner}")
-    able = (row for row in snapshot.best.nodes if row.state == "UP" and row.name != owner)
+    able = (row for row in snapshot.best.nodes if row.state is NodeState.UP and row.name != owner)
     target = next((row for row in able if wanted in (None, row.name)), None)
     if target is None:
         text = f"{wanted} is not up" if wanted else f"no other node can take {name}"
@@ -88,8 +88,8 @@ async def _report_migration(observer: Observer, vm: str, progress: Progress) -> 
             snapshot = await observer.poll()
             vm = group_name(snapshot.definition, vm)
             group = snapshot.group(vm)
-            queued = group is not None and group.queued
-            now = "queued for move" if queued else _MIGRATION.get(snapshot.migration(vm), "")
+            phase = "" if group is None else _MIGRATION.get(snapshot.migration(group), "")
+            now = "queued for move" if group is not None and group.queued else phase
             if now and now != message:
                 progress(f"{vm}: {now}")
             message = now or message
@@ -118,7 +118,7 @@ async def _wait_for_witness(caller: Caller, name: str) -> Done:
     """Wait until a node holds the file share or cloud witness, which the database does not show."""
     timeout_s = REQUEST_S if caller.wait_s is None else caller.wait_s
     try:
-        await caller.observer.until(lambda now: witness_holder(now) is not None, f"{name} to come online", timeout_s)
+        await caller.observer.until(lambda now: now.witness_holder is not None, f"{name} to come online", timeout_s)
     except Failure:
         if caller.wait_s is None:
             raise

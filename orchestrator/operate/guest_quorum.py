@@ -9,12 +9,11 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from model.cluster.vocabulary import NodeId, StoreId
+from model.cluster.vocabulary import ServiceState, StoreId
 from model.cluster.votes import Configuration, Voter
 from model.errors import Exit, Failure
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import ProcessState, Role
-from orchestrator.observe.json_views import witness_holder
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 
@@ -59,11 +58,13 @@ async def _require_quorum(guests: Observer, vm: str) -> None:
 def has_quorum_without(snapshot: Snapshot, vm: str) -> bool:
     """Return True if the other running nodes, together with an online witness, hold a majority of the votes."""
     excluded = next(node.id for node in snapshot.definition.nodes if node.name == vm)
-    up = {node: reply for node, reply in snapshot.replies.items() if node != excluded and reply.service == "UP"}
+    up = {
+        node: reply for node, reply in snapshot.replies.items() if node != excluded and reply.service is ServiceState.UP
+    }
     best = replace(snapshot, replies=up).best
     if best is None or not best.quorum:
         return False
     # Status replies carry no store ids, but a node that is UP must have been admitted with its current store.
-    voters = tuple(Voter(NodeId(row.id), StoreId(0)) for row in best.nodes if row.dynamic_weight)
-    configuration = Configuration(voters, witness=bool(best.quorum_row.witness_dynamic_weight))
-    return configuration.is_quorum(lambda voter: voter.node in up, witness=witness_holder(snapshot) is not None)
+    voters = tuple(Voter(row.id, StoreId(0)) for row in best.nodes if row.dynamic_weight)
+    configuration = Configuration(voters, witness=bool(best.witness_dynamic_weight))
+    return configuration.is_quorum(lambda voter: voter.node in up, witness=snapshot.witness_holder is not None)

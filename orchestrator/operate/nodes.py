@@ -9,10 +9,10 @@ import shlex
 from collections.abc import Collection
 from typing import Annotated, Final
 
-from hvcluster.v1 import node_pb2
 from model import operations as op
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import GroupState, NodeId, NodeState
 from model.errors import Exit, Failure
+from model.status.view import GroupView
 from orchestrator.driver.driver import Driver, Member, StartMode, member
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.observer import REQUEST_S, Observer
@@ -52,8 +52,8 @@ async def _failback(
     end = math.inf if wait_s is None else loop.time() + wait_s
     had_quorum = loop.time()
 
-    def busy(row: node_pb2.GroupRow) -> bool:
-        changing = bool(row.moving_to) or (row.state == "PENDING" and not row.problem)
+    def busy(row: GroupView) -> bool:
+        changing = bool(row.moving_to) or (row.state is GroupState.PENDING and not row.problem)
         return changing and (row.name in drained or node in (row.owner, row.moving_to))
 
     def settled(snapshot: Snapshot) -> bool:
@@ -79,8 +79,7 @@ async def _failback(
 async def _resume(operation: op.Resume, caller: Caller) -> Done:
     observer, failback = caller.observer, operation.failback
     found = await member(observer.driver, operation.name, Role.NODE)
-    before = (await observer.poll()).best
-    rows = before.groups if before is not None else ()
+    rows = (await observer.poll()).groups
     drained = [row.name for row in rows if row.drained_from == found.node and row.desired_online]
     resumed = await send(observer, operation)
     if failback == "none":
@@ -88,11 +87,11 @@ async def _resume(operation: op.Resume, caller: Caller) -> Done:
     snapshot = await _failback(observer, found.node, drained, caller.wait_s)
     if snapshot is None:
         return Done(f"{resumed}; the failback is not complete yet", "follow it", "hvc status")
-    states = {name: snapshot.group(name) or node_pb2.GroupRow(name=name) for name in drained}
-    back = [name for name, row in states.items() if row.owner == found.node and row.state.endswith("ONLINE")]
+    states = {row.name: row for row in map(snapshot.group, drained) if row is not None}
+    back = [name for name, row in states.items() if row.owner == found.node and row.state.name.endswith("ONLINE")]
     away = [row for name, row in states.items() if name not in back]
     parts = [resumed, *([f"failed back: {', '.join(back)}"] if back else [])]
-    parts += [f"{row.name} is {row.state.lower()} on {snapshot.node_name(row.owner)}" for row in away]
+    parts += [f"{row.name} is {row.state.name.lower()} on {snapshot.node_name(row.owner)}" for row in away]
     if away and failback == "immediate":
         first = away[0].name
         remedy = f"see `hvc why {shlex.quote(first)}`; then `hvc move {shlex.quote(first)} --to {found.name}`"
@@ -131,8 +130,7 @@ async def _revoke_access(observer: Observer, node: Member) -> str:
         return f"; it has access until you deploy `hvc security issue --revoke {node.name}`"
 
     def has_left(now: Snapshot) -> bool:
-        rows = now.best.nodes if now.best is not None else ()
-        return any(row.id == node.node and row.state == "DOWN" and not row.dynamic_weight for row in rows)
+        return any(row.id == node.node and row.state is NodeState.DOWN and not row.dynamic_weight for row in now.nodes)
 
     with contextlib.suppress(Failure):  # a node must not keep its access by refusing to leave
         await observer.until(has_left, f"{node.name} to leave", HANDOVER_S)

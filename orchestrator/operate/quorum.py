@@ -9,16 +9,15 @@ from __future__ import annotations
 from typing import Final
 
 from model import operations as op
-from model.cluster import health
 from model.cluster.definition import FileWitnessKind, WitnessResource
 from model.cluster.properties import PROFILES
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.errors import Exit, Failure
 from model.lab.short_form import LARGE_LUN_BYTES
 from model.lab.witness import CLOUD_SINCE
+from model.status import health
 from orchestrator.driver.local import Local
 from orchestrator.launch import witness_servers
-from orchestrator.observe.json_views import witness_holder
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 
@@ -50,10 +49,10 @@ async def _set_quorum(operation: op.SetQuorum, caller: Caller) -> Done:
 
 def _is_in_use(snapshot: Snapshot, resource: WitnessResource) -> bool:
     """Return True if a node holds the witness, and the witness has its vote if it should have one."""
-    if snapshot.best is None or not snapshot.has_leader or witness_holder(snapshot) is None:
+    if snapshot.best is None or not snapshot.has_leader or snapshot.witness_holder is None:
         return False
-    row = snapshot.best.quorum_row
-    wanted = (resource.lun, "", "disk") if resource.kind is None else (-1, resource.name, resource.kind.value)
+    row = snapshot.best
+    wanted = (resource.lun, "", "disk") if resource.kind is None else (None, resource.name, resource.kind.value)
     voting = health.NO_WITNESS_VOTE not in health.problems(snapshot.lab_state())
     return voting and (row.witness_lun, row.witness_name, row.witness) == wanted
 

@@ -107,7 +107,7 @@ class Request:
             self._message.since = best.commit
         if at is None and best is not None:
             able = {node for node, reply in snapshot.replies.items() if reply.quorum}
-            at = next((node for node in (self._via, NodeId(best.leader)) if node in able), NodeId(best.node))
+            at = next((node for node in (self._via, best.leader) if node in able), best.node)
         assert at is not None, "a node has replied"
         reply = await self._call(at, snapshot.node_name(at), timeout_s)
         self._may_have_taken_effect |= reply.code in (STARTED, UNANSWERED, *UNKNOWN_OUTCOME)

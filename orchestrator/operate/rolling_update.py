@@ -10,7 +10,7 @@ from typing import Annotated, Final
 
 from model import operations as op
 from model.cluster.definition import NodeDefinition
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import GroupState, NodeState, ServiceState
 from model.errors import Exit, Failure
 from model.formats.counts import count
 from orchestrator.driver.driver import member
@@ -35,8 +35,8 @@ def order(snapshot: Snapshot) -> list[NodeDefinition]:
     best = snapshot.best
     vms = {node.id: 0 for node in snapshot.definition.nodes}
     for group in best.groups if best is not None else ():
-        if group.state == "ONLINE":
-            vms[NodeId(group.owner)] = vms.get(NodeId(group.owner), 0) + 1
+        if group.state is GroupState.ONLINE:
+            vms[group.owner] = vms.get(group.owner, 0) + 1
     leader = 0 if best is None else best.leader
     return sorted(members(snapshot), key=lambda node: (node.id == leader, vms[node.id], node.id))
 
@@ -105,8 +105,8 @@ async def _drain_and_restart(observer: Observer, node: NodeDefinition, incarnati
     def rejoined(snapshot: Snapshot) -> bool:
         reply, best = snapshot.replies.get(node.id), snapshot.best
         row = next((row for row in best.nodes if row.id == node.id), None) if best is not None else None
-        newer = reply is not None and reply.incarnation > incarnation and reply.service == "UP"
-        return newer and row is not None and row.state == "PAUSED"
+        newer = reply is not None and reply.incarnation > incarnation and reply.service is ServiceState.UP
+        return newer and row is not None and row.state is NodeState.PAUSED
 
     await observer.until(rejoined, f"{node.name} to rejoin the cluster", REJOIN_S)
     progress(f"{node.name}: restarted")

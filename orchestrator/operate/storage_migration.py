@@ -9,7 +9,7 @@ import shlex
 from typing import Final
 
 from model import operations as op
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure
 from model.storage.location import INTERRUPTED, StorageMoveState
 from orchestrator.observe.snapshot import Snapshot
@@ -28,7 +28,7 @@ PERCENT_STEP: Final = 10
 async def _move_storage(operation: op.MoveStorage, caller: Caller) -> Done:
     observer, wait_s, snapshot = caller.observer, caller.wait_s, await current(caller.observer)
     name = find_vm(observer, operation.vm).name
-    before = snapshot.storage_move(name).token
+    before = 0 if (earlier := snapshot.storage_move(name)) is None else earlier.token
     request, text, _ = await start_on_lun(observer, operation)
     text = text or await request.result()
     if wait_s == 0:
@@ -38,26 +38,26 @@ async def _move_storage(operation: op.MoveStorage, caller: Caller) -> Done:
     def ended(now: Snapshot) -> bool:
         nonlocal shown
         move, row = now.storage_move(name), now.group(name)
-        if move.stage and shown != (step := (move.stage, move.percent // PERCENT_STEP)):
+        if move is not None and move.stage and shown != (step := (move.stage, move.percent // PERCENT_STEP)):
             shown = step
             caller.progress(f"{name}: {move.stage}, {move.percent} %")
-        if row is None or move.token <= before:
+        if row is None or move is None or move.token <= before:
             return now.quorum and row is None
-        unattended = move.stage == INTERRUPTED or (not row.desired_online and NodeId(row.owner) not in now.replies)
-        return not StorageMoveState(move.state).active or row.state == "FAILED" or unattended
+        unattended = move.stage == INTERRUPTED or (not row.desired_online and row.owner not in now.replies)
+        return not move.state.active or row.state is GroupState.FAILED or unattended
 
     return _outcome(await observer.until(ended, f"the storage migration of {name}", wait_s or MAX_WAIT_S), name)
 
 
 def _outcome(snapshot: Snapshot, vm: str) -> Done:
     move, row = snapshot.storage_move(vm), snapshot.group(vm)
-    if row is None:
+    if row is None or move is None:
         raise Failure(Exit.REFUSED, f"{vm} was removed during its storage migration")
     where = next((each.name for each in snapshot.definition.volumes if each.lun == row.lun), f"LUN {row.lun}")
-    state = StorageMoveState(move.state)
+    state = move.state
     if state is StorageMoveState.COMPLETED:
         return Done(f"the disk of {vm} is on {where}")
-    if state.active and is_off(row) and NodeId(row.owner) not in snapshot.replies:
+    if state.active and is_off(row) and row.owner not in snapshot.replies:
         owner = snapshot.node_name(row.owner)
         text = f"the storage migration of {vm} was interrupted because its owner, {owner}, is not responding"
         raise Failure(

@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from hvcluster.v1 import node_pb2
+from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure
+from model.status.view import GroupView
 from orchestrator.observe.observer import Observer
 
 
-async def state(observer: Observer, vm: str) -> node_pb2.GroupRow:
+async def state(observer: Observer, vm: str) -> GroupView:
     """Return a VM's row from the cluster status. Raises Failure if no node responds."""
     row = (await observer.snapshot()).group(vm)
     if row is None:
@@ -15,6 +16,6 @@ async def state(observer: Observer, vm: str) -> node_pb2.GroupRow:
     return row
 
 
-def is_off(row: node_pb2.GroupRow) -> bool:
+def is_off(row: GroupView) -> bool:
     """Return True if a VM is offline or failed, and the cluster will not try to start it."""
-    return row.state in ("OFFLINE", "FAILED") and not row.desired_online
+    return row.state in (GroupState.OFFLINE, GroupState.FAILED) and not row.desired_online

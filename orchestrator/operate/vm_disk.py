@@ -16,7 +16,6 @@ from hvcluster.v1 import san_pb2
 from model.cluster.definition import GroupDefinition
 from model.cluster.vocabulary import LunId
 from model.errors import Exit, Failure, find
-from model.storage.location import StorageMoveState
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.observe.observer import Observer
 from runtime.rpc import channels
@@ -54,9 +53,9 @@ async def require_offline(observer: Observer, vm: str) -> GroupDefinition:
     group = find_vm(observer, vm)
     row = await state(observer, group.name)
     if not is_off(row):
-        text = f"{group.name} is {row.state.lower()} and could write to its disk during the copy"
+        text = f"{group.name} is {row.state.name.lower()} and could write to its disk during the copy"
         raise Failure(Exit.REFUSED, text, f"take it offline first: `hvc offline {shlex.quote(group.name)}`")
-    if row.storage_move.token and StorageMoveState(row.storage_move.state).active:
+    if row.storage_move is not None and row.storage_move.state.active:
         text = f"a storage migration of {group.name} has not ended, so its disk may be in either place"
         raise Failure(Exit.REFUSED, text, f"wait, or end it: `hvc storage cancel {shlex.quote(group.name)}`")
     return group

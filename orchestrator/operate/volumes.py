@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 
 from model import operations as op
-from model.cluster.vocabulary import BLOCK_BYTES, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, GroupState
 from model.errors import Exit, Failure, find
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import Role
@@ -29,8 +29,7 @@ async def _fill(operation: op.FillVolume, caller: Caller) -> Done:
 async def _clear_reservations(operation: op.ClearDiskReservation, caller: Caller) -> Done:
     """Send each disk to the node that clears it."""
     observer, lines = caller.observer, []
-    best = (await observer.poll()).best
-    owners = {row.lun: NodeId(row.owner) for row in best.groups if row.state == "ONLINE"} if best is not None else {}
+    owners = {int(row.lun): row.owner for row in (await observer.poll()).groups if row.state is GroupState.ONLINE}
     named = None if operation.node is None else (await member(observer.driver, operation.node, Role.NODE)).node
     for disk in operation.disks:
         node = named or owners.get(op.lun_number(disk))
@@ -57,7 +56,7 @@ async def resume_vm(observer: Observer, vm: Vm) -> Done:
     name, snapshot = find_vm(observer, vm).name, await observer.snapshot()
     if not any(name in snapshot.running(node) for node in snapshot.replies):
         row = snapshot.group(name)
-        full = any(run.group == name and run.out_of_space for each in snapshot.replies.values() for run in each.vms)
+        full = any(run.group == name and run.out_of_space for each in snapshot.replies.values() for run in each.runs)
         status = Exit.UNREACHABLE if row is None else Exit.REFUSED
         raise Failure(status, f"cannot resume: {describe(snapshot, name)[:-1]}", code="no-space" if full else "refused")
     return Done(f"{name} is running")

@@ -8,12 +8,11 @@ from collections.abc import Sequence
 from typing import Annotated, TypeAlias
 
 from model import operations as op
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import GroupState, NodeState, NodeStatus
 from model.errors import Exit, Failure, find
 from orchestrator.driver.driver import Member
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.inventory import witness_name
-from orchestrator.observe.json_views import witness_holder
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.obstacles import to_health, to_start
 from orchestrator.observe.snapshot import Snapshot
@@ -58,9 +57,9 @@ async def start_cluster(observer: Observer) -> Done:
 
 def _running_on(snapshot: Snapshot, name: str) -> str | None:
     row = snapshot.group(name)
-    if row is None or not snapshot.quorum or row.state != "ONLINE" or row.owner not in snapshot.replies:
+    if row is None or not snapshot.quorum or row.state is not GroupState.ONLINE or row.owner not in snapshot.replies:
         return None
-    return snapshot.node_name(row.owner) if name in snapshot.running(NodeId(row.owner)) else None
+    return snapshot.node_name(row.owner) if name in snapshot.running(row.owner) else None
 
 
 def _check(timeout_s: float) -> None:
@@ -132,21 +131,19 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> Done:
 
 async def _undo_operations(observer: Observer, snapshot: Snapshot) -> None:
     """Undo evictions, quarantines, pauses and offline requests."""
-    best = snapshot.best
-    assert best is not None, "the caller waited for a leader"
-    for node in best.nodes:
+    for node in snapshot.nodes:
         if node.outside:
             await perform(observer, op.AddNode(node.name))
-        elif node.status == "QUARANTINED":
+        elif node.status is NodeStatus.QUARANTINED:
             await faults.clear_quarantine(observer, node.name)
-        elif node.state != "UP":  # a node that is still joining may have been paused before it went down
+        elif node.state is not NodeState.UP:  # a node that is still joining may have been paused before it went down
             await perform(observer, op.Resume(node.name))
-    for group in best.groups:
+    for group in snapshot.groups:
         if not group.desired_online:
             await perform(observer, op.Online(group.name, "group"), wait_s=0)
 
 
 def _failed_witness(snapshot: Snapshot) -> str | None:
     """Return the name of an offline file share or cloud witness, which the cluster retries only every 15 minutes."""
-    offline = snapshot.has_leader and witness_holder(snapshot) is None
+    offline = snapshot.has_leader and snapshot.witness_holder is None
     return witness_name(snapshot) if offline and snapshot.definition.file_witness is not None else None

@@ -7,7 +7,6 @@ from dataclasses import replace
 from typing import Final
 
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import MigrationState
 from model.history.facts import FactKind
 from model.history.invariants import (
     claimed_extents,
@@ -16,11 +15,14 @@ from model.history.invariants import (
     one_writer,
     one_writer_per_extent,
 )
-from model.scenario.scenario import Expectation, GroupObservation, Observation, migration_of, witness_label
+from model.scenario.scenario import (
+    Expectation,
+    Observation,
+    observation_of,
+)
 from orchestrator.clients.probe import unserved
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.array_status import conflicts, executed, is_write
-from orchestrator.observe.json_views import witness_holder
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 
@@ -49,47 +51,15 @@ class ClusterUnderTest:
         probed = () if expect is None else (*expect.served, *expect.unserved)
         health_needed = expect is not None and expect.healthy
         snapshot = await (self.observer.snapshot(retry=True) if health_needed else self.observer.poll_all())
-        best = snapshot.best
-        rows = best.groups if best is not None else ()
-        running: dict[str, list[str]] = {}
-        for number in sorted(snapshot.replies):
-            for name in sorted({vm.group for vm in snapshot.replies[number].vms if vm.phase in ("RUNNING", "PAUSED")}):
-                running.setdefault(name, []).append(snapshot.node_name(number))
-        groups = {g.name: GroupObservation(g.state, snapshot.node_name(g.owner), g.fencing_token, g.lun) for g in rows}
-        if expect is not None and (expect.migration or expect.storage_migration):
-            groups = await self._with_migrations(groups, snapshot)
-        witness = ""
-        if best is not None:
-            row = best.quorum_row
-            witness = witness_label(row.witness, row.witness_lun, row.witness_name, disk_only=row.mode == "DiskOnly")
-        return Observation(
-            groups=groups,
-            nodes={n.name: n.state for n in best.nodes} if best is not None and best.quorum else {},
-            running={vm: tuple(names) for vm, names in running.items()},
+        facts = await self.observer.all_facts() if expect is not None and expect.migration else ()
+        online = (fact for fact in facts if fact.kind == FactKind.VM_ONLINE.name)
+        return replace(
+            observation_of(snapshot, {(f.about["group"], f.number("fencing_token")): f.reason for f in online}),
             refused=await self._refused(snapshot) if expect is not None and expect.refused else frozenset(),
             unserved=await self._unserved(probed) if probed else frozenset(),
             problems=tuple(snapshot.unhealthy()) if health_needed else None,
             silent=snapshot.silent,
-            witness=witness,
-            witness_held=witness_holder(snapshot) is not None,
         )
-
-    async def _with_migrations(
-        self, groups: dict[str, GroupObservation], snapshot: Snapshot
-    ) -> dict[str, GroupObservation]:
-        """Add what each VM's owner reports about its migrations."""
-        online = (fact for fact in await self.observer.all_facts() if fact.kind == FactKind.VM_ONLINE.name)
-        reasons = {(line.about["group"], int(line.about["fencing_token"])): line.reason for line in online}
-        return groups | {
-            row.name: replace(
-                groups[row.name],
-                migration=migration_of(MigrationState[row.migration], reasons.get((row.name, row.fencing_token), "")),
-                storage_migration=row.storage_move.state,
-            )
-            for node, reply in snapshot.replies.items()
-            for row in reply.groups
-            if row.name in groups and groups[row.name].owner == snapshot.node_name(node)
-        }
 
     async def _unserved(self, names: Collection[str]) -> frozenset[str]:
         """Return the VMs among `names` that do not acknowledge a write, including added VMs that have no port yet."""

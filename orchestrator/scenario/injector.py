@@ -15,7 +15,7 @@ from typing import Any, Final, Protocol, TypeVar
 from hvcluster.v1 import san_pb2
 from model import operations as op
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_MS, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, US_PER_MS, NodeId, NodeState, NodeStatus
 from model.errors import Exit, Failure
 from model.scenario.fault_domains import expand, is_domain
 from model.scenario.faults import (
@@ -380,13 +380,13 @@ class FaultInjector:
             best = (await self._observer.poll_all()).best
             rows = best.nodes if best is not None and best.quorum else ()
             requests = readmissions(
-                paused=(row.name for row in rows if row.state == "PAUSED"),
+                paused=(row.name for row in rows if row.state is NodeState.PAUSED),
                 evicted=(row.name for row in rows if row.outside),
-                quarantined=(row.name for row in rows if row.status == "QUARANTINED"),
+                quarantined=(row.name for row in rows if row.status is NodeStatus.QUARANTINED),
                 filled=(row.name for row in best.volumes if row.space.filler) if best is not None and rows else (),
             )
             if rows:
-                joining &= {row.name for row in rows if row.state not in ("UP", "PAUSED")}
+                joining &= {row.name for row in rows if not row.active}
                 joining -= set(await self._in_state(ProcessState.DEAD))
             clear = clear + 1 if rows and not requests and not joining else 0
             for request in requests:
@@ -422,6 +422,6 @@ def _roles(snapshot: Snapshot) -> NodeRoles:
         running=[name(node) for node in sorted(replies)],
         # Followers keep reporting a dead node as the leader until they detect its failure.
         leader=name(best.leader) if best is not None and best.leader in replies else "",
-        witness_holder=next((name(node) for node in sorted(replies) if replies[node].quorum_row.witness_held_here), ""),
-        owners={group.name: name(group.owner) for group in best.groups if group.owner} if best is not None else {},
+        witness_holder=snapshot.witness_holder or "",
+        owners={group.name: name(group.owner) for group in snapshot.groups if group.owner},
     )

@@ -14,7 +14,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
-from model.cluster import health
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
 from model.formats.counts import count
@@ -25,6 +24,7 @@ from model.scenario.guest_cluster import merge_observations, targets_guests
 from model.scenario.injection import with_other_side
 from model.scenario.replies import ExpectedReplies
 from model.scenario.scenario import Expectation, Observation, ScenarioStep, unmet
+from model.status import health
 from model.storage.scsi import Transport
 from orchestrator.clients.probe import INTERVAL_S, Probe
 from orchestrator.driver.driver import Address, Driver

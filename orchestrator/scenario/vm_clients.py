@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
+from model.cluster.vocabulary import GroupState
 from orchestrator.clients.journal_check import JournalVerdict
 from orchestrator.clients.probe import Probe
 from orchestrator.observe.observer import POLL_S, Observer
@@ -32,7 +33,7 @@ class VmClients:
         while True:
             group = (await self._observer.poll()).group(vm)
             address = (await self._observer.driver.addresses()).vms.get(vm)
-            if group is not None and group.state == "ONLINE" and address is not None:
+            if group is not None and group.state is GroupState.ONLINE and address is not None:
                 probe.add(vm, address)
                 return
             await asyncio.sleep(POLL_S)
@@ -43,7 +44,7 @@ class VmClients:
         if self.probe is None or vm not in self.probe.stats:
             return
         group = snapshot.group(vm)
-        if group is not None and group.state == "ONLINE" and (verdict := await self.probe.verify(vm)).complete:
+        if group is not None and group.state is GroupState.ONLINE and (verdict := await self.probe.verify(vm)).complete:
             self._removed.append(verdict)
         await self.probe.remove(vm)
 

@@ -6,25 +6,22 @@ Each test returns the lines of its report. Evicted nodes are not tested.
 from __future__ import annotations
 
 from itertools import combinations
-from typing import TYPE_CHECKING
 
 from model.cluster import properties
 from model.cluster.definition import initiator_name
 from model.cluster.policy import placement_problems
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import GroupState, NodeId, ResourceState, ServiceState
 from model.lab.lab import BUS_NAMES, format_size
+from model.status.view import View
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.inventory import NETWORK_PREFIX, network_state
-from orchestrator.observe.json_views import lun_for, lun_use, members, witness_holder
+from orchestrator.observe.json_views import lun_for, lun_use, members
 from orchestrator.observe.snapshot import Snapshot
 
 from .report import ReportLine, failed, ok, skipped, warning
 
-if TYPE_CHECKING:
-    from hvcluster.v1 import node_pb2
 
-
-def _member_replies(snapshot: Snapshot) -> list[tuple[NodeId, node_pb2.StatusReply]]:
+def _member_replies(snapshot: Snapshot) -> list[tuple[NodeId, View]]:
     """Return the status replies of the members, ordered by node id."""
     outside = snapshot.outside()
     return [(number, reply) for number, reply in sorted(snapshot.replies.items()) if number not in outside]
@@ -65,7 +62,7 @@ def roles(snapshot: Snapshot) -> list[ReportLine]:
     if best is None:
         return [failed("no node is responding")]
     found = [
-        ok(f"{row.name}: {row.state.lower()} on {snapshot.node_name(row.owner)}, disk LUN {row.lun}")
+        ok(f"{row.name}: {row.state.name.lower()} on {snapshot.node_name(row.owner)}, disk LUN {row.lun}")
         for row in best.groups
     ]
     return found or [skipped("the cluster has no roles")]
@@ -82,8 +79,8 @@ def resources(snapshot: Snapshot) -> list[ReportLine]:
             lines.append(skipped(f"{row.name} was taken offline by an operator"))
             continue
         for resource in row.resources:
-            good = resource.state == "ONLINE"
-            text = f"{resource.name} of {row.name} is {resource.state.lower().replace('_', ' ')}"
+            good = resource.state is ResourceState.ONLINE
+            text = f"{resource.name} of {row.name} is {resource.state.name.lower().replace('_', ' ')}"
             lines.append(ok(text) if good else failed(text))
     return lines or [skipped("the cluster has no roles")]
 
@@ -93,20 +90,22 @@ def quorum(snapshot: Snapshot) -> list[ReportLine]:
     best = snapshot.best
     if best is None:
         return [failed("no node is responding")]
-    row, count = best.quorum_row, len(members(snapshot))
-    lines = [ok(f"{row.mode}: {row.needed} of {row.votes} votes needed, {count} nodes")]
+    count = len(members(snapshot))
+    lines = [ok(f"{best.mode}: {best.needed} of {best.votes} votes needed, {count} nodes")]
     if not snapshot.quorum:
         lines.append(failed("the cluster has no quorum"))
-    if row.witness_lun >= 0 or row.witness:
-        holder = witness_holder(snapshot)
-        what = f"LUN {row.witness_lun}" if row.witness_lun >= 0 else row.witness
+    if best.witness:
+        holder = snapshot.witness_holder
+        what = f"LUN {best.witness_lun}" if best.witness == "disk" else best.witness
         lines.append(ok(f"{holder} holds the witness ({what})") if holder else warning("no node holds the witness"))
     elif count % 2 == 0:
         lines.append(warning(f"{count} nodes and no witness: add a witness so that the cluster survives an even split"))
-    if row.votes == 1 and count > 1:
+    if best.votes == 1 and count > 1:
         lines.append(warning("only one vote is left: the cluster stops if that voter fails"))
-    if row.votes % 2 == 0 and count > 1 and snapshot.definition.properties.dynamic_quorum:
-        lines.append(warning(f"the number of votes is even ({row.votes}): a split could leave no side with a majority"))
+    if best.votes % 2 == 0 and count > 1 and snapshot.definition.properties.dynamic_quorum:
+        lines.append(
+            warning(f"the number of votes is even ({best.votes}): a split could leave no side with a majority")
+        )
     return lines
 
 
@@ -163,7 +162,7 @@ def potential_disks(snapshot: Snapshot) -> list[ReportLine]:
     if snapshot.luns is None:
         return [failed("the array is not responding")]
     lines = []
-    online = {row.lun: row for row in (snapshot.best.groups if snapshot.best else ()) if row.state == "ONLINE"}
+    online = {int(row.lun): row for row in snapshot.groups if row.state is GroupState.ONLINE}
     for row in snapshot.luns:
         use = lun_use(snapshot, row.lun)
         if use == "former witness":
@@ -199,15 +198,14 @@ def _may_own(snapshot: Snapshot, lun: int) -> list[str]:
 
 def services(snapshot: Snapshot) -> list[ReportLine]:
     """Check that every member responds and that its cluster service is up."""
-    best = snapshot.best
-    states = {row.id: row.state for row in best.nodes} if best is not None else {}
+    states = {row.id: row.state.name for row in snapshot.nodes}
     lines = []
     for node in members(snapshot):
         reply, state = snapshot.replies.get(node.id), states.get(node.id, "unknown")
         if reply is None:
             lines.append(failed(f"{node.name} is not responding; its state in the cluster is {state.lower()}"))
-        elif reply.service != "UP" or state not in ("UP", "PAUSED"):
-            lines.append(failed(f"{node.name}: service {reply.service.lower()}, node {state.lower()}"))
+        elif reply.service is not ServiceState.UP or state not in ("UP", "PAUSED"):
+            lines.append(failed(f"{node.name}: service {reply.service.name.lower()}, node {state.lower()}"))
         elif state == "PAUSED":
             lines.append(warning(f"{node.name} is paused and accepts no VMs"))
         else:
@@ -238,7 +236,7 @@ def settings(snapshot: Snapshot) -> list[ReportLine]:
     if not lines:
         lines.append(ok(f"the properties are consistent; profile {values.profile}, time scale {values.time_scale:g}"))
     for number, reply in _member_replies(snapshot):
-        for why, count in sorted(reply.rejected_messages.items()):
+        for why, count in reply.rejected_messages:
             lines.append(warning(f"{snapshot.node_name(number)} has rejected {count} messages: {why}"))
     lines += [
         failed(f"{m.name} is {m.state.value}")

@@ -7,19 +7,17 @@ each failure, and also finds VMs that stay down because of placement rules or th
 from __future__ import annotations
 
 from collections.abc import Iterator
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-from model.cluster.vocabulary import NodeId, StoreId
+from model.cluster.vocabulary import StoreId
 from model.cluster.votes import Configuration, Voter
 from model.scenario.fault_domains import domains, expand
 from model.scenario.faults import Fault, FaultKind
+from model.status.view import View
 from orchestrator.observe.json_views import members
 from orchestrator.observe.snapshot import Snapshot
 
 from .report import ReportLine, failed, ok, skipped, warning
-
-if TYPE_CHECKING:
-    from hvcluster.v1 import node_pb2
 
 _DETAILS: Final = "run `hvc assess` for details and remedies"
 
@@ -38,7 +36,7 @@ def site_loss(snapshot: Snapshot) -> list[ReportLine]:
     return lines
 
 
-def _losses(snapshot: Snapshot, status: node_pb2.StatusReply, target: str) -> Iterator[str]:
+def _losses(snapshot: Snapshot, status: View, target: str) -> Iterator[str]:
     definition = snapshot.definition
     faults = expand(definition, Fault(FaultKind.KILL, target))
     kinds, killed = {fault.kind for fault in faults}, {fault.target for fault in faults}
@@ -47,8 +45,8 @@ def _losses(snapshot: Snapshot, status: node_pb2.StatusReply, target: str) -> It
     def survives(voter: Voter) -> bool:
         return voter.node in left
 
-    voters = tuple(Voter(NodeId(row.id), StoreId(0)) for row in status.nodes if row.dynamic_weight)
-    votes = Configuration(voters, witness=bool(status.quorum_row.witness_dynamic_weight))
+    voters = tuple(Voter(row.id, StoreId(0)) for row in status.nodes if row.dynamic_weight)
+    votes = Configuration(voters, witness=bool(status.witness_dynamic_weight))
     witness = (FaultKind.WITNESS_KILL if definition.witness_lun is None else FaultKind.SAN_KILL) not in kinds
     if not left or not votes.is_quorum(survives, witness=witness):
         yield f"loses quorum: {votes.count(survives, witness=witness)} of {votes.votes} votes remain"

@@ -252,7 +252,7 @@ class ClusterChecker(Watcher):
     def problems(self) -> list[str]:
         """Check liveness: return the problems that the cluster could have recovered from by itself, but has not.
 
-        Dead nodes, failed groups and a permanently lost quorum are ignored. For health, see `model.cluster.health`.
+        Dead nodes, failed groups and a permanently lost quorum are ignored. For health, see `model.status.health`.
         """
         found: list[str] = []
         running: dict[str, list[NodeId]] = {}

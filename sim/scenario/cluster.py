@@ -8,7 +8,6 @@ from __future__ import annotations
 from dataclasses import replace
 from typing import Final
 
-from model.cluster import health
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact, FactKind
@@ -17,17 +16,21 @@ from model.scenario.fault_domains import expand
 from model.scenario.faults import LAB_WIDE_FAULTS, Fault, FaultKind
 from model.scenario.guest_cluster import merge_observations, targets_guests
 from model.scenario.replies import PollReply
-from model.scenario.scenario import Expectation, GroupObservation, Observation, migration_of, witness_label
-from node.core.interface.view import View
-from node.core.status import shown_node_state, shown_state, view_of
+from model.scenario.scenario import (
+    Expectation,
+    Observation,
+    observation_of,
+)
+from model.status import health
+from model.status.cluster_view import ClusterView
+from node.core.status import view_of
 from sim.checkers.lab import Lab, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
 from sim.faults.injector import FaultInjector
 from sim.nested.run_seed import OF_THE_ARRAY
 from sim.nested.world import NestedLab
-from sim.world.machine import Machine
 
-from .health import client_error, lab_state
+from .health import client_error, cluster_view, lab_state
 
 HEALTHY_WITHIN_S = 60
 
@@ -44,7 +47,7 @@ class SimulatedCluster:
         return [problem.text for problem in health.problems(lab_state(self.world))]
 
     def observe(self, expect: Expectation | None = None) -> Observation:
-        """Observe the cluster. Look at migrations and the witness only if `expect` requires it."""
+        """Observe the cluster. Ask other nodes than the leader only if `expect` requires it."""
         leader, world = self.injector.leader(), self.world
         running: dict[str, list[str]] = {}
         unserved: set[str] = set()
@@ -61,44 +64,14 @@ class SimulatedCluster:
         where = {name: tuple(nodes) for name, nodes in running.items()}
         if leader is None:
             return Observation(running=where, refused=seen)
-        database = leader.core.replica.database
-        groups = {
-            g.name: GroupObservation(
-                shown_state(g).name, world.definition.node_name(g.owner), g.fencing_token, g.definition.lun
-            )
-            for g in database.groups.values()
-        }
-        nodes = {member.name: shown_node_state(member).name for member in database.members.values()}
-        if expect is not None and (expect.migration or expect.storage_migration):
-            groups = self._with_migrations(groups)
-        observed = Observation(groups, nodes, where, seen, frozenset(unserved))
-        return self._with_witness(observed, leader) if expect is not None and expect.witness else observed
-
-    def _views(self) -> dict[str, View]:
-        """Return what each running node reports about itself and its own groups."""
-        running = (machine for machine in self.world.machines.values() if machine.alive and not machine.frozen)
-        return {machine.name: view_of(machine.core, machine.clock(), brief=True) for machine in running}
-
-    def _with_migrations(self, groups: dict[str, GroupObservation]) -> dict[str, GroupObservation]:
-        online = (fact for fact in self.world.facts if fact.kind is FactKind.VM_ONLINE)
-        reasons = {(fact.get("group"), fact.get("fencing_token")): fact.reason for fact in online}
-        return groups | {
-            row.name: replace(
-                groups[row.name],
-                migration=migration_of(row.migration, reasons.get((row.name, row.fencing_token), "")),
-                storage_migration=row.storage_move.state.value if row.storage_move else "",
-            )
-            for node, view in self._views().items()
-            for row in view.groups
-            if row.name in groups and groups[row.name].owner == node
-        }
-
-    def _with_witness(self, observed: Observation, leader: Machine) -> Observation:
-        views = self._views()
-        view = views[leader.name]
-        kind = view.file_witness.value if view.file_witness else "" if view.witness_lun is None else "disk"
-        label = witness_label(kind, view.witness_lun, view.witness_name, disk_only=view.disk_only)
-        return replace(observed, witness=label, witness_held=any(each.witness_held_here for each in views.values()))
+        if expect is not None and (expect.migration or expect.storage_migration or expect.witness):
+            cluster = cluster_view(world)
+        else:
+            cluster = ClusterView(world.definition, {leader.node: view_of(leader.core, leader.clock())})
+        facts = world.facts if expect is not None and expect.migration else ()
+        online = (fact for fact in facts if fact.kind is FactKind.VM_ONLINE)
+        reasons = {(str(f.get("group")), int(f.get("fencing_token") or 0)): f.reason for f in online}
+        return replace(observation_of(cluster, reasons), running=where, refused=seen, unserved=frozenset(unserved))
 
 
 class OneCluster:

@@ -81,7 +81,7 @@ class Lab:
         snapshot = await self.observer.until_healthy(WAIT_S)
         group = snapshot.group("D1")
         assert group is not None
-        return snapshot.node_name(group.owner), NodeId(group.owner), group.fencing_token
+        return snapshot.node_name(group.owner), group.owner, group.fencing_token
 
     async def moved(self, fencing_token: int) -> Snapshot:
         """Wait until D1 is online with a higher fencing token."""
@@ -186,7 +186,7 @@ async def test_a_disconnected_minority_stops_and_the_majority_runs_its_vm(lab: L
     await lab.served()
     await lab.observer.until(
         lambda snapshot: (
-            node in snapshot.replies and not snapshot.replies[node].vms and not snapshot.replies[node].quorum
+            node in snapshot.replies and not snapshot.replies[node].runs and not snapshot.replies[node].quorum
         ),
         f"{name} without a VM and without quorum",
         WAIT_S,

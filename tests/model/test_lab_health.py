@@ -6,18 +6,31 @@ from dataclasses import replace
 
 import pytest
 
-from model.cluster.health import ClusterView, GroupRecord, Health, LabState, NodeRecord, NodeReport, problems, verdict
+from model.cluster.vocabulary import FencingToken, LunId, NodeId, NodeState, NodeStatus, ServiceState
 from model.lab.scenario_file import parse
+from model.status.cluster_view import ClusterView
+from model.status.health import Health, LabState, problems, verdict
+from model.status.view import GroupView, NodeView, RunView, View
+
+ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
+D1 = (RunView("D1", FencingToken(1)),)
 
 
 def lab_with(votes: tuple[int, ...], witness_votes: int | None = None, *, forced: bool = False) -> LabState:
     """Return a lab with one Up node for each entry of `votes`. D1 runs on HyperV-1."""
     text = f'why = "a test"\n[lab]\nnodes = {len(votes)}\nvms = 1\n[[step]]\ndo = "heal"\n'
     definition = parse("test", text).definition
-    nodes = tuple(NodeRecord(node.name, "UP", votes=vote) for node, vote in zip(definition.nodes, votes, strict=True))
-    view = ClusterView(True, nodes, (GroupRecord("D1", "ONLINE", "HyperV-1"),), witness_votes, forced)
-    reports = {node.name: NodeReport("UP") for node in nodes} | {"HyperV-1": NodeReport("UP", frozenset({"D1"}))}
-    return LabState(definition, view, reports)
+    nodes = tuple(NodeView(n.id, n.name, dynamic_weight=vote) for n, vote in zip(definition.nodes, votes, strict=True))
+    view = View(ONE, nodes=nodes, groups=(GroupView("D1", owner=ONE),), forced=forced)
+    if witness_votes is not None:
+        view = replace(view, witness_lun=LunId(1), witness_dynamic_weight=witness_votes)
+    views = {node.id: replace(view, node=node.id, runs=D1 if node.id == ONE else ()) for node in nodes}
+    return LabState(ClusterView(definition, views))
+
+
+def with_views(lab: LabState, *views: View) -> LabState:
+    """Return the lab in which only these nodes reply."""
+    return replace(lab, cluster=ClusterView(lab.cluster.definition, {view.node: view for view in views}))
 
 
 def texts(lab: LabState) -> list[str]:
@@ -47,17 +60,17 @@ def test_forced_quorum_is_degraded() -> None:
 
 @pytest.mark.parametrize(
     ("node", "running", "expected"),
-    [("HyperV-1", (), "is not running on its owner HyperV-1"), ("HyperV-2", ("D1",), "also runs on HyperV-2")],
+    [(ONE, (), "is not running on its owner HyperV-1"), (TWO, D1, "also runs on HyperV-2")],
 )
-def test_online_vm_must_run_only_on_its_owner(node: str, running: tuple[str, ...], expected: str) -> None:
+def test_online_vm_must_run_only_on_its_owner(node: NodeId, running: tuple[RunView, ...], expected: str) -> None:
     lab = lab_with((1, 1, 1))
-    reports = {**lab.reports, node: NodeReport("UP", frozenset(running))}
-    assert texts(replace(lab, reports=reports)) == [f"D1 {expected}"]
+    views = (replace(view, runs=running) if view.node == node else view for view in lab.cluster.replies.values())
+    assert texts(with_views(lab, *views)) == [f"D1 {expected}"]
 
 
 def test_vm_of_a_silent_owner_is_unknown_and_vm_of_a_dead_owner_is_not_running() -> None:
     lab = lab_with((1, 1, 1))
-    lab = replace(lab, reports={name: report for name, report in lab.reports.items() if name != "HyperV-1"})
+    lab = with_views(lab, lab.cluster.replies[TWO], lab.cluster.replies[THREE])
     assert texts(lab)[-1] == "D1 is in an unknown state, because its owner HyperV-1 is not responding"
     assert texts(replace(lab, stopped={"HyperV-1": "dead"}))[-1] == "D1 is not running on its owner HyperV-1"
 
@@ -65,11 +78,9 @@ def test_vm_of_a_silent_owner_is_unknown_and_vm_of_a_dead_owner_is_not_running()
 def test_each_process_is_reported_once() -> None:
     """A dead node is also silent and down, and a joining node is also down; only the most specific state is listed."""
     lab = lab_with((1, 1, 1))
-    assert lab.view is not None
-    first, *others = lab.view.nodes
-    view = replace(lab.view, nodes=(first, *(replace(node, state="DOWN") for node in others)))
-    reports = {"HyperV-1": lab.reports["HyperV-1"], "HyperV-2": NodeReport("JOINING")}
-    lab = replace(lab, view=view, reports=reports, array_replies=False)
+    first, *others = lab.cluster.nodes
+    view = replace(lab.cluster.replies[ONE], nodes=(first, *(replace(node, state=NodeState.DOWN) for node in others)))
+    lab = replace(with_views(lab, view, View(TWO, ServiceState.JOINING, quorum=False)), array_replies=False)
     assert texts(lab) == ["HyperV-2 is joining", "HyperV-3 is not responding", "the array is not responding"]
     dead = replace(lab, stopped={"san": "dead", "HyperV-3": "dead"})
     assert texts(dead) == ["san is dead", "HyperV-3 is dead", "HyperV-2 is joining"]
@@ -78,9 +89,8 @@ def test_each_process_is_reported_once() -> None:
 def test_a_quarantined_node_is_reported_with_the_remedy() -> None:
     """Starting the node again does not help, so "is down" would be misleading."""
     lab = lab_with((1, 1, 0))
-    assert lab.view is not None
-    *others, last = lab.view.nodes
-    view = replace(lab.view, nodes=(*others, replace(last, state="DOWN", quarantined=True)))
-    assert texts(replace(lab, view=view)) == [
+    *others, last = lab.cluster.nodes
+    nodes = (*others, replace(last, state=NodeState.DOWN, status=NodeStatus.QUARANTINED))
+    assert texts(with_views(lab, *(replace(view, nodes=nodes) for view in lab.cluster.replies.values()))) == [
         "HyperV-3 is in quarantine after repeated failures (end it with `hvc start HyperV-3 --clear-quarantine`)"
     ]

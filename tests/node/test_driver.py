@@ -10,8 +10,10 @@ import pytest
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, WitnessResource
+from model.cluster.layout import Layout
 from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
+from model.status.view import View
 from model.storage.scsi import GOOD, Command, Result, TestUnitReady
 from model.storage.witness_file import NO_REPLY, ShareReply, ShareRequest
 from node.core.interface import effects as fx
@@ -21,7 +23,6 @@ from node.core.interface.events import Event
 from node.core.interface.messages import Heartbeat, Message, TimeoutNow
 from node.core.interface.requests import Request
 from node.core.interface.saved_state import SavedState
-from node.core.interface.view import View
 from node.driver import EVENTS_PER_TURN, WAKE_TURNS, ClusterService, CoreFailed, monotonic_us
 from runtime.process import logs
 
@@ -44,6 +45,10 @@ class Script:
 
     @property
     def definition(self) -> ClusterDefinition:
+        raise NotImplementedError
+
+    @property
+    def layout(self) -> Layout:
         raise NotImplementedError
 
     def view(self, now: Instant, *, brief: bool = False) -> View:

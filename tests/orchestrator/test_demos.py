@@ -8,11 +8,17 @@ from pathlib import Path
 import pytest
 from rich.console import Console, RenderableType
 
-from hvcluster.v1 import node_pb2, san_pb2
+from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import (
+    NodeId,
+)
 from model.errors import Exit
 from model.lab.lab import Lab
+from model.status.view import (
+    GroupView,
+    View,
+)
 from orchestrator.demos import lab_files, outcomes, topology
 from orchestrator.demos.catalogue import DEFAULT, DEMOS, lab_text
 from orchestrator.demos.outcomes import NO_CLUSTER, FaultOutcome
@@ -34,13 +40,13 @@ def rendered(drawn: RenderableType) -> list[str]:
 def snapshot(lab: Lab, owners: dict[str, int], dead: tuple[int, ...] = (), **holders: str) -> Snapshot:
     """Return a snapshot with the given owners, dead nodes and reservation holders (such as `lun2="HyperV-1"`)."""
     definition = lab.definition("c0ffee")
-    groups = [node_pb2.GroupRow(name=name, owner=owner, state="ONLINE") for name, owner in owners.items()]
+    groups = tuple(GroupView(name, owner=NodeId(owner)) for name, owner in owners.items())
     members = tuple(
         Member(node.name, Role.NODE, ProcessState.DEAD if node.id in dead else ProcessState.RUNNING, node.id)
         for node in definition.nodes
     )
     replies = {
-        NodeId(node.id): node_pb2.StatusReply(node=node.id, leader=2, quorum=True, service="UP", groups=groups)
+        NodeId(node.id): View(node.id, leader=NodeId(2), groups=groups)
         for node in definition.nodes
         if node.id not in dead
     }
@@ -53,7 +59,7 @@ def snapshot(lab: Lab, owners: dict[str, int], dead: tuple[int, ...] = (), **hol
         )
         for lun, name in holders.items()
     ]
-    return Snapshot(definition, members, replies, (*luns, san_pb2.LunRow(lun=10)))
+    return Snapshot(definition, replies, members, (*luns, san_pb2.LunRow(lun=10)))
 
 
 def test_topology_shows_owners_standbys_and_reservations() -> None:

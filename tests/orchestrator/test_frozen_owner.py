@@ -55,7 +55,7 @@ async def test_a_resumed_owner_never_gets_a_write_accepted(tmp_path: Path, trans
                 group = snapshot.group("D1")
                 assert group is not None
                 name = snapshot.node_name(group.owner)
-                served = {vm.group: vm.address for reply in snapshot.replies.values() for vm in reply.vms}
+                served = {vm.group: vm.address for reply in snapshot.replies.values() for vm in reply.runs}
                 async with LateWriter(served["D1"]) as late:
                     await late.warm()
                     await faults.freeze(driver, name)

@@ -13,6 +13,7 @@ import pytest
 
 from frontends.cli.terminal.options import LabSelector
 from model import operations as op
+from model.cluster.vocabulary import GroupState
 from model.errors import Exit
 from model.lab import lab_file
 from model.lab.template import render
@@ -133,7 +134,7 @@ async def test_update_returns_when_the_vms_are_back(lab: Lab) -> None:
         owner = (before.group("D1") or pytest.fail("no D1")).owner
         await rolling_update.update(observer, [before.node_name(owner)])
         after = (await observer.snapshot()).group("D1") or pytest.fail("no D1")
-    assert (after.owner, after.state, after.moving_to) == (owner, "ONLINE", 0)
+    assert (after.owner, after.state, after.moving_to) == (owner, GroupState.ONLINE, 0)
 
 
 def test_resume_fails_when_a_vm_cannot_fail_back(lab: Lab) -> None:

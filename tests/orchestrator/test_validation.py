@@ -13,7 +13,7 @@ import pytest
 from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
 from model.cluster.properties import Properties
-from model.cluster.vocabulary import NodeId, PathName
+from model.cluster.vocabulary import GroupState, NodeId, NodeState, PathName
 from model.errors import Failure
 from model.lab import lab_file
 from model.lab.template import render
@@ -36,6 +36,7 @@ from orchestrator.validation.report import (
     warning,
 )
 from orchestrator.validation.scratch_disks import PREFIX, Scratch, is_left_over, scratch
+from tests.frontends.cli.test_tables import with_node
 from tests.orchestrator.observe.test_inventory import HEALTHY, with_routes
 from tests.san.san_process import SanProcess, array
 
@@ -187,9 +188,8 @@ def test_missing_route_warns_and_unreachable_pair_fails() -> None:
 
 def test_evicted_node_is_not_tested() -> None:
     seen = with_routes(("A", "B"), ("A", "B"), ())
-    for answer in seen.replies.values():
-        answer.nodes[2].outside, answer.nodes[2].state = True, "DOWN"
-    seen.replies[NodeId(3)].term = 1
+    replies = {node: with_node(view, 3, outside=True, state=NodeState.DOWN) for node, view in seen.replies.items()}
+    seen = replace(seen, replies=replies | {NodeId(3): replace(replies[NodeId(3)], term=1)})
     gone = replace(
         seen,
         replies={n: a for n, a in seen.replies.items() if n != 3},
@@ -208,7 +208,7 @@ def test_evicted_node_is_not_tested() -> None:
 
 def test_disks_in_use_are_skipped_and_masked_disks_fail() -> None:
     group, everyone = HEALTHY.replies[NodeId(2)].groups[0], [initiator_name(f"HyperV-{n}") for n in (1, 2, 3)]
-    assert group.state == "ONLINE"
+    assert group.state is GroupState.ONLINE
     rows = (
         san_pb2.LunRow(lun=1, initiators=everyone),
         san_pb2.LunRow(lun=2, initiators=everyone),
@@ -234,7 +234,7 @@ def test_inconsistent_properties_fail() -> None:
 
 
 def test_unresponsive_lab_passes_no_test_that_needs_a_reply() -> None:
-    empty = Snapshot(DEFINITION, ())
+    empty = Snapshot(DEFINITION, {})
     for test in run.TESTS:
         if test.snapshot is not None and test.snapshot not in (
             configuration.system,

@@ -16,6 +16,7 @@ from model.cluster.definition import GroupDefinition, initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState, LunId, NodeId, ServiceState
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
+from model.status.view import RunPhase
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from san.core import interface as array_io
@@ -441,7 +442,7 @@ def test_storage_outage_pauses_vms_since_2016(profile: str) -> None:
     if profile == "ws2016":
         assert set(owners(world)) == {"D1", "D2"}, "a paused VM should still be Online"
         phases = {run.phase for machine in world.machines.values() for run in machine.core.view(machine.clock()).runs}
-        assert phases == {"PAUSED"}
+        assert phases == {RunPhase.PAUSED}
     injector.inject(Fault(FaultKind.SAN_START))
     wait(world, 130)
     assert world.checker.problems() == []

@@ -21,7 +21,7 @@ from frontends.api.live.monitor import LabMonitor, LiveLab
 from frontends.api.tokens import ServerAccess
 from frontends.console import server
 from frontends.console.pages import overview
-from model.cluster import health
+from frontends.console.state.scene_health import lab_state_of
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.vocabulary import LunId, NodeId
 from model.history.recorded import RecordedFact
@@ -57,19 +57,9 @@ class Moving:
         self._apply([self._fact(nodes[0].id, "NODE_UP", {"peer": str(node.id)}) for node in nodes])
         for number in range(1, vms + 1):
             self._apply(self._placed(number, 1 + number % hosts, 1))
-        self.lab._lab_state = self._healthy()  # so that each update pays for the health check
-
-    def _healthy(self) -> health.LabState:
-        nodes, groups = self.lab.scene["nodes"], self.lab.scene["groups"].items()
-        view = health.ClusterView(
-            True,
-            tuple(health.NodeRecord(name, "UP") for name in nodes),
-            tuple(health.GroupRecord(name, "ONLINE", group["owner"]) for name, group in groups),
-        )
-        running = {node: frozenset(name for name, group in groups if group["owner"] == node) for node in nodes}
-        return health.LabState(
-            self.lab.definition, view, {node: health.NodeReport("UP", running[node]) for node in nodes}
-        )
+        self.lab._lab_state = lab_state_of(
+            self.lab.definition, self.lab.scene
+        )  # so that each update pays for the health check
 
     def _fact(self, node: int, kind: str, about: dict[str, str]) -> RecordedFact:
         self._sequence += 1

@@ -6,16 +6,15 @@ from collections import Counter
 from collections.abc import Callable
 from functools import partial
 from typing import Any
-from unittest.mock import Mock
 
 from frontends.api.metrics.route import Scrape
 from model.cluster.vocabulary import NO_NODE
-from node.admin import Admin
 from node.core.interface.effects import Publish, Send
 from node.core.interface.messages import Heartbeat
 from node.net import codec
 from orchestrator.observe.observer import MAX_GROUP_ROWS
 from orchestrator.observe.snapshot import Snapshot
+from runtime.rpc.view_codec import to_proto
 from sim.checkers.lab import Lab
 from sim.world.machine import Machine
 
@@ -50,15 +49,10 @@ def tapped(world: Lab) -> Counter[str]:
 
 def snapshot_of(lab: LargeLab) -> Snapshot:
     """Return the snapshot that `hvc status` would collect."""
-    world, vms = lab.world, Mock(address=lambda *_: "127.0.0.1:50000")
+    world = lab.world
     brief = len(world.machines) * len(world.definition.groups) > MAX_GROUP_ROWS
-    responses = {}
-    for node, machine in world.machines.items():
-        admin = Admin(world.definition, node, Mock(), vms, Mock(), dict, {}, {})
-        responses[node] = admin.status_reply(
-            machine.core.view(machine.clock(), brief=brief and machine is not lab.leader)
-        )
-    return Snapshot(world.definition, (), responses)
+    views = {n: m.core.view(m.clock(), brief=brief and m is not lab.leader) for n, m in world.machines.items()}
+    return Snapshot(world.definition, views)
 
 
 @entry(comparable=True)
@@ -76,7 +70,7 @@ def command(run: Run, nodes: int, vms: int) -> None:
         heartbeats_read_per_s=(counts["read"] + counts["direct"]) / REST_S,
         heartbeat_bytes_per_s=counts["heartbeat_bytes"] / REST_S,
         database_bytes=len(lab.leader.core.replica.database.encode()),
-        status_bytes=sum(response.ByteSize() for response in snapshot.replies.values()),
+        status_bytes=sum(to_proto(view).ByteSize() for view in snapshot.replies.values()),
         metric_series=sum(len(family.samples) for family in Scrape(snapshot).collect()),
     )
     counts.clear()

@@ -11,7 +11,7 @@ import asyncio
 from collections.abc import Sequence
 
 from model import operations as op
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import GroupState, NodeId
 from model.history.recorded import RecordedFact
 from orchestrator.clients.probe import Probe
 from orchestrator.driver.driver import Driver
@@ -39,7 +39,7 @@ async def timed_kill(driver: Driver, observer: Observer, probe: Probe, victim: N
 
     def all_online(now: Snapshot) -> bool:
         return now.best is not None and all(
-            g.state == "ONLINE" and g.fencing_token > fencing_tokens[g.name] and g.owner != victim
+            g.state is GroupState.ONLINE and g.fencing_token > fencing_tokens[g.name] and g.owner != victim
             for g in now.best.groups
         )
 

@@ -11,11 +11,11 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from pathlib import Path
 from typing import Final
 
-from hvcluster.v1 import node_pb2
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import LunId, NodeId
 from model.history.recorded import RecordedFact
 from model.lab.lab import Lab, LabLun, LabNode, LabVm
+from model.status.view import View
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
@@ -67,7 +67,7 @@ async def running_array(home: Path, *options: str) -> AsyncIterator[ready.Ready]
             await process.wait()
 
 
-async def healthy_status(observer: Observer, deadline_s: float = DEADLINE_S) -> node_pb2.StatusReply:
+async def healthy_status(observer: Observer, deadline_s: float = DEADLINE_S) -> View:
     """Wait until the lab is healthy, and return the most authoritative node's status."""
     best = (await observer.until_healthy(deadline_s)).best
     assert best is not None, "a healthy lab has a node that replies"

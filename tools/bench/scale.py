@@ -13,7 +13,7 @@ from collections.abc import Collection
 from dataclasses import replace
 
 from model.cluster.definition import EXTENT_BLOCKS, Extent, make_volumes
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, LunId, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState, LunId, NodeId
 from model.history.recorded import RecordedFact
 from model.lab.lab import Lab, LabLun, LabVm
 from orchestrator.driver.local import Local
@@ -58,7 +58,9 @@ async def _kill(driver: Local, observer: Observer, victims: Collection[int]) -> 
     """Kill hosts at once and wait until every VM is online elsewhere. Return the time of the kill, and all facts."""
 
     def all_back(now: Snapshot) -> bool:
-        return now.best is not None and all(g.state == "ONLINE" and g.owner not in victims for g in now.best.groups)
+        return now.best is not None and all(
+            g.state is GroupState.ONLINE and g.owner not in victims for g in now.best.groups
+        )
 
     pids = [member.pid for member in await driver.members() if member.node in victims]
     killed_us = now_us()

@@ -22,10 +22,10 @@ from frontends.api.live.actions import Action
 from frontends.api.live.playback import LIVE_FACTS, FactLog, Playback
 from frontends.api.live.scene import Scene, from_snapshot
 from model.cluster.definition import ClusterDefinition
-from model.cluster.health import LabState
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.history.recorded import CLIENT, RecordedFact, in_time_order, observed, process_changed
+from model.status.health import LabState
 from orchestrator.driver.driver import Address, Driver
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir, ProcessState

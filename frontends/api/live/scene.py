@@ -215,13 +215,13 @@ def from_snapshot(snapshot: Snapshot, status: json_models.Status) -> Scene:
         scene["nodes"][member.name]["state"] = state.capitalize()
     for row in best.groups:
         group = scene["groups"][row.name]
-        group["owner"], group["to"] = names.get(NodeId(row.owner), ""), names.get(NodeId(row.moving_to), "")
+        group["owner"], group["to"] = names.get(row.owner, ""), names.get(row.moving_to, "")
         group["state"] = json_views.group_state(snapshot, row).capitalize()
         group["fencing_token"], group["why"] = row.fencing_token, row.reason
         group["paused"] = snapshot.is_paused_critical(row)
     for volume in best.volumes:
         disk, space = scene["luns"][str(volume.lun)], snapshot.spaces()[volume.name]
-        disk["coordinator"] = names.get(NodeId(volume.coordinator), "")
+        disk["coordinator"] = names.get(volume.coordinator, "")
         disk["full"] = space.full
         disk["size"], disk["allocated"] = space.size * BLOCK_BYTES, (space.size - space.free) * BLOCK_BYTES
     return scene

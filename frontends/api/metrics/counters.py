@@ -103,6 +103,8 @@ class FactCounters:
                 self.missed[fact.number("peer"), fact.about.get("route", "")] += self._thresholds.get(pair, 0)
             case "LEADER_ELECTED":
                 self.elections += 1
+            case _:
+                pass
 
     def _close(self, row: Row | None, at_us: int, *, served: bool = False) -> None:
         """Add a group's open failover to the histograms if it had ended by `at_us`, when a client was `served`."""

@@ -34,8 +34,8 @@ def from_snapshot(snapshot: Snapshot) -> Iterator[Metric]:
     yield _one("healthy", "1 if `hvc status --check` finds no problem.", cluster, int(not snapshot.unhealthy()))
     yield _one("quorum_held", "1 if any node reports quorum.", cluster, int(snapshot.quorum))
     if best is not None:
-        yield _one("votes", "Current number of votes.", cluster, best.quorum_row.votes)
-        yield _one("votes_needed", "Number of votes required for quorum.", cluster, best.quorum_row.needed)
+        yield _one("votes", "Current number of votes.", cluster, best.votes)
+        yield _one("votes_needed", "Number of votes required for quorum.", cluster, best.needed)
         yield _one("term", "Raft term of the latest leader.", cluster, best.term)
     scale = snapshot.definition.properties.time_scale
     yield _one("time_scale", "Factor applied to Windows Server's durations in this lab.", cluster, scale)
@@ -66,7 +66,7 @@ def _nodes(snapshot: Snapshot) -> Iterator[Metric]:
 def _groups(snapshot: Snapshot) -> Iterator[Metric]:
     wanted = _gauge("group_wanted_online", "1 if the group should be online.")
     fencing_token = _gauge("group_fencing_token", "Fencing token of the group; it increases with every assignment.")
-    for row in snapshot.best.groups if snapshot.best is not None else ():
+    for row in snapshot.groups:
         wanted.add_metric((row.name,), int(row.desired_online))
         fencing_token.add_metric((row.name,), row.fencing_token)
     yield from (wanted, fencing_token)
@@ -82,11 +82,10 @@ def _storage(snapshot: Snapshot) -> Iterator[Metric]:
         full.add_metric((name,), int(space.full))
     paused = _gauge("vm_paused_critical", "1 if the VM is paused because its volume is full or its disk is lost.")
     checkpoints = _gauge("vm_checkpoints", "Number of checkpoints of the VM.")
-    stalled = {run.group for reply in snapshot.replies.values() for run in reply.vms if run.phase == "PAUSED"}
     vms = {group.name for group in snapshot.definition.groups if not group.resources}
-    for row in snapshot.best.groups if snapshot.best is not None else ():
+    for row in snapshot.groups:
         if row.name in vms:
-            paused.add_metric((row.name,), int(row.name in stalled))
+            paused.add_metric((row.name,), int(snapshot.is_paused_critical(row)))
             checkpoints.add_metric((row.name,), len(row.checkpoints))
     yield from (size, free, full, paused, checkpoints)
 

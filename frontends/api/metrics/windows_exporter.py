@@ -15,18 +15,17 @@ from frontends.api.windows.properties import RECOVER, VERSIONS, property_name, p
 from model.cluster.identity import CORE_GROUP
 from model.cluster.properties import supports_sites
 from model.cluster.resources import PHYSICAL_DISK, ResourcePolicy
-from model.cluster.vocabulary import DrainStatus, GroupState, NodeState, NodeStatus, ResourceState
+from model.cluster.vocabulary import GroupState, NodeState, ResourceState
 from model.lab.lab import BUS_NAMES
 from orchestrator.observe.inventory import (
     group_type,
     network_name,
     network_role,
     network_state,
-    policy_of,
     properties_of,
     witness_name,
 )
-from orchestrator.observe.json_views import group_state, members, node_state, resource_state, witness_holder
+from orchestrator.observe.json_views import group_state, members, node_state, resource_state
 from orchestrator.observe.snapshot import Snapshot
 
 Labels: TypeAlias = Mapping[str, str]
@@ -68,20 +67,18 @@ def _networks(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
 
 
 def _nodes(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
-    best = snapshot.best
-    rows = {row.id: row for row in best.nodes} if best is not None else {}
     major, minor, build = VERSIONS[snapshot.definition.properties.profile]
     version = {"major_version": major, "minor_version": minor, "build_number": build}
     for node in members(snapshot):
         values: dict[str, float] = {**version, "characteristics": 0, "flags": 0, "state": UNKNOWN}
-        row = rows.get(node.id)
+        row = snapshot.node(node.id)
         if row is not None:
             state_name = node_state(snapshot, row)
             values["state"] = NodeState[state_name] if state_name in NodeState.__members__ else NodeState.DOWN
             if supports_sites(snapshot.definition.properties.profile):
-                values["status_information"] = NodeStatus[row.status]
+                values["status_information"] = row.status
             values["dynamic_weight"], values["node_weight"] = row.dynamic_weight, row.weight
-            values["node_drain_status"] = DrainStatus[row.drain]
+            values["node_drain_status"] = row.drain
             values["needs_prevent_quorum"] = int(row.needs_prevent_quorum)
         yield {"name": node.name}, values
 
@@ -89,7 +86,7 @@ def _nodes(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
 def _groups(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
     properties = properties_of(snapshot)
     definitions = {group.name: group for group in snapshot.definition.groups}
-    for row in snapshot.best.groups if snapshot.best is not None else ():
+    for row in snapshot.groups:
         state_name = group_state(snapshot, row)
         own_ms = definitions[row.name].resiliency_period_ms if row.name in definitions else None
         values: dict[str, float] = {
@@ -104,12 +101,10 @@ def _groups(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
         if supports_sites(properties.profile):
             values["cold_start_setting"] = 0
             values["resiliency_period"] = NONE if own_ms is None else own_ms / 1000
-        policy = policy_of(row)
-        if policy is not None:
-            values["auto_failback_type"] = int(policy.auto_failback)
-            values["failback_window_start"] = _hour(policy.failback_window_start)
-            values["failback_window_end"] = _hour(policy.failback_window_end)
-            values["priority"] = policy.priority
+        values["auto_failback_type"] = int(row.policy.auto_failback)
+        values["failback_window_start"] = _hour(row.policy.failback_window_start)
+        values["failback_window_end"] = _hour(row.policy.failback_window_end)
+        values["priority"] = row.policy.priority
         yield {"name": row.name}, values
 
 
@@ -136,15 +131,14 @@ def _labels(kind: str, group: str, name: str) -> Labels:
 def _resources(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
     properties = properties_of(snapshot)
     definitions = {group.name: group for group in snapshot.definition.groups}
-    for row in snapshot.best.groups if snapshot.best is not None else ():
-        group_policy = policy_of(row)
+    for row in snapshot.groups:
         for resource in row.resources:
-            policy = resource_policy(resource.name, resource.type, definitions.get(row.name), group_policy, properties)
+            policy = resource_policy(resource.name, resource.type, definitions.get(row.name), row.policy, properties)
             state = _resource_number(resource_state(snapshot, row, resource))
             yield _labels(resource.type, row.name, resource.name), _resource(resource.type, policy, state)
     witness = _witness(snapshot)
     if witness is not None:
-        state = ResourceState.OFFLINE if witness_holder(snapshot) is None else ResourceState.ONLINE
+        state = ResourceState.OFFLINE if snapshot.witness_holder is None else ResourceState.ONLINE
         yield (
             witness,
             _resource(witness["type"], ResourcePolicy(pending_timeout_ms=properties.pending_timeout_ms), state),
@@ -185,13 +179,13 @@ def _owners(snapshot: Snapshot) -> Iterator[GaugeMetricFamily]:
     groups = GaugeMetricFamily(
         f"{PREFIX}_resourcegroup_owner_node", "1 if the node owns the group.", labels=("node_name", "name")
     )
-    for row in snapshot.best.groups if snapshot.best is not None else ():
+    for row in snapshot.groups:
         owner = snapshot.node_name(row.owner)
         for node in nodes:
             groups.add_metric((node, row.name), int(node == owner))
             for resource in row.resources:
                 resources.add_metric((resource.type, row.name, node, resource.name), int(node == owner))
-    witness, holder = _witness(snapshot), witness_holder(snapshot)
+    witness, holder = _witness(snapshot), snapshot.witness_holder
     for node in nodes if witness is not None else ():
         assert witness is not None
         resources.add_metric((witness["type"], CORE_GROUP, node, witness["name"]), int(node == holder))

@@ -63,8 +63,7 @@ def _cluster(view: View) -> list[Object]:
 
 def _nodes(view: View) -> list[Object]:
     major, minor, build = VERSIONS[view.properties.profile]
-    best = view.snapshot.best
-    rows = {row.name: row for row in best.nodes} if best is not None else {}
+    rows = {row.name: row for row in view.snapshot.nodes}
     places = {node.name: node.place for node in view.definition.nodes}
     found: list[Object] = []
     for row in view.rows("node"):
@@ -100,13 +99,12 @@ def _nodes(view: View) -> list[Object]:
 
 
 def _groups(view: View) -> list[Object]:
-    best, properties = view.snapshot.best, view.properties
-    rows = {row.name: row for row in best.groups} if best is not None else {}
+    properties = view.properties
     found: list[Object] = []
     for each in (*inventory.core_groups(view.snapshot), *view.rows("group")):
         name = str(each["Name"])
-        row, definition = rows.get(name), view.groups.get(name)
-        policy = (None if row is None else inventory.policy_of(row)) or Policy()
+        row, definition = view.snapshot.group(name), view.groups.get(name)
+        policy = Policy() if row is None else row.policy
         period_ms = None if definition is None else definition.resiliency_period_ms
         status = _UNMONITORED * (each["State"] == "Unmonitored") | _LOCKED * policy.locked_from_moving
         found.append(
@@ -155,9 +153,8 @@ def _resource_guid(view: View, name: str, kind: str, group: str) -> str:
 
 
 def _resources(view: View) -> list[Object]:
-    best = view.snapshot.best
-    rows = {row.name: row for row in best.groups} if best is not None else {}
-    policies = {name: inventory.policy_of(row) for name, row in rows.items()}
+    rows = {row.name: row for row in view.snapshot.groups}
+    policies = {name: row.policy for name, row in rows.items()}
     owners = {row["ClusterObject"]: row["OwnerNodes"] for row in view.rows("ownernode")}
     depends = {row["Resource"]: row["DependencyExpression"] for row in view.rows("resourcedependency")}
     depends[identity.CLUSTER_NAME] = f"[{identity.CLUSTER_ADDRESS}]"

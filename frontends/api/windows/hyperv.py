@@ -6,10 +6,10 @@ import time
 from collections.abc import Callable
 from typing import Final
 
-from hvcluster.v1 import node_pb2
 from model.cluster import identity
 from model.cluster.definition import GroupDefinition
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S
+from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState
+from model.status.view import RunPhase, RunView
 from orchestrator.driver.driver import Address, Addresses
 from orchestrator.observe.client_check import client_errors
 
@@ -37,17 +37,17 @@ INTEGRATION_SERVICES: Final = {
 """Whether each integration service is enabled in a new VM."""
 
 
-def runs(view: View) -> dict[str, node_pb2.VmRow]:
+def runs(view: View) -> dict[str, RunView]:
     """Return the VMs that the host is running, starting or stopping."""
     reply = view.snapshot.replies.get(view.node)
-    rows = reply.vms if reply is not None else ()
+    rows = reply.runs if reply is not None else ()
     return {row.group: row for row in rows if row.group in view.groups and not view.groups[row.group].resources}
 
 
 def registered(view: View) -> list[GroupDefinition]:
     """Return the host's VMs by name. A stopped VM is registered on its owner only while that has quorum."""
-    reply, best = view.snapshot.replies.get(view.node), view.snapshot.best
-    rows = best.groups if best is not None and reply is not None and reply.quorum else ()
+    reply = view.snapshot.replies.get(view.node)
+    rows = view.snapshot.groups if reply is not None and reply.quorum else ()
     names = {*runs(view), *(row.name for row in rows if row.owner == view.node and row.name in view.groups)}
     return [view.groups[name] for name in sorted(names, key=str.lower) if not view.groups[name].resources]
 
@@ -57,16 +57,16 @@ async def check_guests(view: View) -> dict[str, str]:
     addresses: dict[str, Address] = {}
     for name, row in runs(view).items():
         host, _, port = row.address.rpartition(":")
-        if row.phase == "RUNNING" and port.isdecimal():
+        if row.phase is RunPhase.RUNNING and port.isdecimal():
             addresses[name] = Address(host.strip("[]"), int(port))
     return await client_errors(Addresses(vms=addresses), addresses)
 
 
-def _heartbeat(run: node_pb2.VmRow | None, error: str) -> int | None:
+def _heartbeat(run: RunView | None, error: str) -> int | None:
     if run is None:
         return None
-    if run.phase != "RUNNING":
-        return _PAUSED if run.phase == "PAUSED" else _NO_CONTACT
+    if run.phase is not RunPhase.RUNNING:
+        return _PAUSED if run.phase is RunPhase.PAUSED else _NO_CONTACT
     if not error:
         return _HEALTHY
     return _LOST if error.startswith("no reply") else _UNKNOWN if error.startswith("the connection") else _CRITICAL
@@ -105,7 +105,7 @@ def _integration_services(view: View, vm: GroupDefinition, heartbeat: int | None
     return found
 
 
-def _adapter(view: View, vm: GroupDefinition, run: node_pb2.VmRow | None) -> Object:
+def _adapter(view: View, vm: GroupDefinition, run: RunView | None) -> Object:
     part, switch = _part(view, vm, "Network Adapter"), vm.network if vm.adapter_connected else ""
     return {
         **part,
@@ -186,7 +186,7 @@ def _parent(snapshot: Object | None) -> Object:
 
 def _snapshots(view: View) -> dict[str, list[Object]]:
     """Return the VMSnapshot objects of each of the host's VMs that has any, oldest first."""
-    rows = {row.name: row for row in view.snapshot.best.groups} if view.snapshot.best is not None else {}
+    rows = {row.name: row for row in view.snapshot.groups}
     found: dict[str, list[Object]] = {}
     for vm in registered(view):
         for each in rows[vm.name].checkpoints if vm.name in rows else ():
@@ -207,9 +207,9 @@ def _snapshots(view: View) -> dict[str, list[Object]]:
 
 def vms(view: View) -> list[Object]:
     """Return the VirtualMachine objects of the host."""
-    log, best, running = view.lab.fact_log, view.snapshot.best, runs(view)
+    log, running = view.lab.fact_log, runs(view)
     pasts, now_us = history.of_vms(log.facts), time.time_ns() // 1000
-    moving = {row.name for row in best.groups if row.moving_to and not row.queued} if best is not None else set()
+    moving = {row.name for row in view.snapshot.groups if row.moving_to and not row.queued}
     found: list[Object] = []
     snapshots = _snapshots(view)
     for vm in registered(view):
@@ -224,7 +224,7 @@ def vms(view: View) -> list[Object]:
                 "Name": vm.name,
                 "Id": view.group_guid("vm", vm.name),
                 "ComputerName": view.host.name,
-                "State": _STATES[run.phase] if run is not None else _SAVED if past.saved else _OFF,
+                "State": _STATES[run.phase.name] if run is not None else _SAVED if past.saved else _OFF,
                 "Status": statuses[-1][1],
                 "OperationalStatus": [number for number, _ in statuses],
                 "PrimaryOperationalStatus": statuses[0][0],
@@ -312,9 +312,9 @@ def _host(view: View) -> list[Object]:
 
 def _vhds(view: View) -> list[Object]:
     """Return the virtual disks that the host can open: those on shared volumes, and those of its own VMs."""
-    own, best = {vm.name for vm in registered(view)}, view.snapshot.best
-    attached = {row.name for row in best.groups if row.state == "ONLINE"} if best is not None else set()
-    file_blocks = {row.name: row.disk_blocks for row in best.groups if row.disk_blocks} if best is not None else {}
+    own = {vm.name for vm in registered(view)}
+    attached = {row.name for row in view.snapshot.groups if row.state is GroupState.ONLINE}
+    file_blocks = {row.name: row.disk_blocks for row in view.snapshot.groups if row.disk_blocks}
     found: list[Object] = []
     for vm in view.groups.values():
         lun = view.snapshot.lun(vm.lun)

@@ -141,8 +141,7 @@ def _emulated(properties: Properties) -> dict[str, float]:
 def _runtime(snapshot: Snapshot, definition: ClusterDefinition) -> dict[str, float]:
     """Return the properties that change at run time. Most are omitted if no node replied."""
     known: dict[str, float] = {"enable_shared_volumes": int(bool(definition.volumes))}
-    if snapshot.best is not None:
-        row = snapshot.best.quorum_row
+    if (row := snapshot.best) is not None:
         known["fix_quorum"] = int(row.forced)
         known["quorum_type_value"] = _QUORUM_TYPES.get(row.mode, _UNKNOWN)
         known["witness_dynamic_weight"] = row.witness_dynamic_weight

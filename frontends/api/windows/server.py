@@ -10,7 +10,7 @@ from typing import Final
 from hvcluster.v1 import san_pb2
 from model.cluster import identity
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import BLOCK_BYTES
+from model.cluster.vocabulary import BLOCK_BYTES, VolumeState
 from model.lab.lab import BUS_NAMES
 from orchestrator.observe import inventory, logs
 
@@ -41,9 +41,9 @@ _LEVELS: Final = {"Critical": 1, "Error": 2, "Warning": 3, "Information": 4, "Ve
 def luns_in_use(view: View) -> dict[int, str | None]:
     """Return the owner of each LUN that the cluster uses."""
     best, snapshot = view.snapshot.best, view.snapshot
-    owners = {row.lun: row.owner for row in best.groups} if best is not None else {}
+    owners = {row.lun: row.owner for row in snapshot.groups}
     owners |= {row.lun: row.coordinator for row in best.volumes} if best is not None else {}
-    found = {lun: snapshot.node_name(owner) if owner else None for lun, owner in owners.items()}
+    found = {int(lun): snapshot.node_name(owner) if owner else None for lun, owner in owners.items()}
     if view.definition.witness_lun is not None:
         found[view.definition.witness_lun] = inventory.core_owner(snapshot)
     return found
@@ -60,7 +60,7 @@ def _visible(view: View) -> list[san_pb2.LunRow]:
 def _mounted(view: View) -> list[int]:
     """Return the LUNs whose file system the host can use: shared volumes, and the disks that it owns."""
     reply, owners = view.snapshot.replies.get(view.node), luns_in_use(view)
-    shared = {row.lun: row.state != "UNAVAILABLE" for row in reply.volumes} if reply is not None else {}
+    shared = {row.lun: row.state is not VolumeState.UNAVAILABLE for row in reply.volumes} if reply is not None else {}
     own = [row.lun for row in _visible(view) if row.lun not in shared and owners.get(row.lun) == view.host.name]
     return sorted([*own, *(lun for lun, available in shared.items() if available)])
 
@@ -68,7 +68,7 @@ def _mounted(view: View) -> list[int]:
 def disks(view: View) -> list[Object]:
     """Return the MSFT_Disk objects. A disk's number is its LUN, and it is online only on its owner."""
     reply, owners = view.snapshot.replies.get(view.node), luns_in_use(view)
-    transport = next((path.transport for path in reply.paths if path.transport), "") if reply is not None else ""
+    transport = next((path.transport.value for path in reply.paths if path.transport), "") if reply is not None else ""
     found: list[Object] = []
     for row in _visible(view):
         used, online, size = row.lun in owners, owners.get(row.lun) == view.host.name, row.blocks * BLOCK_BYTES
@@ -154,7 +154,7 @@ def services(view: View) -> list[Object]:
     if reply is None:
         status = START_PENDING if view.host.name in view.snapshot.silent else STOPPED
     else:
-        status = {"UP": RUNNING, "STOPPING": STOP_PENDING, "STOPPED": STOPPED}.get(reply.service, START_PENDING)
+        status = {"UP": RUNNING, "STOPPING": STOP_PENDING, "STOPPED": STOPPED}.get(reply.service.name, START_PENDING)
     return [
         {
             "Name": name,

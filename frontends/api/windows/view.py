@@ -14,7 +14,7 @@ from frontends.api.live.monitor import LiveLab
 from model.cluster import identity
 from model.cluster.definition import ClusterDefinition, DiskDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import Properties
-from model.cluster.vocabulary import INITIAL_ID, NO_NODE, NodeId
+from model.cluster.vocabulary import INITIAL_ID, NO_NODE, NodeId, ServiceState
 from model.errors import Exit, Failure
 from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Addresses
@@ -50,7 +50,7 @@ class View:
     def require_quorum(self) -> None:
         """Raise Failure UNREACHABLE unless the node is a member of a cluster that has quorum."""
         reply = self.snapshot.replies.get(self.node)
-        if reply is None or not reply.quorum or reply.service not in ("UP", "STOPPING"):
+        if reply is None or not reply.quorum or reply.service not in (ServiceState.UP, ServiceState.STOPPING):
             text = f"{self.host.name} is not a member of a cluster that has quorum"
             raise Failure(Exit.UNREACHABLE, text, "see `hvc status`", code=NO_SERVICE)
 

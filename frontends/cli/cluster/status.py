@@ -10,8 +10,8 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import SECONDS, LabSelector, json_option, lab_options
-from model.cluster.health import Health, summarize
 from model.errors import Exit, Failure
+from model.status.health import Health, summarize
 from orchestrator import safe_output
 from orchestrator.driver.driver import Addresses, Driver
 

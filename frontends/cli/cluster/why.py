@@ -9,6 +9,7 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import LabSelector, current_driver, json_option, lab_options
+from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure, find
 from orchestrator.driver.driver import Driver
 
@@ -77,7 +78,9 @@ async def _explain_group(driver: Driver, name: str, fencing_token: int, *, as_js
         return
     lines = explanation.format_lines(result.account, driver.definition, result.unknown)
     row = result.snapshot.group(name)
-    if not fencing_token and (row is None or not result.snapshot.quorum or row.state not in ("ONLINE", "PENDING")):
+    if not fencing_token and (
+        row is None or not result.snapshot.quorum or row.state not in (GroupState.ONLINE, GroupState.PENDING)
+    ):
         lines = [f"Last start: {lines[0]}", *lines[1:], f"Now: {result.now}"]
     click.echo("\n".join([result.now, *lines]))
 

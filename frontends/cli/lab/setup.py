@@ -11,6 +11,7 @@ import click
 from frontends.cli.terminal.examples import FileOrExample
 from frontends.cli.terminal.extras import require_extra
 from frontends.cli.terminal.options import SECONDS, LabSelector, lab_options, state_option, trust_option
+from model.cluster.vocabulary import NodeState
 from model.errors import Exit, Failure
 from model.formats.counts import count
 from model.lab.lab import Lab
@@ -197,8 +198,7 @@ async def _settle(lab: Lab, driver: Local, timeout_s: float) -> tuple[Snapshot, 
 
 def _only_paused(blocked: Blocked) -> bool:
     """Return True if the only obstacles are paused nodes. Like an offline VM, they are an operator's choice."""
-    view = blocked.snapshot.lab_state().view
-    return view is not None and set(blocked.obstacles) <= {node.name for node in view.nodes if node.state == "PAUSED"}
+    return set(blocked.obstacles) <= {node.name for node in blocked.snapshot.nodes if node.state is NodeState.PAUSED}
 
 
 def print_progress(text: str) -> None:

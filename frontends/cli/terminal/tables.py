@@ -6,29 +6,21 @@ The layout fits 80 columns. Long lists are shortened to the rows that need atten
 from __future__ import annotations
 
 import math
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
 from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from model.cluster import health
 from model.cluster.force_epochs import format_term
 from model.lab.lab import format_size
+from model.status import health
+from model.status.cluster_view import OnlineProblem
+from model.status.view import GroupView, NodeView
 from orchestrator.driver.driver import Addresses
 from orchestrator.driver.state import ProcessState
-from orchestrator.observe.json_views import (
-    group_state,
-    lun_for,
-    machine,
-    node_state,
-    witness_holder,
-)
-from orchestrator.observe.snapshot import OnlineProblem, Snapshot
-
-if TYPE_CHECKING:
-    from hvcluster.v1 import node_pb2
-
+from orchestrator.observe.json_views import group_state, lun_for, machine, node_state
+from orchestrator.observe.snapshot import Snapshot
 
 _COLOURS = {
     "UP": "green", "ONLINE": "green", "DOWN": "red", "FAILED": "red", "OFFLINE": "red", "PENDING": "yellow",
@@ -67,13 +59,13 @@ def _verdict(snapshot: Snapshot, noun: str) -> Text:
     best = snapshot.best
     if best is not None and snapshot.quorum:
         members = [row for row in best.nodes if not row.outside]
-        up = sum(row.state in ("UP", "PAUSED") and row.id in snapshot.replies for row in members)
+        up = sum(row.active and row.id in snapshot.replies for row in members)
         online = sum(_is_online(snapshot, row) for row in best.groups)
         text.append(f": {up} of {len(members)} nodes up, {online} of {len(best.groups)} {noun} online", "not bold")
     return text
 
 
-def _is_online(snapshot: Snapshot, row: node_pb2.GroupRow) -> bool:
+def _is_online(snapshot: Snapshot, row: GroupView) -> bool:
     is_running = row.owner in snapshot.replies and not snapshot.is_paused_critical(row)
     return is_running and group_state(snapshot, row) == "ONLINE"
 
@@ -125,16 +117,15 @@ def _quorum(snapshot: Snapshot) -> list[RenderableType]:
     best = snapshot.best
     if best is None:
         return []
-    row = best.quorum_row
-    votes = f"{row.needed} of {row.votes} votes needed ({row.mode})"
+    votes = f"{best.needed} of {best.votes} votes needed ({best.mode})"
     lines = [Text(f"Quorum   {votes}") if snapshot.quorum else Text(f"Quorum   LOST: {votes}", "red")]
-    if row.witness_lun >= 0 or row.witness:
-        kind = f"LUN {row.witness_lun}" if row.witness_lun >= 0 else row.witness
-        vote = "1 vote" if row.witness_dynamic_weight else "no vote"
-        lines.append(Text(f"Witness  {kind}, {vote}, held by {witness_holder(snapshot) or 'no node'}"))
+    if best.witness:
+        kind = f"LUN {best.witness_lun}" if best.witness == "disk" else best.witness
+        vote = "1 vote" if best.witness_dynamic_weight else "no vote"
+        lines.append(Text(f"Witness  {kind}, {vote}, held by {snapshot.witness_holder or 'no node'}"))
     if best.leader:
         lines.append(Text(f"Leader   {snapshot.node_name(best.leader)}, term {format_term(best.term)}"))
-    if row.forced:
+    if best.forced:
         lines.append(Text("Quorum is FORCED: votes are ignored until enough nodes have joined", "yellow"))
         if waiting := [node.name for node in best.nodes if node.needs_prevent_quorum]:
             lines.append(Text(f"Start these nodes with --prevent-quorum: {', '.join(waiting)}", "yellow"))
@@ -144,31 +135,29 @@ def _quorum(snapshot: Snapshot) -> list[RenderableType]:
 def _nodes(snapshot: Snapshot, noun: str) -> Table:
     """Return a table of the nodes, with their Get-ClusterNode state and the state of their cluster service."""
     table = _table("Node", "State", "Vote", "Service", "Routes", "Paths", noun[0].upper() + noun[1:])
-    best = snapshot.best
-    rows = {row.id: row for row in best.nodes} if best is not None else {}
     for node in snapshot.definition.nodes:
-        row = rows.get(node.id)
+        row = snapshot.node(node.id)
         reply = snapshot.replies.get(node.id)
         life = next((m.state for m in snapshot.members if m.node == node.id), ProcessState.DEAD)
-        service = reply.service if reply is not None else ("no reply" if life is ProcessState.RUNNING else life.value)
+        silent = "no reply" if life is ProcessState.RUNNING else life.value
         table.add_row(
             node.name,
             _node_state(snapshot, row),
             "-" if row is None else str(row.dynamic_weight),
-            _coloured(service),
+            _coloured(silent if reply is None else reply.service.name),
             "-" if reply is None else _up_count([up for _, _, up in snapshot.routes(node.id)]),
             "-" if reply is None else _up_count([path.up for path in reply.paths]),
-            "-" if reply is None else str(len(reply.vms)),
+            "-" if reply is None else str(len(reply.runs)),
         )
     return table
 
 
-def _node_state(snapshot: Snapshot, row: node_pb2.NodeRow | None) -> Text:
+def _node_state(snapshot: Snapshot, row: NodeView | None) -> Text:
     """Return a node's state and the status of its drain."""
     if row is not None and row.outside:
         return Text("not in the cluster", style="yellow")
     state = _coloured("?" if row is None else node_state(snapshot, row))
-    drain = _DRAINS.get(row.drain) if row is not None else None
+    drain = _DRAINS.get(row.drain.name) if row is not None else None
     return state if drain is None else Text.assemble(state, (f" ({drain[0]})", drain[1]))
 
 
@@ -178,7 +167,7 @@ def _up_count(states: list[bool]) -> Text:
 
 def _groups(snapshot: Snapshot, addresses: Addresses, limit: int | None) -> list[RenderableType]:
     """List the groups. If there are more than `limit`, list only those that are not online."""
-    groups = list(snapshot.best.groups) if snapshot.best is not None else []
+    groups = list(snapshot.groups)
     rows = groups
     if limit is not None and len(groups) > limit:
         rows = [row for row in groups if not _is_online(snapshot, row)][:limit]

@@ -16,9 +16,9 @@ from frontends.api.live.monitor import LiveLab
 from frontends.console.pages import clock, permission
 from frontends.console.pages.widgets import VERSIONS, health_pill, pill
 from frontends.console.state.recordings import SimulatorRun
-from frontends.console.state.scene_health import health_of
+from frontends.console.state.scene_health import lab_state_of
 from frontends.console.state.viewable import S, Viewable, ViewSource
-from model.cluster.health import problems, summarize, verdict
+from model.status.health import problems, summarize, verdict
 
 STYLE: Final = Path(__file__).with_name("style.css")
 NAVIGATION: Final = {
@@ -164,7 +164,9 @@ def _heading(lab: Viewable | None) -> str:
     if lab is None:
         return f"<h1>hvcluster</h1>{pill('No lab is running', 'plain')}"
     if isinstance(lab, SimulatorRun):
-        state = pill("Simulation", "plain") + health_pill(health_of(lab.definition, lab.scene), " at the end")
+        state = pill("Simulation", "plain") + health_pill(
+            verdict(lab_state_of(lab.definition, lab.scene)), " at the end"
+        )
     elif not isinstance(lab, LiveLab):
         state = pill("Recording", "plain")
     elif (known := lab.lab_state) is None:

@@ -19,7 +19,6 @@ from model.formats.counts import count
 from model.lab.lab import BUS_NAMES
 from model.scenario.fault_domains import RACK, SITE, domains
 from model.scenario.faults import Fault, FaultKind
-from model.storage.location import StorageMoveState
 from model.storage.space import Space
 from orchestrator.operate import fault_domains
 from orchestrator.operate.done import Done
@@ -279,7 +278,7 @@ def _vm_storage(lab: LiveLab, vm: str, no_quorum: str, not_ready: str) -> dict[s
     if isinstance(lab.driver, GuestLab):
         return {}
     move = lab.snapshot.storage_move(vm) if lab.snapshot is not None else None
-    if move is not None and move.token and StorageMoveState(move.state).active:
+    if move is not None and move.state.active:
         moves = [Command(lab, "Cancel the storage migration", "cancel-move-storage", {"vm": vm}, (vm,), no_quorum)]
     else:
         own = lab.scene["groups"][vm]["lun"]

@@ -1,6 +1,6 @@
 """The notices on the overview: what is wrong, what the cluster is waiting for, and what the visitor can do.
 
-The notices explain the problems that `model.cluster.health` finds; they do not decide whether the lab is healthy. They
+The notices explain the problems that `model.status.health` finds; they do not decide whether the lab is healthy. They
 also mention cut links, which a healthy cluster can tolerate.
 """
 
@@ -13,10 +13,10 @@ from typing import Final
 from frontends.api.live.monitor import LiveLab
 from frontends.console.state.commands import Command, command, restarts
 from frontends.console.state.items import STOPPED, link_titles, node_state, title
-from model.cluster import health
 from model.cluster.properties import resiliency_us
 from model.formats.counts import count
 from model.history.recorded import PROCESS
+from model.status import health
 from orchestrator.observe.records import with_node_names
 
 MAX_NAMES: Final = 3
@@ -52,7 +52,7 @@ def notices(lab: LiveLab) -> list[Notice]:
     found = [*_quorum(lab, state), *_nodes(lab), *_processes(lab), *_links(lab), *_volumes(lab), *_groups(lab)]
     troubled = {name for name, node in scene["nodes"].items() if node_state(node) not in ("Up", "Evicted")}
     explained = {
-        *(name for name, _ in (state.view.full_volumes if state.view is not None else ())),
+        *(name for name, space in state.cluster.spaces().items() if space.full),
         *(name for notice in _volumes(lab) if notice.tone == "bad" for name in _vms_on(lab, notice.item)),
         *troubled,
         *(name for name, group in scene["groups"].items() if group["owner"] in troubled),
@@ -100,7 +100,7 @@ def _quorum(lab: LiveLab, state: health.LabState) -> Iterator[Notice]:
         return
     cluster = lab.scene["cluster"]
     text = "No node is responding."
-    if state.view is not None:
+    if state.cluster.replies:
         text = f"It runs no VM until {cluster['needed']} of its {count(cluster['votes'], 'vote')} are together."
     commands = tuple(restarts(lab))
     yield Notice(

@@ -12,10 +12,8 @@ from typing import Final, TypeAlias
 from frontends.api.live.monitor import LiveLab
 from frontends.api.live.scene import NodeView, Scene
 from frontends.console.state.items import STOPPED, group_state, link_titles, node_state, title, tone_of, whole_scene
-from hvcluster.v1 import node_pb2
 from model.formats.counts import count
 from model.lab.lab import BUS_NAMES, format_size
-from model.storage.location import StorageMoveState
 from orchestrator.observe import inventory
 
 Row: TypeAlias = dict[str, str | int]
@@ -43,11 +41,10 @@ def group_rows(lab: LiveLab) -> list[Row]:
         for level in (lab, *lab.guests.values())
         for group in (level.status["groups"] if level.status is not None else ())
     }
-    moves = _storage_moves(lab)
     found = []
     for name, group in scene["groups"].items():
         disk = _disk_name(scene, group["lun"])
-        if (move := moves.get(name)) is not None:
+        if lab.snapshot is not None and (move := lab.snapshot.storage_move(name)) is not None and move.state.active:
             disk += f" → {_disk_name(scene, move.lun)} ({move.percent} %)"
         values: Row = {
             "Name": name,
@@ -65,14 +62,6 @@ def group_rows(lab: LiveLab) -> list[Row]:
 def _disk_name(scene: Scene, number: int) -> str:
     lun = scene["luns"].get(str(number))
     return lun["use"] if lun is not None and lun["kind"] == "volume" else f"LUN {number}"
-
-
-def _storage_moves(lab: LiveLab) -> dict[str, node_pb2.StorageMoveRow]:
-    """Return the running storage migrations by VM."""
-    if (snapshot := lab.snapshot) is None or snapshot.best is None:
-        return {}
-    moves = {each.name: snapshot.storage_move(each.name) for each in snapshot.best.groups if each.storage_move.token}
-    return {name: move for name, move in moves.items() if StorageMoveState(move.state).active}
 
 
 def node_rows(lab: LiveLab) -> list[Row]:

@@ -2,40 +2,55 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 from frontends.api.live.scene import Scene
 from frontends.console.state.items import STOPPED
-from model.cluster import health
 from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import NO_NODE, FencingToken, GroupState, NodeState
+from model.status import health
+from model.status.cluster_view import ClusterView
+from model.status.view import GroupView, NodeView, RunPhase, RunView, View
 
 
-def health_of(definition: ClusterDefinition, scene: Scene) -> health.Health:
-    """Return the verdict of `hvc status --check` for a scene.
+def lab_state_of(definition: ClusterDefinition, scene: Scene) -> health.LabState:
+    """Return the input of the health check for a scene.
 
     A scene does not show whether VMs serve their clients, and an Offline group counts as taken offline on purpose.
     """
-    cluster, nodes, groups = scene["cluster"], scene["nodes"], scene["groups"]
-    weights = {node.name: node.weight for node in definition.nodes}
+    cluster, nodes = scene["cluster"], scene["nodes"]
     processes = scene["processes"] | {name: node["process"] for name, node in nodes.items()}
     stopped = {name: state for name, state in processes.items() if state in STOPPED}
-    view = health.ClusterView(
-        cluster["quorum"],
-        tuple(
-            health.NodeRecord(
-                name, node["state"].upper(), weights.get(name, 1), node["vote"], node["state"] == "Evicted"
-            )
-            for name, node in nodes.items()
-        ),
-        tuple(
-            health.GroupRecord(name, group["state"].upper(), group["owner"], group["state"] != "Offline")
-            for name, group in groups.items()
-        ),
-        cluster["witness_vote"] if cluster["witness"] else None,
-        cluster["forced"],
+    ids = {node.name: node.id for node in definition.nodes}
+    members = tuple(
+        NodeView(
+            node.id,
+            node.name,
+            NodeState.__members__.get(nodes[node.name]["state"].upper(), NodeState.DOWN),
+            weight=node.weight,
+            dynamic_weight=nodes[node.name]["vote"],
+            outside=nodes[node.name]["state"] == "Evicted",
+        )
+        for node in definition.nodes
+    )
+    groups, runs = [], {name: list[RunView]() for name in ("", *nodes)}
+    for name, group in scene["groups"].items():
+        state = GroupState.__members__.get(group["state"].upper(), GroupState.PENDING)
+        groups.append(
+            GroupView(name, state, ids.get(group["owner"], NO_NODE), desired_online=group["state"] != "Offline")
+        )
+        phase = RunPhase.PAUSED if group["paused"] and group["state"] == "Online" else RunPhase.RUNNING
+        runs[group["owner"]].append(RunView(name, FencingToken(group["fencing_token"]), phase))
+    shared = View(
+        NO_NODE,
+        quorum=cluster["quorum"],
+        nodes=members,
+        groups=tuple(groups),
+        witness_lun=definition.witness_lun if cluster["witness"] else None,
+        file_witness=definition.file_witness if cluster["witness"] else None,
+        witness_dynamic_weight=cluster["witness_vote"],
+        forced=cluster["forced"],
         disk_only=not any(node["vote"] for node in nodes.values()),
     )
-    reports = {
-        node: health.NodeReport("UP", frozenset(name for name, group in groups.items() if group["owner"] == node))
-        for node in nodes
-        if node not in stopped
-    }
-    return health.verdict(health.LabState(definition, view if reports else None, reports, stopped))
+    views = {id_: replace(shared, node=id_, runs=tuple(runs[name])) for name, id_ in ids.items() if name not in stopped}
+    return health.LabState(ClusterView(definition, views), stopped)

@@ -24,6 +24,7 @@ from model.cluster.vocabulary import (
     VolumeState,
 )
 from model.history.facts import FactKind
+from model.status.view import VolumeView
 from model.storage.location import Location
 from model.storage.scsi import Keys, Status
 from model.storage.space import Space
@@ -47,7 +48,6 @@ from node.core.fencing.volume_extents import (
 from node.core.interface.effects import StopVm
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Procedures, Steps, send_on_any_path
-from node.core.interface.view import VolumeView
 
 from .group_run import Phase, Run
 from .redirected_io import is_redirected

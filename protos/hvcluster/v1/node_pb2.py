@@ -23,69 +23,38 @@ _sym_db = _symbol_database.Default()
 
 
 from hvcluster.v1 import operations_pb2 as hvcluster_dot_v1_dot_operations__pb2
+from hvcluster.v1 import view_pb2 as hvcluster_dot_v1_dot_view__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17hvcluster/v1/node.proto\x12\x0chvcluster.v1\x1a\x1dhvcluster/v1/operations.proto\".\n\rStatusRequest\x12\r\n\x05\x62rief\x18\x01 \x01(\x08\x12\x0e\n\x06layout\x18P \x01(\x08\"\xd8\x06\n\x0bStatusReply\x12\x0f\n\x07\x63luster\x18\x01 \x01(\t\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x0c\n\x04node\x18\x03 \x01(\r\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x13\n\x0bincarnation\x18\x05 \x01(\x04\x12\x0f\n\x07service\x18\x06 \x01(\t\x12\x0c\n\x04term\x18\x07 \x01(\x04\x12\x0e\n\x06leader\x18\x08 \x01(\r\x12\x0e\n\x06quorum\x18\t \x01(\x08\x12\x0e\n\x06\x63ommit\x18\n \x01(\x04\x12\x12\n\nlast_index\x18\x0b \x01(\x04\x12$\n\x05nodes\x18\x0c \x03(\x0b\x32\x15.hvcluster.v1.NodeRow\x12&\n\x06groups\x18\r \x03(\x0b\x32\x16.hvcluster.v1.GroupRow\x12+\n\nquorum_row\x18\x0e \x01(\x0b\x32\x17.hvcluster.v1.QuorumRow\x12&\n\x06routes\x18\x0f \x03(\x0b\x32\x16.hvcluster.v1.RouteRow\x12$\n\x05paths\x18\x10 \x03(\x0b\x32\x15.hvcluster.v1.PathRow\x12 \n\x03vms\x18\x11 \x03(\x0b\x32\x13.hvcluster.v1.VmRow\x12J\n\x11rejected_messages\x18\x12 \x03(\x0b\x32/.hvcluster.v1.StatusReply.RejectedMessagesEntry\x12\x14\n\x0cmonotonic_us\x18\x13 \x01(\x04\x12,\n\x05rules\x18\x1e \x03(\x0b\x32\x1d.hvcluster.v1.AffinityRuleRow\x12(\n\x07volumes\x18( \x03(\x0b\x32\x17.hvcluster.v1.VolumeRow\x12\x37\n\x07\x63hanges\x18) \x03(\x0b\x32&.hvcluster.v1.StatusReply.ChangesEntry\x12\x16\n\x0elayout_version\x18P \x01(\x04\x12\x0e\n\x06layout\x18Q \x01(\x0c\x12\x11\n\tlast_fact\x18R \x01(\x04\x12\x0e\n\x06\x66ormat\x18S \x01(\r\x1a\x37\n\x15RejectedMessagesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x04:\x02\x38\x01\x1a.\n\x0c\x43hangesEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\x03:\x02\x38\x01\"\x84\x01\n\tVolumeRow\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0b\n\x03lun\x18\x02 \x01(\r\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0e\n\x06number\x18\x04 \x01(\x04\x12\x13\n\x0b\x63oordinator\x18\x05 \x01(\r\x12(\n\x05space\x18Z \x01(\x0b\x32\x19.hvcluster.v1.VolumeSpace\"q\n\x0bVolumeSpace\x12\x0c\n\x04size\x18\x01 \x01(\x04\x12\r\n\x05\x64isks\x18\x02 \x01(\x04\x12\x13\n\x0b\x63heckpoints\x18\x03 \x01(\x04\x12\x0e\n\x06\x66iller\x18\x04 \x01(\x04\x12\x11\n\tcommitted\x18\x05 \x01(\x04\x12\r\n\x05grows\x18\x06 \x01(\x08\"S\n\rCheckpointRow\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0f\n\x07records\x18\x02 \x01(\x04\x12\x10\n\x08\x63hecksum\x18\x03 \x01(\x06\x12\x11\n\tcreated_s\x18\x04 \x01(\x04\"\xe0\x01\n\x07NodeRow\x12\n\n\x02id\x18\x01 \x01(\r\x12\x0c\n\x04name\x18\x02 \x01(\t\x12\r\n\x05state\x18\x03 \x01(\t\x12\x13\n\x0bincarnation\x18\x04 \x01(\x04\x12\x0e\n\x06weight\x18\x05 \x01(\r\x12\x16\n\x0e\x64ynamic_weight\x18\x06 \x01(\r\x12\r\n\x05\x64rain\x18\x07 \x01(\t\x12\x11\n\tadmission\x18\x15 \x01(\x04\x12\x0e\n\x06\x64rains\x18\x14 \x01(\r\x12\x0e\n\x06status\x18\n \x01(\t\x12\x1c\n\x14needs_prevent_quorum\x18\x08 \x01(\x08\x12\x0f\n\x07outside\x18\t \x01(\x08\"Z\n\x0f\x41\x66\x66inityRuleRow\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04kind\x18\x02 \x01(\t\x12\x0e\n\x06groups\x18\x03 \x03(\t\x12\x0c\n\x04soft\x18\x04 \x01(\x08\x12\r\n\x05level\x18\x46 \x01(\t\"\xa0\x04\n\x08GroupRow\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05state\x18\x02 \x01(\t\x12\r\n\x05owner\x18\x03 \x01(\r\x12\x15\n\rfencing_token\x18\x04 \x01(\x04\x12\x0b\n\x03lun\x18\x05 \x01(\r\x12\x11\n\tpreferred\x18\x06 \x03(\r\x12\x10\n\x08possible\x18\x07 \x03(\r\x12\x16\n\x0e\x64\x65sired_online\x18\x08 \x01(\x08\x12\x11\n\tmoving_to\x18\t \x01(\r\x12\x0e\n\x06reason\x18\n \x01(\t\x12,\n\tresources\x18\x0b \x03(\x0b\x32\x19.hvcluster.v1.ResourceRow\x12\x0e\n\x06policy\x18\x0c \x01(\t\x12\x13\n\x0bunmonitored\x18\x14 \x01(\x08\x12\x11\n\tmigration\x18\r \x01(\t\x12\x11\n\tmove_type\x18\x0e \x01(\t\x12\x0e\n\x06queued\x18\x0f \x01(\x08\x12\x0f\n\x07problem\x18\x10 \x01(\t\x12\x18\n\x0bretry_in_ms\x18\x11 \x01(\x04H\x00\x88\x01\x01\x12\x14\n\x0c\x64rained_from\x18\x19 \x01(\r\x12\x0f\n\x07\x63reated\x18P \x01(\x04\x12\x32\n\x0cstorage_move\x18Q \x01(\x0b\x32\x1c.hvcluster.v1.StorageMoveRow\x12\x30\n\x0b\x63heckpoints\x18Z \x03(\x0b\x32\x1b.hvcluster.v1.CheckpointRow\x12\x13\n\x0b\x64isk_blocks\x18[ \x01(\x04\x42\x0e\n\x0c_retry_in_ms\"k\n\x0eStorageMoveRow\x12\r\n\x05token\x18\x01 \x01(\x04\x12\x0b\n\x03lun\x18\x02 \x01(\r\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\r\n\x05stage\x18\x05 \x01(\t\x12\x0f\n\x07percent\x18\x06 \x01(\r\"\x84\x01\n\x0bResourceRow\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\x0c\n\x04type\x18\x02 \x01(\t\x12\r\n\x05state\x18\x03 \x01(\t\x12\x0f\n\x07\x64\x65pends\x18\x04 \x01(\t\x12\x0f\n\x07problem\x18\x05 \x01(\t\x12\x18\n\x0bretry_in_ms\x18\x06 \x01(\x04H\x00\x88\x01\x01\x42\x0e\n\x0c_retry_in_ms\"\xbf\x01\n\tQuorumRow\x12\x0c\n\x04mode\x18\x01 \x01(\t\x12\r\n\x05votes\x18\x02 \x01(\r\x12\x0e\n\x06needed\x18\x03 \x01(\r\x12\x13\n\x0bwitness_lun\x18\x04 \x01(\x05\x12\x1e\n\x16witness_dynamic_weight\x18\x05 \x01(\r\x12\x19\n\x11witness_held_here\x18\x06 \x01(\x08\x12\x0e\n\x06\x66orced\x18\x07 \x01(\x08\x12\x0f\n\x07witness\x18\x08 \x01(\t\x12\x14\n\x0cwitness_name\x18\x46 \x01(\t\"1\n\x08RouteRow\x12\x0b\n\x03\x62us\x18\x01 \x01(\t\x12\x0c\n\x04peer\x18\x02 \x01(\r\x12\n\n\x02up\x18\x03 \x01(\x08\"6\n\x07PathRow\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\n\n\x02up\x18\x02 \x01(\x08\x12\x11\n\ttransport\x18\x03 \x01(\t\"v\n\x05VmRow\x12\r\n\x05group\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\x12\r\n\x05phase\x18\x03 \x01(\t\x12\x0f\n\x07\x61\x64\x64ress\x18\x04 \x01(\t\x12\x11\n\tdisk_full\x18\x05 \x01(\x08\x12\x14\n\x0cout_of_space\x18Z \x01(\x08\"r\n\x0fOperatorRequest\x12\x35\n\toperation\x18\x64 \x01(\x0b\x32\".hvcluster.v1.operations.Operation\x12\n\n\x02id\x18\x65 \x01(\t\x12\r\n\x05since\x18\x66 \x01(\x04\x12\r\n\x05\x65\x61rly\x18g \x01(\x08\"7\n\rOperatorReply\x12\n\n\x02ok\x18\x01 \x01(\x08\x12\x0c\n\x04\x63ode\x18\x02 \x01(\t\x12\x0c\n\x04text\x18\x03 \x01(\t\"5\n\x0c\x46\x61\x63tsRequest\x12\x15\n\rfrom_sequence\x18\x01 \x01(\x04\x12\x0e\n\x06\x66ollow\x18\x02 \x01(\x08\"\xef\x01\n\x08\x46\x61\x63tLine\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x0f\n\x07wall_us\x18\x02 \x01(\x04\x12\x14\n\x0cmonotonic_us\x18\x03 \x01(\x04\x12\x0c\n\x04kind\x18\x04 \x01(\t\x12\x0c\n\x04node\x18\x05 \x01(\r\x12\x10\n\x08\x65vent_id\x18\x06 \x01(\r\x12\x0e\n\x06reason\x18\x07 \x01(\t\x12\x0c\n\x04line\x18\x08 \x01(\t\x12\x30\n\x05\x61\x62out\x18\t \x03(\x0b\x32!.hvcluster.v1.FactLine.AboutEntry\x1a,\n\nAboutEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x10\n\x0eServingRequest\"2\n\x0cServingReply\x12\"\n\x03vms\x18\x01 \x03(\x0b\x32\x15.hvcluster.v1.Serving\"N\n\x07Serving\x12\n\n\x02vm\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\x12\x0f\n\x07resumed\x18\x04 \x01(\x08\x32\x98\x02\n\tNodeAdmin\x12@\n\x06Status\x12\x1b.hvcluster.v1.StatusRequest\x1a\x19.hvcluster.v1.StatusReply\x12\x45\n\x07Request\x12\x1d.hvcluster.v1.OperatorRequest\x1a\x1b.hvcluster.v1.OperatorReply\x12=\n\x05\x46\x61\x63ts\x12\x1a.hvcluster.v1.FactsRequest\x1a\x16.hvcluster.v1.FactLine0\x01\x12\x43\n\x07Serving\x12\x1c.hvcluster.v1.ServingRequest\x1a\x1a.hvcluster.v1.ServingReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x17hvcluster/v1/node.proto\x12\x0chvcluster.v1\x1a\x1dhvcluster/v1/operations.proto\x1a\x17hvcluster/v1/view.proto\".\n\rStatusRequest\x12\r\n\x05\x62rief\x18\x01 \x01(\x08\x12\x0e\n\x06layout\x18P \x01(\x08\"\x84\x01\n\x0bStatusReply\x12\x12\n\ncluster_id\x18\x02 \x01(\t\x12\x0c\n\x04node\x18\x03 \x01(\r\x12\x0c\n\x04name\x18\x04 \x01(\t\x12\x0e\n\x06layout\x18Q \x01(\x0c\x12\x0e\n\x06\x66ormat\x18S \x01(\r\x12%\n\x04view\x18T \x01(\x0b\x32\x17.hvcluster.v1.view.View\"r\n\x0fOperatorRequest\x12\x35\n\toperation\x18\x64 \x01(\x0b\x32\".hvcluster.v1.operations.Operation\x12\n\n\x02id\x18\x65 \x01(\t\x12\r\n\x05since\x18\x66 \x01(\x04\x12\r\n\x05\x65\x61rly\x18g \x01(\x08\"7\n\rOperatorReply\x12\n\n\x02ok\x18\x01 \x01(\x08\x12\x0c\n\x04\x63ode\x18\x02 \x01(\t\x12\x0c\n\x04text\x18\x03 \x01(\t\"5\n\x0c\x46\x61\x63tsRequest\x12\x15\n\rfrom_sequence\x18\x01 \x01(\x04\x12\x0e\n\x06\x66ollow\x18\x02 \x01(\x08\"\xef\x01\n\x08\x46\x61\x63tLine\x12\x10\n\x08sequence\x18\x01 \x01(\x04\x12\x0f\n\x07wall_us\x18\x02 \x01(\x04\x12\x14\n\x0cmonotonic_us\x18\x03 \x01(\x04\x12\x0c\n\x04kind\x18\x04 \x01(\t\x12\x0c\n\x04node\x18\x05 \x01(\r\x12\x10\n\x08\x65vent_id\x18\x06 \x01(\r\x12\x0e\n\x06reason\x18\x07 \x01(\t\x12\x0c\n\x04line\x18\x08 \x01(\t\x12\x30\n\x05\x61\x62out\x18\t \x03(\x0b\x32!.hvcluster.v1.FactLine.AboutEntry\x1a,\n\nAboutEntry\x12\x0b\n\x03key\x18\x01 \x01(\t\x12\r\n\x05value\x18\x02 \x01(\t:\x02\x38\x01\"\x10\n\x0eServingRequest\"2\n\x0cServingReply\x12\"\n\x03vms\x18\x01 \x03(\x0b\x32\x15.hvcluster.v1.Serving\"N\n\x07Serving\x12\n\n\x02vm\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\x12\x0f\n\x07\x61\x64\x64ress\x18\x03 \x01(\t\x12\x0f\n\x07resumed\x18\x04 \x01(\x08\x32\x98\x02\n\tNodeAdmin\x12@\n\x06Status\x12\x1b.hvcluster.v1.StatusRequest\x1a\x19.hvcluster.v1.StatusReply\x12\x45\n\x07Request\x12\x1d.hvcluster.v1.OperatorRequest\x1a\x1b.hvcluster.v1.OperatorReply\x12=\n\x05\x46\x61\x63ts\x12\x1a.hvcluster.v1.FactsRequest\x1a\x16.hvcluster.v1.FactLine0\x01\x12\x43\n\x07Serving\x12\x1c.hvcluster.v1.ServingRequest\x1a\x1a.hvcluster.v1.ServingReplyb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'hvcluster.v1.node_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_STATUSREPLY_REJECTEDMESSAGESENTRY']._loaded_options = None
-  _globals['_STATUSREPLY_REJECTEDMESSAGESENTRY']._serialized_options = b'8\001'
-  _globals['_STATUSREPLY_CHANGESENTRY']._loaded_options = None
-  _globals['_STATUSREPLY_CHANGESENTRY']._serialized_options = b'8\001'
   _globals['_FACTLINE_ABOUTENTRY']._loaded_options = None
   _globals['_FACTLINE_ABOUTENTRY']._serialized_options = b'8\001'
-  _globals['_STATUSREQUEST']._serialized_start=72
-  _globals['_STATUSREQUEST']._serialized_end=118
-  _globals['_STATUSREPLY']._serialized_start=121
-  _globals['_STATUSREPLY']._serialized_end=977
-  _globals['_STATUSREPLY_REJECTEDMESSAGESENTRY']._serialized_start=874
-  _globals['_STATUSREPLY_REJECTEDMESSAGESENTRY']._serialized_end=929
-  _globals['_STATUSREPLY_CHANGESENTRY']._serialized_start=931
-  _globals['_STATUSREPLY_CHANGESENTRY']._serialized_end=977
-  _globals['_VOLUMEROW']._serialized_start=980
-  _globals['_VOLUMEROW']._serialized_end=1112
-  _globals['_VOLUMESPACE']._serialized_start=1114
-  _globals['_VOLUMESPACE']._serialized_end=1227
-  _globals['_CHECKPOINTROW']._serialized_start=1229
-  _globals['_CHECKPOINTROW']._serialized_end=1312
-  _globals['_NODEROW']._serialized_start=1315
-  _globals['_NODEROW']._serialized_end=1539
-  _globals['_AFFINITYRULEROW']._serialized_start=1541
-  _globals['_AFFINITYRULEROW']._serialized_end=1631
-  _globals['_GROUPROW']._serialized_start=1634
-  _globals['_GROUPROW']._serialized_end=2178
-  _globals['_STORAGEMOVEROW']._serialized_start=2180
-  _globals['_STORAGEMOVEROW']._serialized_end=2287
-  _globals['_RESOURCEROW']._serialized_start=2290
-  _globals['_RESOURCEROW']._serialized_end=2422
-  _globals['_QUORUMROW']._serialized_start=2425
-  _globals['_QUORUMROW']._serialized_end=2616
-  _globals['_ROUTEROW']._serialized_start=2618
-  _globals['_ROUTEROW']._serialized_end=2667
-  _globals['_PATHROW']._serialized_start=2669
-  _globals['_PATHROW']._serialized_end=2723
-  _globals['_VMROW']._serialized_start=2725
-  _globals['_VMROW']._serialized_end=2843
-  _globals['_OPERATORREQUEST']._serialized_start=2845
-  _globals['_OPERATORREQUEST']._serialized_end=2959
-  _globals['_OPERATORREPLY']._serialized_start=2961
-  _globals['_OPERATORREPLY']._serialized_end=3016
-  _globals['_FACTSREQUEST']._serialized_start=3018
-  _globals['_FACTSREQUEST']._serialized_end=3071
-  _globals['_FACTLINE']._serialized_start=3074
-  _globals['_FACTLINE']._serialized_end=3313
-  _globals['_FACTLINE_ABOUTENTRY']._serialized_start=3269
-  _globals['_FACTLINE_ABOUTENTRY']._serialized_end=3313
-  _globals['_SERVINGREQUEST']._serialized_start=3315
-  _globals['_SERVINGREQUEST']._serialized_end=3331
-  _globals['_SERVINGREPLY']._serialized_start=3333
-  _globals['_SERVINGREPLY']._serialized_end=3383
-  _globals['_SERVING']._serialized_start=3385
-  _globals['_SERVING']._serialized_end=3463
-  _globals['_NODEADMIN']._serialized_start=3466
-  _globals['_NODEADMIN']._serialized_end=3746
+  _globals['_STATUSREQUEST']._serialized_start=97
+  _globals['_STATUSREQUEST']._serialized_end=143
+  _globals['_STATUSREPLY']._serialized_start=146
+  _globals['_STATUSREPLY']._serialized_end=278
+  _globals['_OPERATORREQUEST']._serialized_start=280
+  _globals['_OPERATORREQUEST']._serialized_end=394
+  _globals['_OPERATORREPLY']._serialized_start=396
+  _globals['_OPERATORREPLY']._serialized_end=451
+  _globals['_FACTSREQUEST']._serialized_start=453
+  _globals['_FACTSREQUEST']._serialized_end=506
+  _globals['_FACTLINE']._serialized_start=509
+  _globals['_FACTLINE']._serialized_end=748
+  _globals['_FACTLINE_ABOUTENTRY']._serialized_start=704
+  _globals['_FACTLINE_ABOUTENTRY']._serialized_end=748
+  _globals['_SERVINGREQUEST']._serialized_start=750
+  _globals['_SERVINGREQUEST']._serialized_end=766
+  _globals['_SERVINGREPLY']._serialized_start=768
+  _globals['_SERVINGREPLY']._serialized_end=818
+  _globals['_SERVING']._serialized_start=820
+  _globals['_SERVING']._serialized_end=898
+  _globals['_NODEADMIN']._serialized_start=901
+  _globals['_NODEADMIN']._serialized_end=1181
 # @@protoc_insertion_point(module_scope)

@@ -3,16 +3,35 @@
 from __future__ import annotations
 
 import io
+from dataclasses import replace
+from typing import Any
 
 import pytest
 from rich.console import Console
 
 from frontends.cli.terminal import tables
-from hvcluster.v1 import node_pb2, san_pb2
+from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import FencingToken, NodeId, ReservationKey
+from model.cluster.vocabulary import (
+    DrainStatus,
+    FencingToken,
+    GroupState,
+    LunId,
+    NodeId,
+    NodeState,
+    ReservationKey,
+    ResourceState,
+)
 from model.lab import lab_file
 from model.lab.template import render
+from model.status.view import (
+    GroupView,
+    NodeView,
+    ProblemView,
+    ResourceView,
+    RouteView,
+    View,
+)
 from orchestrator.driver.driver import Address, Addresses, Member
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe import array_status, json_views
@@ -22,27 +41,37 @@ REASON = "no heartbeats from node 1 are reaching node 2; fewest groups (0), lowe
 LONG = "HYPERV-HOST-001"
 
 
-def answer(node: int, routes: list[tuple[str, int, bool]], down: tuple[int, ...] = ()) -> node_pb2.StatusReply:
+def answer(node: int, routes: list[tuple[str, int, bool]], down: tuple[int, ...] = ()) -> View:
     """Return the status reply of one node in a three-node cluster."""
-    rows = [
-        node_pb2.NodeRow(id=n, name=f"HyperV-{n}", state="DOWN" if n in down else "UP", dynamic_weight=1)
-        for n in (1, 2, 3)
-    ]
-    group = node_pb2.GroupRow(name="D1", state="ONLINE", owner=2, fencing_token=2, lun=2, reason=REASON)
-    return node_pb2.StatusReply(
-        node=node,
-        leader=2,
+    nodes = (NodeView(NodeId(n), f"HyperV-{n}", NodeState.DOWN if n in down else NodeState.UP) for n in (1, 2, 3))
+    return View(
+        NodeId(node),
+        leader=NodeId(2),
         term=3,
-        quorum=True,
-        service="UP",
-        nodes=rows,
-        groups=[group],
-        routes=[node_pb2.RouteRow(bus=bus, peer=peer, up=up) for bus, peer, up in routes],
-        quorum_row=node_pb2.QuorumRow(votes=3, needed=2, mode="NodeAndDiskMajority", witness_lun=1),
+        nodes=tuple(nodes),
+        groups=(
+            GroupView(
+                "D1", GroupState.ONLINE, NodeId(2), FencingToken(2), LunId(2), desired_online=False, reason=REASON
+            ),
+        ),
+        routes=tuple(RouteView(bus, NodeId(peer), up) for bus, peer, up in routes),
+        votes=3,
+        needed=2,
+        witness_lun=LunId(1),
     )
 
 
-def snapshot(*answers: node_pb2.StatusReply, name: str = "HyperV-1") -> Snapshot:
+def with_node(view: View, node: int, **changes: Any) -> View:
+    """Return a view in which one node has other values."""
+    return replace(view, nodes=tuple(replace(each, **changes) if each.id == node else each for each in view.nodes))
+
+
+def with_group(view: View, **changes: Any) -> View:
+    """Return a view in which the only group has other values."""
+    return replace(view, groups=(replace(view.groups[0], **changes),))
+
+
+def snapshot(*answers: View, name: str = "HyperV-1") -> Snapshot:
     """Return a snapshot of the template lab."""
     definition = lab_file.parse(render("HVCLUSTER", "x").replace("HyperV-1", name)).definition("c0ffee")
     members = tuple(Member(node.name, Role.NODE, ProcessState.RUNNING, node.id) for node in definition.nodes)
@@ -51,7 +80,7 @@ def snapshot(*answers: node_pb2.StatusReply, name: str = "HyperV-1") -> Snapshot
         nexus=san_pb2.ScsiNexus(initiator=initiator_name("HyperV-2"), port="A"), key=key, holder=True
     )
     lun = san_pb2.LunRow(lun=2, blocks=131072, type=5, registrations=[holder])
-    return Snapshot(definition, members, {NodeId(reply.node): reply for reply in answers}, (lun,))
+    return Snapshot(definition, {reply.node: reply for reply in answers}, members, (lun,))
 
 
 def test_journal_shows_iscsi_port_as_path_name() -> None:
@@ -91,8 +120,7 @@ def test_routes_are_counted_against_the_expected_routes() -> None:
      ("FAILED", "PAUSED (drain failed)")],
 )  # fmt: skip
 def test_paused_node_shows_drain_status(drain: str, expected: str) -> None:
-    reply = answer(2, ALL)
-    reply.nodes[0].state, reply.nodes[0].drain = "PAUSED", drain
+    reply = with_node(answer(2, ALL), 1, state=NodeState.PAUSED, drain=DrainStatus[drain])
     assert expected in format_status(snapshot(reply), 110)
 
 
@@ -125,8 +153,7 @@ def test_json_lists_missing_routes() -> None:
 
 
 def test_status_fits_80_columns_without_splitting_values() -> None:
-    reply = answer(2, ALL)
-    reply.nodes[0].state, reply.nodes[0].drain = "PAUSED", "FAILED"
+    reply = with_node(answer(2, ALL), 1, state=NodeState.PAUSED, drain=DrainStatus.FAILED)
     text = format_status(snapshot(reply, name=LONG), 80)
     assert text.split() == format_status(snapshot(reply, name=LONG), 200).split()
     assert text.startswith("HVCLUSTER is degraded: 1 of 3 nodes up, 1 of 1 VMs online\n  ! ")
@@ -139,9 +166,8 @@ def test_status_of_a_guest_cluster_counts_roles() -> None:
 
 
 def test_status_lists_only_unhealthy_groups_of_a_large_lab() -> None:
-    reply = answer(2, ALL)
-    for number in range(2, 31):
-        reply.groups.add(name=f"D{number}", state="FAILED" if number == 20 else "ONLINE", owner=2)
+    groups = (GroupView(f"D{n}", GroupState.FAILED if n == 20 else GroupState.ONLINE, NodeId(2)) for n in range(1, 31))
+    reply = replace(answer(2, ALL), groups=tuple(groups))
     text = format_status(snapshot(reply), 80)
     assert [line.split()[0] for line in text.splitlines() if line.startswith("D")] == ["D20"]
     assert "29 more: hvc get group" in text
@@ -154,16 +180,18 @@ def test_status_lists_only_unhealthy_groups_of_a_large_lab() -> None:
 )  # fmt: skip
 def test_problem_shows_reason_retry_time_and_remedy(retry_ms: int | None, expected: str) -> None:
     """Group problems come from the leader and resource problems from the owner; other nodes are ignored."""
-    leader, owner, other = answer(2, ALL), answer(1, []), answer(3, [])
-    for reply in (leader, owner, other):
-        reply.groups[0].owner = 1
-        reply.groups[0].resources.add(name="Shop web", type="Generic Service", state="FAILED")
-    leader.groups[0].problem = "it failed over 2 times within the failover period"
-    owner.groups[0].resources[0].problem = "IsAlive failed: exit status 1"
-    other.groups[0].problem = other.groups[0].resources[0].problem = "what it believed before"
-    if retry_ms is not None:
-        leader.groups[0].retry_in_ms = owner.groups[0].resources[0].retry_in_ms = retry_ms
-    lab = snapshot(leader, owner, other)
+
+    def view(node: int, of_group: str, of_resource: str) -> View:
+        retry_us = None if retry_ms is None else retry_ms * 1000
+        group, resource = (ProblemView(text, retry_us) if text else None for text in (of_group, of_resource))
+        web = ResourceView("Shop web", "Generic Service", ResourceState.FAILED, problem=resource)
+        return with_group(answer(node, []), owner=1, problem=group, resources=(web,))
+
+    lab = snapshot(
+        view(2, "it failed over 2 times within the failover period", ""),
+        view(1, "", "IsAlive failed: exit status 1"),
+        view(3, "what it believed before", "what it believed before"),
+    )
     text = " ".join(format_status(lab, 80).split())
     assert f"D1: it failed over 2 times within the failover period; {expected} To retry now: hvc online D1" in text
     assert f"Shop web: IsAlive failed: exit status 1; {expected} To retry now: hvc online 'Shop web'" in text

@@ -22,9 +22,8 @@ from frontends.console.state.history import history_of
 from frontends.console.state.items import all_items, describe, group_state, lab_items, title, url_of, votes_present
 from frontends.console.state.notices import notices
 from frontends.console.state.rows import group_rows, lun_rows, network_rows, node_rows
+from frontends.console.state.scene_health import lab_state_of
 from frontends.console.state.simulations import Simulation, conditions_of
-from hvcluster.v1 import node_pb2
-from model.cluster import health
 from model.cluster.definition import (
     ClusterDefinition,
     FileWitnessKind,
@@ -34,12 +33,15 @@ from model.cluster.definition import (
     on_volume,
 )
 from model.cluster.properties import defaults
-from model.cluster.vocabulary import LunId, NodeId
+from model.cluster.vocabulary import FencingToken, LunId, NodeId, VolumeState
 from model.errors import Exit, Failure
 from model.history.bars import DownPhase
 from model.history.facts import FactKind
 from model.history.recorded import PROCESS, RecordedFact
+from model.status.view import GroupView, RunPhase, RunView, StorageMoveView, View, VolumeView
+from model.storage.checkpoints import Checkpoint
 from model.storage.location import StorageMoveState
+from model.storage.space import Space
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import Done
 
@@ -72,10 +74,7 @@ def lab() -> LiveLab:
         record(lab, 1, 1, "NODE_UP", peer=node.id)
     record(lab, 2, 1, "GROUP_ASSIGNED", group="SQL 01", owner=2, fencing_token=1)
     record(lab, 2, 2, "VM_ONLINE", group="SQL 01", fencing_token=1)
-    records = tuple(health.NodeRecord(node.name, "UP") for node in NODES)
-    view = health.ClusterView(True, records, (health.GroupRecord("SQL 01", "ONLINE", "HV-2"),))
-    reports = {node.name: health.NodeReport("UP", frozenset({"SQL 01"} if node.id == 2 else ())) for node in NODES}
-    lab._lab_state = health.LabState(DEFINITION, view, reports)
+    lab._lab_state = lab_state_of(DEFINITION, lab.scene)
     return lab
 
 
@@ -293,11 +292,22 @@ def test_full_volume_has_a_notice_with_its_remedy_and_metrics() -> None:
     record(lab, 2, 1, "GROUP_ASSIGNED", group="SQL 01", owner=2, fencing_token=1)
     record(lab, 2, 2, "VM_ONLINE", group="SQL 01", fencing_token=1)
     record(lab, 3, 2, "VM_OUT_OF_SPACE", group="SQL 01", fencing_token=1, volume="Volume1")
-    reply = node_pb2.StatusReply(quorum=True)
-    reply.groups.add(name="SQL 01", state="ONLINE", owner=2, desired_online=True).checkpoints.add(name="monday")
-    reply.volumes.add(name="Volume1", lun=3, space=node_pb2.VolumeSpace(size=4096, disks=2049, filler=2047, grows=True))
-    reply.vms.add(group="SQL 01", phase="PAUSED", out_of_space=True)
-    lab.snapshot = Snapshot(definition, (), {NodeId(2): reply}, (), {})
+    reply = View(
+        NodeId(2),
+        groups=(GroupView("SQL 01", owner=NodeId(2), checkpoints=(Checkpoint("monday", 1, 0),)),),
+        volumes=(
+            VolumeView(
+                "Volume1",
+                LunId(3),
+                VolumeState.DIRECT,
+                FencingToken(1),
+                NodeId(2),
+                Space(4096, 2049, filler=2047, grows=True),
+            ),
+        ),
+        runs=(RunView("SQL 01", FencingToken(1), RunPhase.PAUSED, out_of_space=True),),
+    )
+    lab.snapshot = Snapshot(definition, {NodeId(2): reply}, (), (), {})
     lab._lab_state = lab.snapshot.lab_state()
 
     (notice,) = (each for each in notices(lab) if "Volume1" in f"{each.headline} {each.text}")
@@ -322,9 +332,8 @@ def test_full_volume_has_a_notice_with_its_remedy_and_metrics() -> None:
 def test_moving_disk_is_shown_with_its_target_and_progress(lab: LiveLab) -> None:
     """The events list it too, although it has no Windows event id."""
     record(lab, 50, 1, "STORAGE_MOVING", group="SQL 01", lun=3)
-    reply = node_pb2.StatusReply(quorum=True)
-    move = node_pb2.StorageMoveRow(token=2, lun=3, state=StorageMoveState.RUNNING.value, percent=40)
-    reply.groups.add(name="SQL 01", state="ONLINE", owner=2, storage_move=move)
-    lab.snapshot = Snapshot(DEFINITION, (), {NodeId(2): reply}, (), {})
+    move = StorageMoveView(FencingToken(2), LunId(3), StorageMoveState.RUNNING, percent=40)
+    reply = View(NodeId(2), groups=(GroupView("SQL 01", owner=NodeId(2), storage_move=move),))
+    lab.snapshot = Snapshot(DEFINITION, {NodeId(2): reply}, (), (), {})
     assert [each["Disk"] for each in group_rows(lab)] == ["LUN 2 → Volume1 (40 %)"]
     assert events_of(lab.fact_log).events[-1].headline == "The disk of SQL 01 is moving"

@@ -164,7 +164,7 @@ def definition(profile: str) -> ClusterDefinition:
 
 @pytest.mark.parametrize("profile", PROFILES)
 def test_each_version_exports_only_its_own_properties(profile: str) -> None:
-    exported = property_values(Snapshot(definition(profile), ()))
+    exported = property_values(Snapshot(definition(profile), {}))
     assert exported.keys() <= set(EXPORTED["cluster"].split())
     assert (exported.keys() >= NEWER) == (profile >= "ws2016")
     assert exported.keys().isdisjoint(NEWER) == (profile < "ws2016")

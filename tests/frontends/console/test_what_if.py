@@ -20,18 +20,18 @@ from frontends.api.live.scene import Scene, empty
 from frontends.console.state.history import history_of
 from frontends.console.state.items import all_items, describe, url_of
 from frontends.console.state.recordings import SimulatorRun
-from frontends.console.state.scene_health import health_of
+from frontends.console.state.scene_health import lab_state_of
 from frontends.console.state.simulations import Simulations
 from frontends.console.state.starting_point import recorded_lab, starting_point
 from frontends.console.state.worker import Report, in_process
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
-from model.cluster.health import Health
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import US_PER_S, LunId, NodeId
 from model.errors import Failure
 from model.lab.lab_document import lab_of
 from model.scenario.fault_domains import RACK, domains
 from model.scenario.faults import Fault, FaultKind
+from model.status.health import Health, verdict
 
 LAB = lab_of(
     ClusterDefinition(
@@ -88,7 +88,7 @@ def test_simulator_recreates_a_degraded_lab_from_its_scene(faults: tuple[Fault, 
 def test_replay_has_the_health_of_its_last_scene(faults: tuple[Fault, ...], expected: Health) -> None:
     """A VM that was taken offline on purpose is no problem, as in `hvc status --check`."""
     recording = recording_of(Trial(LAB), *faults)
-    assert health_of(recording.definition, recording.scene) is expected
+    assert verdict(lab_state_of(recording.definition, recording.scene)) is expected
 
 
 def test_replayed_incident_starts_at_the_failure_and_not_at_the_preparation() -> None:

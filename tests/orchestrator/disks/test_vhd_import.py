@@ -7,9 +7,19 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from hvcluster.v1 import node_pb2
-from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, FencingToken, NodeId, ReservationKey
+from model.cluster.vocabulary import (
+    BLOCK_BYTES,
+    IMPORT_KEY,
+    FencingToken,
+    NodeId,
+    NodeState,
+    ReservationKey,
+)
 from model.errors import Exit, Failure
+from model.status.view import (
+    NodeView,
+    View,
+)
 from model.storage import vhd
 from model.storage.scsi import PersistentReserveOut, Read, ReserveOut, Status, Write
 from orchestrator.disks import vhd_copy, vhd_file
@@ -66,7 +76,7 @@ async def test_an_import_fences_a_host_that_is_down(
 ) -> None:
     """The host may only be frozen. If it resumes after the import, its writes must be refused."""
     disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(FencingToken(1), NodeId(1)).encode()
-    best = node_pb2.StatusReply(nodes=[node_pb2.NodeRow(id=1, state=state, admission=admission)])
+    best = View(NodeId(1), nodes=(NodeView(NodeId(1), "N1", NodeState[state], admission=admission),))
     observer = Mock(snapshot=AsyncMock(return_value=Mock(best=best)))
     observer.driver.definition.volumes = [Mock(lun=LUN)] * shared
     async with (

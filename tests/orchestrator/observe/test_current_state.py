@@ -4,9 +4,18 @@ from __future__ import annotations
 
 import pytest
 
-from hvcluster.v1 import node_pb2
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import (
+    FencingToken,
+    GroupState,
+    NodeId,
+)
 from model.lab import lab_file
+from model.status.view import (
+    GroupView,
+    ProblemView,
+    RunView,
+    View,
+)
 from orchestrator.driver.compose import definition_of
 from orchestrator.observe.current_state import describe
 from orchestrator.observe.snapshot import Snapshot
@@ -31,21 +40,19 @@ def test_an_online_vm_is_described_with_its_problem(
     disk_full: bool, client_errors: dict[str, str], array_replies: bool, cause: str
 ) -> None:
     """`hvc status --check` fails for each of these causes, so "online" alone would be misleading."""
-    group = node_pb2.GroupRow(name="D1", state="ONLINE", owner=1, fencing_token=1, desired_online=True)
-    reply = node_pb2.StatusReply(quorum=True, groups=[group])
-    reply.vms.add(group="D1", phase="RUNNING", disk_full=disk_full)
+    group = GroupView("D1", GroupState.ONLINE, NodeId(1), FencingToken(1))
+    reply = View(NodeId(1), groups=(group,), runs=(RunView("D1", FencingToken(1), disk_full=disk_full),))
     luns = () if array_replies else None
-    snapshot = Snapshot(definition_of(lab_file.parse(LAB)), (), {NodeId(1): reply}, luns, client_errors)
+    snapshot = Snapshot(definition_of(lab_file.parse(LAB)), {NodeId(1): reply}, (), luns, client_errors)
     assert describe(snapshot, "D1") == f"D1 is online on A, fencing token 1{cause}."
 
 
 def test_a_failed_vm_is_described_with_its_failure_and_the_policy() -> None:
     """The failover threshold alone does not tell an operator what to repair before retrying."""
     failure, policy = "could not find Ethernet switch 'Prod' on A (33012)", "the group failed over 2 times"
-    group = node_pb2.GroupRow(
-        name="D1", state="FAILED", owner=1, fencing_token=3, desired_online=True, reason=failure, problem=policy
-    )
-    reply = node_pb2.StatusReply(quorum=True, groups=[group])
-    snapshot = Snapshot(definition_of(lab_file.parse(LAB)), (), {NodeId(1): reply}, ())
+    problem = ProblemView(policy, None)
+    group = GroupView("D1", GroupState.FAILED, NodeId(1), FencingToken(3), reason=failure, problem=problem)
+    reply = View(NodeId(1), groups=(group,))
+    snapshot = Snapshot(definition_of(lab_file.parse(LAB)), {NodeId(1): reply}, (), ())
     assert describe(snapshot, "D1") == f"D1 is failed on A, fencing token 3: {failure}; {policy}."
     assert [problem.reason for problem in snapshot.problems()] == [f"{failure}; {policy}"]

@@ -8,15 +8,28 @@ from dataclasses import replace
 import pytest
 
 from frontends.cli.terminal.output import FORMS, render
-from hvcluster.v1 import node_pb2
 from model.cluster.policy import AffinityRule, GroupSet, RuleKind
 from model.cluster.properties import PROFILES, defaults
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import (
+    FencingToken,
+    NodeId,
+    NodeState,
+    NodeStatus,
+    PathName,
+    ResourceState,
+    ServiceState,
+)
+from model.status.view import (
+    PathView,
+    ResourceView,
+    RunView,
+)
+from model.storage.scsi import Transport
 from orchestrator.driver.driver import Address, Addresses, Member
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.inventory import NOUNS, Row, network_state, state_name
 from orchestrator.observe.snapshot import Snapshot
-from tests.frontends.cli.test_tables import answer, snapshot
+from tests.frontends.cli.test_tables import answer, snapshot, with_group, with_node
 
 WHERE = Addresses(vms={"D1": Address("127.0.0.1", 32243)})
 
@@ -64,10 +77,8 @@ def test_default_columns_match_the_cmdlets(noun: str, columns: tuple[str, ...]) 
 
 
 def test_node_rows_list_transports_and_redirected_paths() -> None:
-    reply = answer(1, routes((2, 3), "A", "B"))
-    reply.paths.extend([
-        node_pb2.PathRow(name="A", up=False, transport="iscsi"), node_pb2.PathRow(name="via-2", up=True),
-    ])  # fmt: skip
+    paths = PathView(PathName("A"), False, Transport.ISCSI), PathView(PathName("via-2"), True)
+    reply = replace(answer(1, routes((2, 3), "A", "B")), paths=paths)
     assert [row["Transport"] for row in rows("node", snapshot(reply))] == [["iSCSI", "via-2"], [], []]
 
 
@@ -84,22 +95,20 @@ def test_states_use_windows_server_spelling() -> None:
 
 def test_isolated_and_quarantined_nodes_show_their_status() -> None:
     reply = answer(1, routes((2, 3), "A", "B"), down=(2, 3))
-    reply.nodes[1].status, reply.nodes[2].status, reply.groups[0].unmonitored = "ISOLATED", "QUARANTINED", True
+    reply = with_node(with_node(reply, 2, status=NodeStatus.ISOLATED), 3, status=NodeStatus.QUARANTINED)
+    reply = with_group(reply, unmonitored=True)
     assert [row["State"] for row in rows("node", snapshot(reply))] == ["Up", "Isolated", "Quarantined"]
     assert [row["State"] for row in rows("group", snapshot(reply))] == ["Unmonitored"]
 
 
 def test_without_quorum_states_come_from_each_node() -> None:
-    survivor = answer(1, [])
-    survivor.quorum, survivor.service = False, "ISOLATED"
-    survivor.groups[0].resources.add(name="Cluster Disk 2", state="ONLINE")
+    survivor, owner = (replace(answer(node, []), quorum=False, service=ServiceState.ISOLATED) for node in (1, 2))
+    survivor = with_group(survivor, resources=(ResourceView("Cluster Disk 2", "Physical Disk", ResourceState.ONLINE),))
     assert [row["State"] for row in rows("node", snapshot(survivor))] == ["Isolated", "Down", "Down"]
     assert rows("group", snapshot(survivor))[0]["State"] == "Unknown"
     assert rows("resource", snapshot(survivor))[0]["State"] == "Unknown"
-    owner = answer(2, [])
-    owner.quorum, owner.service = False, "ISOLATED"
     assert rows("group", snapshot(survivor, owner))[0]["State"] == "Offline"
-    owner.vms.add(group="D1")
+    owner = replace(owner, runs=(RunView("D1", FencingToken(2)),))
     assert rows("group", snapshot(survivor, owner))[0]["State"] == "Unmonitored"
 
 
@@ -126,9 +135,8 @@ def test_interface_without_heartbeats_is_unreachable() -> None:
 
 
 def test_evicted_node_is_not_listed() -> None:
-    seen = with_routes(("A", "B"), ("A", "B"), ())
-    for reply in seen.replies.values():
-        reply.nodes[2].outside, reply.nodes[2].state = True, "DOWN"
+    replies = with_routes(("A", "B"), ("A", "B"), ()).replies.values()
+    seen = snapshot(*(with_node(reply, 3, outside=True, state=NodeState.DOWN) for reply in replies))
     for noun in ("node", "networkinterface", "faultdomain"):
         assert not [row for row in rows(noun, seen) if "HyperV-3" in (row["Name"], row.get("Node"))], noun
     assert network_state(seen, "A") == "Up"
@@ -152,8 +160,7 @@ def test_quorum_type_is_majority_from_2016(profile: str) -> None:
 
 
 def test_affinity_rules_come_from_the_running_cluster() -> None:
-    reply = answer(1, routes((2, 3), "A", "B"))
-    reply.rules.add(name="apart", kind="different-node", groups=["D1", "D2"], soft=True)
+    reply = replace(answer(1, []), rules=(AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"), soft=True),))
     configured = (AffinityRule("of the file", RuleKind.SAME_NODE, ("D1", "D2")),)
     (rule,) = rows("affinityrule", replace(snapshot(reply), definition=replace(HEALTHY.definition, rules=configured)))
     assert (rule["Name"], rule["RuleType"], rule["SoftAntiAffinity"]) == ("apart", "DifferentNode", True)

@@ -11,18 +11,19 @@ from typing import cast
 
 import pytest
 
-from hvcluster.v1 import node_pb2
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import FencingToken, GroupState, NodeId, NodeState, NodeStatus, PathName
 from model.errors import Exit, Failure
+from model.status.view import GroupView, PathView, ProblemView, RunView, View
 from orchestrator import waiting
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe import observer, obstacles
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from tests.frontends.cli.test_tables import answer, snapshot
+from tests.frontends.cli.test_tables import answer, snapshot, with_group, with_node
 
-Change = Callable[[node_pb2.StatusReply], None]
+Change = Callable[[View], View]
+PATH = PathName("A")
 
 
 class Scripted(Observer):
@@ -45,15 +46,13 @@ def no_patience(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def lab(*changes: Change) -> Snapshot:
     """Return a healthy lab, with `changes` applied to every node's reply."""
-    replies = [answer(node, []) for node in (1, 2, 3)]
-    replies[1].vms.add(group="D1", phase="RUNNING")
-    for reply in replies:
-        reply.groups[0].desired_online = True
-        reply.paths.add(name="A", up=True)
-        for row in reply.nodes:
-            row.weight = 1
+    replies = []
+    for node in (1, 2, 3):
+        runs = (RunView("D1", FencingToken(2)),) if node == 2 else ()
+        reply = replace(with_group(answer(node, []), desired_online=True), runs=runs, paths=(PathView(PATH, True),))
         for change in changes:
-            change(reply)
+            reply = change(reply)
+        replies.append(reply)
     return snapshot(*replies)
 
 
@@ -63,40 +62,37 @@ def with_processes(state: ProcessState, pid: int, *nodes: int) -> Snapshot:
     return replace(healthy, members=members, replies={n: r for n, r in healthy.replies.items() if n not in nodes})
 
 
-def paused(reply: node_pb2.StatusReply) -> None:
-    reply.nodes[2].state = "PAUSED"
+def paused(reply: View) -> View:
+    return with_node(reply, 3, state=NodeState.PAUSED)
 
 
-def quarantined(reply: node_pb2.StatusReply) -> None:
-    reply.nodes[2].status = "QUARANTINED"
+def quarantined(reply: View) -> View:
+    return with_node(reply, 3, status=NodeStatus.QUARANTINED)
 
 
-def no_quorum(reply: node_pb2.StatusReply) -> None:
-    reply.quorum = False
+def no_quorum(reply: View) -> View:
+    return replace(reply, quorum=False)
 
 
-def no_path(reply: node_pb2.StatusReply) -> None:
-    reply.paths[0].up = False
+def no_path(reply: View) -> View:
+    return replace(reply, paths=(PathView(PATH, False),))
 
 
-def starting(reply: node_pb2.StatusReply) -> None:
-    reply.groups[0].state = "PENDING"
+def starting(reply: View) -> View:
+    return with_group(reply, state=GroupState.PENDING)
 
 
-def offline(reply: node_pb2.StatusReply) -> None:
-    reply.groups[0].state, reply.groups[0].desired_online = "OFFLINE", False
+def offline(reply: View) -> View:
+    return with_group(reply, state=GroupState.OFFLINE, desired_online=False)
 
 
-def removed(reply: node_pb2.StatusReply) -> None:
-    del reply.groups[:]
+def removed(reply: View) -> View:
+    return replace(reply, groups=())
 
 
 def failed(retry_in_ms: int | None) -> Change:
-    def change(reply: node_pb2.StatusReply) -> None:
-        del reply.groups[:]
-        reply.groups.add(name="D1", state="FAILED", desired_online=True, problem="why", retry_in_ms=retry_in_ms)
-
-    return change
+    problem = ProblemView("why", None if retry_in_ms is None else retry_in_ms * 1000)
+    return lambda reply: replace(reply, groups=(GroupView("D1", GroupState.FAILED, problem=problem),))
 
 
 @pytest.mark.parametrize(

@@ -2,11 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+
 import pytest
 
-from hvcluster.v1 import node_pb2
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import (
+    NodeId,
+    ServiceState,
+)
 from model.lab import lab_file
+from model.status.view import (
+    NodeView,
+    View,
+)
 from orchestrator.driver.compose import definition_of
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.guest_quorum import has_quorum_without
@@ -22,14 +30,17 @@ name = "G3"
 """
 
 
-def _reply(votes: tuple[int, ...], witness: int, service: str, quorum: bool) -> node_pb2.StatusReply:
-    rows = [node_pb2.NodeRow(id=number, dynamic_weight=vote) for number, vote in enumerate(votes, 1)]
-    needed = (sum(votes) + witness) // 2 + 1
-    return node_pb2.StatusReply(
-        service=service,
+def _reply(votes: tuple[int, ...], witness: int, service: str, quorum: bool) -> View:
+    return View(
+        NodeId(1),
+        ServiceState[service],
         quorum=quorum,
-        nodes=rows,
-        quorum_row=node_pb2.QuorumRow(needed=needed, witness_dynamic_weight=witness, witness_held_here=bool(witness)),
+        nodes=tuple(
+            NodeView(NodeId(number), f"G{number}", dynamic_weight=vote) for number, vote in enumerate(votes, 1)
+        ),
+        needed=(sum(votes) + witness) // 2 + 1,
+        witness_dynamic_weight=witness,
+        witness_held_here=bool(witness),
     )
 
 
@@ -51,19 +62,17 @@ def test_other_nodes_and_witness_need_a_majority(
     votes: tuple[int, ...], witness: int, services: dict[int, str], enough: bool
 ) -> None:
     replies = {NodeId(node): _reply(votes, witness, service, True) for node, service in services.items()}
-    snapshot = Snapshot(definition_of(lab_file.parse(LAB)), (), replies)
+    snapshot = Snapshot(definition_of(lab_file.parse(LAB)), replies, ())
     assert has_quorum_without(snapshot, "G1") is enough
 
 
 def test_nodes_without_quorum_are_not_enough() -> None:
     """Their view of the votes may be out of date."""
     replies = {NodeId(2): _reply((0, 1, 0), 0, "UP", False)}
-    assert not has_quorum_without(Snapshot(definition_of(lab_file.parse(LAB)), (), replies), "G1")
+    assert not has_quorum_without(Snapshot(definition_of(lab_file.parse(LAB)), replies, ()), "G1")
 
 
 def test_a_witness_that_no_node_holds_does_not_count() -> None:
     """A failed witness keeps its vote in the configuration, but cannot cast it."""
-    replies = {NodeId(node): _reply((1, 1, 0), 1, "UP", True) for node in (1, 2)}
-    for reply in replies.values():
-        reply.quorum_row.witness_held_here = False
-    assert not has_quorum_without(Snapshot(definition_of(lab_file.parse(LAB)), (), replies), "G1")
+    replies = {NodeId(node): replace(_reply((1, 1, 0), 1, "UP", True), witness_held_here=False) for node in (1, 2)}
+    assert not has_quorum_without(Snapshot(definition_of(lab_file.parse(LAB)), replies, ()), "G1")

@@ -13,15 +13,17 @@ import pytest
 from hvcluster.v1 import node_pb2, node_pb2_grpc
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, NodeDefinition
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId, ServiceState
 from model.errors import Exit, Failure
 from model.formats.version import FORMAT
+from model.status.view import View
 from orchestrator.driver.driver import Address, Addresses, Driver, Member
 from orchestrator.driver.known_layout import KnownLayout
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.requests import Request
 from runtime.rpc import servers
+from runtime.rpc.view_codec import to_proto
 
 ME = NodeId(1)
 PAUSE = op.Pause("HyperV-1", drain=True)
@@ -40,16 +42,9 @@ class Node(node_pb2_grpc.NodeAdminServicer):
     async def Status(self, request: node_pb2.StatusRequest, context: object) -> node_pb2.StatusReply:
         self.polls += 1
         self.joined = self.polls >= 3
-        service = "UP" if self.joined else "JOINING"
-        return node_pb2.StatusReply(
-            format=FORMAT,
-            cluster_id="c",
-            node=1,
-            service=service,
-            commit=len(self.requests) + 1,
-            quorum=self.joined,
-            leader=int(self.joined),
-        )
+        service, leader = (ServiceState.UP, ME) if self.joined else (ServiceState.JOINING, NO_NODE)
+        view = View(ME, service, commit=len(self.requests) + 1, quorum=self.joined, leader=leader)
+        return node_pb2.StatusReply(format=FORMAT, cluster_id="c", node=ME, view=to_proto(view))
 
     async def Request(self, request: node_pb2.OperatorRequest, context: object) -> node_pb2.OperatorReply:
         self.requests.append(request)

@@ -10,11 +10,16 @@ import pytest
 from hvcluster.v1 import node_pb2
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import (
+    NodeId,
+)
 from model.errors import Exit, Failure
 from model.lab.scenario_file import parse
 from model.scenario.faults import Direction, Fault, FaultKind
 from model.scenario.replies import RequestReply
+from model.status.view import (
+    View,
+)
 from model.storage.scsi import Transport
 from orchestrator.driver.driver import Cut, CutDirection, Driver, LinkKind, LinkQuality, Member, StartMode
 from orchestrator.driver.state import ProcessState, Role
@@ -76,13 +81,11 @@ class FakeLab:
 
     async def poll_all(self) -> Snapshot:
         answers = {
-            node.id: node_pb2.StatusReply(
-                node=node.id, leader=1, quorum=True, quorum_row=node_pb2.QuorumRow(witness_held_here=node.id == 2)
-            )
+            node.id: View(node.id, leader=NodeId(1), witness_held_here=node.id == 2)
             for node in self.definition.nodes
             if self.states[node.name] is ProcessState.RUNNING
         }
-        return Snapshot(self.definition, await self.members(), answers, None)
+        return Snapshot(self.definition, answers, await self.members(), None)
 
     poll = poll_all
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from model.cluster.vocabulary import GroupState
 from model.history.facts import FactKind
 from model.scenario.faults import Fault, FaultKind
-from node.core.interface.view import ProblemView
+from model.status.view import ProblemView
 from node.core.status import view_of
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector

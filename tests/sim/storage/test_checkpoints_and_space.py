@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
-from model.cluster import health
 from model.history.facts import FactKind
 from model.scenario.faults import Direction, Fault, FaultKind
+from model.status import health
 from model.storage.checkpoints import MAX_CHECKPOINTS
 from model.storage.journal import decode
 from node.core.guest.state import GuestState

@@ -1,0 +1,163 @@
+"""The state of a cluster, merged from the views of its nodes. Real labs and the simulator both use it.
+
+Nodes can disagree, so cluster-wide state comes from the most authoritative view, `ClusterView.best`. Views are ranked
+by quorum, then by term, then by whether the node is the leader, and then by commit index.
+"""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Mapping
+from dataclasses import dataclass
+from functools import cached_property
+
+from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import US_PER_MS, GroupState, MigrationState, NodeId
+from model.storage.space import Space
+
+from .view import GroupView, NodeView, ProblemView, RunPhase, RunView, StorageMoveView, View
+
+
+@dataclass(frozen=True, slots=True)
+class OnlineProblem:
+    """The reason why a group or resource is not online.
+
+    `retry_s` is the time until the next automatic attempt: 0 means as soon as the cause clears, and None means never.
+    """
+
+    name: str
+    reason: str
+    retry_s: float | None
+
+    @property
+    def remedy(self) -> str:
+        """The command that retries immediately."""
+        return f"hvc online {shlex.quote(self.name)}"
+
+
+@dataclass(frozen=True)
+class ClusterView:
+    """A cluster at one moment. `replies` has the view of each node that replied."""
+
+    definition: ClusterDefinition
+    replies: Mapping[NodeId, View]
+
+    @cached_property
+    def best(self) -> View | None:
+        """The most authoritative view, or None if no node replied."""
+        return max(self.replies.values(), key=lambda v: (v.quorum, v.term, v.leader == v.node, v.commit), default=None)
+
+    @cached_property
+    def quorum(self) -> bool:
+        """Whether any node reports that the cluster has quorum. This stays true while a failed leader is replaced."""
+        return any(view.quorum for view in self.replies.values())
+
+    @property
+    def has_leader(self) -> bool:
+        """Whether any node reports that it is the leader and has quorum."""
+        return any(view.quorum and view.leader == node for node, view in self.replies.items())
+
+    @property
+    def nodes(self) -> tuple[NodeView, ...]:
+        """The nodes in the most authoritative view."""
+        return () if self.best is None else self.best.nodes
+
+    @property
+    def groups(self) -> tuple[GroupView, ...]:
+        """The groups in the most authoritative view."""
+        return () if self.best is None else self.best.groups
+
+    @property
+    def witness_holder(self) -> str | None:
+        """The name of the node that reports holding the witness."""
+        holders = (node for node, view in sorted(self.replies.items()) if view.witness_held_here)
+        return next(map(self.node_name, holders), None)
+
+    @cached_property
+    def _groups(self) -> dict[str, GroupView]:
+        return {group.name: group for group in self.groups}
+
+    @cached_property
+    def _owned(self) -> dict[tuple[int, str], GroupView]:
+        return {(node, g.name): g for node, view in self.replies.items() for g in view.groups if g.owner == node}
+
+    @cached_property
+    def _runs(self) -> dict[tuple[int, str], RunView]:
+        return {(node, run.group): run for node, view in self.replies.items() for run in view.runs}
+
+    def node(self, node: int) -> NodeView | None:
+        """Return a node from the most authoritative view, or None."""
+        return next((each for each in self.nodes if each.id == node), None)
+
+    def group(self, name: str) -> GroupView | None:
+        """Return a group from the most authoritative view, or None."""
+        return self._groups.get(name)
+
+    def on_owner(self, group: GroupView) -> GroupView | None:
+        """Return a group as its owner reports it, with the progress that only the owner knows, or None."""
+        return self._owned.get((group.owner, group.name))
+
+    def run(self, group: GroupView) -> RunView | None:
+        """Return the instance of a group that its owner reports, or None."""
+        return self._runs.get((group.owner, group.name))
+
+    def is_paused_critical(self, group: GroupView) -> bool:
+        """Return True if the group's owner reports that its VM is Paused-Critical. The group itself stays Online."""
+        run = self.run(group)
+        return run is not None and run.phase is RunPhase.PAUSED
+
+    def migration(self, group: GroupView) -> MigrationState:
+        """Return the state of a VM's current or last migration."""
+        own = self.on_owner(group)
+        return own.migration if own is not None and own.moving_to and group.moving_to else group.migration
+
+    def storage_move(self, name: str) -> StorageMoveView | None:
+        """Return a VM's latest storage migration with its progress, or None if there was none."""
+        group = self.group(name)
+        if group is None or (known := group.storage_move) is None:
+            return None
+        own = (self.on_owner(group) or group).storage_move
+        return own if own is not None and (own.token, own.state) == (known.token, known.state) else known
+
+    def problems(self) -> list[OnlineProblem]:
+        """Return the groups and resources that should be online but are not.
+
+        The leader reports the groups, and each owner reports its resources.
+        """
+        found: list[OnlineProblem] = []
+        for group in self.groups:
+            if group.problem is not None:
+                found.append(OnlineProblem(group.name, group_problem(group), _retry_s(group.problem)))
+            resources = own.resources if (own := self.on_owner(group)) is not None else ()
+            found += [OnlineProblem(r.name, r.problem.reason, _retry_s(r.problem)) for r in resources if r.problem]
+        return found
+
+    def node_name(self, node: int) -> str:
+        """Return a node's name, or "-" for NO_NODE."""
+        return self.definition.node_name(NodeId(node)) if node else "-"
+
+    def spaces(self) -> dict[str, Space]:
+        """Return the size and use of each Cluster Shared Volume, by name. It is empty if no node responds."""
+        return {} if self.best is None else {volume.name: volume.space for volume in self.best.volumes}
+
+    def outside(self) -> set[int]:
+        """Return the ids of the nodes that were evicted or never added."""
+        return {node.id for node in self.nodes if node.outside}
+
+    def running(self, node: NodeId) -> frozenset[str]:
+        """Return the groups that a node reports as running on it."""
+        return frozenset(run.group for run in self.replies[node].runs if run.phase is RunPhase.RUNNING)
+
+
+def group_problem(group: GroupView) -> str:
+    """Return why a group is not online, or "". For a failed group, the failure comes before the policy."""
+    if group.problem is None:
+        return ""
+    if group.state is GroupState.FAILED and group.reason not in group.problem.reason:
+        return f"{group.reason}; {group.problem.reason}"
+    return group.problem.reason
+
+
+def _retry_s(problem: ProblemView) -> float | None:
+    """Return the time until the next retry, rounded up to whole milliseconds."""
+    return None if problem.retry_us is None else -(-problem.retry_us // US_PER_MS) / 1000

@@ -1,0 +1,177 @@
+"""Defines what it means for a lab to be healthy.
+
+`problems` is used by scenarios (simulator, processes and containers), `hvc up`, `hvc status`, the API, the metrics and
+the console. Each back end only fills in a `LabState`. To add a condition, add a line to a check below.
+
+A lab is healthy when:
+
+- every process is running, and the array replies;
+- the cluster has quorum, and that quorum is not forced;
+- every node of the cluster is Up, according to both the database and the node itself, and votes if it should;
+- the witness, if there is one, has its vote when the number of nodes is even;
+- every group that should be online is Online, runs on its owner and nowhere else, serves a client, and has
+  room on its disk;
+- no Cluster Shared Volume is full.
+
+Evicted nodes, and groups that an operator took offline, are ignored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Mapping, Sequence
+from dataclasses import dataclass, field
+from enum import Enum
+from typing import Final
+
+from model.cluster.vocabulary import GroupState, NodeState, NodeStatus, ServiceState
+from model.storage import space
+
+from .cluster_view import ClusterView
+from .view import GroupView, RunPhase, View
+
+
+class Health(Enum):
+    """The health of a lab, from best to worst. `hvc status --check` exits with the index of the value in this order."""
+
+    HEALTHY = "healthy"
+    DEGRADED = "degraded"
+    DOWN = "down"
+
+
+@dataclass(frozen=True, slots=True)
+class HealthProblem:
+    """One reason why a lab is not healthy. `subject` names a process, node or group, or is empty for the cluster.
+
+    `needs_operator` is set if the cluster does not solve the problem by itself. The text then has the remedy.
+    """
+
+    subject: str
+    text: str
+    needs_operator: bool = False
+
+
+NO_WITNESS_VOTE: Final = HealthProblem("", "the witness has no vote")
+"""After a file share or cloud witness fails, this problem lasts for WitnessRestartInterval (default 15 minutes)."""
+
+
+@dataclass(frozen=True, slots=True)
+class LabState:
+    """Everything that health depends on, at one moment.
+
+    `stopped`: the processes that are not running, each with its state ("dead", "frozen"). `client_errors`: the groups
+    that failed a client's request, with the error.
+    """
+
+    cluster: ClusterView
+    stopped: Mapping[str, str] = field(default_factory=dict)
+    array_replies: bool = True
+    client_errors: Mapping[str, str] = field(default_factory=dict)
+
+
+def verdict(lab: LabState) -> Health:
+    """Return DOWN without quorum, DEGRADED if there is any other problem, and HEALTHY otherwise."""
+    if not lab.cluster.quorum:
+        return Health.DOWN
+    return Health.DEGRADED if problems(lab) else Health.HEALTHY
+
+
+def problems(lab: LabState) -> list[HealthProblem]:
+    """Return every reason why the lab is not healthy, causes before effects. An empty list means healthy.
+
+    A process is reported once, in its most specific state: a dead node is not also reported as down.
+    """
+    view = lab.cluster.best
+    evicted = {node.name for node in lab.cluster.nodes if node.outside}
+    found = [_is(name, state) for name, state in lab.stopped.items() if name not in evicted]
+    if view is None:
+        return [*found, HealthProblem("", "no node is responding")]
+    if not view.quorum:
+        found.append(HealthProblem("", "no quorum"))
+    # Votes are still being adjusted while a node is missing, so they are not reported as a separate problem.
+    found += list(_node_problems(lab, evicted)) or _vote_problems(view)
+    if not lab.array_replies and "san" not in lab.stopped:
+        found.append(HealthProblem("san", "the array is not responding"))
+    full = (volume for volume in view.volumes if volume.space.full)
+    found += [_lasts(v.name, "full, and a failover does not help", space.remedy(v.name, v.space)) for v in full]
+    found += _group_problems(lab)
+    return list(dict.fromkeys(found))
+
+
+def summarize(texts: Sequence[str], limit: int = 6) -> str:
+    """Join the first `limit` problem texts into one line, and count the rest."""
+    return "; ".join(texts[:limit]) + (f"; and {len(texts) - limit} more" if len(texts) > limit else "")
+
+
+def _is(name: str, state: str) -> HealthProblem:
+    return HealthProblem(name, f"{name} is {state}")
+
+
+def _lasts(name: str, state: str, remedy: str) -> HealthProblem:
+    return HealthProblem(name, f"{name} is {state} ({remedy})", needs_operator=True)
+
+
+def _node_problems(lab: LabState, evicted: set[str]) -> Iterator[HealthProblem]:
+    records = {node.id: node for node in lab.cluster.nodes}
+    for node in (each for each in lab.cluster.definition.nodes if each.name not in evicted):
+        name, record, report = node.name, records.get(node.id), lab.cluster.replies.get(node.id)
+        if record is not None and record.status is NodeStatus.QUARANTINED:
+            remedy = f"end it with `hvc start {name} --clear-quarantine`"
+            yield _lasts(name, "in quarantine after repeated failures", remedy)
+        elif report is None:
+            yield _is(name, lab.stopped.get(name, "not responding"))
+        elif report.service is not ServiceState.UP:
+            yield _is(name, report.service.name.lower())
+        elif record is not None and record.state is not NodeState.UP:
+            yield _is(name, record.state.name.lower())
+
+
+def _vote_problems(view: View) -> Iterator[HealthProblem]:
+    """Yield a problem for each missing vote. A node or witness regains its vote only some time after it returns."""
+    if view.forced:
+        yield HealthProblem("", "quorum is still forced")
+    if view.disk_only:
+        return
+    entitled = [node for node in view.nodes if node.weight and not node.outside]
+    waiting = [node.name for node in entitled if not node.dynamic_weight]
+    even = len(entitled) % 2 == 0
+    if even and view.witness and not view.witness_dynamic_weight:
+        yield NO_WITNESS_VOTE
+    elif len(waiting) > (1 if even and not view.witness else 0):  # one node may be the tie breaker
+        yield from (HealthProblem(name, f"{name} has no vote yet") for name in waiting)
+
+
+def _group_problems(lab: LabState) -> Iterator[HealthProblem]:
+    cluster = lab.cluster
+    runs = [(node, run) for node, view in sorted(cluster.replies.items()) for run in view.runs]
+    paused = {run.group for _, run in runs if run.phase is RunPhase.PAUSED}
+    full = {run.group for _, run in runs if run.disk_full}
+    hosts: dict[str, list[int]] = {}
+    for node, run in runs:
+        if run.phase is RunPhase.RUNNING:
+            hosts.setdefault(run.group, []).append(node)
+    for name in (group.name for group in cluster.definition.groups):
+        if name in paused and name not in hosts:
+            yield _is(name, "Paused-Critical")
+        elif text := _group_problem(lab, cluster.group(name), hosts.get(name, [])):
+            yield HealthProblem(name, f"{name} {text}")
+        if name in full:
+            remedy = "restore an earlier checkpoint, or export the VM and restore it in a lab with a larger disk"
+            yield HealthProblem(name, f"the disk of {name} is full ({remedy})", needs_operator=True)
+
+
+def _group_problem(lab: LabState, group: GroupView | None, hosts: list[int]) -> str:
+    if group is None:
+        return "is not known yet"
+    if not group.desired_online:
+        return ""
+    if group.state is not GroupState.ONLINE:
+        return "has failed" if group.state is GroupState.FAILED else f"is {group.state.name.lower().replace('_', ' ')}"
+    if group.owner not in hosts:
+        owner = lab.cluster.node_name(group.owner)
+        if group.owner not in lab.cluster.replies and owner not in lab.stopped:
+            return f"is in an unknown state, because its owner {owner} is not responding"
+        return f"is not running on its owner {owner}"
+    if others := [lab.cluster.node_name(host) for host in hosts if host != group.owner]:
+        return f"also runs on {', '.join(others)}"
+    client_error = lab.client_errors.get(group.name)
+    return "" if client_error is None else f"does not serve clients: {client_error}"

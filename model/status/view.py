@@ -1,0 +1,225 @@
+"""What a node reports about itself and its copy of the cluster database.
+
+The core builds these values, and observers get the same values back from `runtime.rpc.view_codec`. After a change, run
+`make generate`. Fields are numbered by position on the wire, so add new ones at the end. A default is the value in a
+cluster that has no problem.
+"""
+
+from __future__ import annotations
+
+from enum import Enum, auto
+
+from model.cluster.definition import FileWitnessKind
+from model.cluster.policy import AffinityRule, Policy
+from model.cluster.properties import Changes
+from model.cluster.vocabulary import (
+    NO_INCARNATION,
+    NO_NODE,
+    DrainStatus,
+    FencingToken,
+    GroupState,
+    Incarnation,
+    LunId,
+    MigrationState,
+    MoveKind,
+    NodeId,
+    NodeState,
+    NodeStatus,
+    PathName,
+    ResourceState,
+    ServiceState,
+    VolumeState,
+)
+from model.formats.toml_groups import MOVE_KINDS
+from model.storage.checkpoints import Checkpoint
+from model.storage.location import StorageMoveState
+from model.storage.scsi import Transport
+from model.storage.space import Space
+from model.values import value
+
+
+@value
+class NodeView:
+    """A node in the cluster database."""
+
+    id: NodeId
+    name: str
+    state: NodeState = NodeState.UP
+    incarnation: Incarnation = NO_INCARNATION
+    weight: int = 1
+    dynamic_weight: int = 1
+    drain: DrainStatus = DrainStatus.NOT_INITIATED
+    drains: int = 0  # the number of drains started
+    status: NodeStatus = NodeStatus.NORMAL
+    needs_prevent_quorum: bool = False  # quorum is forced, and the node is not a member yet
+    outside: bool = False  # evicted or never added
+    admission: int = 0  # the number in the node's shared-volume key; 0 if it is not a member
+
+    @property
+    def active(self) -> bool:
+        """Whether the node is a member that is not isolated."""
+        return self.state in (NodeState.UP, NodeState.PAUSED)
+
+
+@value
+class ProblemView:
+    """The reason why a group or resource is not online although it should be.
+
+    `retry_us` is the time until the next automatic retry. It is 0 if the retry follows as soon as the problem clears,
+    and None if an operator must intervene.
+    """
+
+    reason: str
+    retry_us: int | None
+
+
+@value
+class ResourceView:
+    name: str
+    type: str
+    state: ResourceState
+    depends: str = ""
+    problem: ProblemView | None = None  # set only on the group's owner
+
+
+@value
+class StorageMoveView:
+    """A VM's latest storage migration. Only the VM's owner knows `stage` and `percent`."""
+
+    token: FencingToken
+    lun: LunId
+    state: StorageMoveState
+    reason: str = ""
+    stage: str = ""
+    percent: int = 0
+
+
+@value
+class GroupView:
+    """A group in the cluster database."""
+
+    name: str
+    state: GroupState = GroupState.ONLINE
+    owner: NodeId = NO_NODE
+    fencing_token: FencingToken = FencingToken(0)
+    lun: LunId = LunId(0)
+    preferred: tuple[NodeId, ...] = ()
+    possible: tuple[NodeId, ...] = ()
+    desired_online: bool = True
+    moving_to: NodeId = NO_NODE
+    reason: str = ""  # the reason for the current placement
+    policy: Policy = Policy()
+    migration: MigrationState = MigrationState.NO_MIGRATION  # only the owner knows the progress; others report SETUP
+    move_kind: MoveKind = MoveKind.LIVE
+    queued: bool = False  # its live migration is waiting for others to finish
+    resources: tuple[ResourceView, ...] = ()
+    unmonitored: bool = False  # its owner is isolated, and the cluster is waiting for it to return
+    problem: ProblemView | None = None  # set only on the leader
+    drained_from: NodeId = NO_NODE  # the node to which the group would fail back
+    checkpoints: tuple[Checkpoint, ...] = ()
+    disk_blocks: int = 0  # the space that its dynamically expanding disk takes; 0 for a fixed disk
+    created: int = 0  # the creation token of a VM that was added at run time
+    storage_move: StorageMoveView | None = None
+
+    @property
+    def move_type(self) -> str:
+        """The name of the type of the current move, such as "live", or ""."""
+        return next(name for name, kind in MOVE_KINDS.items() if kind is self.move_kind) if self.moving_to else ""
+
+
+@value
+class PathView:
+    """A path to the array. A path that is redirected through another node has no `transport`."""
+
+    name: PathName
+    up: bool
+    transport: Transport | None = None
+
+
+@value
+class RouteView:
+    bus: str
+    peer: NodeId
+    up: bool
+
+
+class RunPhase(Enum):
+    """The phase of a group on its node. PAUSED is Paused-Critical: its disk is inaccessible or its volume is full."""
+
+    ARBITRATING = auto()
+    BOOTING = auto()
+    RUNNING = auto()
+    PAUSED = auto()
+    STOPPING = auto()
+
+
+@value
+class RunView:
+    """A group that is active on this node."""
+
+    group: str
+    fencing_token: FencingToken
+    phase: RunPhase = RunPhase.RUNNING
+    disk_full: bool = False  # the VM refuses every write
+    out_of_space: bool = False  # the VM is paused because its volume is full
+    address: str = ""
+
+
+@value
+class VolumeView:
+    """This node's access to a Cluster Shared Volume. `number` is its admission number, or 0 for a non-member."""
+
+    name: str
+    lun: LunId
+    state: VolumeState
+    number: FencingToken
+    coordinator: NodeId
+    space: Space
+
+
+@value
+class View:
+    """A node's state. The shell adds `last_fact`, `rejected_messages`, the paths' transports and the VMs' addresses."""
+
+    node: NodeId
+    service: ServiceState = ServiceState.UP
+    incarnation: Incarnation = NO_INCARNATION
+    term: int = 0
+    leader: NodeId = NO_NODE
+    quorum: bool = True  # this node is, or knows of, a leader with a valid lease
+    commit: int = 0
+    last_index: int = 0
+    nodes: tuple[NodeView, ...] = ()
+    groups: tuple[GroupView, ...] = ()
+    votes: int = 0
+    needed: int = 0
+    witness_lun: LunId | None = None
+    file_witness: FileWitnessKind | None = None
+    witness_name: str = ""  # the share or account of a witness that was added to the running cluster
+    witness_dynamic_weight: int = 0
+    witness_held_here: bool = False
+    routes: tuple[RouteView, ...] = ()
+    paths: tuple[PathView, ...] = ()
+    runs: tuple[RunView, ...] = ()
+    forced: bool = False  # an administrator forced quorum, and too few votes have joined since
+    changes: Changes = ()  # the properties that operators have changed
+    disk_only: bool = False
+    rules: tuple[AffinityRule, ...] = ()
+    volumes: tuple[VolumeView, ...] = ()
+    layout_version: int = 0
+    last_fact: int = 0  # the sequence number of the node's newest fact
+    rejected_messages: tuple[tuple[str, int], ...] = ()  # counts by reason
+
+    @property
+    def witness(self) -> str:
+        """The kind of witness in use: "disk", "file-share", "cloud", or "" for none."""
+        if self.file_witness is not None:
+            return self.file_witness.value
+        return "" if self.witness_lun is None else "disk"
+
+    @property
+    def mode(self) -> str:
+        """The quorum configuration, as Windows Server names it."""
+        if self.disk_only and self.file_witness is None:
+            return "DiskOnly"
+        return f"NodeAnd{self.witness.title().replace('-', '')}Majority" if self.witness else "NodeMajority"

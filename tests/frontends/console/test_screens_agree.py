@@ -1,0 +1,117 @@
+"""The console's pages, `hvc status`, `hvc get` and the metrics show the same state of one simulated lab."""
+
+from __future__ import annotations
+
+import re
+from types import SimpleNamespace
+from typing import Any, cast
+
+import pytest
+
+from frontends.api.live.monitor import LiveLab
+from frontends.api.live.scene import from_snapshot
+from frontends.api.metrics import emulator
+from frontends.api.metrics.counters import FactCounters
+from frontends.console.pages.clock import Clock
+from frontends.console.pages.overview import latest_failover, tiles
+from frontends.console.state.history import history_of
+from frontends.console.state.items import as_shown
+from frontends.console.state.recordings import recorded
+from frontends.console.state.rows import group_rows, lun_rows, node_rows
+from frontends.console.state.scene_health import lab_state_of
+from hvcluster.v1 import san_pb2
+from model.cluster.definition import initiator_name
+from model.cluster.vocabulary import NO_NODE, US_PER_S
+from model.lab import lab_file
+from model.scenario.faults import Fault, FaultKind
+from model.status.health import verdict
+from orchestrator.driver.driver import Addresses, Member
+from orchestrator.driver.state import ProcessState, Role
+from orchestrator.observe.inventory import NOUNS
+from orchestrator.observe.json_views import as_json
+from orchestrator.observe.snapshot import Snapshot
+from sim.faults.schedule import ScheduledFault
+from sim.scenario.cluster import simulated_lab
+from sim.scenario.health import cluster_view
+from tests.frontends.cli.test_tables import format_status
+
+LAB = """cluster = { name = "SCREENS", profile = "ws2022" }
+node = [{ name = "A" }, { name = "B" }, { name = "C" }]
+lun = [{ id = 2, size = "64 MiB" }, { id = 3, size = "16 MiB" }]
+volume = [{ name = "Volume1", lun = 2 }]
+vm = [
+  { name = "OnA", volume = "Volume1", size = "8 MiB", owner = "A", boot_delay_ms = 1000 },
+  { name = "OnB", volume = "Volume1", size = "8 MiB", owner = "B", boot_delay_ms = 1000 },
+  { name = "OnC", lun = 3, owner = "C", boot_delay_ms = 1000 },
+]
+"""
+CASES = {
+    "healthy": (Fault(FaultKind.HEAL), 1),
+    "isolated host": (Fault(FaultKind.KILL, "A"), 30),
+    "failed over": (Fault(FaultKind.KILL, "A"), 270),
+    "drained host": (Fault(FaultKind.DRAIN, "A"), 60),
+    "array lost": (Fault(FaultKind.SAN_KILL), 90),
+    "volume full": (Fault(FaultKind.FILL_VOLUME, "Volume1"), 20),
+}
+"""A fault, and the seconds after which the screens are compared."""
+
+
+def monitored(fault: Fault, after_s: int) -> tuple[LiveLab, Snapshot]:
+    """Return a lab that has received the facts of a simulation, and its snapshot. A holds the volume's reservation."""
+    simulation = simulated_lab(lab_file.parse(LAB), requests_every_s=5)
+    simulation.start()
+    simulation.run_until(20 * US_PER_S)
+    performed = [ScheduledFault(simulation.now, simulation.inject(fault))]
+    simulation.run_until(simulation.now + after_s * US_PER_S)
+    world = simulation.hosts.world
+    lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=world.definition))))
+    lab._apply(recorded(world.definition, simulation.facts(), performed))
+    states = {True: ProcessState.RUNNING, False: ProcessState.DEAD}
+    members = [Member(each.name, Role.NODE, states[each.alive], each.node) for each in world.machines.values()]
+    members.append(Member("san", Role.SAN, states[world.array.alive], NO_NODE))
+    holder = san_pb2.ScsiRegistration(nexus=san_pb2.ScsiNexus(initiator=initiator_name("A"), port="A"), holder=True)
+    luns = (san_pb2.LunRow(lun=2, registrations=[holder]),) if world.array.alive else None
+    return lab, Snapshot(world.definition, cluster_view(world).replies, tuple(members), luns)
+
+
+def states_of(rows: list[Any], key: str = "Name") -> dict[str, str]:
+    return {row[key]: row["State"] for row in rows}
+
+
+@pytest.mark.parametrize("case", CASES)
+def test_screens_show_the_same_state(case: str) -> None:
+    """The console shows the scene from the facts until a snapshot replaces it, so both must agree with `hvc`."""
+    lab, snapshot = monitored(*CASES[case])
+    status = as_json(snapshot, Addresses())
+    lab._show(snapshot, status)
+    got = {noun: states_of(NOUNS[noun].rows(snapshot, Addresses())) for noun in ("node", "group", "sharedvolume")}
+    samples = (sample for family in emulator.from_snapshot(snapshot) for sample in family.samples)
+    paused = {each.labels["name"] for each in samples if each.name == "hvcluster_vm_paused_critical" and each.value}
+    assert bool(paused) == (case in ("array lost", "volume full"))
+    groups = got["group"] | dict.fromkeys(paused, "Paused-Critical")
+    counts = re.findall(r"\d of \d(?= nodes up| VMs online)", format_status(snapshot, 200))
+    for scene in (lab.scene, from_snapshot(snapshot, status)):
+        lab._live.replace_scene(scene)
+        assert states_of(node_rows(lab)) == got["node"]
+        assert states_of(group_rows(lab)) == groups
+        assert {name: group["state"] for name, group in as_shown(scene)["groups"].items()} == groups
+        volume = "Full" if case == "volume full" else got["sharedvolume"]["Volume1"]
+        assert states_of(lun_rows(lab), "Used by")["Volume1"] == volume
+        assert re.findall(r">(\d of \d)<", tiles(lab, Clock())) == counts
+        assert verdict(lab_state_of(lab.definition, scene)) is snapshot.verdict()
+    rows = history_of(lab.fact_log).rows
+    serving = {name for name in groups if rows[f"group {name}"].bars[-1].state.phase is None}
+    assert serving == {name for name, state in groups.items() if state == "Online"}
+
+
+@pytest.mark.parametrize(("case", "failovers"), [("failed over", 1), ("drained host", 0)])
+def test_overview_timeline_and_metrics_show_the_same_failover(case: str, failovers: int) -> None:
+    lab, _ = monitored(*CASES[case])
+    now_us = lab.fact_log.facts[-1].wall_us + 60 * US_PER_S
+    (outage,) = history_of(lab.fact_log).rows["group OnA"].outages(0, now_us, now_us)
+    counters = FactCounters(lab.definition)
+    counters.read(lab.fact_log, now_us)
+    seconds = failovers * outage.length_us / US_PER_S
+    assert counters.failovers.total() == failovers
+    assert sum(phase.sum_s for phase in counters.phases.values()) == pytest.approx(seconds)
+    assert latest_failover(lab) == ("OnA" if failovers else "", seconds)

@@ -1,0 +1,43 @@
+"""A node's view crosses the wire unchanged."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from hypothesis import given
+from hypothesis import strategies as st
+
+from hvcluster.v1 import view_pb2
+from model.cluster.vocabulary import NodeId
+from model.formats.field_types import field_types
+from model.status.view import View
+from runtime.rpc.view_codec import from_proto, to_proto
+
+NUMBERS = st.integers(-(2**63), 2**63 - 1)
+
+
+def values_of(kind: Any) -> st.SearchStrategy[Any]:
+    """Return a strategy that draws every field of a dataclass, including those that have a default."""
+    if not hasattr(kind, "__dataclass_fields__"):
+        return NUMBERS if kind is int else st.text(max_size=3) if kind is str else st.from_type(kind)
+    fields: dict[str, st.SearchStrategy[Any]] = {}
+    for name, (label, each) in field_types(kind).items():
+        if label == "map":
+            fields[name] = st.dictionaries(st.text(max_size=3), NUMBERS, max_size=2).map(
+                lambda d: tuple(sorted(d.items()))
+            )
+            continue
+        one = st.integers(0, 2**64 - 1) if name == "checksum" else values_of(each)
+        fields[name] = {"": one, "optional": st.none() | one, "repeated": st.lists(one, max_size=2).map(tuple)}[label]
+    return st.builds(kind, **fields)
+
+
+@given(values_of(View))
+def test_view_survives_the_round_trip(view: View) -> None:
+    assert from_proto(view_pb2.View.FromString(to_proto(view).SerializeToString())) == view
+
+
+def test_view_with_an_unknown_state_is_not_decoded() -> None:
+    message = to_proto(View(NodeId(1)))
+    message.service = "ASLEEP"
+    assert from_proto(message) is None
