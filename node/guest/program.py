@@ -35,6 +35,7 @@ from typing import Any, Final
 from model.cluster.vocabulary import FencingToken
 from model.formats import canonical_json
 from runtime.process import local_peer, parent, python_child, ready
+from runtime.process.child import Child
 
 READY_TIMEOUT_S: Final = 60.0
 """Startup timeout. A guest node needs a second; a real operating system under software emulation needs far longer."""
@@ -134,7 +135,7 @@ class Program:
             except OSError as error:
                 self._report_exit(f"its program could not be started: {error.strerror}")
                 return
-            watched = WatchedProcess(process)
+            watched = Child(process)
             try:
                 message = await announcement.wait(
                     watched, "its program", READY_TIMEOUT_S, Path(self._file.log or os.devnull)
@@ -164,7 +165,7 @@ class Program:
             process.send_signal(signal.SIGTERM)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
-                await WatchedProcess(process).wait()
+                await Child(process).wait()
 
     def end(self) -> None:
         """Kill the program and all its descendants before returning, without calling `ended`."""
@@ -229,31 +230,6 @@ def find_marked(mark: str) -> list[int]:
                 if wanted in Path(f"/proc/{entry}/environ").read_bytes().split(b"\0"):
                     found.append(int(entry))
     return found
-
-
-class WatchedProcess:
-    """Adapts a child process for `ready`, waiting on a pidfd instead of in a thread."""
-
-    def __init__(self, process: subprocess.Popen[bytes]) -> None:
-        self._process = process
-
-    @property
-    def pid(self) -> int:
-        return self._process.pid
-
-    async def wait(self) -> int:
-        """Wait for the exit status, which is negative for a signal."""
-        if self._process.poll() is None:
-            loop = asyncio.get_running_loop()
-            ended = asyncio.Event()
-            fd = os.pidfd_open(self.pid)
-            loop.add_reader(fd, ended.set)
-            try:
-                await ended.wait()
-            finally:
-                loop.remove_reader(fd)
-                os.close(fd)
-        return self._process.wait()
 
 
 RELEASE_TIMEOUT_S: Final = 5.0

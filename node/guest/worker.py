@@ -30,8 +30,9 @@ from typing import Any, Final
 
 from model.formats import canonical_json
 from runtime.process import local_peer, ready
+from runtime.process.child import Child
 
-from .program import MARKER_VARIABLE, OFFER, READY_TIMEOUT_S, ProgramFile, WatchedProcess, signal_all
+from .program import MARKER_VARIABLE, OFFER, READY_TIMEOUT_S, ProgramFile, signal_all
 
 ADOPTION_TIMEOUT_S: Final = 30.0
 """How long to wait for adoption. A destination host either adopts the program within milliseconds or never does."""
@@ -79,7 +80,7 @@ class Worker:
     async def _run(self, disk: str) -> str:
         with ready.Announcement() as announcement:
             try:
-                watched = WatchedProcess(self._start(disk, announcement.fd))
+                watched = Child(self._start(disk, announcement.fd))
             except OSError as error:
                 return f"could not be started: {error.strerror}"
             try:

@@ -19,6 +19,7 @@ from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from orchestrator.switch import added_ports
 from runtime.process import ports, termination
+from runtime.process.child import Child
 from runtime.process.durable_files import boot_id
 from runtime.process.fork_server import ForkServer
 from runtime.security.access import AccessRole
@@ -28,7 +29,7 @@ from runtime.security.credentials import OPTION, Credentials
 from . import chaos, owner, processes, stored
 from .driver import Address, Addresses, Cut, LinkQuality, Member, StartMode
 from .known_layout import KnownLayout
-from .processes import NO_TIE, Child, Tie
+from .processes import NO_TIE, Tie
 from .state import LabDir, ProcessRecord, ProcessState, Role, Runtime, VmPort, process_state, remove_tree, start_time
 
 WITNESS: Final = "witness"

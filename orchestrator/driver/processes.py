@@ -19,7 +19,8 @@ from typing import Final
 from model.errors import Exit, Failure
 from orchestrator.waiting import waiting_for
 from runtime.process import log_rotation, parent, python_child, ready, termination
-from runtime.process.fork_server import Forked, ForkServer
+from runtime.process.child import Child
+from runtime.process.fork_server import ForkServer
 
 from .state import MARK, LabDir, ProcessRecord, ProcessSpec, ProcessState, Role, marked, process_state, start_time
 
@@ -33,45 +34,6 @@ _SESSION_SIGNALS: Final = (signal.SIGKILL, signal.SIGSTOP, signal.SIGCONT)
 _POLL_S: Final = 0.01
 _EXIT_PORT_BUSY: Final = 3
 """The exit status of every hvcluster process that cannot bind its port."""
-
-
-class Child:
-    """A child process that may outlive its parent. Unlike an asyncio subprocess, it is not killed with its handle."""
-
-    def __init__(self, popen: subprocess.Popen[bytes] | Forked) -> None:
-        self._popen = popen
-
-    @property
-    def pid(self) -> int:
-        """The process id."""
-        return self._popen.pid
-
-    async def wait(self) -> int:
-        """Wait for the child to exit and return its exit status, which is negative if a signal killed it."""
-        try:
-            fd = os.pidfd_open(self.pid)
-        except (OSError, AttributeError):
-            while (status := self._popen.poll()) is None:  # noqa: ASYNC110 - without a pidfd, polling is the only option
-                await asyncio.sleep(_POLL_S)
-            return status
-        loop = asyncio.get_running_loop()
-        ended: asyncio.Future[None] = loop.create_future()
-        loop.add_reader(fd, _wake, ended)
-        try:
-            await ended
-        finally:
-            loop.remove_reader(fd)
-            os.close(fd)
-        return self._popen.wait()
-
-    def reap(self) -> int | None:
-        """Return the exit status, or None if the child is still running."""
-        return self._popen.poll()
-
-
-def _wake(future: asyncio.Future[None]) -> None:
-    if not future.done():
-        future.set_result(None)
 
 
 @dataclass(frozen=True, slots=True)

@@ -23,7 +23,7 @@ from model.errors import Exit, Failure
 from model.lab.lab import Lab
 from orchestrator.driver import processes, stored
 from orchestrator.driver.local import Local
-from orchestrator.driver.processes import NO_TIE, STOP_ORDER, Child, Tie
+from orchestrator.driver.processes import NO_TIE, STOP_ORDER, Tie
 from orchestrator.driver.state import (
     LabDir,
     ProcessRecord,
@@ -37,6 +37,7 @@ from orchestrator.driver.state import (
 )
 from runtime.broker import launch
 from runtime.process import ports, termination
+from runtime.process.child import Child
 from runtime.process.fork_server import ForkServer
 from runtime.witness import witness_file
 

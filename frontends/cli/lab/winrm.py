@@ -34,6 +34,7 @@ async def start_winrm(directory: LabDir, *, https: bool, tied: bool) -> str:
     from frontends.winrm.files import USER, WinrmFiles
     from orchestrator.driver import processes
     from runtime.process import log_rotation, parent, ports, python_child, ready
+    from runtime.process.child import Child
 
     files, log = WinrmFiles.of(directory), directory.log("winrm")
     options = ["--lab", str(directory.path), *(["--https"] if https else []), *(parent.arguments() if tied else [])]
@@ -50,7 +51,7 @@ async def start_winrm(directory: LabDir, *, https: bool, tied: bool) -> str:
             cwd="/",
         )
         try:
-            await announcement.wait(processes.Child(process), "the WinRM service", START_TIMEOUT_S, log)
+            await announcement.wait(Child(process), "the WinRM service", START_TIMEOUT_S, log)
         except ready.NotReady as error:
             process.kill()
             raise Failure(Exit.FAILED, f"{error}\nits log is {log}") from None

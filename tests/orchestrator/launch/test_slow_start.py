@@ -19,6 +19,7 @@ from orchestrator.driver.state import LabDir, marked
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
 from runtime.process import fork_server
+from runtime.process.child import Child
 
 NODE = "HyperV-3"
 
@@ -41,7 +42,7 @@ def starve_new_processes(monkeypatch: pytest.MonkeyPatch) -> asyncio.Event:
     """Start each process in a new interpreter and stop it at once. The event is set when that has happened."""
     spawn, stopped = processes.spawn, asyncio.Event()
 
-    def spawn_stopped(*arguments: Any) -> processes.Child:
+    def spawn_stopped(*arguments: Any) -> Child:
         child = spawn(*arguments[:-1])
         os.kill(child.pid, signal.SIGSTOP)
         stopped.set()

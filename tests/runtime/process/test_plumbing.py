@@ -1,6 +1,7 @@
 """Parent ties, readiness and stop signals, tested with real processes."""
 
 import asyncio
+import contextlib
 import json
 import os
 import signal
@@ -100,20 +101,12 @@ async def line(process: asyncio.subprocess.Process) -> str:
 
 
 async def gone(pid: int) -> None:
-    """Wait for a process that is not a child of this one to exit, using a pidfd."""
-    try:
-        fd = os.pidfd_open(pid)
-    except ProcessLookupError:
-        return
-    ended = asyncio.Event()
-    loop = asyncio.get_running_loop()
-    loop.add_reader(fd, ended.set)
-    try:
-        async with asyncio.timeout(DEADLINE_S):
-            await ended.wait()
-    finally:
-        loop.remove_reader(fd)
-        os.close(fd)
+    """Wait for a process that is not a child of this one to exit. It may remain as a zombie."""
+    stat = Path(f"/proc/{pid}/stat")
+    async with asyncio.timeout(DEADLINE_S):
+        with contextlib.suppress(FileNotFoundError, ProcessLookupError):
+            while stat.read_text().rpartition(")")[2].split()[0] != "Z":  # noqa: ASYNC110 - no event exists
+                await asyncio.sleep(0.01)
 
 
 # --- ties
