@@ -66,12 +66,13 @@ def sync_directory(path: Path) -> None:
         os.close(fd)
 
 
-def make_directory(path: Path) -> None:
-    """Create a directory and its missing parents durably."""
+def make_directory(path: Path, *, power_loss_safe: bool = True) -> None:
+    """Create a directory and its missing parents, durably if `power_loss_safe` is true."""
     missing = [folder for folder in (path, *path.parents) if not folder.exists()]
     for folder in reversed(missing):
         folder.mkdir(exist_ok=True)
-        sync_directory(folder.parent)
+        if power_loss_safe:
+            sync_directory(folder.parent)
 
 
 _KEEP_SIZE_AND_PUNCH = 0x01 | 0x02  # FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE

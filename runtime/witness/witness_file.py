@@ -46,7 +46,7 @@ def load(path: Path) -> StoredFile:
 
 def store(path: Path, file: StoredFile, power_loss_safe: bool = True) -> None:
     """Replace a witness file durably (see `durable_files.write`). Raises OSError."""
-    durable_files.make_directory(path.parent)
+    durable_files.make_directory(path.parent, power_loss_safe=power_loss_safe)
     durable_files.write(path, b"%d\n" % file.version + file.data, power_loss_safe=power_loss_safe)
 
 

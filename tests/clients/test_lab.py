@@ -9,11 +9,19 @@ import sys
 import time
 from collections.abc import Iterator
 from pathlib import Path
-from typing import Literal
 
 import pytest
 
-from hvcluster_client import AsyncLab, Lab, LabError, LabTimeoutError, NotFoundError, RefusedError, UnreachableError
+from hvcluster_client import (
+    AsyncLab,
+    Lab,
+    LabError,
+    LabTimeoutError,
+    NotFoundError,
+    RefusedError,
+    UnreachableError,
+    lab_file,
+)
 from tools import client
 
 pytestmark = pytest.mark.system
@@ -50,9 +58,12 @@ def test_vm_fails_over_and_reset_restores_the_lab(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize(("witness", "nodes"), [("file-share", 2), ("cloud", 3)])
-def test_reset_brings_a_failed_witness_online(witness: Literal["file-share", "cloud"], nodes: int) -> None:
+def test_reset_brings_a_failed_witness_online(witness: lab_file.Witness, nodes: int, tmp_path: Path) -> None:
     """Without help, the cluster retries the witness only after WitnessRestartInterval."""
-    with Lab.up(nodes=nodes, vms=0, witness=witness, profile="ws2016") as lab:
+    patient = "[properties]\nsame_subnet_threshold = 30\narbitration_delay_ms = 30000\n"  # load must not fail it
+    file = tmp_path / "lab.toml"
+    file.write_text(lab_file.render(nodes=nodes, vms=0, witness=witness, profile="ws2016") + patient)
+    with Lab.up(file) as lab:
         lab.wait_until(lambda status: status.quorum and status.quorum.witness_holder, "the witness")
         lab.kill("witness")
         lab.wait_until(lambda _: lab.facts(kind=["WITNESS_OFFLINE"]), "the witness to fail")
