@@ -21,13 +21,17 @@ POLL_INTERVAL_S: Final = 0.25
 
 
 class Prometheus:
-    """A Prometheus server that scrapes the console at `address` every second."""
+    """A Prometheus server that scrapes the console at `address`, and evaluates its rules every second.
+
+    The scrape interval is also the scrape timeout, and a failed scrape resets every alert, so it is not shortened.
+    """
 
     def __init__(self, folder: Path, address: str) -> None:
         target = urllib.parse.urlsplit(address).netloc
         config = (WATCH / "prometheus.yaml").read_text()
         assert "console:8088" in config
-        (folder / "prometheus.yaml").write_text(config.replace("console:8088", target).replace(": 5s", ": 1s"))
+        config = config.replace("console:8088", target).replace("evaluation_interval: 5s", "evaluation_interval: 1s")
+        (folder / "prometheus.yaml").write_text(config)
         shutil.copy(WATCH / "rules.yaml", folder)
         self._base = f"http://127.0.0.1:{ports.free(1)[0]}"
         self.process = subprocess.Popen(
@@ -60,6 +64,15 @@ class Prometheus:
             return self.values("hvcluster_up") == [1.0]
         except urllib.error.URLError:
             return False
+
+    def rules(self) -> list[Any]:
+        """Return the alerting rules."""
+        return [rule for group in self.get("rules")["groups"] for rule in group["rules"]]
+
+    def is_clear(self, alert: str) -> bool:
+        """Return True if an alert is inactive, and the latest scrape succeeded and does not meet its condition."""
+        rule = next(rule for rule in self.rules() if rule["name"] == alert)
+        return rule["state"] == "inactive" and self.values(f"hvcluster_up unless on () ({rule['query']})") == [1.0]
 
     def firing(self) -> set[tuple[str, str]]:
         """Return the alert name and `name` label of each firing alert."""

@@ -33,6 +33,8 @@ pytestmark = [pytest.mark.system, pytest.mark.skipif(bool(MISSING), reason=f"not
 LAB = """[cluster]
 name = "ALERTS"
 timing = "lab"
+[properties]
+same_subnet_threshold = 30  # so that a busy machine does not cause a failover
 [witness]
 lun = 3
 [[node]]
@@ -96,8 +98,18 @@ class Watched:
         assert seen - before - {(perhaps, name)} == {(alert, name)}
 
     def clears(self, alert: str) -> None:
-        """Wait until an alert stops firing."""
-        until(lambda: alert not in dict(self.prometheus.firing()), SOON_S, f"{alert} to clear")
+        """Wait until the cause of an alert is gone."""
+        until(lambda: self.prometheus.is_clear(alert), SOON_S, f"{alert} to clear")
+
+    @contextlib.contextmanager
+    def fires_until(self, alert: str, name: str, repair: tuple[str, ...], *, perhaps: str = "") -> Iterator[None]:
+        """Like `fires_only`, then clear the alert with an `hvc` command. A failed check leaves no fault behind."""
+        try:
+            with self.fires_only(alert, name, perhaps=perhaps):
+                yield
+        finally:
+            self.done(*repair)
+            self.clears(alert)
 
     def array(self) -> Address:
         """Return the array's gRPC address, with the owner's credentials."""
@@ -136,7 +148,7 @@ def watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
 
 
 def test_all_series_in_rules_and_panels_exist_and_no_alert_fires(watched: Watched) -> None:
-    rules = [rule for group in watched.prometheus.get("rules")["groups"] for rule in group["rules"]]
+    rules = watched.prometheus.rules()
     assert [rule["health"] for rule in rules if rule["health"] not in ("ok", "unknown")] == []
     dashboard = json.loads((WATCH / "dashboard.json").read_text())
     queries = [target["expr"] for panel in dashboard["panels"] for target in panel.get("targets", ())]
@@ -158,26 +170,22 @@ def test_array_and_console_report_the_same_conflict_count(watched: Watched) -> N
 
 
 def test_killed_node_fires_node_down(watched: Watched) -> None:
-    with watched.fires_only("ClusterNodeDown", "HyperV-3"):
+    with watched.fires_until("ClusterNodeDown", "HyperV-3", ("start", "HyperV-3")):
         watched.done("kill", "HyperV-3")
-    watched.done("start", "HyperV-3")
-    watched.clears("ClusterNodeDown")
 
 
 def test_killed_heartbeat_network_fires_network_down(watched: Watched) -> None:
-    with watched.fires_only("ClusterNetworkDown", "Cluster Network A"):
+    with watched.fires_until("ClusterNetworkDown", "Cluster Network A", ("start", "bus-A")):
         watched.done("kill", "bus-A")
-    watched.done("start", "bus-A")
-    watched.clears("ClusterNetworkDown")
 
 
 def test_unbootable_vm_fires_group_not_online_until_restored(watched: Watched) -> None:
     """The VM's failovers also count as flapping, if the scrapes happen to see enough of them."""
     watched.done("checkpoint", "vm", "D2", "kept")
-    with watched.fires_only("ClusterGroupNotOnline", "D2", perhaps="ClusterGroupFlapping"):
+    with watched.fires_until(
+        "ClusterGroupNotOnline", "D2", ("restore", "vm", "D2", "kept"), perhaps="ClusterGroupFlapping"
+    ):
         watched.done("break", "vm", "D2", "--os-corruption")
-    watched.done("restore", "vm", "D2", "kept")
-    watched.clears("ClusterGroupNotOnline")
 
 
 def test_foreign_preempt_fires_disk_lost(watched: Watched) -> None:
@@ -201,7 +209,7 @@ async def preempt_and_unregister(array: Address, lun: LunId, holder: int) -> Non
 
 
 def test_repeated_host_failures_fire_repeated_failovers(watched: Watched) -> None:
-    """Each host restarts before its own alert fires. D2 is offline so that it does not fail over too."""
+    """The alert outlasts those of the hosts. D2 is offline so that it does not fail over too."""
     watched.done("offline", "D2")
     with watched.fires_only("ClusterGroupFlapping", "D1"):
         for _ in range(3):
@@ -209,6 +217,8 @@ def test_repeated_host_failures_fire_repeated_failovers(watched: Watched) -> Non
             watched.done("kill", owner)
             until(functools.partial(owned_elsewhere, watched, owner), SOON_S, f"D1 online away from {owner}")
             watched.done("start", owner)
+        watched.done("status", "--wait", "30")
+        watched.clears("ClusterNodeDown")
 
 
 def owned_elsewhere(watched: Watched, owner: str) -> bool:
@@ -238,9 +248,10 @@ def test_lost_quorum_fires_only_quorum_lost(watched: Watched) -> None:
         nodes = json.loads(watched.console.hvc("status", "--json").stdout)["nodes"]
         return [node["name"] for node in nodes if node["vote"]]
 
-    with watched.fires_only("ClusterQuorumLost", "ALERTS"):
+    with watched.fires_only("ClusterNodeDown", "HyperV-3"):
         watched.done("kill", "HyperV-3")
-        until(lambda: len(voters()) == 1, SOON_S, "dynamic quorum to leave one voter")
+    until(lambda: len(voters()) == 1, SOON_S, "dynamic quorum to leave one voter")
+    with watched.fires_only("ClusterQuorumLost", "ALERTS"):
         watched.done("kill", *voters())
 
 
