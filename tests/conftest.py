@@ -18,6 +18,7 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadFileScheduling
 
 from runtime.process import ports
+from tests import system_marker
 
 NIGHTLY = os.environ.get("HVC_NIGHTLY") == "1"
 """True under `make nightly`, which runs longer loops and new random examples."""
@@ -31,6 +32,8 @@ if not NIGHTLY:
 signal.signal(signal.SIGINT, signal.default_int_handler)
 """A shell's background jobs ignore SIGINT, and every program that a test starts would inherit that."""
 
+system_marker.enforce()
+
 
 def amount(usual: int, nightly: int) -> int:
     """Return the size of a loop: `nightly` under `make nightly`, otherwise `usual`."""
@@ -43,9 +46,10 @@ def nightly(*cases: object) -> list[object]:
 
 
 GROUPS = (
-    # Chromium aborts page loads when Docker adds a network interface.
+    # Chromium aborts page loads when Docker adds a network interface. The `browser` fixture checks this list.
     (
         "tests/docker/",
+        "tests/frontends/console/test_access.py",
         "tests/frontends/console/test_cluster_pages.py",
         "tests/frontends/console/test_foreign_pages.py",
         "tests/frontends/console/test_layout_changes.py",
@@ -109,6 +113,13 @@ def pytest_configure(config: pytest.Config) -> None:
         share = len(usable) // worker["workercount"]
         first = usable.start + share * int(worker["workerid"].removeprefix("gw"))
         os.environ[ports.RANGE_VARIABLE] = f"{first}-{first + share - 1}"
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_setup(item: pytest.Item) -> None:
+    """Record whether the test and its fixtures may start a lab."""
+    may = item.get_closest_marker("system") or item.get_closest_marker("nightly")
+    os.environ[system_marker.UNMARKED_VARIABLE] = "" if may else item.nodeid
 
 
 def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:

@@ -74,6 +74,7 @@ def _preload() -> None:
         for module in pkgutil.walk_packages(importlib.import_module(package).__path__, f"{package}."):
             if not module.name.endswith(".__main__"):
                 importlib.import_module(module.name)
+    importlib.import_module("tests.system_marker").enforce()
     gc.freeze()  # a collection would write to shared pages
 
 

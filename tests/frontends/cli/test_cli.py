@@ -18,6 +18,7 @@ from model.errors import Exit
 from model.lab.template import render
 from orchestrator.driver.state import RECORD, marked
 from tests.frontends.cli import preloaded
+from tests.system_marker import UNMARKED_VARIABLE
 
 TIMEOUT_S = 60.0
 """Generous, because the machine may be busy."""
@@ -59,7 +60,8 @@ class Hvc:
             time.sleep(0.15)
         self._last = arguments
         if not self._cold:
-            return preloaded.run(arguments, self.folder, self.environment, timeout)
+            marker = {UNMARKED_VARIABLE: os.environ.get(UNMARKED_VARIABLE, "")}  # a fixture outlives its first test
+            return preloaded.run(arguments, self.folder, self.environment | marker, timeout)
         return subprocess.run(
             [preloaded.PROGRAM, *arguments],
             cwd=self.folder,

@@ -15,6 +15,7 @@ import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from model.errors import Exit
+from tests.conftest import GROUPS
 from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import LAB
 from tools.page_checks import log_in
@@ -102,8 +103,9 @@ def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Console]:
 
 
 @pytest.fixture(scope="module")
-def browser() -> Iterator[Browser]:
+def browser(request: pytest.FixtureRequest) -> Iterator[Browser]:
     """Headless Chromium. Module-scoped, because Playwright keeps an event loop running."""
+    assert request.node.nodeid.startswith(GROUPS[0]), "add this file to Docker's group in GROUPS (tests/conftest.py)"
     expect.set_options(timeout=SOON_MS)
     with sync_playwright() as playwright:
         chromium = playwright.chromium.launch(executable_path=shutil.which(CHROMIUM or ""), args=QUIET)
