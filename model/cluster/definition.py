@@ -11,11 +11,12 @@ import re
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace
 from enum import Enum
-from typing import Final, TypeAlias
+from typing import Final
 
 from .policy import AffinityRule, GroupSet, Policy
 from .properties import Distance, Properties, Timing
 from .resources import ResourceDefinition
+from .settings import ClusterSettings, GroupSettings
 from .vocabulary import INITIAL_ID, MAX_LUNS, LunId, NodeId, ObjectId, PathName, StoreId
 
 EXTENT_BLOCKS: Final = 2_049
@@ -32,9 +33,6 @@ OBJECT_NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9 ._()\[\]-]{0,62}[A-Za
 It may contain spaces and brackets, so it must be quoted in URLs, glob patterns and shell commands.
 """
 OBJECT_NAME_RULE: Final = "up to 64 letters, digits, inner spaces or ._-()[], starting with a letter or digit"
-
-Labels: TypeAlias = tuple[tuple[str, str], ...]
-"""Values that the cluster stores for scripts but never acts on, such as descriptions. See `identity.label_key`."""
 
 DEFAULT_DOMAIN: Final = "lab.test"
 """The DNS domain of a cluster whose lab file names none. RFC 6761 reserves the top-level name."""
@@ -67,6 +65,8 @@ class NodeDefinition:
     processor_vendor: str = "intel"
     processor_generation: int = 0
     missing_switches: tuple[str, ...] = ()
+    memory_reserve_mb: int = 0
+    """The memory that the host keeps for itself, in addition to `memory_mb`."""
 
     @property
     def place(self) -> tuple[str, str, str]:
@@ -131,6 +131,7 @@ class DiskDefinition:
 
     lun: LunId
     id: ObjectId = INITIAL_ID
+    description: str = ""
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +146,7 @@ class GroupDefinition:
     - `network`: the network that the VM is connected to, or "". Its virtual switch has the same name.
     - `iso`, `iso_hosts`: the file in the DVD drive, and the hosts that have it; empty means all hosts.
     - `dynamic_disk`: the VHD on a volume is dynamically expanding: it takes only the space that the VM has written.
+    - `processors`: the number of virtual processors, which only scripts read.
     - `id`: the fencing token with which the database created the group.
     """
 
@@ -169,6 +171,8 @@ class GroupDefinition:
     iso_hosts: tuple[NodeId, ...] = ()
     dynamic_disk: bool = False
     id: ObjectId = INITIAL_ID
+    processors: int = 1
+    settings: GroupSettings = field(default_factory=GroupSettings)
 
     def may_run_on(self, node: NodeId) -> bool:
         """Return True if `node` is a possible owner."""
@@ -258,13 +262,13 @@ class ClusterDefinition:
     array_sites: tuple[str, ...] = ()
     witness_name: str = ""
     domain: str = DEFAULT_DOMAIN
-    labels: Labels = ()
+    settings: ClusterSettings = field(default_factory=ClusterSettings)
     available_disks: tuple[LunId, ...] = ()
     """The LUNs in Available Storage, which an operator has added or a VM has left."""
     former_witness_luns: tuple[LunId, ...] = ()
     """The disks of replaced witnesses. They can become the witness again, but cannot hold a VM or a volume."""
     disks: tuple[DiskDefinition, ...] = ()
-    """The cluster's disks, once its layout has changed. Read them with `disk`."""
+    """The cluster's disks, once its layout has changed. Read them with `disk` or `all_disks`."""
     initial_networks: tuple[str, ...] = ()
     """The VM networks that the cluster was created with. They outlive the VMs that use them."""
 
@@ -286,6 +290,11 @@ class ClusterDefinition:
     def disk(self, lun: int) -> DiskDefinition:
         """Return the cluster's disk on a LUN."""
         return next((each for each in self.disks if each.lun == lun), DiskDefinition(LunId(lun)))
+
+    def all_disks(self) -> tuple[DiskDefinition, ...]:
+        """Return the cluster's disks. Volumes are not among them."""
+        luns = (self.witness_lun, *(group.lun for group in self.groups if group.extent is None))
+        return self.disks or tuple(DiskDefinition(lun) for lun in luns if lun is not None)
 
     def volume_on(self, lun: int) -> VolumeDefinition | None:
         """Return the Cluster Shared Volume on a LUN, if there is one."""

@@ -16,10 +16,6 @@ from typing import Final
 
 from .definition import ClusterDefinition, VolumeDefinition
 
-CORE_GROUP: Final = "Cluster Group"
-AVAILABLE_STORAGE: Final = "Available Storage"
-CLUSTER_NAME: Final = "Cluster Name"
-CLUSTER_ADDRESS: Final = "Cluster IP Address"
 VOLUMES_ROOT: Final = "C:\\ClusterStorage"
 VOLUME_PATH: Final = re.compile(r"[A-Za-z]:[\\/]ClusterStorage[\\/]([^\\/]+).*", re.IGNORECASE)
 SUBNET_MASK: Final = "255.255.255.0"
@@ -76,8 +72,3 @@ def volume_name(definition: ClusterDefinition, lun: int) -> str:
 def vhd_path(definition: ClusterDefinition, vm: str, lun: int) -> str:
     """Return the path of a VM's virtual disk."""
     return f"{disk_path(definition, lun)}\\{vm}\\{vm}.vhd"
-
-
-def label_key(kind: str, name: object, field: str) -> str:
-    """Return the key of an object's label, such as "group/D1/Description"."""
-    return f"{kind}/{name}/{field}"

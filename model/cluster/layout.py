@@ -9,11 +9,12 @@ The cluster database holds the layout. Everything else gets the current definiti
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from typing import TypeAlias
 
-from .definition import ClusterDefinition, DiskDefinition, FileWitnessKind, GroupDefinition, Labels, VolumeDefinition
+from .definition import ClusterDefinition, DiskDefinition, FileWitnessKind, GroupDefinition, VolumeDefinition
 from .policy import GroupSet
+from .settings import ClusterSettings
 from .vocabulary import LunId, NodeId
 
 MissingSwitches: TypeAlias = tuple[tuple[NodeId, str], ...]
@@ -22,7 +23,7 @@ MissingSwitches: TypeAlias = tuple[tuple[NodeId, str], ...]
 
 @dataclass(frozen=True, slots=True)
 class Layout:
-    """The groups, volumes, witness, group sets and labels of a cluster.
+    """The groups, volumes, witness, group sets and settings of a cluster.
 
     `version` is 0 for a new cluster. It rises with every change, and forcing quorum raises it above any version that
     another partition can reach. Of two layouts, the one with the higher version is therefore the current one.
@@ -34,7 +35,7 @@ class Layout:
     witness_lun: LunId | None = None
     file_witness: FileWitnessKind | None = None
     sets: tuple[GroupSet, ...] = ()
-    labels: Labels = ()
+    settings: ClusterSettings = field(default_factory=ClusterSettings)
     witness_name: str = ""
     available: tuple[LunId, ...] = ()
     """The disks in Available Storage, which nothing uses."""
@@ -58,7 +59,7 @@ class Layout:
             witness_lun=self.witness_lun,
             file_witness=self.file_witness,
             sets=self.sets,
-            labels=self.labels,
+            settings=self.settings,
             available_disks=self.available,
             former_witness_luns=self.former_witness_luns,
             disks=self.disks,

@@ -16,15 +16,14 @@ from model.cluster.definition import (
     Extent,
     FileWitnessKind,
     GroupDefinition,
-    Labels,
     NodeDefinition,
     VolumeDefinition,
     initiator_name,
 )
-from model.cluster.identity import label_key
 from model.cluster.policy import AffinityRule, GroupSet, Policy
 from model.cluster.properties import Properties
 from model.cluster.resources import SERVICES
+from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId, PathName
 from model.storage.scsi import Transport
 
@@ -88,6 +87,7 @@ class LabNode:
             processor_vendor=self.processor_vendor,
             processor_generation=self.processor_generation,
             missing_switches=self.missing_switches,
+            memory_reserve_mb=self.memory_reserve_mb,
         )
 
     def transport(self, path: int) -> Transport:
@@ -248,6 +248,7 @@ class Lab:
                     iso=v.iso,
                     iso_hosts=v.iso_hosts,
                     dynamic_disk=v.dynamic_disk,
+                    processors=v.processors,
                 )
                 for v in self.vms
             )
@@ -264,15 +265,8 @@ class Lab:
             witness_site=self.witness_site,
             array_sites=self.array_sites,
             domain=self.domain,
-            labels=self._labels(),
+            settings=ClusterSettings(share_path=self.witness_path),
         )
-
-    def _labels(self) -> Labels:
-        """Return the settings that only scripts read."""
-        labels = {label_key("vm", vm.name, "ProcessorCount"): vm.processors for vm in self.vms if vm.processors != 1}
-        labels |= {label_key("node", node.name, "MemoryReserve"): node.memory_reserve_mb for node in self.nodes}
-        found = {**labels, label_key("witness", "", "SharePath"): self.witness_path}
-        return tuple(sorted((key, str(value)) for key, value in found.items() if value))
 
     def initiators(self) -> tuple[str, ...]:
         """Return the nodes' initiator names. Each of the cluster's LUNs is presented to all of them."""

@@ -21,4 +21,5 @@ from .groups import *  # noqa: F403
 from .hardware import *  # noqa: F403
 from .nodes import *  # noqa: F403
 from .placement import *  # noqa: F403
+from .settings import *  # noqa: F403
 from .storage import *  # noqa: F403

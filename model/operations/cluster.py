@@ -8,7 +8,6 @@ from dataclasses import dataclass
 from typing import Annotated, Final, Literal, TypeAlias
 
 from model.cluster.definition import ClusterDefinition, FileWitnessKind, WitnessResource
-from model.cluster.identity import label_key
 from model.cluster.properties import CHANGEABLE
 from model.formats.suggestions import suggest
 
@@ -109,7 +108,7 @@ class SetQuorum(Operation):
             return None if self.witness == "none" else current.witness
         if self.witness.startswith("disk"):
             return WitnessResource.of(current.witness_lun if self.disk is None else lun_number(self.disk), None, "")
-        kind, path = FileWitnessKind(self.witness), dict(current.labels).get(label_key("witness", "", "SharePath"), "")
+        kind, path = FileWitnessKind(self.witness), initial.settings.share_path
         if not self.name:
             witnesses = (initial.witness,) if self.name == "" else (current.witness, initial.witness)
             known = (each for each in witnesses if each is not None and each.kind is kind)
@@ -127,17 +126,3 @@ class SetQuorum(Operation):
         if resource.kind is None:
             return SetQuorum("disk-only" if only else "disk", str(resource.lun))
         return SetQuorum("cloud" if resource.kind is FileWitnessKind.CLOUD else "file-share", name=resource.name)
-
-
-@dataclass(frozen=True)
-class SetLabel(Operation):
-    """Store a value that only scripts read, such as a description.
-
-    Raises:
-        REFUSED: The cluster has too many labels, or no quorum.
-    """
-
-    key: Annotated[str, "The key."]
-    value: Annotated[str, "The value. If empty, the label is removed."]
-
-    SPEC = Spec("cluster", "set label", {"key": "owner", "value": "payroll"})

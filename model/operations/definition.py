@@ -35,11 +35,17 @@ class Ref(Enum):
 
     NODE = auto()
     GROUP = auto()
+    ANY_GROUP = auto()
+    """A group, which may be a core group."""
     VM = auto()
     RESOURCE = auto()
+    ANY_RESOURCE = auto()
+    """A resource, which may be a core resource or a disk in Available Storage."""
     GROUP_OR_RESOURCE = auto()
     VOLUME = auto()
     NETWORK = auto()
+    """A VM network."""
+    CLUSTER_NETWORK = auto()
     RULE = auto()
     GROUP_SET = auto()
     NEW = auto()

@@ -40,7 +40,7 @@ class Move(Operation):
             the cluster has no quorum.
     """
 
-    vm: GroupName
+    vm: Annotated[GroupName, Ref.ANY_GROUP]
     to: _Target = None
     type: Annotated[
         MoveType,

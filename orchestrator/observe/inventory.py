@@ -5,7 +5,6 @@ Column names, column order and state names follow the FailoverClusters cmdlets.
 
 from __future__ import annotations
 
-import bisect
 from collections.abc import Callable, Collection
 from dataclasses import asdict, dataclass
 from datetime import UTC, datetime
@@ -16,10 +15,11 @@ from model.cluster.definition import GroupDefinition
 from model.cluster.policy import FaultDomain
 from model.cluster.properties import Properties, with_changes
 from model.cluster.resources import PHYSICAL_DISK, SERVICES
+from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP, NETWORK_PREFIX, Tenure
 from model.cluster.vocabulary import BLOCK_BYTES, DrainStatus, NodeId, NodeState
 from model.formats.toml_groups import policy_values
 from model.lab.lab import BUS_NAMES
-from model.status.view import GroupView, NodeView, PathView
+from model.status.view import GroupView, PathView
 from orchestrator.driver.driver import Addresses
 from orchestrator.driver.state import ProcessState
 
@@ -28,8 +28,6 @@ from .logs import WITH_SECTIONS as MODERN
 from .snapshot import Snapshot
 
 Row = dict[str, Json]
-NETWORK_PREFIX: Final = "Cluster Network "
-"""The name of a heartbeat network is this prefix followed by the bus letter."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -110,48 +108,19 @@ def group_definitions(snapshot: Snapshot) -> dict[str, GroupDefinition]:
     return {group.name: group for group in snapshot.definition.groups}
 
 
-def label(snapshot: Snapshot, kind: str, name: object, field: str) -> str:
-    """Return a value that the lab file or a script has stored for an object, or ""."""
-    labels, key = snapshot.definition.labels, identity.label_key(kind, name, field)
-    at = bisect.bisect_left(labels, (key, ""))
-    return labels[at][1] if at < len(labels) and labels[at][0] == key else ""
-
-
-def tenure(row: NodeView) -> str:
-    """Return a text that identifies a node until it restarts or is drained."""
-    return f"{row.id}:{row.incarnation}:{row.drains}"
-
-
-def core_owner(snapshot: Snapshot, group: str = identity.CORE_GROUP) -> str | None:
-    """Return the owner of a core group, or None without quorum.
-
-    A core group runs no process, so its owner is a rule and not a decision of the leader. The owner is the node that
-    the group was moved to, until that node goes down or is drained. Otherwise it is the leader, unless that is drained.
-    """
+def core_owner(snapshot: Snapshot, group: str = CORE_GROUP) -> str | None:
+    """Return the owner of a core group, or None without quorum."""
     best = snapshot.best
     if best is None or not snapshot.quorum:
         return None
-    chosen = label(snapshot, "group", group, "OwnerNode")
-
-    def rank(row: NodeView) -> tuple[bool, bool, bool]:
-        return (
-            tenure(row) == chosen,
-            row.drain is DrainStatus.NOT_INITIATED or row.state is NodeState.UP,
-            row.id == best.leader,
-        )
-
-    owner = max((row for row in best.nodes if row.active), key=rank, default=None)
-    return None if owner is None else owner.name
-
-
-def network_name(snapshot: Snapshot, bus: str) -> str:
-    """Return the name of a heartbeat network."""
-    return label(snapshot, "network", bus, "Name") or f"{NETWORK_PREFIX}{bus}"
-
-
-def network_role(snapshot: Snapshot, bus: str) -> str:
-    """Return the role of a heartbeat network: Cluster or ClusterAndClient."""
-    return label(snapshot, "network", bus, "Role") or ("ClusterAndClient" if bus == identity.CLIENT_BUS else "Cluster")
+    drained = {
+        Tenure(row.id, row.incarnation, row.drains): row.state is NodeState.PAUSED
+        and row.drain is not DrainStatus.NOT_INITIATED
+        for row in best.nodes
+        if row.active
+    }
+    owner = snapshot.definition.settings.core_group(group).owner(drained, best.leader)
+    return snapshot.node_name(owner) if owner else None
 
 
 def core_groups(snapshot: Snapshot) -> list[Row]:
@@ -159,8 +128,8 @@ def core_groups(snapshot: Snapshot) -> list[Row]:
     states = {row["State"] for row in core_resources(snapshot)}
     state = "Online" if states == {"Online"} else "PartialOnline" if "Online" in states else "Offline"
     groups = (
-        (identity.AVAILABLE_STORAGE, "Offline", "AvailableStorage"),
-        (identity.CORE_GROUP, "Failed" if "Failed" in states else state, "Cluster"),
+        (AVAILABLE_STORAGE, "Offline", "AvailableStorage"),
+        (CORE_GROUP, "Failed" if "Failed" in states else state, "Cluster"),
     )
     return [
         {"Name": name, "OwnerNode": core_owner(snapshot, name), "State": state, "GroupType": kind}
@@ -174,16 +143,16 @@ def core_resources(snapshot: Snapshot) -> list[Row]:
     As in Windows Server, the address fails if its network does not allow clients.
     """
     owner = core_owner(snapshot)
-    allowed = network_role(snapshot, identity.CLIENT_BUS) == "ClusterAndClient"
+    allowed = snapshot.definition.settings.network(identity.CLIENT_BUS).clients
     found = [
-        (identity.CLUSTER_ADDRESS, "IP Address", "Offline" if owner is None else "Online" if allowed else "Failed"),
-        (identity.CLUSTER_NAME, "Network Name", "Online" if owner and allowed else "Offline"),
+        (CLUSTER_ADDRESS, "IP Address", "Offline" if owner is None else "Online" if allowed else "Failed"),
+        (CLUSTER_NAME, "Network Name", "Online" if owner and allowed else "Offline"),
     ]
     if (name := witness_name(snapshot)) is not None:
         kind = PHYSICAL_DISK if snapshot.definition.file_witness is None else name
         found.append((name, kind, "Offline" if snapshot.witness_holder is None else "Online"))
     return [
-        {"Name": name, "State": state, "OwnerGroup": identity.CORE_GROUP, "ResourceType": kind, "OwnerNode": owner}
+        {"Name": name, "State": state, "OwnerGroup": CORE_GROUP, "ResourceType": kind, "OwnerNode": owner}
         for name, kind, state in found
     ]
 
@@ -379,14 +348,14 @@ def _volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
 def _networks(snapshot: Snapshot, _: Addresses) -> list[Row]:
     return [
         {
-            "Name": network_name(snapshot, bus),
-            "State": network_state(snapshot, bus),
-            "Role": network_role(snapshot, bus),
-            "Address": identity.network_address(bus),
+            "Name": network.name,
+            "State": network_state(snapshot, network.bus),
+            "Role": network.role,
+            "Address": identity.network_address(network.bus),
             "AddressMask": identity.SUBNET_MASK,
-            "Broker": _broker(snapshot, bus).value,
+            "Broker": _broker(snapshot, network.bus).value,
         }
-        for bus in BUS_NAMES
+        for network in snapshot.definition.settings.networks
     ]
 
 
@@ -395,7 +364,7 @@ def _interfaces(snapshot: Snapshot, _: Addresses) -> list[Row]:
         {
             "Name": f"{node.name} - {NETWORK_PREFIX}{bus}",
             "Node": node.name,
-            "Network": network_name(snapshot, bus),
+            "Network": snapshot.definition.settings.network(bus).name,
             "State": interface_state(snapshot, node.id, bus),
             "Address": identity.node_address(bus, node.id),
         }

@@ -1,4 +1,5 @@
-"""Back up and restore cluster settings: properties, policies, owner lists, rules, sets, quorum and desired states.
+"""Back up and restore cluster settings: properties, policies, owner lists, rules, sets, quorum, desired states, and
+those of `model.cluster.settings`.
 
 A restore sends one operation for each difference, and the cluster may refuse any of them. The current owners
 and fencing tokens of groups are not settings, and are never restored.
@@ -7,16 +8,19 @@ and fencing tokens of groups are not settings, and are never restored.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass, replace
+from collections.abc import Callable, Iterator, Mapping
+from dataclasses import asdict, dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import Final, Literal
 
 from model import operations as op
-from model.cluster.definition import ClusterDefinition, WitnessResource
+from model.cluster.definition import ClusterDefinition, DiskDefinition, WitnessResource
 from model.cluster.policy import AffinityRule, GroupSet, Policy
 from model.cluster.properties import CHANGEABLE, Changes, Properties
-from model.cluster.vocabulary import NodeId
+from model.cluster.resources import disk_name
+from model.cluster.settings import ClusterSettings, CoreGroup, GroupSettings
+from model.cluster.vocabulary import INITIAL_ID, NodeId, ObjectId
 from model.errors import Exit, Failure
 from model.formats import canonical_json
 from model.formats.toml_groups import POLICY_KEYS, policy_values
@@ -31,12 +35,14 @@ MAX_BYTES: Final = 16 << 20
 
 
 @dataclass(frozen=True, slots=True)
-class GroupSettings:
+class SavedGroup:
     name: str
     policy: Policy
     preferred: tuple[NodeId, ...]
     possible: tuple[NodeId, ...]
     online: bool
+    id: ObjectId = INITIAL_ID
+    settings: GroupSettings = field(default_factory=GroupSettings)
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,7 +51,7 @@ class Backup:
 
     cluster: str
     cluster_id: str
-    groups: tuple[GroupSettings, ...]
+    groups: tuple[SavedGroup, ...]
     rules: tuple[AffinityRule, ...]
     voters: tuple[NodeId, ...]
     witness: bool
@@ -54,6 +60,8 @@ class Backup:
     disk_only: bool = False
     witness_resource: WitnessResource | None = None
     sets: tuple[GroupSet, ...] = ()
+    settings: ClusterSettings = field(default_factory=ClusterSettings)
+    disks: tuple[DiskDefinition, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -65,8 +73,16 @@ class RestoreStep:
 
 
 def backup_of(status: View, definition: ClusterDefinition, properties: Properties) -> Backup:
-    """Return the settings in a node's view."""
-    groups = tuple(GroupSettings(g.name, g.policy, g.preferred, g.possible, g.desired_online) for g in status.groups)
+    """Return the settings in a node's view. Raises Failure if `definition` has other groups."""
+    defined = {group.name: group for group in definition.groups}
+    if defined.keys() != {row.name for row in status.groups}:
+        raise Failure(Exit.REFUSED, "a VM was added or removed while the settings were read", "try again")
+    groups = tuple(
+        SavedGroup(
+            g.name, g.policy, g.preferred, g.possible, g.desired_online, defined[g.name].id, defined[g.name].settings
+        )
+        for g in status.groups
+    )
     rules = tuple(replace(rule, groups=tuple(sorted(rule.groups))) for rule in status.rules)
     changes = tuple((name, int(getattr(properties, name))) for name in CHANGEABLE)
     voters = tuple(row.id for row in status.nodes if row.weight and not row.outside)
@@ -82,6 +98,8 @@ def backup_of(status: View, definition: ClusterDefinition, properties: Propertie
         status.mode == "DiskOnly",
         definition.witness,
         definition.sets,
+        definition.settings,
+        definition.all_disks(),
     )
 
 
@@ -129,12 +147,15 @@ def differences(backup: Backup, now: Backup) -> list[RestoreStep]:
     if backup.cluster_id != now.cluster_id:
         text = f"the backup is from cluster {backup.cluster} ({backup.cluster_id}), but this is {now.cluster}"
         raise Failure(Exit.REFUSED, f"{text} ({now.cluster_id})", "use a backup of this cluster")
-    missing = {each.name for each in backup.groups} - {each.name for each in now.groups}
-    if missing:
-        raise Failure(Exit.REFUSED, f"group {min(missing)} is in the backup but no longer exists", "see `hvc status`")
+    ids = {each.name: each.id for each in now.groups}
+    for saved in backup.groups:
+        if ids.get(saved.name) != saved.id:
+            other = f"; the current {saved.name} is a new VM with the same name" if saved.name in ids else ""
+            text = f"group {saved.name} is in the backup but no longer exists{other}"
+            raise Failure(Exit.REFUSED, text, "use a backup that was made after it was removed")
     return [
         *_properties(backup, now), *_rules(backup, now), *_sets(backup, now), *_groups(backup, now),
-        *_votes(backup, now), *_states(backup, now),
+        *_votes(backup, now), *_descriptions(backup, now), *_networks(backup, now), *_states(backup, now),
     ]  # fmt: skip
 
 
@@ -209,6 +230,10 @@ def _groups(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
             owners = {"preferred": list(saved.preferred), "possible": list(saved.possible)}
             settings = {**dict.fromkeys(POLICY_KEYS, op.DEFAULT), **policy_values(saved.policy), **owners}
             yield RestoreStep(f"restore the policy of {saved.name}", op.SetGroup(saved.name, settings))
+        notes, services = saved.settings.notes, saved.settings.services
+        if (notes, services) != (each.settings.notes, each.settings.services):
+            text = f"restore the notes and integration services of {saved.name}"
+            yield RestoreStep(text, op.SetVm(saved.name, notes, **asdict(services)))
 
 
 def _votes(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
@@ -218,11 +243,58 @@ def _votes(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
     witness = backup.witness_resource if backup.witness else None
     if witness is not None and (witness, backup.disk_only, True) != (now.witness_resource, now.disk_only, now.witness):
         text = f"switch to Disk Only quorum with {witness}" if backup.disk_only else f"use {witness} as the witness"
-        yield RestoreStep(text, op.SetQuorum.of(witness, only=backup.disk_only))
+        operation = op.SetQuorum.of(witness, only=backup.disk_only)
+        yield RestoreStep(text, replace(operation, name=backup.settings.share_path or operation.name))
     for node in sorted(set(now.voters) - set(backup.voters)):
         yield RestoreStep(f"set NodeWeight of node {node} to 0", op.SetNode(str(node), 0))
     if now.witness and not backup.witness:
         yield RestoreStep("remove the witness", op.SetQuorum("none"))
+
+
+def _described(backup: Backup, networks: Mapping[str, str]) -> dict[op.SetDescription, str]:
+    """Return each description that is set, under the operation that removes it. `networks` has the names by bus."""
+    settings, witness, key = backup.settings, backup.witness_resource, partial(op.SetDescription, "")
+    found = {key(): settings.description}
+    groups: tuple[SavedGroup | CoreGroup, ...] = (*backup.groups, *settings.core_groups)
+    for group in groups:
+        found[key(group=group.name)] = group.settings.description
+        found |= {key(resource=name): text for name, text in group.settings.resource_descriptions}
+    for node in settings.nodes:
+        found[key(node=str(node.node))] = node.description
+        found |= {key(node=str(node.node), network=networks[bus]): text for bus, text in node.interface_descriptions}
+    found |= {key(network=networks[each.bus]): each.description for each in settings.networks}
+    found |= {key(resource=disk_name(each.lun)): each.description for each in backup.disks}
+    if witness is not None and witness.kind is not None:
+        found[key(resource=witness.kind.resource_name)] = settings.witness_description
+    return {operation: text for operation, text in found.items() if text}
+
+
+def _descriptions(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
+    """Yield the steps that restore the descriptions. Objects that were added or removed since are left out."""
+    networks, names = {each.bus: each.name for each in now.settings.networks}, {each.name for each in backup.groups}
+    disks = {(each.lun, each.id) for each in now.disks} & {(each.lun, each.id) for each in backup.disks}
+    witness = backup.witness_resource if backup.witness else now.witness_resource
+
+    def covered(side: Backup) -> dict[op.SetDescription, str]:
+        kept = replace(
+            side,
+            groups=tuple(each for each in side.groups if each.name in names),
+            disks=tuple(each for each in side.disks if (each.lun, each.id) in disks),
+            witness_resource=witness if side.witness_resource == witness == backup.witness_resource else None,
+        )
+        return _described(kept, networks)
+
+    saved, current = covered(backup), covered(now)
+    for each in {**saved, **current}:
+        if saved.get(each) != current.get(each):
+            yield RestoreStep(f"restore the description of {each.subject()}", replace(each, text=saved.get(each, "")))
+
+
+def _networks(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
+    for saved, each in zip(backup.settings.networks, now.settings.networks, strict=False):
+        if replace(saved, description=each.description) != each:
+            operation = op.SetNetwork(each.name, saved.name, saved.clients, saved.metric, saved.metric is None)
+            yield RestoreStep(f"restore the name, role and metric of {saved.name}", operation)
 
 
 def _states(backup: Backup, now: Backup) -> Iterator[RestoreStep]:

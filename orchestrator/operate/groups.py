@@ -9,17 +9,16 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.cluster.identity import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP, label_key
-from model.cluster.vocabulary import MigrationState, NodeState
-from model.errors import Exit, Failure, find, not_emulated
-from orchestrator.driver.driver import Addresses, member
-from orchestrator.driver.state import Role
-from orchestrator.observe.inventory import NOUNS, core_owner, tenure
+from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
+from model.cluster.vocabulary import MigrationState
+from model.errors import Failure, find, not_emulated
+from orchestrator.driver.driver import Addresses
+from orchestrator.observe.inventory import NOUNS
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.records import with_node_names
 
 from .done import Done, Progress
-from .requests import Request, send
+from .requests import Request
 from .steps import Caller, run
 
 PROGRESS_S: Final = 0.1
@@ -39,8 +38,6 @@ def group_name(definition: ClusterDefinition, name: str) -> str:
 @run.register
 async def _move(operation: op.Move, caller: Caller) -> Done:
     observer = caller.observer
-    if core := _core_group(observer.driver.definition, operation.vm):
-        return await _move_core_group(observer, core, operation.to)
     reporter = asyncio.create_task(_report_migration(observer, operation.vm, caller.progress), name="progress")
     try:
         text = await Request(observer, operation).within(caller.wait_s)
@@ -60,24 +57,6 @@ def _core_group(definition: ClusterDefinition, name: str) -> str | None:
     """Return the core group with this name, unless one of the lab's own groups has the name."""
     core = next((each for each in (CORE_GROUP, AVAILABLE_STORAGE) if each.lower() == name.lower()), None)
     return None if core is None or any(each.name.lower() == name.lower() for each in definition.groups) else core
-
-
-async def _move_core_group(observer: Observer, name: str, to: str | None) -> Done:
-    """Make another node the owner of a core group. The leader and the witness's reservation do not move."""
-    snapshot = await observer.poll()
-    owner = core_owner(snapshot, name)
-    if snapshot.best is None or owner is None:
-        raise Failure(Exit.UNREACHABLE, "the cluster has no quorum", "see `hvc status`")
-    wanted = None if to is None else (await member(observer.driver, to, Role.NODE)).name
-    if wanted == owner:
-        raise Failure(Exit.REFUSED, f"{name} is already on {owner}")
-    able = (row for row in snapshot.best.nodes if row.state is NodeState.UP and row.name != owner)
-    target = next((row for row in able if wanted in (None, row.name)), None)
-    if target is None:
-        text = f"{wanted} is not up" if wanted else f"no other node can take {name}"
-        raise Failure(Exit.REFUSED, text, "see `hvc get node`", code="no-candidate")
-    await send(observer, op.SetLabel(label_key("group", name, "OwnerNode"), tenure(target)))
-    return Done(f"{name} is on {target.name}")
 
 
 async def _report_migration(observer: Observer, vm: str, progress: Progress) -> None:

@@ -10,11 +10,12 @@ from itertools import combinations
 from model.cluster import properties
 from model.cluster.definition import initiator_name
 from model.cluster.policy import placement_problems
+from model.cluster.settings import NETWORK_PREFIX
 from model.cluster.vocabulary import GroupState, NodeId, ResourceState, ServiceState
 from model.lab.lab import BUS_NAMES, format_size
 from model.status.view import View
 from orchestrator.driver.state import ProcessState, Role
-from orchestrator.observe.inventory import NETWORK_PREFIX, network_state
+from orchestrator.observe.inventory import network_state
 from orchestrator.observe.json_views import lun_for, lun_use, members
 from orchestrator.observe.snapshot import Snapshot
 

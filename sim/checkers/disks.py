@@ -21,6 +21,7 @@ from sim.world.medium import Medium
 
 from .checkpoints import CheckpointChecker
 from .disk_state import DiskState
+from .identities import IdentityChecker
 from .locations import Locations
 
 if TYPE_CHECKING:
@@ -50,6 +51,7 @@ class DiskChecker:
         self.locations = locations = Locations(world, counts, refused)
         self._by_group, self._disks, self._volumes = locations.by_group, locations.on_luns, locations.volumes
         self.checkpoints = CheckpointChecker(self._by_group, world.violation)
+        self._identities = IdentityChecker(world.violation)
         self._boots: dict[tuple[str, int], NodeId] = {}
         self._ended: set[tuple[str, int]] = set()
         self._commands = 0
@@ -57,7 +59,9 @@ class DiskChecker:
     def layout_changed(self) -> None:
         """Follow the newest database that any node has applied."""
         databases = (machine.core.replica.database for machine in self._world.machines.values() if machine.run_id)
-        for name in self.locations.follow(max(databases, key=lambda database: database.layout.version)):
+        newest = max(databases, key=lambda database: database.layout.version)
+        self._identities.follow(newest)
+        for name in self.locations.follow(newest):
             self.checkpoints.removed(name)
 
     def powered_on(self) -> None:

@@ -44,7 +44,19 @@ def removed_vm_leaves_no_token(patch: Patch) -> None:
     patch.edit(Disks, "_release", "self._retired = max(self._retired, group.fencing_token)", "pass")
 
 
+@breaks("an id is never used again")
+def new_vm_gets_no_id(patch: Patch) -> None:
+    """A new VM keeps the id of the lab file's objects, so it has the GUIDs of a removed VM with its name."""
+    patch.edit(Disks, "_add_group", "replace(vm, id=ObjectId(token))", "vm")
+
+
+@breaks("a path names one volume")
+def folder_of_a_volume_is_given_twice(patch: Patch) -> None:
+    """A new volume gets the first folder, although another volume has it."""
+    patch.edit(Disks, "_put_disk", "(each.folder for each in database.volumes.values())", "()")
+
+
 LAYOUT = (
     last_writes_are_not_mirrored, mirror_is_not_flushed, switch_is_not_recorded_on_the_source, target_is_not_erased,
-    new_disk_is_not_erased, removed_vm_leaves_no_token,
+    new_disk_is_not_erased, removed_vm_leaves_no_token, new_vm_gets_no_id, folder_of_a_volume_is_given_twice,
 )  # fmt: skip

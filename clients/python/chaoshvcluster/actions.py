@@ -49,13 +49,15 @@ __all__ = [
     "resume_vm",
     "set_affinity_rule",
     "set_cluster",
+    "set_description",
     "set_group",
     "set_group_set",
     "set_hardware",
-    "set_label",
+    "set_network",
     "set_node",
     "set_quorum",
     "set_switch",
+    "set_vm",
     "shutdown",
     "start",
     "start_cluster",
@@ -554,27 +556,6 @@ def set_quorum(
         arguments: {"witness": "none"}
     """
     return asdict(lab(configuration).set_quorum(witness=witness, disk=disk, name=name))
-
-
-def set_label(key: str, *, value: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Store a value that only scripts read, such as a description.
-
-    Args:
-        key: The key.
-        value: The value. If empty, the label is removed.
-
-    Returns:
-        The fields of `ActionResult`.
-
-    Raises:
-        LabError: As for `Lab.set_label`.
-
-    Example::
-
-        func: set_label
-        arguments: {"key": "owner", "value": "payroll"}
-    """
-    return asdict(lab(configuration).set_label(key=key, value=value))
 
 
 def move(
@@ -1122,6 +1103,119 @@ def remove_group_set(name: str, configuration: Configuration = None) -> dict[str
         arguments: {"name": "first"}
     """
     return asdict(lab(configuration).remove_group_set(name=name))
+
+
+def set_description(
+    text: str,
+    *,
+    node: str | None = None,
+    group: str | None = None,
+    resource: str | None = None,
+    network: str | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Set the description of a node, group, resource or network, or else of the cluster.
+
+    Args:
+        text: The description. If empty, the object has none.
+        node: A node's name or id.
+        group: The name of a VM or another group.
+        resource: The name of a resource.
+        network: The name of a cluster network.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_description`.
+
+    Example::
+
+        func: set_description
+        arguments: {"text": "payroll", "group": "D1"}
+    """
+    return asdict(
+        lab(configuration).set_description(text=text, node=node, group=group, resource=resource, network=network)
+    )
+
+
+def set_vm(
+    name: str,
+    *,
+    notes: str | None = None,
+    guest_service: bool | None = None,
+    key_value_pairs: bool | None = None,
+    time_sync: bool | None = None,
+    vss: bool | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Change a VM's notes, or turn its optional integration services on and off.
+
+    Args:
+        name: A VM's name (case-insensitive).
+        notes: The VM's notes.
+        guest_service: Whether Guest Service Interface is enabled.
+        key_value_pairs: Whether Key-Value Pair Exchange is enabled.
+        time_sync: Whether Time Synchronization is enabled.
+        vss: Whether the backup service (VSS) is enabled.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_vm`.
+
+    Example::
+
+        func: set_vm
+        arguments: {"name": "D1", "notes": "payroll", "time_sync": false}
+    """
+    return asdict(
+        lab(configuration).set_vm(
+            name=name,
+            notes=notes,
+            guest_service=guest_service,
+            key_value_pairs=key_value_pairs,
+            time_sync=time_sync,
+            vss=vss,
+        )
+    )
+
+
+def set_network(
+    name: str,
+    *,
+    new_name: str | None = None,
+    clients: bool | None = None,
+    metric: int | None = None,
+    auto_metric: bool | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Change the name, role or metric of a cluster network.
+
+    Args:
+        name: The network's current name (case-insensitive).
+        new_name: Its new name.
+        clients: Whether it allows clients: the role ClusterAndClient instead of Cluster.
+        metric: Its metric. Setting it turns `auto_metric` off.
+        auto_metric: Whether the metric follows from the role.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_network`.
+
+    Example::
+
+        func: set_network
+        arguments: {"name": "Cluster Network B", "metric": 900}
+    """
+    return asdict(
+        lab(configuration).set_network(
+            name=name, new_name=new_name, clients=clients, metric=metric, auto_metric=auto_metric
+        )
+    )
 
 
 def restart(name: str, configuration: Configuration = None) -> dict[str, Any]:

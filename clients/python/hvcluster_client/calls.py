@@ -945,26 +945,6 @@ class Calls(ABC):
         """
         return self._send(ActionResult, "POST", "/set-quorum", body={"witness": witness, "disk": disk, "name": name})
 
-    def set_label(self, key: str, *, value: str) -> ActionResult:
-        """Store a value that only scripts read, such as a description.
-
-        Args:
-            key: The key.
-            value: The value. If empty, the label is removed.
-
-        Returns:
-            What happened, and a suggested next step.
-
-        Raises:
-            RefusedError: The cluster has too many labels, or no quorum.
-            LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The API, or a process that it needs, does not respond.
-
-        Example:
-            >>> result = cluster.set_label(key='owner', value='payroll')
-        """
-        return self._send(ActionResult, "POST", "/set-label", body={"key": key, "value": value})
-
     def move(
         self,
         vm: str,
@@ -1611,6 +1591,135 @@ class Calls(ABC):
         """
         return self._send(ActionResult, "POST", "/remove-group-set", body={"name": name})
 
+    def set_description(
+        self,
+        text: str,
+        *,
+        node: str | None = None,
+        group: str | None = None,
+        resource: str | None = None,
+        network: str | None = None,
+    ) -> ActionResult:
+        """Set the description of a node, group, resource or network, or else of the cluster.
+
+        A node and a network together name that node's network interface. A description is removed with its object.
+
+        Args:
+            text: The description. If empty, the object has none.
+            node: A node's name or id.
+            group: The name of a VM or another group.
+            resource: The name of a resource.
+            network: The name of a cluster network.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such object.
+            RefusedError: The node is not in the cluster, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: More than one object is named.
+
+        Example:
+            >>> result = cluster.set_description(text='payroll', group='D1')
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/set-description",
+            body={"text": text, "node": node, "group": group, "resource": resource, "network": network},
+        )
+
+    def set_vm(
+        self,
+        name: str,
+        *,
+        notes: str | None = None,
+        guest_service: bool | None = None,
+        key_value_pairs: bool | None = None,
+        time_sync: bool | None = None,
+        vss: bool | None = None,
+    ) -> ActionResult:
+        """Change a VM's notes, or turn its optional integration services on and off.
+
+        Scripts can read these settings. They do not change how the VM behaves.
+
+        Args:
+            name: A VM's name (case-insensitive).
+            notes: The VM's notes.
+            guest_service: Whether Guest Service Interface is enabled.
+            key_value_pairs: Whether Key-Value Pair Exchange is enabled.
+            time_sync: Whether Time Synchronization is enabled.
+            vss: Whether the backup service (VSS) is enabled.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: No setting was given.
+
+        Example:
+            >>> result = cluster.set_vm(name='D1', notes='payroll', time_sync=False)
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/set-vm",
+            body={
+                "name": name,
+                "notes": notes,
+                "guest_service": guest_service,
+                "key_value_pairs": key_value_pairs,
+                "time_sync": time_sync,
+                "vss": vss,
+            },
+        )
+
+    def set_network(
+        self,
+        name: str,
+        *,
+        new_name: str | None = None,
+        clients: bool | None = None,
+        metric: int | None = None,
+        auto_metric: bool | None = None,
+    ) -> ActionResult:
+        """Change the name, role or metric of a cluster network.
+
+        The Cluster IP Address fails while its network does not allow clients. Heartbeats always use both networks.
+
+        Args:
+            name: The network's current name (case-insensitive).
+            new_name: Its new name.
+            clients: Whether it allows clients: the role ClusterAndClient instead of Cluster.
+            metric: Its metric. Setting it turns `auto_metric` off.
+            auto_metric: Whether the metric follows from the role.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such network.
+            RefusedError: The other network has that name, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: No setting was given, or a value is invalid.
+
+        Example:
+            >>> result = cluster.set_network(name='Cluster Network B', metric=900)
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/set-network",
+            body={"name": name, "new_name": new_name, "clients": clients, "metric": metric, "auto_metric": auto_metric},
+        )
+
     def restart(self, name: str) -> ActionResult:
         """Shut down a host as `shutdown` does, then start it again. The node may not have rejoined yet.
 
@@ -2105,10 +2214,6 @@ class AsyncCalls(ABC):
             ActionResult, "POST", "/set-quorum", body={"witness": witness, "disk": disk, "name": name}
         )
 
-    async def set_label(self, key: str, *, value: str) -> ActionResult:
-        """See `Lab.set_label`."""
-        return await self._send(ActionResult, "POST", "/set-label", body={"key": key, "value": value})
-
     async def move(
         self,
         vm: str,
@@ -2283,6 +2388,65 @@ class AsyncCalls(ABC):
     async def remove_group_set(self, name: str) -> ActionResult:
         """See `Lab.remove_group_set`."""
         return await self._send(ActionResult, "POST", "/remove-group-set", body={"name": name})
+
+    async def set_description(
+        self,
+        text: str,
+        *,
+        node: str | None = None,
+        group: str | None = None,
+        resource: str | None = None,
+        network: str | None = None,
+    ) -> ActionResult:
+        """See `Lab.set_description`."""
+        return await self._send(
+            ActionResult,
+            "POST",
+            "/set-description",
+            body={"text": text, "node": node, "group": group, "resource": resource, "network": network},
+        )
+
+    async def set_vm(
+        self,
+        name: str,
+        *,
+        notes: str | None = None,
+        guest_service: bool | None = None,
+        key_value_pairs: bool | None = None,
+        time_sync: bool | None = None,
+        vss: bool | None = None,
+    ) -> ActionResult:
+        """See `Lab.set_vm`."""
+        return await self._send(
+            ActionResult,
+            "POST",
+            "/set-vm",
+            body={
+                "name": name,
+                "notes": notes,
+                "guest_service": guest_service,
+                "key_value_pairs": key_value_pairs,
+                "time_sync": time_sync,
+                "vss": vss,
+            },
+        )
+
+    async def set_network(
+        self,
+        name: str,
+        *,
+        new_name: str | None = None,
+        clients: bool | None = None,
+        metric: int | None = None,
+        auto_metric: bool | None = None,
+    ) -> ActionResult:
+        """See `Lab.set_network`."""
+        return await self._send(
+            ActionResult,
+            "POST",
+            "/set-network",
+            body={"name": name, "new_name": new_name, "clients": clients, "metric": metric, "auto_metric": auto_metric},
+        )
 
     async def restart(self, name: str) -> ActionResult:
         """See `Lab.restart`."""

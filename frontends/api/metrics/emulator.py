@@ -8,11 +8,11 @@ from typing import Final
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from model.cluster.definition import ClusterDefinition
+from model.cluster.settings import NETWORK_PREFIX
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.history.facts import FactKind
 from model.lab.lab import BUS_NAMES
 from orchestrator.driver.state import ProcessState
-from orchestrator.observe.inventory import NETWORK_PREFIX
 from orchestrator.observe.json_views import members
 from orchestrator.observe.snapshot import Snapshot
 

@@ -12,15 +12,12 @@ from prometheus_client.core import GaugeMetricFamily
 
 from frontends.api.windows.enums import GROUP_TYPES, NETWORK_ROLES, NETWORK_STATES, NONE, UNKNOWN, UNKNOWN_TYPE
 from frontends.api.windows.properties import RECOVER, VERSIONS, property_name, property_values, resource_policy
-from model.cluster.identity import CORE_GROUP
 from model.cluster.properties import supports_sites
 from model.cluster.resources import PHYSICAL_DISK, ResourcePolicy
+from model.cluster.settings import CORE_GROUP
 from model.cluster.vocabulary import GroupState, NodeState, ResourceState
-from model.lab.lab import BUS_NAMES
 from orchestrator.observe.inventory import (
     group_type,
-    network_name,
-    network_role,
     network_state,
     properties_of,
     witness_name,
@@ -60,10 +57,10 @@ def families(snapshot: Snapshot) -> Iterator[GaugeMetricFamily]:
 
 
 def _networks(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
-    for bus in BUS_NAMES:
-        state = NETWORK_STATES[network_state(snapshot, bus)]
-        role = NETWORK_ROLES[network_role(snapshot, bus)]
-        yield {"name": network_name(snapshot, bus)}, {"characteristics": 0, "flags": 0, "role": role, "state": state}
+    for network in snapshot.definition.settings.networks:
+        state = NETWORK_STATES[network_state(snapshot, network.bus)]
+        role = NETWORK_ROLES[network.role]
+        yield {"name": network.name}, {"characteristics": 0, "flags": 0, "role": role, "state": state}
 
 
 def _nodes(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:

@@ -6,14 +6,12 @@ from collections.abc import Callable, Mapping
 from typing import Any, Final
 
 from model import operations as op
-from model.cluster.identity import label_key
 from model.cluster.policy import Priority, RestartAction
 from model.cluster.properties import CHANGEABLE, WINDOWS_NAMES
 from model.cluster.resources import VIRTUAL_MACHINE
 from model.cluster.vocabulary import MoveKind, OfflineAction
 from model.errors import Exit, Failure, not_emulated
 from model.formats.toml_groups import to_toml
-from model.lab.lab import BUS_NAMES
 from orchestrator.operate import faults
 from orchestrator.operate.operations import perform
 
@@ -23,7 +21,7 @@ from .server import CLUSTER_SERVICE, RUNNING, STOPPED
 from .view import Object, View
 
 Converters = Mapping[str, tuple[str, Callable[[Any], Any]]]
-"""For each Windows property: the key of `SetGroup`, and a function that converts the value."""
+"""For each Windows property: the operation's field or setting, and a function that converts the value."""
 
 
 def _hour(value: Any) -> int:
@@ -36,6 +34,16 @@ def _names(value: Any) -> list[str]:
 
 def _flag(value: Any) -> bool:
     return bool((False, True).index(int(value)))
+
+
+def _text(value: Any) -> str:
+    return "" if value is None else str(value)
+
+
+def _allows_clients(role: Any) -> bool:
+    if int(role) == NETWORK_ROLES["None"]:
+        raise not_emulated("a network without cluster traffic", "use `hvc cut NODE bus:A` to take a network away")
+    return {NETWORK_ROLES["Cluster"]: False, NETWORK_ROLES["ClusterAndClient"]: True}[int(role)]
 
 
 _GROUP: Final[Converters] = {
@@ -64,11 +72,24 @@ _VM_RESOURCE: Final[Converters] = {
 _CLUSTER: Final[Converters] = {name: (ours, int) for name, (ours, _) in WINDOWS_NAMES.items() if ours in CHANGEABLE}
 _NODE: Final[Converters] = {"NodeWeight": ("weight", _flag)}
 _NETWORK: Final[Converters] = {
-    "Name": ("Name", str),
-    "Role": ("Role", lambda value: {number: name for name, number in NETWORK_ROLES.items()}[int(value)]),
-    "Metric": ("Metric", lambda value: str(range(NONE + 1).index(int(value)))),
-    "AutoMetric": ("AutoMetric", _flag),
+    "Name": ("new_name", str),
+    "Role": ("clients", _allows_clients),
+    "Metric": ("metric", int),
+    "AutoMetric": ("auto_metric", _flag),
 }
+_VM: Final[Converters] = {
+    "Notes": ("notes", _text),
+    **{name: (field, _flag) for name, field in INTEGRATION_SERVICES.items() if field is not None},
+}
+_DESCRIBED: Final[Mapping[str, Mapping[str, str]]] = {
+    "cluster": {},
+    "nodes": {"node": "Name"},
+    "groups": {"group": "Name"},
+    "resources": {"resource": "Name"},
+    "networks": {"network": "Name"},
+    "network-interfaces": {"node": "Node", "network": "Network"},
+}
+"""For each collection whose objects have a description: the Windows property for each field of `SetDescription`."""
 _GROUP_SET: Final[Converters] = {
     "StartupDelay": ("startup_delay_s", int),
     "StartupDelayTrigger": ("trigger", lambda value: {1: "delay", 2: "online"}[int(value)]),
@@ -93,71 +114,51 @@ def _convert(target: Object, values: Mapping[str, Any], converters: Converters) 
     return found
 
 
-def _network_labels(view: View, target: Object, values: Mapping[str, Any]) -> dict[str, str]:
-    """Return the labels that an assignment to a network changes. Setting Metric turns AutoMetric off."""
-    labels = _convert(target, values, _NETWORK)
-    if labels.get("Role") == "None":
-        raise not_emulated("a network without cluster traffic", "use `hvc cut NODE bus:A` to take a network away")
-    others = {str(row["Name"]).lower() for row in view.rows("network")} - {target["Name"].lower()}
-    if "Name" in labels and (not labels["Name"].strip() or labels["Name"].lower() in others):
-        raise Failure(Exit.USAGE, f"a network cannot be named {labels['Name']!r}", "choose a unique name")
-    if "AutoMetric" in labels:
-        labels["Metric"] = "" if labels.pop("AutoMetric") else labels.get("Metric", str(target["Metric"]))
-    return labels
-
-
 async def assign(view: View, collection: str, target: Object, values: Mapping[str, Any]) -> None:
     """Change common and private properties of `target`. Raises Failure before any change if one is not emulated."""
-    described = {
-        key: value for key, value in values.items() if key.lower() == "description" and "Description" in target
-    }
-    await _assign(view, collection, target, {key: value for key, value in values.items() if key not in described})
-    for value in described.values():
-        await perform(
-            view.lab.observer, op.SetLabel(label_key("object", target["Id"], "Description"), str(value or ""))
-        )
-
-
-async def _assign(view: View, collection: str, target: Object, values: Mapping[str, Any]) -> None:
-    observer, name = view.lab.observer, target["Name"]
-    if collection in ("cluster", "resource-types"):
-        if changes := _convert(target, values, _CLUSTER):
-            await perform(observer, op.SetCluster(changes))
-    elif collection == "nodes":
-        if changes := _convert(target, values, _NODE):
-            await perform(observer, op.SetNode(name, 1 if changes["weight"] else 0))
-    elif collection == "groups" and name in view.groups:
-        await perform(observer, op.SetGroup(name, _convert(target, values, _GROUP)))
-    elif collection == "resources" and target["OwnerGroup"] in view.groups:
-        converters = _VM_RESOURCE if target["ResourceType"] == VIRTUAL_MACHINE else _RESOURCE
-        await perform(observer, op.SetGroup(target["OwnerGroup"], _convert(target, values, converters)))
-    elif collection == "networks":
-        bus = next(bus for bus in BUS_NAMES if view.guid("network", bus) == target["Id"])
-        for field, value in _network_labels(view, target, values).items():
-            await perform(observer, op.SetLabel(label_key("network", bus, field), value))
-    elif collection == "vms":
-        await _assign_vm(view, target, values)
-    elif collection == "services":
+    if collection == "services":
         await _assign_service(view, target, values)
-    elif collection == "group-sets":
-        await perform(observer, op.SetGroupSet(name, **_convert(target, values, _GROUP_SET)))
-    else:
-        _convert(target, values, {})
+        return
+    descriptions = [key for key in values if key.lower() == "description" and collection in _DESCRIBED]
+    change = _operation(view, collection, target, {key: values[key] for key in values if key not in descriptions})
+    now = {**target, "Name": change.new_name} if isinstance(change, op.SetNetwork) and change.new_name else target
+    names = {field: now[name] for field, name in _DESCRIBED.get(collection, {}).items()}
+    operations = [*filter(None, [change]), *(op.SetDescription(_text(values[key]), **names) for key in descriptions)]
+    for operation in operations:
+        operation.check()
+    for operation in operations:
+        await perform(view.lab.observer, operation)
 
 
-async def _assign_vm(view: View, target: Object, values: Mapping[str, Any]) -> None:
-    """Change a VM's notes, or turn integration services on and off by their names."""
-    enabled = {each["Name"]: each["Enabled"] for each in target["VMIntegrationService"]}
-    converters: Converters = {
-        **{name: (name, lambda value: "on" if _flag(value) else "off") for name in INTEGRATION_SERVICES},
-        "Notes": ("Notes", str),
-    }
-    labels = _convert({**target, **enabled}, values, converters)
-    for name in ("Heartbeat", "Shutdown"):
-        if labels.get(name) == "off":
+def _operation(view: View, collection: str, target: Object, values: Mapping[str, Any]) -> op.Operation | None:
+    """Return the operation that assigns `values`, or None if they change nothing."""
+    name = target.get("Name", "")
+    if collection in ("cluster", "resource-types"):
+        return op.SetCluster(changes) if (changes := _convert(target, values, _CLUSTER)) else None
+    if collection == "nodes":
+        return op.SetNode(name, 1 if changes["weight"] else 0) if (changes := _convert(target, values, _NODE)) else None
+    if collection == "groups" and name in view.groups:
+        return op.SetGroup(name, changes) if (changes := _convert(target, values, _GROUP)) else None
+    if collection == "resources" and target["OwnerGroup"] in view.groups:
+        changes = _convert(target, values, _VM_RESOURCE if target["ResourceType"] == VIRTUAL_MACHINE else _RESOURCE)
+        return op.SetGroup(target["OwnerGroup"], changes) if changes else None
+    if collection == "networks":
+        return op.SetNetwork(name, **changes) if (changes := _convert(target, values, _NETWORK)) else None
+    if collection == "vms":
+        return op.SetVm(name, **changes) if (changes := _convert_vm(target, values)) else None
+    if collection == "group-sets":
+        return op.SetGroupSet(name, **_convert(target, values, _GROUP_SET))
+    _convert(target, values, {})
+    return None
+
+
+def _convert_vm(target: Object, values: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the fields of `SetVm`. An integration service is turned on and off by its name."""
+    for name, value in values.items():
+        if name.title() in ("Heartbeat", "Shutdown") and not value:
             raise not_emulated(f"a VM without the {name} service", "set CheckHeartbeat or OfflineAction instead")
-    for field, value in labels.items():
-        await perform(view.lab.observer, op.SetLabel(label_key("vm", target["Name"], field), value))
+    enabled = {each["Name"]: each["Enabled"] for each in target["VMIntegrationService"]}
+    return _convert({**target, **enabled}, values, _VM)
 
 
 async def _assign_service(view: View, target: Object, values: Mapping[str, Any]) -> None:

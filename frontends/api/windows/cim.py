@@ -124,7 +124,7 @@ class Namespace:
         is_group = instance["__CLASS"] == "MSCluster_ResourceGroup"
         if method.endswith("Owners"):
             collections = ("groups",) if is_group else ("resources", "shared-volumes")
-            target = next(row for each in collections for row in cluster.objects(view, each) if row["Name"] == name)
+            target = next(row for each in collections for row in cluster.COLLECTIONS[each](view) if row["Name"] == name)
             if method.startswith("Get"):
                 return {"NodeNames": target["owner_nodes"]}
             await assign(view, "groups", target, {"owner_nodes": arguments.get("nodenames")})

@@ -65,7 +65,7 @@ def _of(collection: str, **renamed: str) -> Rows:
             | {key: each[source] for key, source in renamed.items()}
             | {"Caption": each.get("Name"), "Flags": 0, "Characteristics": 0}
             | {"PrivateProperties": {one["Name"]: one["Value"] for one in each.get("parameters", ())}}
-            for each in cluster.objects(view, collection)
+            for each in cluster.COLLECTIONS[collection](view)
         ]
 
     return rows
@@ -131,7 +131,7 @@ def _shared_volumes(view: View) -> list[Object]:
     return [
         {"Name": info["FriendlyVolumeName"], "VolumeName": identity.volume_name(view.definition, volume.lun)}
         | {"VolumeOffset": info["VolumeOffset"], "FaultState": info["FaultState"], "BackupState": 0}
-        for volume, each in zip(view.definition.volumes, cluster.objects(view, "shared-volumes"), strict=True)
+        for volume, each in zip(view.definition.volumes, cluster.COLLECTIONS["shared-volumes"](view), strict=True)
         for info in each["SharedVolumeInfo"]
     ]
 
@@ -154,7 +154,7 @@ def _association(whole: str, part: str, pairs: Callable[[View], Iterable[tuple[o
 
 
 def _owned(collection: str, owner: str) -> Callable[[View], Iterable[tuple[object, object]]]:
-    return lambda view: ((each.get(owner), each["Name"]) for each in cluster.objects(view, collection))
+    return lambda view: ((each.get(owner), each["Name"]) for each in cluster.COLLECTIONS[collection](view))
 
 
 def _resource_disks(view: View) -> Iterable[tuple[object, object]]:
@@ -171,7 +171,7 @@ def _owner_lists(*collections: str) -> Callable[[View], Iterable[tuple[object, o
     return lambda view: (
         (each["Name"], node)
         for collection in collections
-        for each in cluster.objects(view, collection)
+        for each in cluster.COLLECTIONS[collection](view)
         for node in each["owner_nodes"]
     )
 

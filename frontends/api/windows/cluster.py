@@ -12,8 +12,8 @@ from model.cluster import identity
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy
 from model.cluster.resources import PHYSICAL_DISK, SERVICES, VIRTUAL_MACHINE
+from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import BLOCK_BYTES
-from model.lab.lab import BUS_NAMES
 from orchestrator.observe import inventory
 from orchestrator.observe.json_views import lun_for, members
 
@@ -28,8 +28,6 @@ _CLUSTER_NAMES: Final = {"dynamic_quorum_enabled": "DynamicQuorum"}
 _UNMONITORED: Final = 0x400
 _QUEUED: Final = 0x4
 _LOCKED: Final = 0x1
-_METRICS: Final = {"Cluster": 30384, "ClusterAndClient": 70384}
-"""The automatic metric of a network by role. Windows prefers the lowest for cluster traffic."""
 _NETWORK_CLASS: Final = ("IP Address", "Network Name")
 _DISPLAY_NAMES: Final = {"File Share Witness": "File Share Quorum Witness"}
 _RESOURCE_TYPES: Final = (
@@ -51,7 +49,7 @@ def _cluster(view: View) -> list[Object]:
         "Name": definition.name,
         "Domain": definition.domain,
         "Id": view.guid("cluster"),
-        "Description": "",
+        "Description": definition.settings.description,
         "SharedVolumesRoot": identity.VOLUMES_ROOT,
         "PreferredSite": definition.preferred_site,
         "S2DEnabled": 0,
@@ -92,7 +90,7 @@ def _nodes(view: View) -> list[Object]:
                 "Manufacturer": "hvcluster",
                 "Model": "Emulated host",
                 "SerialNumber": view.guid("host", name),
-                "Description": "",
+                "Description": view.definition.settings.node(int(str(row["ID"]))).description,
             }
         )
     return found
@@ -117,8 +115,8 @@ def _groups(view: View) -> list[Object]:
                 "StatusInformation": status | _QUEUED * (row is not None and row.queued),
                 "GroupType": enums.GROUP_TYPES.get(str(each["GroupType"]), enums.UNKNOWN_TYPE),
                 "IsCoreGroup": row is None,
-                "Priority": {identity.CORE_GROUP: 13000, identity.AVAILABLE_STORAGE: 1000}.get(name, policy.priority),
-                "PersistentState": int(name == identity.CORE_GROUP if row is None else row.desired_online),
+                "Priority": {CORE_GROUP: 13000, AVAILABLE_STORAGE: 1000}.get(name, policy.priority),
+                "PersistentState": int(name == CORE_GROUP if row is None else row.desired_online),
                 "FailoverThreshold": _or_none(properties.failover_threshold),
                 "FailoverPeriod": properties.failover_period_ms // 3_600_000,
                 "AutoFailbackType": int(policy.auto_failback),
@@ -130,7 +128,7 @@ def _groups(view: View) -> list[Object]:
                 "ColdStartSetting": 0,
                 "PreferredSite": [],
                 "DefaultOwner": NONE if row is None else row.owner or NONE,
-                "Description": "",
+                "Description": view.settings_of(name).description,
                 "owner_nodes": each.get("PreferredOwners", []),
                 "vm_id": view.group_guid("vm", name) if each["GroupType"] == "VirtualMachine" else None,
                 "parameters": [],
@@ -143,13 +141,17 @@ def _or_none(value: int) -> int:
     return value if value >= 0 else NONE
 
 
-def _resource_guid(view: View, name: str, kind: str, group: str) -> str:
-    """Return the id of a resource. A disk keeps its id when it goes to another group."""
+def _own_properties(view: View, name: str, kind: str, group: str) -> Object:
+    """Return the id and the description of a resource. A disk keeps both when it goes to another group."""
+    definition = view.definition
     if kind == PHYSICAL_DISK:
-        return view.guid("resource", name, view.disk_of(group).id)
+        disk = view.disk_of(group)
+        return {"Id": view.guid("resource", name, disk.id), "Description": disk.description}
     if kind.endswith(" Witness"):
-        return view.guid("resource", name, view.definition.witness_name)
-    return view.group_guid("resource", group, name)
+        guid = view.guid("resource", name, definition.witness_name)
+        return {"Id": guid, "Description": definition.settings.witness_description}
+    description = dict(view.settings_of(group).resource_descriptions).get(name, "")
+    return {"Id": view.group_guid("resource", group, name), "Description": description}
 
 
 def _resources(view: View) -> list[Object]:
@@ -157,7 +159,7 @@ def _resources(view: View) -> list[Object]:
     policies = {name: row.policy for name, row in rows.items()}
     owners = {row["ClusterObject"]: row["OwnerNodes"] for row in view.rows("ownernode")}
     depends = {row["Resource"]: row["DependencyExpression"] for row in view.rows("resourcedependency")}
-    depends[identity.CLUSTER_NAME] = f"[{identity.CLUSTER_ADDRESS}]"
+    depends[CLUSTER_NAME] = f"[{CLUSTER_ADDRESS}]"
     everyone = [node.name for node in members(view.snapshot)]
     found: list[Object] = []
     for row in (*inventory.core_resources(view.snapshot), *(r for r in view.rows("resource") if r["OwnerGroup"])):
@@ -167,14 +169,14 @@ def _resources(view: View) -> list[Object]:
         found.append(
             {
                 "Name": name,
-                "Id": _resource_guid(view, name, kind, group),
+                **_own_properties(view, name, kind, group),
                 "Cluster": view.definition.name,
                 "State": enums.RESOURCE_STATES[str(row["State"])],
                 "StatusInformation": 0x40 * (row["State"] == "Unmonitored"),
                 "OwnerGroup": group,
                 "OwnerNode": row["OwnerNode"],
                 "ResourceType": kind,
-                "IsCoreResource": group == identity.CORE_GROUP and kind != "IP Address",
+                "IsCoreResource": group == CORE_GROUP and kind != "IP Address",
                 "IsNetworkClassResource": kind in _NETWORK_CLASS,
                 "IsStorageClassResource": kind == PHYSICAL_DISK,
                 "MaintenanceMode": False,
@@ -189,7 +191,6 @@ def _resources(view: View) -> list[Object]:
                 "LooksAlivePollInterval": policy.looks_alive_poll_interval_ms,
                 "IsAlivePollInterval": policy.is_alive_poll_interval_ms,
                 "EmbeddedFailureAction": RECOVER,
-                "Description": "",
                 "owner_nodes": owners.get(name, everyone),
                 "dependency": depends.get(name, ""),
                 "vm_id": view.group_guid("vm", group) if kind == VIRTUAL_MACHINE else None,
@@ -288,7 +289,7 @@ def _networks(view: View) -> list[Object]:
     return [
         {
             "Name": row["Name"],
-            "Id": view.guid("network", bus),
+            "Id": view.guid("network", network.bus),
             "Cluster": view.definition.name,
             "State": enums.NETWORK_STATES[str(row["State"])],
             "Role": enums.NETWORK_ROLES[str(row["Role"])],
@@ -298,16 +299,18 @@ def _networks(view: View) -> list[Object]:
             "Ipv4PrefixLengths": ["24"],
             "Ipv6Addresses": [],
             "Ipv6PrefixLengths": [],
-            "Metric": int(view.label("network", bus, "Metric") or _METRICS[str(row["Role"])] + ord(bus) - ord("A")),
-            "AutoMetric": not view.label("network", bus, "Metric"),
-            "Description": "",
+            "Metric": network.effective_metric,
+            "AutoMetric": network.metric is None,
+            "Description": network.description,
             "parameters": [],
         }
-        for bus, row in zip(BUS_NAMES, view.rows("network"), strict=True)
+        for network, row in zip(view.definition.settings.networks, view.rows("network"), strict=True)
     ]
 
 
 def _interfaces(view: View) -> list[Object]:
+    nodes = view.definition.settings.nodes
+    described = {identity.node_address(bus, n.node): text for n in nodes for bus, text in n.interface_descriptions}
     return [
         {
             "Name": row["Name"],
@@ -322,7 +325,7 @@ def _interfaces(view: View) -> list[Object]:
             "Adapter": f"hvcluster Network Adapter ({str(row['Name']).rpartition(' - ')[2]})",
             "AdapterId": view.guid("adapter", row["Address"]),
             "DhcpEnabled": 0,
-            "Description": "",
+            "Description": described.get(str(row["Address"]), ""),
             "parameters": [],
         }
         for row in view.rows("networkinterface")
@@ -416,12 +419,3 @@ COLLECTIONS: Final[dict[str, Callable[[View], list[Object]]]] = {
     "available-disks": _available_disks,
     "access-rules": _access_rules,
 }
-
-
-def objects(view: View, collection: str) -> list[Object]:
-    """Return the objects of a collection, with the descriptions that scripts have given them."""
-    found = COLLECTIONS[collection](view)
-    for each in found:
-        if "Description" in each and "Id" in each:
-            each["Description"] = view.label("object", each["Id"], "Description")
-    return found

@@ -27,14 +27,14 @@ _VERSIONS: Final = {"ws2012r2": "5.0", "ws2016": "8.0", "ws2019": "9.0", "ws2022
 _HEALTHY, _UNKNOWN, _CRITICAL, _LOST, _NO_CONTACT, _PAUSED = 6, 5, 7, 4, 2, 8
 """The values of VMHeartbeatStatus."""
 INTEGRATION_SERVICES: Final = {
-    "Guest Service Interface": False,
-    "Heartbeat": True,
-    "Key-Value Pair Exchange": True,
-    "Shutdown": True,
-    "Time Synchronization": True,
-    "VSS": True,
+    "Guest Service Interface": "guest_service",
+    "Heartbeat": None,
+    "Key-Value Pair Exchange": "key_value_pairs",
+    "Shutdown": None,
+    "Time Synchronization": "time_sync",
+    "VSS": "vss",
 }
-"""Whether each integration service is enabled in a new VM."""
+"""The field of `IntegrationServices` for each service, or None if the service is always enabled."""
 
 
 def runs(view: View) -> dict[str, RunView]:
@@ -86,8 +86,7 @@ def _part(view: View, vm: GroupDefinition, name: str) -> Object:
 
 def _integration_services(view: View, vm: GroupDefinition, heartbeat: int | None) -> list[Object]:
     found: list[Object] = []
-    for name, default in INTEGRATION_SERVICES.items():
-        enabled = view.label("vm", vm.name, name) == "on" if view.label("vm", vm.name, name) else default
+    for name, field in INTEGRATION_SERVICES.items():
         status, text = {None: (None, None), _LOST: (13, "Lost Communication")}.get(heartbeat, (12, "No Contact"))
         if heartbeat in (_HEALTHY, _UNKNOWN, _CRITICAL):
             status, text = 2, "OK"
@@ -95,7 +94,7 @@ def _integration_services(view: View, vm: GroupDefinition, heartbeat: int | None
         found.append(
             {
                 **_part(view, vm, name),
-                "Enabled": enabled,
+                "Enabled": field is None or getattr(vm.settings.services, field),
                 "PrimaryOperationalStatus": status,
                 "PrimaryStatusDescription": text,
                 "SecondaryOperationalStatus": 32782 if critical else None,
@@ -136,7 +135,7 @@ def _adapter(view: View, vm: GroupDefinition, run: RunView | None) -> Object:
 
 def _hardware(view: View, vm: GroupDefinition) -> Object:
     """Return the components that do not depend on the VM's state. Their settings are the defaults of Hyper-V."""
-    memory, processors = vm.memory_mb * MB, int(view.label("vm", vm.name, "ProcessorCount") or 1)
+    memory, processors = vm.memory_mb * MB, vm.processors
     drive = {
         **_part(view, vm, "Hard Drive on IDE controller number 0 at location 0"),
         "Path": identity.vhd_path(view.definition, vm.name, vm.lun),
@@ -239,7 +238,7 @@ def vms(view: View) -> list[Object]:
                 "Generation": 1,
                 "Version": _VERSIONS.get(view.properties.profile),
                 "CreationTime": history.timestamp(past.created_us or log.origin_us),
-                "Notes": view.label("vm", vm.name, "Notes"),
+                "Notes": vm.settings.notes,
                 **dict.fromkeys(("Path", "ConfigurationLocation", "SnapshotFileLocation", "SmartPagingFilePath"), path),
                 **dict.fromkeys(("ReplicationState", "ReplicationMode", "ReplicationHealth", "AutomaticStartDelay"), 0),
                 "AutomaticStartAction": 2,
@@ -264,7 +263,7 @@ def memory_mb(view: View) -> tuple[int, int]:
     """Return the host's installed and free memory in MB. Both are 0 if the lab file does not limit its memory."""
     host = view.host
     used = sum(view.groups[name].memory_mb for name in runs(view))
-    return host.memory_mb + int(view.label("node", host.name, "MemoryReserve") or 0), max(0, host.memory_mb - used)
+    return host.memory_mb + host.memory_reserve_mb, max(0, host.memory_mb - used)
 
 
 def sized(view: View, *, memory: Object | None = None, processors: Object | None = None) -> Object:

@@ -69,5 +69,5 @@ def _of_core_resource(view: View, kind: str) -> dict[str, str | int]:
     delay: dict[str, str | int] = {"ArbitrationDelay": view.properties.arbitration_delay_ms // 1000}
     if kind == "Cloud Witness":
         return {"AccountName": cluster.witness_name or cluster.name.lower(), "EndpointInfo": cluster.domain, **delay}
-    path = view.label("witness", cluster.witness_name, "SharePath") or f"\\\\witness.{cluster.domain}\\{cluster.name}"
+    path = cluster.settings.share_path or f"\\\\witness.{cluster.domain}\\{cluster.name}"
     return {"SharePath": path, **delay}

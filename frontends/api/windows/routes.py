@@ -23,7 +23,7 @@ from .cim import Namespace
 from .view import AsNode, Object, View, cluster_view, host_view
 
 HOST_COLLECTIONS: Final = hyperv.COLLECTIONS | server.COLLECTIONS
-COLLECTIONS: Final = (*cluster.COLLECTIONS, *HOST_COLLECTIONS)
+COLLECTIONS: Final = cluster.COLLECTIONS | HOST_COLLECTIONS
 MAX_EXPORT_BYTES: Final = 256 << 20
 """The limit on an exported disk, which the server and its client keep in memory."""
 
@@ -114,7 +114,7 @@ async def _export(view: View, checkpoint_id: str) -> Response:
 
 
 def _objects(view: View, collection: str) -> list[Object]:
-    return HOST_COLLECTIONS[collection](view) if collection in HOST_COLLECTIONS else cluster.objects(view, collection)
+    return COLLECTIONS[collection](view)
 
 
 def _one(view: View, collection: str, name: str) -> Object:

@@ -10,6 +10,7 @@ from typing import Final
 from hvcluster.v1 import san_pb2
 from model.cluster import identity
 from model.cluster.definition import initiator_name
+from model.cluster.settings import NETWORK_PREFIX
 from model.cluster.vocabulary import BLOCK_BYTES, VolumeState
 from model.lab.lab import BUS_NAMES
 from orchestrator.observe import inventory, logs
@@ -186,7 +187,7 @@ def _shares(_: View) -> list[Object]:
 def _adapters(view: View) -> list[Object]:
     """Return an adapter for each heartbeat network, and one for each VM network."""
     links: list[tuple[str, str | None]] = [
-        (f"{inventory.NETWORK_PREFIX}{bus}", identity.node_address(bus, view.node)) for bus in BUS_NAMES
+        (f"{NETWORK_PREFIX}{bus}", identity.node_address(bus, view.node)) for bus in BUS_NAMES
     ]
     links += [(name, None) for name in view.definition.networks]
     facts = (fact for fact in view.lab.fact_log.facts if fact.node == view.node)
@@ -198,7 +199,7 @@ def _adapters(view: View) -> list[Object]:
             is_up[fact.about.get("network", "")] = fact.kind == "LINK_UP"
     for bus in BUS_NAMES:
         state = inventory.interface_state(view.snapshot, view.node, bus)
-        is_up[f"{inventory.NETWORK_PREFIX}{bus}"] = state != "Unreachable"
+        is_up[f"{NETWORK_PREFIX}{bus}"] = state != "Unreachable"
     return [
         {
             "Name": name,

@@ -14,6 +14,7 @@ from frontends.api.live.monitor import LiveLab
 from model.cluster import identity
 from model.cluster.definition import ClusterDefinition, DiskDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import Properties
+from model.cluster.settings import GroupSettings
 from model.cluster.vocabulary import INITIAL_ID, NO_NODE, NodeId, ServiceState
 from model.errors import Exit, Failure
 from model.history.recorded import RecordedFact
@@ -73,9 +74,11 @@ class View:
         """Return the rows that `hvc get NOUN` shows."""
         return inventory.NOUNS[noun].rows(self.snapshot, Addresses())
 
-    def label(self, kind: str, name: object, field: str) -> str:
-        """Return a value that the lab file or a script has stored for an object, or ""."""
-        return inventory.label(self.snapshot, kind, name, field)
+    def settings_of(self, group: str) -> GroupSettings:
+        """Return the settings of a group. One that is newer than the definition has the defaults."""
+        core = (each for each in self.definition.settings.core_groups if each.name == group)
+        found = self.groups.get(group) or next(core, None)
+        return GroupSettings() if found is None else found.settings
 
     def guid(self, kind: str, *key: object) -> str:
         """Return the GUID of an object."""

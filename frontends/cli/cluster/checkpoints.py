@@ -162,6 +162,9 @@ def _check_options(file: Path | None, *, with_file: dict[str, object], without_f
 def checkpoint_settings(file: Path, selector: LabSelector) -> None:
     """Save the cluster's policies, owners, rules, sets, quorum and desired states.
 
+    Descriptions, the settings of networks, and each VM's notes and integration services are also saved. VMs, disks,
+    virtual switches and the hardware of VMs are not.
+
     \b
     hvc checkpoint settings monday.json
     """
@@ -187,7 +190,8 @@ def restore_settings(file: Path, dry_run: bool, selector: LabSelector) -> None:
     """Restore the cluster settings on every node (an authoritative restore).
 
     Differences are applied one at a time. If the cluster refuses a change, the command stops and lists the remaining
-    differences. VM placement and VM data do not change.
+    differences. VM placement and VM data do not change. A backup is refused if one of its VMs has been removed, even
+    if a new VM has the same name.
 
     \b
     hvc restore settings monday.json --dry-run

@@ -17,12 +17,20 @@ from model.operations.definition import Field, Ref, usage
 _COMPLETIONS: Final = {
     Ref.NODE: complete.nodes,
     Ref.GROUP: complete.groups,
+    Ref.ANY_GROUP: complete.groups,
     Ref.VM: complete.groups,
     Ref.GROUP_OR_RESOURCE: complete.groups,
     Ref.VOLUME: complete.volumes,
     Ref.DISK: complete.volumes,
 }
-_METAVARS: Final = {Ref.NODE: "NODE", Ref.GROUP: "VM", Ref.VM: "VM", Ref.GROUP_OR_RESOURCE: "VM", Ref.GROUP_SET: "SET"}
+_METAVARS: Final = {
+    Ref.NODE: "NODE",
+    Ref.GROUP: "VM",
+    Ref.ANY_GROUP: "VM",
+    Ref.VM: "VM",
+    Ref.GROUP_OR_RESOURCE: "VM",
+    Ref.GROUP_SET: "SET",
+}
 _LIST_SETTINGS: Final = (*op.OWNER_LISTS, "anti_affinity_class_names", "monitored_services")
 
 

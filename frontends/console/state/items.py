@@ -11,10 +11,10 @@ from urllib.parse import quote
 
 from frontends.api.live.monitor import LiveLab
 from frontends.api.live.scene import GroupView, NodeView, Scene, copy_scene, nested
+from model.cluster.settings import NETWORK_PREFIX
 from model.formats.counts import count
 from model.lab.lab import BUS_NAMES
 from model.scenario.fault_domains import RACK, SITE, rack_name
-from orchestrator.observe.inventory import NETWORK_PREFIX
 
 STOPPED: Final = ("dead", "frozen")
 """The states of a process that does no work."""

@@ -14,6 +14,7 @@ from model.cluster.force_epochs import first_fencing_token
 from model.cluster.layout import Layout
 from model.cluster.policy import AffinityRule, Priority
 from model.cluster.properties import CHANGEABLE, Changes
+from model.cluster.settings import ClusterSettings, NodeSettings
 from model.cluster.vocabulary import (
     NO_NODE,
     DrainStatus,
@@ -33,7 +34,9 @@ from node.core.interface.commands import (
     BeginMove,
     CancelMove,
     ChangeGroup,
+    ChangeGroupSettings,
     ChangeHardware,
+    ChangeSettings,
     ChangeSwitch,
     Command,
     Configure,
@@ -55,7 +58,6 @@ from node.core.interface.commands import (
     Noop,
     PauseNode,
     Preempt,
-    PutLabel,
     PutRule,
     PutSet,
     QuarantineNode,
@@ -148,7 +150,7 @@ class Database:
         self.witness_lun = image.witness_lun
         self.file_witness = image.file_witness
         self.sets = image.sets
-        self.labels = image.labels
+        self.settings = image.settings
         self.witness_name = image.witness_name
         self.missing_switches = image.missing_switches
         self.former_witness_luns = image.former_witness_luns
@@ -164,7 +166,7 @@ class Database:
         """All group definitions. The same tuple object is reused until the layout changes."""
         volumes = tuple(VolumeDefinition(v.name, v.lun, v.folder, v.blocks, v.id) for v in self.volumes.values())
         self.layout = Layout(
-            version, self.definitions, volumes, self.witness_lun, self.file_witness, sets=self.sets, labels=self.labels,
+            version, self.definitions, volumes, self.witness_lun, self.file_witness, self.sets, self.settings,
             witness_name=self.witness_name, available=self.disks.available, missing_switches=self.missing_switches,
             former_witness_luns=self.former_witness_luns, disks=tuple(self.disks.definitions.values()),
         )  # fmt: skip
@@ -199,13 +201,11 @@ class Database:
             )  # fmt: skip
         dynamic = definition.properties.dynamic_quorum and definition.properties.dynamic_witness
         volumes = tuple(Volume(v.name, v.lun, blocks=v.blocks, folder=v.folder) for v in definition.volumes)
-        luns = (definition.witness_lun, *(group.lun for group in definition.groups if group.extent is None))
-        disks = DisksImage(definitions=tuple(definition.disk(lun) for lun in luns if lun is not None))
         image = Image(
             members, tuple(groups), definition.has_witness, dynamic, rules=definition.rules, volumes=volumes,
             witness_lun=definition.witness_lun, file_witness=definition.file_witness,
-            sets=definition.sets, labels=definition.labels,
-            witness_name=definition.witness_name, disks=disks,
+            sets=definition.sets, settings=definition.settings,
+            witness_name=definition.witness_name, disks=DisksImage(definitions=definition.all_disks()),
             missing_switches=tuple(sorted((n.id, name) for n in definition.nodes for name in n.missing_switches)),
         )  # fmt: skip
         return Database(image)
@@ -226,7 +226,7 @@ class Database:
         return Image(
             members, groups, self._witness, self._dynamic_witness, self.epoch, self.forced, self.rules, volumes,
             self.changes, self.disk_only, self.witness_lun, self.file_witness, self.layout.version,
-            sets=self.sets, labels=self.labels,
+            sets=self.sets, settings=self.settings,
             histories=self.storage.image(), disks=self.disks.image(),
             witness_name=self.witness_name, former_witness_luns=self.former_witness_luns,
             missing_switches=self.missing_switches, last_move=self._last_move, requests=self.requests.image(),
@@ -321,12 +321,14 @@ class Database:
                 changed = self._down(command)
             case PauseNode():
                 changed = self._pause(command)
-            case ChangeGroup():
+            case ChangeGroup() | ChangeGroupSettings():
                 changed = self._change_definition(command)
             case EndDrain():
                 changed = self._end_drain(command)
-            case PutRule() | DropRule() | PutSet() | PutLabel():
-                changed = self._put_setting(command)
+            case PutRule() | DropRule() | PutSet():
+                changed = self._put_rule_or_set(command)
+            case ChangeSettings():
+                changed = self._change_settings(command.settings)
             case SetWeight():
                 changed = self._set_weight(command)
             case EvictMember() | AddMember():
@@ -452,13 +454,16 @@ class Database:
                 self.put(group.taken_offline("node", command.reason, waiting=group.waiting))
         return True
 
-    def _change_definition(self, command: ChangeGroup) -> bool:
+    def _change_definition(self, command: ChangeGroup | ChangeGroupSettings) -> bool:
         group = self.groups.get(command.group)
         if group is None:
             return False
-        definition = replace(
-            group.definition, policy=command.policy, preferred=command.preferred, possible=command.possible
-        )
+        if isinstance(command, ChangeGroupSettings):
+            definition = replace(group.definition, settings=command.settings)
+        else:
+            definition = replace(
+                group.definition, policy=command.policy, preferred=command.preferred, possible=command.possible
+            )
         if definition == group.definition:
             return False
         self.put(replace(group, definition=definition))
@@ -477,19 +482,23 @@ class Database:
                     self.put(replace(group, home=NO_NODE))
         return True
 
-    def _put_setting(self, command: PutRule | DropRule | PutSet | PutLabel) -> bool:
-        before = (self.rules, self.sets, self.labels)
+    def _put_rule_or_set(self, command: PutRule | DropRule | PutSet) -> bool:
+        before = (self.rules, self.sets)
         if isinstance(command, PutSet):
             sets = {**{each.name: each for each in self.sets}, command.name: command.value}
             self.sets = tuple(each for name, each in sets.items() if each is not None and each.name == name)
-        elif isinstance(command, PutLabel):
-            labels = {**dict(self.labels), command.key: command.value}
-            self.labels = tuple(sorted((key, value) for key, value in labels.items() if value))
         else:
             self.rules = self._rules_after(command)
-        if (self.sets, self.labels) != before[1:]:
+        if self.sets != before[1]:
             self.layout_changed()
-        return (self.rules, self.sets, self.labels) != before
+        return (self.rules, self.sets) != before
+
+    def _change_settings(self, settings: ClusterSettings) -> bool:
+        if settings == self.settings:
+            return False
+        self.settings = settings
+        self.layout_changed()
+        return True
 
     def _rules_after(self, command: PutRule | DropRule) -> tuple[AffinityRule, ...]:
         """Return the rules after the command. A replaced rule keeps its position; a new rule goes last."""
@@ -520,6 +529,7 @@ class Database:
         if member is None or member.outside is evicts or (evicts and not self.has_other_member(member.id)):
             return False
         self.members[member.id] = replace(member, outside=False) if member.outside else member.evicted()
+        self._change_settings(self.settings.with_object(NodeSettings(member.id)))
         return True
 
     def _end_drain(self, command: EndDrain) -> bool:

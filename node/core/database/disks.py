@@ -24,6 +24,7 @@ from node.core.interface.disk_commands import (
     AddGroup,
     BeginStorageMove,
     CancelStorageMove,
+    DescribeDisk,
     DiskCommand,
     DropDisk,
     DropGroup,
@@ -157,6 +158,8 @@ class Disks:
                 return self._put_disk(command)
             case DropDisk():
                 return self._drop_disk(command.lun)
+            case DescribeDisk():
+                return self._describe(command)
             case _:
                 group = self._database.groups.get(command.group)
                 return group is not None and self._change_group(group, command)
@@ -267,6 +270,14 @@ class Disks:
         if volume is not None:
             del self._database.volumes[volume.name]
             self._remember(Location(lun, _BLOCK_ZERO))
+        self._database.layout_changed()
+        return True
+
+    def _describe(self, command: DescribeDisk) -> bool:
+        disk = self.definitions.get(command.lun)
+        if disk is None or disk.description == command.text:
+            return False
+        self.definitions[disk.lun] = replace(disk, description=command.text)
         self._database.layout_changed()
         return True
 

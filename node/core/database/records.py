@@ -8,11 +8,12 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, replace
 
-from model.cluster.definition import VOLUME_BLOCKS, DiskDefinition, FileWitnessKind, GroupDefinition, Labels
+from model.cluster.definition import VOLUME_BLOCKS, DiskDefinition, FileWitnessKind, GroupDefinition
 from model.cluster.dependencies import resource_names
 from model.cluster.layout import MissingSwitches
 from model.cluster.policy import AffinityRule, GroupSet, Priority
 from model.cluster.properties import Changes
+from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import (
     INITIAL_ID,
     NO_INCARNATION,
@@ -453,7 +454,7 @@ class Image:
     file_witness: FileWitnessKind | None = None
     layout_version: int = 0
     sets: tuple[GroupSet, ...] = ()
-    labels: Labels = ()
+    settings: ClusterSettings = field(default_factory=ClusterSettings)
     histories: tuple[tuple[str, DiskHistory], ...] = ()
     witness_name: str = ""
     former_witness_luns: tuple[LunId, ...] = ()

@@ -19,7 +19,9 @@ from node.core.interface.commands import (
     BeginMove,
     CancelMove,
     ChangeGroup,
+    ChangeGroupSettings,
     ChangeHardware,
+    ChangeSettings,
     ChangeSwitch,
     Command,
     Configure,
@@ -38,7 +40,6 @@ from node.core.interface.commands import (
     NodeUp,
     PauseNode,
     Preempt,
-    PutLabel,
     PutRule,
     PutSet,
     QuarantineNode,
@@ -50,7 +51,15 @@ from node.core.interface.commands import (
     UseWitness,
     parts,
 )
-from node.core.interface.disk_commands import AddGroup, BeginStorageMove, DropDisk, DropGroup, EndStorageMove, PutDisk
+from node.core.interface.disk_commands import (
+    AddGroup,
+    BeginStorageMove,
+    DescribeDisk,
+    DropDisk,
+    DropGroup,
+    EndStorageMove,
+    PutDisk,
+)
 from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import SavedState
 from node.core.interface.storage_commands import AddCheckpoint, ChangeVolume, DropCheckpoints, RevertDisk
@@ -81,8 +90,10 @@ def note_request(out: Outbox, command: Command) -> None:
         case PutSet(name, wanted):
             how = "removed" if wanted is None else "set"
             fact(FactKind.PROPERTY_CHANGED, f"an operator {how} the group set {name}", property=name)
-        case PutLabel(key):
-            fact(FactKind.PROPERTY_CHANGED, f"an operator set {key}", property=key)
+        case ChangeSettings(_, what):
+            fact(FactKind.PROPERTY_CHANGED, f"an operator changed {what}", property=what)
+        case ChangeGroupSettings(group):
+            fact(FactKind.GROUP_CHANGED, "an operator changed a description, the notes or the services", group=group)
         case DropRule(name):
             fact(FactKind.RULE_CHANGED, f"an operator removed {name}", rule=name)
         case SetWeight(node, weight):
@@ -178,6 +189,8 @@ def note_disks(out: Outbox, database: Database, command: Command) -> None:
             out.fact(FactKind.STORAGE_CHANGED, f"an operator added LUN {lun} {how}", lun=lun)
         case DropDisk(lun):
             out.fact(FactKind.STORAGE_CHANGED, f"an operator removed LUN {lun}", lun=lun)
+        case DescribeDisk(lun):
+            out.fact(FactKind.STORAGE_CHANGED, f"an operator changed the description of LUN {lun}", lun=lun)
         case BeginStorageMove(name, _, target):
             out.fact(FactKind.STORAGE_MOVING, "an operator requested it", group=name, lun=target.lun)
         case EndStorageMove(name, _, _, target, outcome, reason):

@@ -11,6 +11,7 @@ from typing import TypeAlias, get_args
 
 from model.cluster.definition import WitnessResource
 from model.cluster.policy import AffinityRule, GroupSet, Policy
+from model.cluster.settings import ClusterSettings, GroupSettings
 from model.cluster.vocabulary import (
     NO_INCARNATION,
     NO_NODE,
@@ -370,11 +371,19 @@ class PutSet:
 
 
 @dataclass(frozen=True, slots=True)
-class PutLabel:
-    """Store a label, or remove it if `value` is empty."""
+class ChangeSettings:
+    """Replace the settings of the cluster. `what` names the one that differs."""
 
-    key: str
-    value: str
+    settings: ClusterSettings
+    what: str
+
+
+@dataclass(frozen=True, slots=True)
+class ChangeGroupSettings:
+    """Replace the settings of a VM or role."""
+
+    group: str
+    settings: GroupSettings
 
 
 @dataclass(frozen=True, slots=True)
@@ -446,7 +455,8 @@ SingleCommand: TypeAlias = (
     | PutRule
     | DropRule
     | PutSet
-    | PutLabel
+    | ChangeSettings
+    | ChangeGroupSettings
     | AssignVolume
     | ChangeVolume
     | AddCheckpoint

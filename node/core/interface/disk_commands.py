@@ -43,6 +43,14 @@ class DropDisk:
 
 
 @dataclass(frozen=True, slots=True)
+class DescribeDisk:
+    """Set the description of one of the cluster's disks."""
+
+    lun: LunId
+    text: str
+
+
+@dataclass(frozen=True, slots=True)
 class BeginStorageMove:
     """Reserve `target` and order a VM's owner to move the disk there. Ignored unless the token is still `seen`."""
 
@@ -76,5 +84,5 @@ class EndStorageMove:
 
 
 DiskCommand: TypeAlias = (
-    AddGroup | DropGroup | PutDisk | DropDisk | BeginStorageMove | CancelStorageMove | EndStorageMove
+    AddGroup | DropGroup | PutDisk | DropDisk | DescribeDisk | BeginStorageMove | CancelStorageMove | EndStorageMove
 )

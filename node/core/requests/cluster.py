@@ -2,20 +2,19 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from typing import Final
 
 from model import operations as op
 from model.cluster.definition import FileWitnessKind, WitnessResource
-from model.cluster.identity import label_key
 from model.cluster.properties import LIMITS, problems, with_changes
 from node.core.database.database import Database
-from node.core.interface.commands import PutLabel, SetProperty, SingleCommand, UseWitness
+from node.core.interface.commands import ChangeSettings, SetProperty, UseWitness
 
 from .decision import Cluster, Decision, Probe, decide, done, ensured, refused
 
 QUORUM_RESOURCE_FAILED: Final = "error 5027, ERROR_QUORUM_RESOURCE_ONLINE_FAILED"
 NOT_QUORUM_CAPABLE: Final = "error 5021, ERROR_NOT_QUORUM_CAPABLE"
-MAX_LABELS: Final = 50_000  # several for each of 8,000 VMs
 _NO_VOTER: Final = "no running node has NodeWeight 1; give a node a vote first"
 
 
@@ -80,17 +79,9 @@ def _replace_witness(operation: op.SetQuorum, witness: WitnessResource, cluster:
     if problem := cluster.probed[witness]:
         text = f"{witness} cannot be the witness: {problem} ({QUORUM_RESOURCE_FAILED}); nothing was changed"
         return refused("refused", text)
-    commands: list[SingleCommand] = [UseWitness(True, operation.witness == "disk-only", witness)]
+    path = cluster.initial.settings.share_path if witness == cluster.initial.witness else ""
     if witness.kind is FileWitnessKind.FILE_SHARE and operation.name and operation.name != witness.name:
-        commands.append(PutLabel(label_key("witness", witness.name, "SharePath"), operation.name))
-    return done(f"the witness is {witness}", *commands)
-
-
-@decide.register
-def _set_label(operation: op.SetLabel, cluster: Cluster) -> Decision:
-    key, value, labels = operation.key, operation.value, dict(cluster.database.labels)
-    if not key:
-        return refused("refused", "a label must have a key")
-    if value and len(labels) >= MAX_LABELS and key not in labels:
-        return refused("busy", f"the limit of {MAX_LABELS} labels has been reached; clear a description first")
-    return ensured(f"{key} is set", PutLabel(key, value), holds=labels.get(key, "") == value)
+        path = operation.name  # the resource's name is normalised, but scripts compare the path as given
+    settings = replace(cluster.database.settings, share_path=path, witness_description="")
+    use = UseWitness(True, operation.witness == "disk-only", witness)
+    return done(f"the witness is {witness}", use, ChangeSettings(settings, "the settings of the witness"))

@@ -12,7 +12,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import MAX_VMS, OBJECT_NAME, OBJECT_NAME_RULE, FileWitnessKind, GroupDefinition
-from model.cluster.identity import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
+from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, GroupState, LunId
 from model.errors import Exit, Failure
 from model.formats.sizes import describe_size

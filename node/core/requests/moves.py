@@ -39,6 +39,7 @@ from .decision import (
     succeeded,
     without_node,
 )
+from .settings import move_core_group
 
 NO_MEMORY = "no-memory"
 """The error code for a move that is refused because the target has too little memory."""
@@ -50,6 +51,8 @@ BY_OPERATOR = "an operator requested it"
 
 @decide.register
 def _move(operation: op.Move, cluster: Cluster) -> Decision:
+    if operation.vm not in cluster.database.groups:
+        return move_core_group(operation, cluster)
     group, target = cluster.database.groups[operation.vm], cluster.node_id(operation.to)
     by_policy = operation.type == "offline-action"
     kind = MoveKind(group.definition.policy.offline_action) if by_policy else MOVE_KINDS[operation.type]

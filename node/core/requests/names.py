@@ -8,6 +8,7 @@ from typing import Any, Final, TypeVar
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.resources import disk_name
+from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.errors import Exit, Failure, find
 from model.operations import Operation, Ref
 from node.core.database.database import Database
@@ -35,6 +36,13 @@ def _resources(database: Database) -> list[str]:
     return [*own, *fixed, *witness_resources(database)]
 
 
+def _any_resources(database: Database) -> list[str]:
+    """Return every resource that can have a description. The LUN of a shared volume is not a disk resource."""
+    shared = {disk_name(each.lun) for each in database.volumes.values()}
+    names = (*_resources(database), *map(disk_name, database.disks.definitions), CLUSTER_NAME, CLUSTER_ADDRESS)
+    return [name for name in dict.fromkeys(names) if name not in shared]
+
+
 def _networks(database: Database) -> list[str]:
     used = {group.network for group in database.definitions} | {name for _, name in database.missing_switches}
     return sorted(used - {""})
@@ -43,10 +51,13 @@ def _networks(database: Database) -> list[str]:
 _KNOWN: Final[dict[Ref, tuple[str, str, Callable[[Database], Collection[str]]]]] = {
     Ref.NODE: ("node", "unknown-node", lambda database: [each.name for each in database.members.values()]),
     Ref.GROUP: ("VM", "unknown-group", lambda database: database.groups),
+    Ref.ANY_GROUP: ("VM", "unknown-group", lambda database: [*database.groups, CORE_GROUP, AVAILABLE_STORAGE]),
     Ref.VM: ("VM", "unknown-group", lambda database: [g.name for g in database.definitions if not g.resources]),
     Ref.RESOURCE: ("resource", "unknown-resource", _resources),
+    Ref.ANY_RESOURCE: ("resource", "unknown-resource", _any_resources),
     Ref.VOLUME: ("shared volume", "unknown-volume", lambda database: database.volumes),
     Ref.NETWORK: ("network", "unknown-network", _networks),
+    Ref.CLUSTER_NETWORK: ("network", "unknown-network", lambda database: [n.name for n in database.settings.networks]),
     Ref.RULE: ("affinity rule", "unknown-rule", lambda database: [each.name for each in database.rules]),
     Ref.GROUP_SET: ("group set", "unknown-set", lambda database: [each.name for each in database.sets]),
 }

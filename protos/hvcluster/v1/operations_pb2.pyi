@@ -72,13 +72,15 @@ class Operation(_message.Message):
     RESUME_FIELD_NUMBER: _builtins.int
     SET_AFFINITY_RULE_FIELD_NUMBER: _builtins.int
     SET_CLUSTER_FIELD_NUMBER: _builtins.int
+    SET_DESCRIPTION_FIELD_NUMBER: _builtins.int
     SET_GROUP_FIELD_NUMBER: _builtins.int
     SET_GROUP_SET_FIELD_NUMBER: _builtins.int
     SET_HARDWARE_FIELD_NUMBER: _builtins.int
-    SET_LABEL_FIELD_NUMBER: _builtins.int
+    SET_NETWORK_FIELD_NUMBER: _builtins.int
     SET_NODE_FIELD_NUMBER: _builtins.int
     SET_QUORUM_FIELD_NUMBER: _builtins.int
     SET_SWITCH_FIELD_NUMBER: _builtins.int
+    SET_VM_FIELD_NUMBER: _builtins.int
     SHUTDOWN_FIELD_NUMBER: _builtins.int
     STOP_FIELD_NUMBER: _builtins.int
     TAKE_CHECKPOINT_FIELD_NUMBER: _builtins.int
@@ -139,19 +141,23 @@ class Operation(_message.Message):
     @_builtins.property
     def set_cluster(self) -> Global___SetCluster: ...
     @_builtins.property
+    def set_description(self) -> Global___SetDescription: ...
+    @_builtins.property
     def set_group(self) -> Global___SetGroup: ...
     @_builtins.property
     def set_group_set(self) -> Global___SetGroupSet: ...
     @_builtins.property
     def set_hardware(self) -> Global___SetHardware: ...
     @_builtins.property
-    def set_label(self) -> Global___SetLabel: ...
+    def set_network(self) -> Global___SetNetwork: ...
     @_builtins.property
     def set_node(self) -> Global___SetNode: ...
     @_builtins.property
     def set_quorum(self) -> Global___SetQuorum: ...
     @_builtins.property
     def set_switch(self) -> Global___SetSwitch: ...
+    @_builtins.property
+    def set_vm(self) -> Global___SetVm: ...
     @_builtins.property
     def shutdown(self) -> Global___Shutdown: ...
     @_builtins.property
@@ -189,22 +195,24 @@ class Operation(_message.Message):
         resume: Global___Resume | None = ...,
         set_affinity_rule: Global___SetAffinityRule | None = ...,
         set_cluster: Global___SetCluster | None = ...,
+        set_description: Global___SetDescription | None = ...,
         set_group: Global___SetGroup | None = ...,
         set_group_set: Global___SetGroupSet | None = ...,
         set_hardware: Global___SetHardware | None = ...,
-        set_label: Global___SetLabel | None = ...,
+        set_network: Global___SetNetwork | None = ...,
         set_node: Global___SetNode | None = ...,
         set_quorum: Global___SetQuorum | None = ...,
         set_switch: Global___SetSwitch | None = ...,
+        set_vm: Global___SetVm | None = ...,
         shutdown: Global___Shutdown | None = ...,
         stop: Global___Stop | None = ...,
         take_checkpoint: Global___TakeCheckpoint | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_disk", b"add_disk", "add_node", b"add_node", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fill_volume", b"fill_volume", "grow_volume", b"grow_volume", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "offline", b"offline", "online", b"online", "operation", b"operation", "pause", b"pause", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_vm", b"remove_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_hardware", b"set_hardware", "set_label", b"set_label", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_disk", b"add_disk", "add_node", b"add_node", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fill_volume", b"fill_volume", "grow_volume", b"grow_volume", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "offline", b"offline", "online", b"online", "operation", b"operation", "pause", b"pause", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_vm", b"remove_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_hardware", b"set_hardware", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_disk", b"add_disk", "add_node", b"add_node", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fill_volume", b"fill_volume", "grow_volume", b"grow_volume", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "offline", b"offline", "online", b"online", "operation", b"operation", "pause", b"pause", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_vm", b"remove_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_hardware", b"set_hardware", "set_label", b"set_label", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_disk", b"add_disk", "add_node", b"add_node", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fill_volume", b"fill_volume", "grow_volume", b"grow_volume", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "offline", b"offline", "online", b"online", "operation", b"operation", "pause", b"pause", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_vm", b"remove_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_hardware", b"set_hardware", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_disk", "add_node", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fill_volume", "grow_volume", "move", "move_csv", "move_storage", "offline", "online", "pause", "remove_affinity_rule", "remove_checkpoint", "remove_disk", "remove_group_set", "remove_node", "remove_vm", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_group", "set_group_set", "set_hardware", "set_label", "set_node", "set_quorum", "set_switch", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
+    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_disk", "add_node", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fill_volume", "grow_volume", "move", "move_csv", "move_storage", "offline", "online", "pause", "remove_affinity_rule", "remove_checkpoint", "remove_disk", "remove_group_set", "remove_node", "remove_vm", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_hardware", "set_network", "set_node", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
     _WhichOneofArgType_operation: _TypeAlias = _typing.Literal["operation", b"operation"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_operation) -> _WhichOneofReturnType_operation | None: ...
 
@@ -1180,6 +1188,63 @@ class SetCluster(_message.Message):
 Global___SetCluster: _TypeAlias = SetCluster  # noqa: Y015
 
 @_typing.final
+class SetDescription(_message.Message):
+    """Set the description of a node, group, resource or network, or else of the cluster."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    TEXT_FIELD_NUMBER: _builtins.int
+    NODE_FIELD_NUMBER: _builtins.int
+    GROUP_FIELD_NUMBER: _builtins.int
+    RESOURCE_FIELD_NUMBER: _builtins.int
+    NETWORK_FIELD_NUMBER: _builtins.int
+    text: _builtins.str
+    """The description. If empty, the object has none."""
+    node: _builtins.str
+    """A node's name or id."""
+    group: _builtins.str
+    """The name of a VM or another group."""
+    resource: _builtins.str
+    """The name of a resource."""
+    network: _builtins.str
+    """The name of a cluster network."""
+    def __init__(
+        self,
+        *,
+        text: _builtins.str | None = ...,
+        node: _builtins.str | None = ...,
+        group: _builtins.str | None = ...,
+        resource: _builtins.str | None = ...,
+        network: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_group", b"_group", "_network", b"_network", "_node", b"_node", "_resource", b"_resource", "_text", b"_text", "group", b"group", "network", b"network", "node", b"node", "resource", b"resource", "text", b"text"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_group", b"_group", "_network", b"_network", "_node", b"_node", "_resource", b"_resource", "_text", b"_text", "group", b"group", "network", b"network", "node", b"node", "resource", b"resource", "text", b"text"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__group: _TypeAlias = _typing.Literal["group"]  # noqa: Y015
+    _WhichOneofArgType__group: _TypeAlias = _typing.Literal["_group", b"_group"]  # noqa: Y015
+    _WhichOneofReturnType__network: _TypeAlias = _typing.Literal["network"]  # noqa: Y015
+    _WhichOneofArgType__network: _TypeAlias = _typing.Literal["_network", b"_network"]  # noqa: Y015
+    _WhichOneofReturnType__node: _TypeAlias = _typing.Literal["node"]  # noqa: Y015
+    _WhichOneofArgType__node: _TypeAlias = _typing.Literal["_node", b"_node"]  # noqa: Y015
+    _WhichOneofReturnType__resource: _TypeAlias = _typing.Literal["resource"]  # noqa: Y015
+    _WhichOneofArgType__resource: _TypeAlias = _typing.Literal["_resource", b"_resource"]  # noqa: Y015
+    _WhichOneofReturnType__text: _TypeAlias = _typing.Literal["text"]  # noqa: Y015
+    _WhichOneofArgType__text: _TypeAlias = _typing.Literal["_text", b"_text"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__group) -> _WhichOneofReturnType__group | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__network) -> _WhichOneofReturnType__network | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__node) -> _WhichOneofReturnType__node | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__resource) -> _WhichOneofReturnType__resource | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__text) -> _WhichOneofReturnType__text | None: ...
+
+Global___SetDescription: _TypeAlias = SetDescription  # noqa: Y015
+
+@_typing.final
 class SetGroup(_message.Message):
     """Change a VM's policy, preferred owners or possible owners."""
 
@@ -1332,37 +1397,61 @@ class SetHardware(_message.Message):
 Global___SetHardware: _TypeAlias = SetHardware  # noqa: Y015
 
 @_typing.final
-class SetLabel(_message.Message):
-    """Store a value that only scripts read, such as a description."""
+class SetNetwork(_message.Message):
+    """Change the name, role or metric of a cluster network."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
-    KEY_FIELD_NUMBER: _builtins.int
-    VALUE_FIELD_NUMBER: _builtins.int
-    key: _builtins.str
-    """The key."""
-    value: _builtins.str
-    """The value. If empty, the label is removed."""
+    NAME_FIELD_NUMBER: _builtins.int
+    NEW_NAME_FIELD_NUMBER: _builtins.int
+    CLIENTS_FIELD_NUMBER: _builtins.int
+    METRIC_FIELD_NUMBER: _builtins.int
+    AUTO_METRIC_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The network's current name (case-insensitive)."""
+    new_name: _builtins.str
+    """Its new name."""
+    clients: _builtins.bool
+    """Whether it allows clients: the role ClusterAndClient instead of Cluster."""
+    metric: _builtins.int
+    """Its metric. Setting it turns `auto_metric` off."""
+    auto_metric: _builtins.bool
+    """Whether the metric follows from the role."""
     def __init__(
         self,
         *,
-        key: _builtins.str | None = ...,
-        value: _builtins.str | None = ...,
+        name: _builtins.str | None = ...,
+        new_name: _builtins.str | None = ...,
+        clients: _builtins.bool | None = ...,
+        metric: _builtins.int | None = ...,
+        auto_metric: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_value", b"_value", "key", b"key", "value", b"value"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_auto_metric", b"_auto_metric", "_clients", b"_clients", "_metric", b"_metric", "_name", b"_name", "_new_name", b"_new_name", "auto_metric", b"auto_metric", "clients", b"clients", "metric", b"metric", "name", b"name", "new_name", b"new_name"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_key", b"_key", "_value", b"_value", "key", b"key", "value", b"value"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_auto_metric", b"_auto_metric", "_clients", b"_clients", "_metric", b"_metric", "_name", b"_name", "_new_name", b"_new_name", "auto_metric", b"auto_metric", "clients", b"clients", "metric", b"metric", "name", b"name", "new_name", b"new_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType__key: _TypeAlias = _typing.Literal["key"]  # noqa: Y015
-    _WhichOneofArgType__key: _TypeAlias = _typing.Literal["_key", b"_key"]  # noqa: Y015
-    _WhichOneofReturnType__value: _TypeAlias = _typing.Literal["value"]  # noqa: Y015
-    _WhichOneofArgType__value: _TypeAlias = _typing.Literal["_value", b"_value"]  # noqa: Y015
+    _WhichOneofReturnType__auto_metric: _TypeAlias = _typing.Literal["auto_metric"]  # noqa: Y015
+    _WhichOneofArgType__auto_metric: _TypeAlias = _typing.Literal["_auto_metric", b"_auto_metric"]  # noqa: Y015
+    _WhichOneofReturnType__clients: _TypeAlias = _typing.Literal["clients"]  # noqa: Y015
+    _WhichOneofArgType__clients: _TypeAlias = _typing.Literal["_clients", b"_clients"]  # noqa: Y015
+    _WhichOneofReturnType__metric: _TypeAlias = _typing.Literal["metric"]  # noqa: Y015
+    _WhichOneofArgType__metric: _TypeAlias = _typing.Literal["_metric", b"_metric"]  # noqa: Y015
+    _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
+    _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
+    _WhichOneofReturnType__new_name: _TypeAlias = _typing.Literal["new_name"]  # noqa: Y015
+    _WhichOneofArgType__new_name: _TypeAlias = _typing.Literal["_new_name", b"_new_name"]  # noqa: Y015
     @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__key) -> _WhichOneofReturnType__key | None: ...
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__auto_metric) -> _WhichOneofReturnType__auto_metric | None: ...
     @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__value) -> _WhichOneofReturnType__value | None: ...
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__clients) -> _WhichOneofReturnType__clients | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__metric) -> _WhichOneofReturnType__metric | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__new_name) -> _WhichOneofReturnType__new_name | None: ...
 
-Global___SetLabel: _TypeAlias = SetLabel  # noqa: Y015
+Global___SetNetwork: _TypeAlias = SetNetwork  # noqa: Y015
 
 @_typing.final
 class SetNode(_message.Message):
@@ -1480,6 +1569,71 @@ class SetSwitch(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__present) -> _WhichOneofReturnType__present | None: ...
 
 Global___SetSwitch: _TypeAlias = SetSwitch  # noqa: Y015
+
+@_typing.final
+class SetVm(_message.Message):
+    """Change a VM's notes, or turn its optional integration services on and off."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    NOTES_FIELD_NUMBER: _builtins.int
+    GUEST_SERVICE_FIELD_NUMBER: _builtins.int
+    KEY_VALUE_PAIRS_FIELD_NUMBER: _builtins.int
+    TIME_SYNC_FIELD_NUMBER: _builtins.int
+    VSS_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """A VM's name (case-insensitive)."""
+    notes: _builtins.str
+    """The VM's notes."""
+    guest_service: _builtins.bool
+    """Whether Guest Service Interface is enabled."""
+    key_value_pairs: _builtins.bool
+    """Whether Key-Value Pair Exchange is enabled."""
+    time_sync: _builtins.bool
+    """Whether Time Synchronization is enabled."""
+    vss: _builtins.bool
+    """Whether the backup service (VSS) is enabled."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str | None = ...,
+        notes: _builtins.str | None = ...,
+        guest_service: _builtins.bool | None = ...,
+        key_value_pairs: _builtins.bool | None = ...,
+        time_sync: _builtins.bool | None = ...,
+        vss: _builtins.bool | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_guest_service", b"_guest_service", "_key_value_pairs", b"_key_value_pairs", "_name", b"_name", "_notes", b"_notes", "_time_sync", b"_time_sync", "_vss", b"_vss", "guest_service", b"guest_service", "key_value_pairs", b"key_value_pairs", "name", b"name", "notes", b"notes", "time_sync", b"time_sync", "vss", b"vss"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_guest_service", b"_guest_service", "_key_value_pairs", b"_key_value_pairs", "_name", b"_name", "_notes", b"_notes", "_time_sync", b"_time_sync", "_vss", b"_vss", "guest_service", b"guest_service", "key_value_pairs", b"key_value_pairs", "name", b"name", "notes", b"notes", "time_sync", b"time_sync", "vss", b"vss"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__guest_service: _TypeAlias = _typing.Literal["guest_service"]  # noqa: Y015
+    _WhichOneofArgType__guest_service: _TypeAlias = _typing.Literal["_guest_service", b"_guest_service"]  # noqa: Y015
+    _WhichOneofReturnType__key_value_pairs: _TypeAlias = _typing.Literal["key_value_pairs"]  # noqa: Y015
+    _WhichOneofArgType__key_value_pairs: _TypeAlias = _typing.Literal["_key_value_pairs", b"_key_value_pairs"]  # noqa: Y015
+    _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
+    _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
+    _WhichOneofReturnType__notes: _TypeAlias = _typing.Literal["notes"]  # noqa: Y015
+    _WhichOneofArgType__notes: _TypeAlias = _typing.Literal["_notes", b"_notes"]  # noqa: Y015
+    _WhichOneofReturnType__time_sync: _TypeAlias = _typing.Literal["time_sync"]  # noqa: Y015
+    _WhichOneofArgType__time_sync: _TypeAlias = _typing.Literal["_time_sync", b"_time_sync"]  # noqa: Y015
+    _WhichOneofReturnType__vss: _TypeAlias = _typing.Literal["vss"]  # noqa: Y015
+    _WhichOneofArgType__vss: _TypeAlias = _typing.Literal["_vss", b"_vss"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__guest_service) -> _WhichOneofReturnType__guest_service | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__key_value_pairs) -> _WhichOneofReturnType__key_value_pairs | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__notes) -> _WhichOneofReturnType__notes | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__time_sync) -> _WhichOneofReturnType__time_sync | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__vss) -> _WhichOneofReturnType__vss | None: ...
+
+Global___SetVm: _TypeAlias = SetVm  # noqa: Y015
 
 @_typing.final
 class Shutdown(_message.Message):

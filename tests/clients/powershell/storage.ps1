@@ -27,10 +27,19 @@ function Get-ShopId {
     ($group | Get-ClusterResource).Id
 }
 $ids = Get-ShopId
+(Get-ClusterGroup Shop).Description = 'payroll'
+(Get-ClusterResource 'Virtual Machine Shop').Description = 'guest'
+Disable-VMIntegrationService -VMName Shop -Name 'Time Synchronization'
+function Get-ShopSetting {
+    (Get-ClusterGroup Shop).Description, (Get-ClusterResource 'Virtual Machine Shop').Description,
+    (Get-VMIntegrationService Shop 'Time Synchronization').Enabled -join '/'
+}
+Assert-Equal 'payroll/guest/False' (Get-ShopSetting)
 Remove-VM Shop -Force
 
 New-VM Shop | Start-VM
 Assert-Equal '' (Get-ShopId | Where-Object { $_ -in $ids })
+Assert-Equal '//True' (Get-ShopSetting)
 Assert-Error '*-RemoveResources*' { Remove-ClusterGroup Shop -Force }
 Remove-ClusterGroup Shop -RemoveResources -Force
 Assert-Equal 'Solo,Web' (Get-VM | Sort-Object Name).Name

@@ -27,8 +27,8 @@ from tests.frontends.console.prometheus import until
 pytestmark = pytest.mark.system
 
 SOON_S = 60.0
-NOT_OFFERED = {"stop_node", "set_label"}
-"""Offered under other names: `stop` and `shutdown`, and a PATCH of a Windows object."""
+NOT_OFFERED = {"stop_node"}
+"""Offered under other names: `stop` and `shutdown`."""
 
 
 def call_api(console: Console, path: str, body: object = None, host: str = "") -> tuple[int, Any]:

@@ -14,6 +14,7 @@ from model.cluster.definition import GroupDefinition
 from model.cluster.policy import AffinityRule, GroupSet, Policy, Priority, RestartAction, RuleKind
 from model.cluster.properties import CHANGEABLE
 from model.cluster.resources import ResourceDefinition, ResourcePolicy
+from model.cluster.settings import ClusterSettings, GroupSettings
 from model.cluster.vocabulary import (
     DrainStatus,
     Failback,
@@ -175,7 +176,8 @@ commands: st.SearchStrategy[cmd.Command] = st.one_of(
     st.builds(cmd.PutRule, rules),
     st.builds(cmd.DropRule, texts),
     st.builds(cmd.PutSet, texts, st.none() | group_sets),
-    st.builds(cmd.PutLabel, texts, texts),
+    st.builds(cmd.ChangeSettings, st.builds(ClusterSettings, texts), texts),
+    st.builds(cmd.ChangeGroupSettings, texts, st.builds(GroupSettings, texts)),
     st.builds(cmd.SetWeight, nodes, st.integers(-1, 2)),
     st.builds(cmd.EvictMember, nodes),
     st.builds(cmd.SetProperty, st.sampled_from(CHANGEABLE) | texts, st.integers(-1, 3)),

@@ -12,16 +12,20 @@ from hypothesis import strategies as st
 from model import operations as op
 from model.cluster.definition import FileWitnessKind, WitnessResource
 from model.cluster.policy import AffinityRule, GroupSet, Policy, Priority, RuleKind
-from model.cluster.vocabulary import LunId, NodeId
+from model.cluster.vocabulary import LunId, NodeId, ObjectId
 from model.errors import Failure
 from orchestrator.operate import backups
-from orchestrator.operate.backups import Backup, GroupSettings
+from orchestrator.operate.backups import Backup, SavedGroup
+from sim.checkers.lab import Lab
+from sim.faults.labs import Plan
+from tests.sim.groups.test_settings import BACK, perform
+from tests.sim.lab import running
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 APART = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
 GROUPS = (
-    GroupSettings("D1", Policy(), (ONE,), (), True),
-    GroupSettings("D2", Policy(priority=Priority.LOW), (), (ONE, TWO), False),
+    SavedGroup("D1", Policy(), (ONE,), (), True),
+    SavedGroup("D2", Policy(priority=Priority.LOW), (), (ONE, TWO), False),
 )
 DISK = WitnessResource(LunId(1))
 SAVED = Backup(
@@ -52,6 +56,39 @@ def test_backup_of_another_cluster_or_a_deleted_group_is_rejected() -> None:
         backups.differences(SAVED, replace(SAVED, groups=GROUPS[:1]))
 
 
+def test_settings_of_a_removed_vm_are_not_given_to_a_new_vm_with_its_name() -> None:
+    now = replace(SAVED, groups=(GROUPS[0], replace(GROUPS[1], id=ObjectId(7))))
+    with pytest.raises(Failure, match="the current D2 is a new VM"):
+        backups.differences(SAVED, now)
+
+
+def settings_of(world: Lab) -> Backup:
+    """Return a backup with the descriptions, networks, notes and services of a simulated lab."""
+    cluster = world.definition
+    groups = tuple(SavedGroup(each.name, Policy(), (), (), True, each.id, each.settings) for each in cluster.groups)
+    return replace(
+        SAVED, groups=groups, witness_resource=cluster.witness, settings=cluster.settings, disks=cluster.all_disks()
+    )
+
+
+def test_restore_brings_back_descriptions_networks_notes_and_the_share_path() -> None:
+    """The first restore removes what was added, and the second sets it again."""
+    world = running(Plan(nodes=3, vms=1, file_witness=FileWitnessKind.CLOUD))
+    initial = settings_of(world)
+    perform(
+        world, op.SetDescription("a"), op.SetDescription("b", "HyperV-1"), op.SetDescription("c", group="D1"),
+        op.SetDescription("d", "HyperV-2", network=BACK), op.SetDescription("e", resource="Cluster Disk 2"),
+        op.SetDescription("f", resource="Cluster Name"), op.SetDescription("g", network=BACK),
+        op.SetNetwork(BACK, "Back", True, 5), op.SetVm("D1", "notes", vss=False),
+        op.SetQuorum("file-share", name=r"\\FS\Witness"), op.SetDescription("h", resource="File Share Witness"),
+    )  # fmt: skip
+    changed = settings_of(world)
+    assert (changed.settings.share_path, changed.settings.witness_description) == (r"\\FS\Witness", "h")
+    for saved in (initial, changed):
+        perform(world, *(step.operation for step in backups.differences(saved, settings_of(world))))
+        assert settings_of(world) == saved
+
+
 def test_restore_orders_steps_and_adds_votes_before_removing_them() -> None:
     now = Backup(
         "C",
@@ -79,7 +116,7 @@ def test_restore_orders_steps_and_adds_votes_before_removing_them() -> None:
 groups = st.tuples(
     *(
         st.builds(
-            GroupSettings,
+            SavedGroup,
             st.just(name),
             st.builds(Policy, priority=st.sampled_from(Priority), auto_failback=st.booleans()),
             st.lists(st.sampled_from((ONE, TWO)), unique=True).map(tuple),

@@ -1,4 +1,4 @@
-"""Changing group sets and labels while the cluster runs."""
+"""Changing group sets while the cluster runs."""
 
 from __future__ import annotations
 
@@ -33,18 +33,15 @@ def test_new_set_holds_a_group_back_until_it_is_removed() -> None:
     assert [fact.get("group") for fact in since(world, began, FactKind.VM_ONLINE)] == ["D2"]
 
 
-def test_sets_and_labels_survive_cluster_restart() -> None:
-    """Both are in the cluster database."""
+def test_sets_survive_cluster_restart() -> None:
     world = lab(1, 2)
     assert send_request(world, CREATE_FIRST).ok
-    for key, value in (("a", "kept"), ("b", "removed"), ("b", "")):
-        assert send_request(world, op.SetLabel(key, value)).ok
     for machine in world.machines.values():
         machine.kill()
     for machine in world.machines.values():
         machine.start()
     wait(world, 30)
-    assert (world.definition.sets, world.definition.labels) == ((FIRST,), (("a", "kept"),))
+    assert world.definition.sets == (FIRST,)
 
 
 @pytest.mark.parametrize(
@@ -54,12 +51,11 @@ def test_sets_and_labels_survive_cluster_restart() -> None:
         (op.SetGroupSet("first", add_providers=("second",)), "refused"),
         (op.RemoveGroupSet("third"), "unknown-set"),
         (op.SetGroupSet("third", ("D9",)), "unknown-group"),
-        (op.SetLabel("key", "x" * 2000), "invalid"),
     ],
-    ids=["provider in use", "cycle", "unknown set", "unknown group", "long label"],
+    ids=["provider in use", "cycle", "unknown set", "unknown group"],
 )
 def test_invalid_change_is_refused(request_: op.Operation, code: str) -> None:
     """A refused request changes nothing."""
     world = lab(1, 2, sets=(FIRST, SECOND))
     assert send_request(world, request_).code == code
-    assert (world.definition.sets, world.definition.labels) == ((FIRST, SECOND), ())
+    assert world.definition.sets == (FIRST, SECOND)

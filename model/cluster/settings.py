@@ -1,0 +1,147 @@
+"""The settings that the cluster stores for scripts and operators, but that play no part in a failover.
+
+Each is a field of its object, and ends with that object.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field, replace
+from typing import Final, Literal, TypeAlias
+
+from .vocabulary import NO_NODE, NodeId
+
+CORE_GROUP: Final = "Cluster Group"
+AVAILABLE_STORAGE: Final = "Available Storage"
+CLUSTER_NAME: Final = "Cluster Name"
+CLUSTER_ADDRESS: Final = "Cluster IP Address"
+NETWORK_PREFIX: Final = "Cluster Network "
+"""The initial name of a heartbeat network is this prefix followed by the bus letter."""
+
+Descriptions: TypeAlias = tuple[tuple[str, str], ...]
+"""Sorted pairs of a name and a description that is not empty."""
+
+
+def described(descriptions: Descriptions, name: str, text: str) -> Descriptions:
+    """Return `descriptions` with `text` for `name`."""
+    return tuple(sorted(pair for pair in {**dict(descriptions), name: text}.items() if pair[1]))
+
+
+@dataclass(frozen=True, slots=True)
+class IntegrationServices:
+    """Which of a VM's optional integration services are enabled. The defaults are those of a new VM in Hyper-V."""
+
+    guest_service: bool = False
+    key_value_pairs: bool = True
+    time_sync: bool = True
+    vss: bool = True
+
+
+@dataclass(frozen=True, slots=True)
+class GroupSettings:
+    """The settings of a group. Only a VM has `notes` and `services`. A disk has its description itself."""
+
+    description: str = ""
+    resource_descriptions: Descriptions = ()
+    notes: str = ""
+    services: IntegrationServices = field(default_factory=IntegrationServices)
+
+
+@dataclass(frozen=True, slots=True)
+class Tenure:
+    """Identifies a node until it restarts or is drained."""
+
+    node: int
+    incarnation: int
+    drains: int
+
+
+@dataclass(frozen=True, slots=True)
+class CoreGroup:
+    """Cluster Group or Available Storage. `moved_to` is the node to which an operator last moved it."""
+
+    name: str
+    settings: GroupSettings = field(default_factory=GroupSettings)
+    moved_to: Tenure | None = None
+
+    def owner(self, drained: Mapping[Tenure, bool], leader: int) -> NodeId:
+        """Return the owner, or NO_NODE. `drained` tells for each node that is up whether it is drained.
+
+        A core group runs no process, so it needs no failover. Its owner is the node that it was moved to, until that
+        node goes down or is drained. Otherwise it is the leader, unless that is drained.
+        """
+        ranks = {each: (each == self.moved_to, not drained[each], each.node == leader) for each in drained}
+        return NodeId(max(ranks, key=ranks.__getitem__).node) if ranks else NO_NODE
+
+
+@dataclass(frozen=True, slots=True)
+class Network:
+    """A heartbeat network. `clients` is the role ClusterAndClient, and a `metric` of None is AutoMetric."""
+
+    bus: str
+    name: str
+    clients: bool
+    metric: int | None = None
+    description: str = ""
+
+    @property
+    def role(self) -> Literal["Cluster", "ClusterAndClient"]:
+        """The name of the network's role in Windows Server."""
+        return "ClusterAndClient" if self.clients else "Cluster"
+
+    @property
+    def effective_metric(self) -> int:
+        """The metric that was set, or else the automatic one. Windows prefers the lowest for cluster traffic."""
+        automatic = (70384 if self.clients else 30384) + ord(self.bus) - ord("A")
+        return automatic if self.metric is None else self.metric
+
+
+@dataclass(frozen=True, slots=True)
+class NodeSettings:
+    """The settings of a member, which end with its eviction. Its interfaces are named by their bus."""
+
+    node: NodeId
+    description: str = ""
+    interface_descriptions: Descriptions = ()
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterSettings:
+    """The settings of the cluster, and of the objects that every cluster has.
+
+    `share_path` is the path of the file share witness as the operator wrote it, or "". `witness_description` is that of
+    a file share or cloud witness.
+    """
+
+    description: str = ""
+    share_path: str = ""
+    witness_description: str = ""
+    core_groups: tuple[CoreGroup, ...] = (CoreGroup(AVAILABLE_STORAGE), CoreGroup(CORE_GROUP))
+    networks: tuple[Network, ...] = (
+        Network("A", f"{NETWORK_PREFIX}A", True),
+        Network("B", f"{NETWORK_PREFIX}B", False),
+    )
+    nodes: tuple[NodeSettings, ...] = ()
+
+    def core_group(self, name: str) -> CoreGroup:
+        """Return the core group with this exact name."""
+        return next(each for each in self.core_groups if each.name == name)
+
+    def network(self, bus: str) -> Network:
+        """Return the network of a bus."""
+        return next(each for each in self.networks if each.bus == bus)
+
+    def node(self, node: int) -> NodeSettings:
+        """Return the settings of a node."""
+        return next((each for each in self.nodes if each.node == node), NodeSettings(NodeId(node)))
+
+    def with_object(self, new: CoreGroup | Network | NodeSettings) -> ClusterSettings:
+        """Return a copy with other settings for one core group, network or node."""
+        match new:
+            case CoreGroup():
+                return replace(self, core_groups=tuple(new if g.name == new.name else g for g in self.core_groups))
+            case Network():
+                return replace(self, networks=tuple(new if each.bus == new.bus else each for each in self.networks))
+            case NodeSettings():
+                nodes = sorted({**{each.node: each for each in self.nodes}, new.node: new}.items())
+                return replace(self, nodes=tuple(each for node, each in nodes if each != NodeSettings(node)))

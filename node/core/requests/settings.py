@@ -1,0 +1,119 @@
+"""Decides the operations on descriptions, a VM's notes and services, networks, and the owners of the core groups."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from model import operations as op
+from model.cluster.resources import disk_name
+from model.cluster.settings import CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP, GroupSettings, Network, Tenure, described
+from model.cluster.vocabulary import DrainStatus
+from model.errors import Exit, Failure
+from node.core.database.database import Database, Member
+from node.core.interface.commands import ChangeGroupSettings, ChangeSettings, SingleCommand
+from node.core.interface.disk_commands import DescribeDisk
+
+from .decision import Cluster, Decision, decide, done, refused
+from .names import fixed_resources
+
+
+def _network(database: Database, name: str) -> Network:
+    return next(each for each in database.settings.networks if each.name == name)
+
+
+def _settings_of(database: Database, group: str) -> GroupSettings:
+    found = database.groups[group].definition if group in database.groups else database.settings.core_group(group)
+    return found.settings
+
+
+def _change_group(database: Database, group: str, settings: GroupSettings) -> SingleCommand:
+    if group in database.groups:
+        return ChangeGroupSettings(group, settings)
+    core = replace(database.settings.core_group(group), settings=settings)
+    return ChangeSettings(database.settings.with_object(core), f"the settings of {group}")
+
+
+@decide.register
+def _set_description(operation: op.SetDescription, cluster: Cluster) -> Decision:
+    database, text, what = cluster.database, operation.text, f"the description of {operation.subject()}"
+    settings, result = database.settings, f"{what} is {'set' if text else 'removed'}"
+    if operation.group is not None:
+        changed = replace(_settings_of(database, operation.group), description=text)
+        return done(result, _change_group(database, operation.group, changed))
+    if operation.resource is not None:
+        return done(result, _describe_resource(database, operation.resource, text, what))
+    network = None if operation.network is None else _network(database, operation.network)
+    if operation.node is not None:
+        member = cluster.member(operation.node)
+        if member.outside:
+            raise Failure(Exit.REFUSED, f"{member.name} is not in the cluster", "add it with `hvc add node`")
+        node = settings.node(member.id)
+        if network is None:
+            node = replace(node, description=text)
+        else:
+            node = replace(node, interface_descriptions=described(node.interface_descriptions, network.bus, text))
+        settings = settings.with_object(node)
+    elif network is not None:
+        settings = settings.with_object(replace(network, description=text))
+    else:
+        settings = replace(settings, description=text)
+    return done(result, ChangeSettings(settings, what))
+
+
+def _describe_resource(database: Database, resource: str, text: str, what: str) -> SingleCommand:
+    for lun in database.disks.definitions:
+        if disk_name(lun) == resource:
+            return DescribeDisk(lun, text)
+    if database.file_witness is not None and database.file_witness.resource_name == resource:
+        return ChangeSettings(replace(database.settings, witness_description=text), what)
+    owners = (g.name for g in database.definitions if resource in (*fixed_resources(g), *(r.name for r in g.resources)))
+    group = CORE_GROUP if resource in (CLUSTER_NAME, CLUSTER_ADDRESS) else next(owners)
+    before = _settings_of(database, group)
+    descriptions = described(before.resource_descriptions, resource, text)
+    return _change_group(database, group, replace(before, resource_descriptions=descriptions))
+
+
+@decide.register
+def _set_vm(operation: op.SetVm, cluster: Cluster) -> Decision:
+    before = _settings_of(cluster.database, operation.name)
+    services = {name: value for name, value in operation.values().items() if isinstance(value, bool)}
+    notes = before.notes if operation.notes is None else operation.notes
+    after = replace(before, notes=notes, services=replace(before.services, **services))
+    return done(f"the settings of {operation.name} are stored", ChangeGroupSettings(operation.name, after))
+
+
+@decide.register
+def _set_network(operation: op.SetNetwork, cluster: Cluster) -> Decision:
+    settings, before = cluster.database.settings, _network(cluster.database, operation.name)
+    name, metric = operation.new_name or before.name, before.metric if operation.metric is None else operation.metric
+    if any(each.name.lower() == name.lower() for each in settings.networks if each != before):
+        return refused("exists", f"another network is named {name!r}; choose a unique name")
+    if operation.auto_metric:
+        metric = None
+    elif operation.auto_metric is not None and metric is None:
+        metric = before.effective_metric
+    clients = before.clients if operation.clients is None else operation.clients
+    after = replace(before, name=name, clients=clients, metric=metric)
+    text = f"{name} has the role {after.role} and the metric {after.effective_metric}"
+    return done(text, ChangeSettings(settings.with_object(after), f"the settings of {name}"))
+
+
+def _tenure(member: Member) -> Tenure:
+    return Tenure(member.id, member.incarnation, member.drains)
+
+
+def move_core_group(operation: op.Move, cluster: Cluster) -> Decision:
+    """Make another node the owner of a core group. The leader and the witness's reservation do not move."""
+    settings, name = cluster.database.settings, operation.vm
+    up = [each for each in cluster.database.members.values() if each.up and not each.isolated and not each.outside]
+    drained = {_tenure(each): each.paused and each.drain is not DrainStatus.NOT_INITIATED for each in up}
+    owner = cluster.name_of(settings.core_group(name).owner(drained, cluster.leader))
+    if operation.to == owner:
+        return refused("refused", f"{name} is already on {owner}")
+    able = (each for each in up if not each.paused and each.name != owner)
+    target = next((each for each in able if operation.to in (None, each.name)), None)
+    if target is None:
+        text = f"{operation.to} is not up" if operation.to else f"no other node can take {name}"
+        return refused("no-candidate", f"{text}; see `hvc get node`")
+    moved = replace(settings.core_group(name), moved_to=_tenure(target))
+    return done(f"{name} is on {target.name}", ChangeSettings(settings.with_object(moved), f"the owner of {name}"))

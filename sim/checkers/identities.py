@@ -1,0 +1,39 @@
+"""Checks that no VM, volume or disk has the identity of a removed one, and that a volume keeps a folder of its own."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from typing import TYPE_CHECKING
+
+from model.cluster.resources import disk_name
+
+if TYPE_CHECKING:
+    from node.core.database.database import Database
+
+
+class IdentityChecker:
+    """Follows the layouts of one force epoch. Forced quorum may rightly bring back a removed object."""
+
+    def __init__(self, violation: Callable[[str], Exception]) -> None:
+        self._violation = violation
+        self._epoch = 0
+        self._present: set[tuple[str, int]] = set()
+        self._removed: set[tuple[str, int]] = set()
+        self._folders: dict[tuple[str, int], str] = {}
+
+    def follow(self, database: Database) -> None:
+        """Check the newest layout."""
+        layout = database.layout
+        present: set[tuple[str, int]] = {(disk_name(disk.lun), disk.id) for disk in layout.disks}
+        present |= {(group.name, group.id) for group in layout.groups}
+        present |= {(volume.name, volume.id) for volume in layout.volumes}
+        if database.epoch != self._epoch:
+            self._epoch, self._present, self._removed = database.epoch, present, set()
+        if reused := present & self._removed:
+            raise self._violation(f"{min(reused)[0]} has the id of a removed object with that name")
+        self._present, self._removed = present, self._removed | (self._present - present)
+        if len({volume.folder for volume in layout.volumes}) < len(layout.volumes):
+            raise self._violation("two volumes have the same folder")
+        for volume in layout.volumes:
+            if self._folders.setdefault((volume.name, volume.id), volume.folder) != volume.folder:
+                raise self._violation(f"the folder of {volume.name} changed to {volume.folder}")

@@ -1,0 +1,124 @@
+"""Descriptions, the notes and services of a VM, networks and the core groups, as the leader decides them."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+import pytest
+
+from model import operations as op
+from model.cluster.definition import ClusterDefinition
+from model.cluster.settings import ClusterSettings, CoreGroup, GroupSettings, IntegrationServices, Tenure
+from node.core.interface import events as ev
+from node.core.interface.requests import Request
+from sim.checkers.lab import Lab
+from sim.faults.labs import Plan
+from tests.sim.lab import database, leader, running, send_request, wait
+
+FRONT, BACK = "Cluster Network A", "Cluster Network B"
+
+
+@pytest.fixture
+def world() -> Lab:
+    """D1 has LUN 2."""
+    return running(Plan(nodes=3, vms=1, connection_loss_detection=True))
+
+
+def perform(world: Lab, *operations: op.Operation) -> ClusterDefinition:
+    for operation in operations:
+        reply = send_request(world, operation, seconds=1)
+        assert reply.ok, reply.text
+    return world.definition
+
+
+def test_settings_survive_a_restart_and_end_with_their_vm(world: Lab) -> None:
+    """The disk outlives the VM in Available Storage, and keeps its description until it leaves the cluster."""
+    perform(
+        world, op.SetDescription("payroll", group="d1"), op.SetDescription("guest", resource="virtual machine d1"),
+        op.SetDescription("fast", resource="Cluster Disk 2"), op.SetVm("D1", time_sync=False), op.SetVm("D1", "notes"),
+    )  # fmt: skip
+    for machine in world.machines.values():
+        machine.kill()
+    for machine in world.machines.values():
+        machine.start()
+    wait(world, 60)
+    old = leader(world).core.replica.database.groups["D1"].definition
+    services = IntegrationServices(time_sync=False)
+    assert old.settings == GroupSettings("payroll", (("Virtual Machine D1", "guest"),), "notes", services)
+    remove, add = op.RemoveVm("D1", force=True), op.AddVm("D1", "LUN 2", start=False)
+    now = perform(world, remove, add)
+    assert (now.groups[0].settings, now.disk(2).description) == (GroupSettings(), "fast")
+    assert now.groups[0].id != old.id
+    assert perform(world, remove, op.RemoveDisk("LUN 2"), add).disk(2).description == ""
+
+
+def test_descriptions_of_a_node_end_with_its_eviction(world: Lab) -> None:
+    node = next(n for n in world.definition.nodes if n.id not in (1, leader(world).node))
+    now = perform(world, op.SetDescription("rack 4", node.name), op.SetDescription("port 7", node.name, network=BACK))
+    (settings,) = now.settings.nodes
+    assert (settings.description, settings.interface_descriptions) == ("rack 4", (("B", "port 7"),))
+    assert send_request(world, op.RemoveNode(node.name)).ok
+    assert not send_request(world, op.SetDescription("gone", node.name), seconds=1).ok
+    assert world.definition.settings == ClusterSettings()
+
+
+def test_changes_that_arrive_together_are_all_kept(world: Lab) -> None:
+    operations = (
+        op.SetVm("D1", vss=False), op.SetVm("D1", guest_service=True), op.SetNetwork(BACK, "Back", clients=True),
+        op.SetNetwork("back", metric=7), op.SetDescription("lab"), op.SetDescription("core", group="cluster group"),
+        op.SetDescription("name", resource="Cluster Name"),
+    )  # fmt: skip
+    for ticket, operation in enumerate(operations, 100):
+        leader(world).deliver(ev.Requested(ticket, Request(operation)))
+    wait(world, 2)
+    settings = world.definition.settings
+    assert world.definition.groups[0].settings.services == IntegrationServices(guest_service=True, vss=False)
+    assert settings.network("B") == replace(ClusterSettings().network("B"), name="Back", clients=True, metric=7)
+    assert settings.core_group("Cluster Group").settings == GroupSettings("core", (("Cluster Name", "name"),))
+    assert settings.description == "lab"
+
+
+def test_turning_auto_metric_off_keeps_the_current_metric(world: Lab) -> None:
+    assert perform(world, op.SetNetwork(BACK, auto_metric=False)).settings.network("B").metric == 30385
+    assert perform(world, op.SetNetwork(BACK, auto_metric=True)).settings == ClusterSettings()
+
+
+def test_invalid_change_is_refused_and_changes_nothing(world: Lab) -> None:
+    before, name = database(world), world.definition.node_name(leader(world).node)
+    refusals: dict[op.Operation, str] = {
+        op.SetDescription("x" * 2000): "invalid",
+        op.SetDescription("x", name, "D1"): "invalid",
+        op.SetDescription("x", resource="Cluster Disk 9"): "unknown-resource",
+        op.SetVm("D1"): "invalid",
+        op.SetVm("Cluster Group", "x"): "unknown-group",
+        op.SetNetwork(BACK, FRONT.upper()): "exists",
+        op.SetNetwork(BACK, metric=-1): "invalid",
+        op.Move("Cluster Group", name): "refused",
+    }
+    assert {each: send_request(world, each, seconds=1).code for each in refusals} == refusals
+    assert database(world) == before
+
+
+def test_core_group_moves_only_to_a_node_that_is_up(world: Lab) -> None:
+    target, down = (node for node in world.definition.nodes if node.id != leader(world).node)
+    world.machines[down.id].kill()
+    wait(world, 20)
+    assert send_request(world, op.Move("Cluster Group", down.name), seconds=1).code == "no-candidate"
+    moved_to = perform(world, op.Move("cluster group")).settings.core_group("Cluster Group").moved_to
+    assert moved_to is not None
+    assert moved_to.node == target.id
+
+
+@pytest.mark.parametrize(
+    ("drained", "owner"),
+    [
+        ({Tenure(1, 1, 0): False, Tenure(2, 1, 0): False}, 2),
+        ({Tenure(1, 1, 0): False, Tenure(2, 2, 0): False}, 1),
+        ({Tenure(1, 1, 1): True, Tenure(2, 1, 1): True, Tenure(3, 1, 0): False}, 3),
+    ],
+    ids=["moved", "target restarted", "target and leader drained"],
+)
+def test_core_group_stays_on_its_target_until_that_restarts_or_is_drained(
+    drained: dict[Tenure, bool], owner: int
+) -> None:
+    assert CoreGroup("Cluster Group", moved_to=Tenure(2, 1, 0)).owner(drained, leader=1) == owner
