@@ -2,7 +2,7 @@
 
 The cluster database holds the layout. Everything else gets the current definition from `Layout.apply_to`:
 
-- a node's core from `Parts.definition`, and its shell from `View.definition`;
+- a node's core from `Parts.definition`, and its shell from `ClusterService.definition`;
 - the orchestrator and the front ends from `Driver.definition` or `Snapshot.definition`;
 - the simulator from `Simulation.definition`.
 """
