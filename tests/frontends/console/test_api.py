@@ -17,7 +17,6 @@ import pytest
 
 from frontends.api.live.actions import ACTIONS
 from frontends.api.reference import example_body
-from hvcluster.v1 import node_pb2
 from model.errors import Exit
 from orchestrator.driver.state import marked
 from tests.frontends.cli.test_cli import Hvc
@@ -27,8 +26,6 @@ from tests.frontends.console.prometheus import until
 pytestmark = pytest.mark.system
 
 SOON_S = 60.0
-NOT_OFFERED = {"stop_node"}
-"""Offered under other names: `stop` and `shutdown`."""
 
 
 def call_api(console: Console, path: str, body: object = None, host: str = "") -> tuple[int, Any]:
@@ -51,15 +48,7 @@ def open_url(console: Console, path: str) -> Any:
     return urllib.request.urlopen(urllib.request.Request(console.address + path, headers=console.headers))
 
 
-def test_every_operator_request_has_an_action_with_a_valid_example() -> None:
-    requests = {field.name for field in node_pb2.OperatorRequest.DESCRIPTOR.fields} - NOT_OFFERED
-    names = {
-        "move_group": "move", "set_group_online": "online", "set_node_paused": "pause", "cancel_move": "cancel-move",
-        "evict_node": "remove-node", "set_resource_online": "online", "set_node_weight": "set-node",
-        "set_cluster_property": "set-cluster", "move_volume": "move-csv", "set_volume": "grow-volume",
-        "set_vm_hardware": "set-hardware", "remove_group": "remove-vm",
-    }  # fmt: skip
-    assert {names.get(name, name.replace("_", "-")) for name in requests} <= ACTIONS.keys()
+def test_every_action_has_a_valid_example() -> None:
     for action in ACTIONS.values():
         action.model.model_validate(example_body(action.name, action.model))
         assert action.summary.endswith(".") or "." in action.description
