@@ -160,6 +160,8 @@ timing = "lab"                  # ten times faster than Windows
 [properties]
 resiliency_level = 0            # fail over immediately, instead of waiting four minutes for isolated hosts
 auto_balancer_mode = 0
+same_subnet_threshold = 20      # as between the sites, so that a busy machine does not split a site
+arbitration_delay_ms = 20000    # the holder has equally long to defend the witness
 
 [[node]]
 name = "HyperV-1"
