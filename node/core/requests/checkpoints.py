@@ -141,10 +141,19 @@ def _checkpoint(cluster: Cluster, vm: str, name: str) -> Checkpoint:
     return found
 
 
+def _space_problem(database: Database, vm: str) -> str:
+    """Return why the volume that holds a VM's disk, or the one that it is moving to, has no room for a checkpoint."""
+    for name, volume in database.volumes.items():
+        on_it = any(each.name == vm for each in database.disks.users(volume.lun))
+        if on_it and (space := database.storage.space(name)).free <= CHECKPOINT_BLOCKS:
+            return f"{name} has no room for a checkpoint: {DISK_FULL}; {remedy(name, space)}"
+    return ""
+
+
 @decide.register
 def _take(operation: op.TakeCheckpoint, cluster: Cluster) -> Decision:
     database, vm, reading = cluster.database, operation.vm, _reading(cluster, operation.vm)
-    history, volume = database.storage.of(vm), database.storage.volume_of(database.groups[vm])
+    history = database.storage.of(vm)
     numbered = (f"Checkpoint {number}" for number in range(len(history.checkpoints) + 1, 2 * MAX_CHECKPOINTS + 2))
     name = operation.name or next(each for each in numbered if history.find(each) is None)
     if reading.records < 1 or reading.reverted_at != history.reverted_at:
@@ -153,8 +162,8 @@ def _take(operation: op.TakeCheckpoint, cluster: Cluster) -> Decision:
         code, text = "refused", f"{vm} already has a checkpoint {name!r}; choose another name"
     elif len(history.checkpoints) >= MAX_CHECKPOINTS:
         code, text = "refused", f"{vm} has the maximum of {MAX_CHECKPOINTS} checkpoints; remove one first"
-    elif volume is not None and (space := database.storage.space(volume)).free <= CHECKPOINT_BLOCKS:
-        code, text = "no-space", f"{volume} has no room for a checkpoint: {DISK_FULL}; {remedy(volume, space)}"
+    elif problem := _space_problem(database, vm):
+        code, text = "no-space", problem
     else:
         new = Checkpoint(name, reading.records, reading.checksum, cluster.request.wall_s)
         text = f"{vm} has checkpoint {name!r} with {count(new.records, 'record')}"

@@ -8,7 +8,12 @@ from pathlib import Path
 
 import pytest
 
-from model.errors import Exit
+from frontends.cli.terminal.options import LabSelector
+from model import operations as op
+from model.errors import Exit, Failure
+from orchestrator.observe.observer import Observer
+from orchestrator.operate import luns
+from orchestrator.operate.requests import send
 from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
 
@@ -67,6 +72,26 @@ def test_vms_added_in_parallel_get_different_luns_and_a_refusal_deletes_only_its
             assert sorted(each.returncode for each in ends) == [0, 0, 0, 0, 0, Exit.REFUSED]
         assert sorted(vm["Lun"] for vm in json.loads(lab.ok("get", "vm", "-o", "json"))) == [2, 3, 4, 5, 6, 20]
         assert len(json.loads(lab.ok("get", "luns", "-o", "json"))) == 7
+    finally:
+        lab.run("down", "--purge")
+
+
+async def test_lun_stays_if_its_request_fails_after_the_cluster_has_taken_it(tmp_path: Path) -> None:
+    """No node has registered with the LUN, so the array alone would allow its deletion."""
+    lab = Lab(Hvc(tmp_path), "GROWS")
+    (lab.hvc.folder / "GROWS.toml").write_text(LAB)
+
+    async def add_and_fail(observer: Observer) -> None:
+        async with luns.provided(observer, await observer.poll_all(), None, 2048) as lun:
+            await send(observer, op.AddVm("Web", f"LUN {lun}", start=False))
+            raise Failure(Exit.REFUSED, "Web did not start", code="failed")
+
+    try:
+        lab.up()
+        async with Observer(LabSelector(lab.name, lab.folder.parent, False, "").driver()) as observer:
+            with pytest.raises(Failure, match="did not start"):
+                await add_and_fail(observer)
+            assert sorted(luns.sizes(await observer.poll_all())) == [1, 2, 3]
     finally:
         lab.run("down", "--purge")
 

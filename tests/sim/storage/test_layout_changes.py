@@ -183,6 +183,17 @@ def test_migration_fails_if_records_that_were_not_reported_would_fill_the_volume
     assert lab.count(FactKind.VM_OUT_OF_SPACE) == 0
 
 
+def test_checkpoint_of_a_moving_disk_needs_room_on_the_target() -> None:
+    lab = Operator()
+    small = add_volume_with_room(lab, 16)
+    lab.world.array.slow_us = 50 * US_PER_MS
+    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=0.05, amount=small)
+    assert lab.send(op.TakeCheckpoint("D1"), 10).code == "no-space"
+    lab.world.array.slow_us = 0
+    wait(lab.world, 5)
+    assert database_of(lab).groups["D1"].definition.lun == small
+
+
 def add_volume_with_room(lab: Operator, spare_blocks: int) -> LunId:
     """Add a volume that has `spare_blocks` free after taking the disk of D1, as far as the leader knows that disk."""
     lun, database = LunId(10), database_of(lab)
