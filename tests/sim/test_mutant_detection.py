@@ -49,6 +49,7 @@ SAMPLE: Final = (
     "old_witness_votes_for_new_one",
     "placement_ignores_devices",
     "switch_is_not_recorded_on_the_source",
+    "new_vm_gets_no_id",
     "force_epoch_is_not_saved",
     "forced_side_does_not_raise_tokens",
 )
