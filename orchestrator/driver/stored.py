@@ -27,6 +27,7 @@ from model.lab.lab import Lab, format_size
 from runtime.process import durable_files
 from runtime.witness import witness_file
 
+from . import owner
 from .state import LabDir, Unreadable, labs
 
 T = TypeVar("T")
@@ -83,9 +84,16 @@ def claim_volume(definition: Path) -> None:
 
 
 def last_options(directory: LabDir) -> tuple[str, ...]:
-    """Return the options of the lab's last `hvc up`, such as "--secure". Raises Unreadable."""
+    """Return the options of the lab's last `hvc up`, such as "--secure". Raises Failure.
+
+    Without a record of them, the lab's credentials still show whether it was secure.
+    """
     found = _load(UpOptions, directory.options, "remove the file, and give `hvc up` every option that the lab needs")
-    return () if found is None else found.options
+    if found is not None:
+        return found.options
+    with owner.reporting():
+        roster = directory.authority.roster()
+    return ("--secure",) if roster is not None and roster.secure else ()
 
 
 def save_options(directory: LabDir, options: tuple[str, ...]) -> None:

@@ -22,6 +22,13 @@ def test_lab_in_an_earlier_format_is_refused_with_a_way_to_keep_its_disks(tmp_pa
         Local(directory)
 
 
+def test_secure_lab_without_recorded_options_stays_secure(tmp_path: Path) -> None:
+    directory = state.LabDir(tmp_path)
+    assert stored.last_options(directory) == ()
+    directory.authority.issue([], secure=True)
+    assert stored.last_options(directory) == ("--secure",)
+
+
 def test_a_definition_of_format_2_is_read(tmp_path: Path) -> None:
     """Fails when `ClusterDefinition` changes while `FORMAT` stays the same, so that stored labs would seem damaged."""
     directory = state.LabDir(tmp_path)
