@@ -12,6 +12,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import TypeAlias
 
+from model.storage.holds import DiskHold
+
 from .definition import ClusterDefinition, DiskDefinition, FileWitnessKind, GroupDefinition, VolumeDefinition
 from .policy import GroupSet
 from .settings import ClusterSettings
@@ -41,6 +43,8 @@ class Layout:
     """The disks in Available Storage, which nothing uses."""
     missing_switches: MissingSwitches = ()
     former_witness_luns: tuple[LunId, ...] = ()
+    holds: tuple[DiskHold, ...] = ()
+    """The holds on disks. They are published here so that a holder sees its hold and the disk's location together."""
     disks: tuple[DiskDefinition, ...] = ()
 
     def apply_to(self, initial: ClusterDefinition) -> ClusterDefinition:

@@ -74,10 +74,6 @@ class ReservationKey:
         return ReservationKey(FencingToken(key >> 32), NodeId((key >> 16) & 0xFFFF))
 
 
-IMPORT_KEY: Final = ReservationKey(FencingToken(0), NodeId(0)).encode()
-"""The key used to restore a VM's disk. It has the lowest fencing token, so the VM's next owner preempts it."""
-
-
 class NodeState(IntEnum):
     """A node's state in the cluster database. The values match clusapi.h."""
 

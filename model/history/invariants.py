@@ -46,8 +46,6 @@ def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -
         if key is None:
             found.append(f"{group}: {row.command} of {row.initiator} was executed without a registered cluster key")
             continue
-        if key.node == NO_NODE:
-            continue  # a restore; the VM's next owner preempts this key before it writes
         before = newest.get(row.lun, FencingToken(0))
         if key.fencing_token < before:
             found.append(

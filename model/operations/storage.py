@@ -16,6 +16,7 @@ from model.cluster.identity import volume_at
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, MAX_LUNS, LunId
 from model.errors import Exit, Failure, find
 from model.formats.sizes import describe_size, parse_size
+from model.storage.holds import Purpose
 from model.storage.space import DISK_FULL
 
 from .definition import MEASURED, Cli, GroupName, Operation, Ref, Spec, VmName, VolumeName, usage
@@ -118,12 +119,12 @@ class RemoveVm(Operation):
 
     Raises:
         NOT_FOUND: The lab has no such group.
-        REFUSED: It is running and `force` is not set, it is a node of a guest cluster, or the cluster has no quorum or
-            is a guest cluster.
+        REFUSED: It runs or is held and `force` is not set, it is a node of a guest cluster, or the cluster has no
+            quorum or is a guest cluster.
     """
 
     name: GroupName
-    force: Annotated[bool, "Turn it off if it is running."] = False
+    force: Annotated[bool, "Turn it off if it is running, and break any hold on its disk."] = False
 
     SPEC = Spec("group", "remove vm", {"name": "Web"}, ("hvc offline Web", "hvc remove vm Web"))
 
@@ -236,6 +237,45 @@ class CancelMoveStorage(Operation):
     vm: VmName
 
     SPEC = Spec("group", "storage cancel", {"vm": "D1"})
+
+
+@dataclass(frozen=True)
+class HoldDisk(Operation):
+    """Hold a VM's disk for a program outside the cluster, so that it is not moved, restored or removed.
+
+    `hvc vhd import`, `hvc vhd export` and the commands that save or restore a VM's file do this by themselves.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM.
+        REFUSED: The disk is held or being moved, the VM is not off, an import would destroy its checkpoints, or the
+            cluster has no quorum.
+    """
+
+    vm: VmName
+    holder: Annotated[str, Ref.NEW, "A name for the program, which refusals show."]
+    purpose: Annotated[
+        Purpose,
+        "`backup` lets the VM run. `export` keeps it off. `import` keeps it off, and excludes every other holder.",
+    ] = "backup"
+
+    SPEC = Spec("group", "storage hold", {"vm": "D1", "holder": "nightly"})
+
+
+@dataclass(frozen=True)
+class ReleaseDisk(Operation):
+    """End the holds on a VM's disk, such as that of an import or export that was killed.
+
+    A command that still runs then fails. A VM does not boot from a disk whose import was not finished.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM.
+        REFUSED: The disk is not held, or the cluster has no quorum.
+    """
+
+    vm: VmName
+    holder: Annotated[str | None, Ref.NEW, "The holder whose hold ends. Default: all."] = None
+
+    SPEC = Spec("group", "storage release", {"vm": "D1"})
 
 
 @dataclass(frozen=True)

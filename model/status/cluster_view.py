@@ -89,6 +89,12 @@ class ClusterView:
         """Return a node from the most authoritative view, or None."""
         return next((each for each in self.nodes if each.id == node), None)
 
+    @property
+    def is_settled(self) -> bool:
+        """Whether `best` is from the leader, which has no uncommitted entries and so knows of every earlier change."""
+        best = self.best
+        return best is not None and best.quorum and best.leader == best.node and best.commit == best.last_index
+
     def group(self, name: str) -> GroupView | None:
         """Return a group from the most authoritative view, or None."""
         return self._groups.get(name)

@@ -14,6 +14,8 @@ from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES
 from model.values import value
 
 COOKIE: Final = b"conectix"
+UNFINISHED: Final = b"hvcluster: a VHD is being imported here"
+"""The start of the last block during an import. If that block were blank, a node would create a new disk."""
 FEATURES: Final = 0x0000_0002  # the reserved bit that is always set
 VERSION: Final = 0x0001_0000
 NO_HEADER: Final = 0xFFFF_FFFF_FFFF_FFFF  # data offset of a fixed disk
@@ -118,6 +120,8 @@ def footer_problem(footer: bytes, lun_blocks: int) -> str | None:
     """Return why `footer` is not valid as the last block of a LUN of `lun_blocks` blocks, or None."""
     if len(footer) != BLOCK_BYTES:
         return f"a VHD footer has {BLOCK_BYTES} bytes, this has {len(footer)}"
+    if footer.startswith(UNFINISHED):
+        return "an import or restore of this disk did not finish; import or restore it again"
     if not any(footer):
         return "the last block of the LUN is blank: there is no VHD on it, or the LUN was grown without its VHD"
     cookie, _, version, offset, *_, size, _, _, _, kind, stated, _, _ = _FOOTER.unpack(footer)

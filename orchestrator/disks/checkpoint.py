@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Final
 
 from model import operations as op
+from model.cluster.definition import GroupDefinition
 from model.errors import Exit, Failure
 from model.storage import vhd
 from model.storage.checkpoints import Checkpoint
@@ -28,10 +29,11 @@ from orchestrator.operate.checkpoints import lookup, require_no_checkpoints
 from orchestrator.operate.guest_quorum import require_quorum_without
 from orchestrator.operate.requests import send
 from orchestrator.operate.vm import state
-from orchestrator.operate.vm_disk import VmDisk, find_vm, locate_disk
+from orchestrator.operate.vm_disk import VmDisk, find_vm
 
 from . import vhd_copy
-from .vhd_file import Image, new, opened
+from .holds import holding
+from .vhd_file import Image, new
 
 FIRST_REPLY_S: Final = 1.0
 """How long to wait for the VM's first reply. If there is none, no downtime is measured."""
@@ -71,12 +73,11 @@ async def export(
             raise Failure(Exit.REFUSED, f"{file} already exists", "choose another name, or overwrite it with --force")
 
     require_free()
-    disk = await locate_disk(observer, group)
-    vhd_copy.require_exportable(disk)
-    until = await _current(observer, disk) if name is None else await lookup(observer, group.name, name)
     part = file.with_name(f"{file.name}.{secrets.token_hex(4)}.part")
     with new(part) as descriptor:
-        size = await vhd_copy.fill(observer, disk, descriptor, percent, until)
+        async with holding(observer, group, "backup") as held:
+            until = await _current(observer, held.disk) if name is None else await lookup(observer, group.name, name)
+            size = await vhd_copy.fill(observer, held.disk, descriptor, percent, until)
         require_free()  # check again, because the copy can take minutes
         part.replace(file)
     return size, until.records
@@ -100,21 +101,19 @@ async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> 
     large or belongs to another VM; a guest cluster would lose its state; or the array or cluster does not reply.
     """
     group = find_vm(observer, vm)
-    disk = await locate_disk(observer, group)
-    with opened(file) as image:
-        vhd_copy.fit(disk, image, file)
-        others = (each.name for each in observer.driver.definition.groups if each.name != group.name)
-        owner = next((name for name in others if vhd.disk_id(name) == image.footer.unique_id), None)
-        if owner is not None:
-            raise Failure(Exit.REFUSED, f"{file} is the disk of {owner}; {group.name} cannot boot from it")
-        if (problem := _start_problem(image, group.name)) is not None:
-            text = f"{group.name} cannot boot from {file}: {problem}"
-            raise Failure(
-                Exit.REFUSED, text, f"use a file written by `hvc checkpoint vm {shlex.quote(group.name)} FILE`"
-            )
-        await vhd_copy.require_room(observer, disk, image)
-    await require_no_checkpoints(observer, group.name)
-    await require_quorum_without(observer, group.name)
+    async with contextlib.AsyncExitStack() as stack:
+        async with holding(observer, group, "backup") as held:
+            image = await stack.enter_async_context(vhd_copy.converted(file))
+            _require_bootable(observer, held.disk, image, file)
+            await vhd_copy.require_room(observer, held.disk, image)
+            await require_no_checkpoints(observer, group.name)
+            await require_quorum_without(observer, group.name)
+        return await _replace(observer, group, image, file, percent)
+
+
+async def _replace(
+    observer: Observer, group: GroupDefinition, image: Image, file: Path, percent: Percent
+) -> tuple[int, Downtime]:
     begun = False
 
     def report(done: int) -> None:
@@ -124,16 +123,29 @@ async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> 
 
     async with _offline(observer, group.name, lambda: not begun) as downtime:
         try:
-            size = await vhd_copy.load(observer, group.name, file, report)
+            async with holding(observer, group, "import") as held:
+                size = await vhd_copy.overwrite(observer, held, image, file, report)
         except (Failure, asyncio.CancelledError) as error:
             if not begun:
                 raise
             why = error.text if isinstance(error, Failure) else "interrupted"
-            text = f"{why}; the disk of {group.name} is incomplete, so the VM stays offline"
+            text = f"{why}; the disk of {group.name} may be incomplete, so the VM was not started"
             raise Failure(
                 Exit.FAILED, text, f"restore it again: `hvc restore vm {shlex.join([group.name, str(file)])}`"
             ) from None
     return size, downtime
+
+
+def _require_bootable(observer: Observer, disk: VmDisk, image: Image, file: Path) -> None:
+    """Raise Failure unless `image` fits on a VM's disk, and the VM can boot from it."""
+    vhd_copy.fit(disk, image, file)
+    others = (each.name for each in observer.driver.definition.groups if each.name != disk.vm)
+    owner = next((name for name in others if vhd.disk_id(name) == image.footer.unique_id), None)
+    if owner is not None:
+        raise Failure(Exit.REFUSED, f"{file} is the disk of {owner}; {disk.vm} cannot boot from it")
+    if (problem := _start_problem(image, disk.vm)) is not None:
+        remedy = f"use a file written by `hvc checkpoint vm {shlex.quote(disk.vm)} FILE`"
+        raise Failure(Exit.REFUSED, f"{disk.vm} cannot boot from {file}: {problem}", remedy)
 
 
 def _start_problem(image: Image, vm: str) -> str | None:

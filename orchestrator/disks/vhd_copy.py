@@ -3,11 +3,9 @@
 The VM must be offline, unless the copy ends at a checkpoint. Only allocated blocks are copied and files are sparse, so
 the copy time depends on the amount of data and not on the size of the disk.
 
-An import obeys the LUN's reservations. It registers a key with fencing token 0, which is lower than the token of any
-owner. A node that brings the VM online therefore removes the key, and the import's remaining writes fail. A host that
-appears to be down may merely be frozen, with the VM still in memory, so the import first removes that host's key, as a
-new owner would. The import never releases a reservation. The footer is written last, so a VM never boots from a partial
-import.
+Every copy holds the disk (see `holds`). An import writes under the key of its hold, and fences the disk's earlier
+writers as a new owner would: a host that appears to be down may merely be frozen, with the VM still in memory. The
+import never releases a reservation. The footer is written last, so a VM never boots from a partial import.
 """
 
 from __future__ import annotations
@@ -20,13 +18,14 @@ from collections.abc import AsyncIterator, Callable
 from pathlib import Path
 from typing import Final
 
-from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, NodeState, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, NodeState, ReservationKey
 from model.errors import Exit, Failure
 from model.storage import vhd
 from model.storage.checkpoints import Checkpoint
 from model.storage.journal import MAGIC, JournalBroken, TailFound, TailSearch, capacity, genesis, is_blank, lba_of
 from model.storage.location import created_by, stamped
 from model.storage.scsi import (
+    Capabilities,
     Command,
     GetLbaStatus,
     Keys,
@@ -37,6 +36,7 @@ from model.storage.scsi import (
     Reservation,
     ReserveIn,
     ReserveOut,
+    Result,
     Sense,
     SenseKey,
     Status,
@@ -47,11 +47,13 @@ from model.storage.scsi import (
 from model.storage.space import DISK_FULL, remedy, whole_clusters
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.observe.observer import Observer
+from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import luns
-from orchestrator.operate.checkpoints import require_no_checkpoints
 from orchestrator.operate.guest_quorum import require_quorum_without
-from orchestrator.operate.vm_disk import CHUNK_BLOCKS, VmDisk, find_vm, offline_disk, require_offline, session
+from orchestrator.operate.vm_disk import CHUNK_BLOCKS, VmDisk, find_vm, session
+from orchestrator.waiting import waiting_for
 
+from .holds import HeldDisk, confirm, holding
 from .vhd_file import Image, new, opened
 
 _OUT_OF_RANGE: Final = Sense(SenseKey.ILLEGAL_REQUEST, 0x21, 0x00)
@@ -62,10 +64,10 @@ async def export(observer: Observer, vm: str, file: Path, report: Callable[[int]
 
     Raises Failure if the VM does not exist or is not offline, the array does not reply, or the file already exists.
     """
-    disk = await offline_disk(observer, vm)
-    require_exportable(disk)
-    with new(file) as descriptor:
-        return await fill(observer, disk, descriptor, report)
+    group = find_vm(observer, vm)
+    with new(file) as descriptor:  # the file is deleted unless the hold has lasted
+        async with holding(observer, group, "export") as held:
+            return await fill(observer, held.disk, descriptor, report)
 
 
 async def fill(
@@ -76,12 +78,18 @@ async def fill(
     The VM may keep running if only the records `until` a checkpoint are exported. The disk size is rounded up to a
     whole MiB, as cloud providers require.
     """
+    if (disk.blocks - 1) * BLOCK_BYTES > vhd.MAX_VHD_BYTES:
+        text = f"the disk of {disk.vm} is too large for a VHD file"
+        raise Failure(Exit.REFUSED, text, f"give the VM at most {vhd.MAX_VHD_BYTES >> 30} GiB in a new lab")
     async with session(observer, disk.lun) as opened:
-        own = created_by(await read(opened, disk, disk.blocks - 1, 1)) == disk.created  # or an earlier user's data
+        last = await read(opened, disk, disk.blocks - 1, 1)
+        own = created_by(last) == disk.created  # or an earlier user's data
+        if own and last.startswith(vhd.UNFINISHED):
+            raise Failure(Exit.REFUSED, f"cannot export {disk.vm}: {vhd.footer_problem(last, disk.blocks)}")
         footer = vhd.read_footer(await _copy(opened, disk, descriptor, report, until)) if own else None
         # A restore erases records from the end, so an intact last record proves that all of them were intact.
         if until is not None and not until.ends_with(await read(opened, disk, lba_of(until.records), 1)):
-            text = f"the disk of {disk.vm} was restored or moved during the export"
+            text = f"the disk of {disk.vm} no longer has these records, because a checkpoint was restored"
             raise Failure(Exit.REFUSED, text, "see `hvc get checkpoint`, then try again")
     if footer is None:
         raise Failure(Exit.REFUSED, f"{disk.vm} has no VHD yet", "start it once with `hvc online`")
@@ -90,13 +98,6 @@ async def fill(
     os.pwrite(descriptor, vhd.make_footer(size // BLOCK_BYTES, footer.unique_id, footer.created_s), size)
     os.fsync(descriptor)
     return size + BLOCK_BYTES
-
-
-def require_exportable(disk: VmDisk) -> None:
-    """Raise Failure if a disk is larger than a VHD file can be."""
-    if (disk.blocks - 1) * BLOCK_BYTES > vhd.MAX_VHD_BYTES:
-        text = f"the disk of {disk.vm} is too large for a VHD file"
-        raise Failure(Exit.REFUSED, text, f"give the VM at most {vhd.MAX_VHD_BYTES >> 30} GiB in a new lab")
 
 
 async def _copy(
@@ -167,8 +168,7 @@ async def read(session: ArraySession, disk: VmDisk, at: int, count: int) -> byte
     return data
 
 
-UNFINISHED: Final = b"hvcluster: a VHD was being imported here, and not all of it came".ljust(BLOCK_BYTES, b"\0")
-"""A placeholder for the footer during an import. If the footer block were blank, a node would create a new disk."""
+_READ_RESERVATION: Final = PersistentReserveIn(ReserveIn.READ_RESERVATION)
 MIB: Final = 1 << 20
 UNMAP_BLOCKS: Final = 32 * MIB // BLOCK_BYTES
 """Blocks per UNMAP command. The array serves no other command while it frees blocks, so each UNMAP must be quick."""
@@ -177,21 +177,33 @@ UNMAP_BLOCKS: Final = 32 * MIB // BLOCK_BYTES
 async def load(observer: Observer, vm: str, file: Path, report: Callable[[int], None]) -> int:
     """Replace an offline VM's disk with the image in `file`, and return the disk's size in bytes.
 
-    `report` receives percentages. Raises Failure if the VM does not exist, has checkpoints, is not offline or is
-    brought online during the import; the image is damaged or too large; a guest cluster would lose its state; or the
+    `report` receives percentages. Raises Failure if the VM does not exist, has checkpoints or is not offline; its
+    disk is in use or is taken away; the image is damaged or too large; a guest cluster would lose its state; or the
     array does not reply.
     """
-    disk = await offline_disk(observer, vm)
-    with opened(file) as image:
-        fit(disk, image, file)
-        await require_no_checkpoints(observer, disk.vm)
-        await require_room(observer, disk, image)
-        await require_quorum_without(observer, disk.vm)
-        await luns.grow(observer, disk.lun, disk.first + disk.blocks)
-        async with session(observer, disk.lun) as path, registered(path, disk):
-            await require_offline(observer, vm)  # a node that started before we registered may have missed our key
-            await fence(observer, path, disk)
-            await write(path, disk, image, report)
+    async with holding(observer, find_vm(observer, vm), "import") as held, converted(file) as image:
+        return await overwrite(observer, held, image, file, report)
+
+
+@contextlib.asynccontextmanager
+async def converted(file: Path) -> AsyncIterator[Image]:
+    """Open a disk image as `opened` does. A conversion can take minutes, so it runs in a thread."""
+    with contextlib.ExitStack() as stack:
+        with waiting_for(f"qemu-img to convert {file}"):
+            image = await asyncio.to_thread(stack.enter_context, opened(file))
+        yield image
+
+
+async def overwrite(observer: Observer, held: HeldDisk, image: Image, file: Path, report: Callable[[int], None]) -> int:
+    """Write the image of `file` to a disk that is held for an import, and return the disk's size. Raises Failure."""
+    disk = held.disk
+    fit(disk, image, file)
+    await require_room(observer, disk, image)
+    await require_quorum_without(observer, disk.vm)
+    await luns.grow(observer, disk.lun, disk.first + disk.blocks)
+    async with session(observer, disk.lun) as path, registered(path, held):
+        await fence(observer, path, held)
+        await write(path, disk, image, report)
     return (disk.blocks - 1) * BLOCK_BYTES
 
 
@@ -242,35 +254,56 @@ def journal_in(image: Image, vm: str) -> TailFound | JournalBroken:
 
 
 @contextlib.asynccontextmanager
-async def registered(session: ArraySession, disk: VmDisk) -> AsyncIterator[None]:
-    """Register the import's key on the disk's LUN for the duration of the block. Raises Failure."""
-    await _do(session, disk, PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=IMPORT_KEY))
+async def registered(session: ArraySession, held: HeldDisk) -> AsyncIterator[None]:
+    """Register the hold's key on the disk's LUN for the duration of the block. Raises Failure.
+
+    Like a node, this sets APTPL if the array has it, because the last registration decides that for the whole LUN.
+    """
+    lun, key = held.disk.lun, held.hold.key
+    able = (await session.do(lun, PersistentReserveIn(ReserveIn.REPORT_CAPABILITIES))).payload
+    aptpl = isinstance(able, Capabilities) and able.ptpl_capable
+    register = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=key, aptpl=aptpl)
+    await _do(session, held.disk, register)
     try:
         yield
     finally:
-        held = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_RESERVATION))).payload
+        reservation = (await session.do(lun, _READ_RESERVATION)).payload
         # If our key holds the reservation, it stays registered until the next owner preempts it.
-        if isinstance(held, Reservation) and held.key != IMPORT_KEY:
-            await session.do(disk.lun, PersistentReserveOut(ReserveOut.REGISTER, key=IMPORT_KEY, service_key=0))
+        if isinstance(reservation, Reservation) and reservation.key != key:
+            await session.do(lun, PersistentReserveOut(ReserveOut.REGISTER, key=key, service_key=0, aptpl=aptpl))
 
 
-async def fence(observer: Observer, session: ArraySession, disk: VmDisk) -> None:
-    """Remove the keys of all hosts that are down from the disk's LUN. Raises Failure.
+async def fence(observer: Observer, session: ArraySession, held: HeldDisk) -> None:
+    """Confirm the hold of a registered import, and remove the keys of the disk's earlier writers. Raises Failure.
 
-    The keys are read before the cluster is queried, so a host that joins in between keeps its new key. On a shared
-    volume, an isolated host keeps its key because its other VMs still run there. However, the key is removed if any of
-    that host's VMs has been reassigned since the key was registered.
+    If the hold still exists after the registration, every later user of the location finds the key and preempts it. The
+    keys are read before the cluster is queried, so a host that joins in between keeps its new key.
     """
+    disk, key = held.disk, held.hold.key
     found = (await session.do(disk.lun, PersistentReserveIn(ReserveIn.READ_KEYS))).payload
-    best = (await observer.snapshot()).best
-    if best is None or not isinstance(found, Keys):
+    reservation = (await session.do(disk.lun, _READ_RESERVATION)).payload
+    if not isinstance(found, Keys) or not isinstance(reservation, Reservation):
         raise Failure(Exit.UNREACHABLE, f"cannot determine which hosts may write to LUN {disk.lun}", "see `hvc status`")
-    shared = any(volume.lun == disk.lun for volume in observer.driver.definition.volumes)
-    down = {row.id: row.admission for row in best.nodes if row.state is NodeState.DOWN}
-    for key in sorted(set(found.keys)):
-        parts = ReservationKey.decode(key)
-        if parts is not None and parts.node in down and not (shared and parts.fencing_token == down[parts.node]):
-            await _do(session, disk, PersistentReserveOut(ReserveOut.PREEMPT, IMPORT_KEY, key))
+    snapshot, layout, _ = await confirm(observer, disk.vm, held.hold.holder)
+    if reservation.key is None:  # without a reservation, an initiator may write even after it was preempted
+        await _do(session, disk, PersistentReserveOut(ReserveOut.RESERVE, key))
+    for other in sorted(set(found.keys) - {each.key for each in layout.holds}):
+        if (parts := ReservationKey.decode(other)) is not None and _is_obsolete(parts, held, snapshot):
+            result = await session.do(disk.lun, PersistentReserveOut(ReserveOut.PREEMPT, key, other))
+            if result.status is not Status.RESERVATION_CONFLICT:  # that key is gone, or ours is and no write succeeds
+                _require_good(result, disk)
+
+
+def _is_obsolete(key: ReservationKey, held: HeldDisk, snapshot: Snapshot) -> bool:
+    """Return True if a key that belongs to no current hold must not write to the disk any more.
+
+    On a shared volume, an isolated host keeps its key because its other VMs still run there. However, the key is
+    obsolete if any of that host's VMs has been reassigned since the key was registered.
+    """
+    if key.node == NO_NODE or all(volume.lun != held.disk.lun for volume in snapshot.definition.volumes):
+        return key.fencing_token < held.hold.token
+    down = {node.id: node.admission for node in snapshot.nodes if node.state is NodeState.DOWN}
+    return key.node in down and key.fencing_token != down[key.node]
 
 
 async def write(session: ArraySession, disk: VmDisk, image: Image, report: Callable[[int], None]) -> None:
@@ -280,7 +313,7 @@ async def write(session: ArraySession, disk: VmDisk, image: Image, report: Calla
     """
     end = disk.blocks - 1
     progress = _Progress(disk.blocks, report)
-    await _do(session, disk, Write(disk.first + end, UNFINISHED))
+    await _do(session, disk, Write(disk.first + end, stamped(vhd.UNFINISHED.ljust(BLOCK_BYTES, b"\0"), disk.created)))
     async for at, count in _mapped(session, disk, 0, end, UNMAP_BLOCKS):
         await _do(session, disk, Unmap(((disk.first + at, count),)))
     for first, stop in image.allocated(min(end, image.blocks)):
@@ -298,9 +331,12 @@ async def write(session: ArraySession, disk: VmDisk, image: Image, report: Calla
 
 
 async def _do(session: ArraySession, disk: VmDisk, command: Command) -> None:
-    result = await session.do(disk.lun, command)
+    _require_good(await session.do(disk.lun, command), disk)
+
+
+def _require_good(result: Result, disk: VmDisk) -> None:
     if result.status is Status.RESERVATION_CONFLICT:
-        text = f"{disk.vm}, or another VM on its LUN, was brought online during the import"
+        text = f"the import into {disk.vm} was fenced: another user has taken the disk"
         raise Failure(Exit.REFUSED, text, f"run `hvc offline {shlex.quote(disk.vm)}`, then import the disk again")
     if result.status is not Status.GOOD:
         text = f"writing to LUN {disk.lun} failed: {result.sense or result.status.value}"

@@ -28,7 +28,7 @@ from model.status.view import View
 from orchestrator.driver import owner
 from orchestrator.driver.driver import Address, Driver, Member
 from orchestrator.driver.state import ProcessState
-from orchestrator.waiting import waiting_for
+from orchestrator.waiting import Wait, waiting_for
 from runtime.rpc import channels, view_codec
 
 from .client_check import client_errors
@@ -48,6 +48,8 @@ SLOW_POLL_S: Final = 0.2
 """The polling interval during long waits. It is longer because each poll takes CPU time away from the lab."""
 OBSTACLE_S: Final = 3.0
 """How long an obstacle must last to end a wait. Its remedy may already be under way, as during a restart."""
+EXPLAIN_S: Final = 1.0
+"""The polling interval of a wait that polls only to show its reason."""
 NO_QUORUM_S: Final = 60.0
 """How long a wait for an operation outlasts the loss of quorum."""
 POLL_PER_ROUTE_S: Final = 0.0005
@@ -270,6 +272,23 @@ class Observer:
                 await asyncio.sleep(
                     max(POLL_S, min((now - began) / 10, SLOW_POLL_S), POLL_PER_ROUTE_S * len(snapshot.replies) ** 2)
                 )
+
+    @contextlib.asynccontextmanager
+    async def explaining(self, description: str) -> AsyncIterator[None]:
+        """Tell the user what `until` would, during a block that waits without polling."""
+
+        async def explain(wait: Wait) -> None:
+            with contextlib.suppress(Failure):  # the block reports the error
+                while True:
+                    await asyncio.sleep(EXPLAIN_S)
+                    wait.reason = _reason(await self.poll())
+
+        with waiting_for(description) as wait:
+            task = asyncio.create_task(explain(wait), name="explain the wait")
+            try:
+                yield
+            finally:
+                task.cancel()
 
     def require_running(self, members: Sequence[Member], goal: str) -> None:
         """Raise Failure NOT_FOUND if every process of the lab has ended. A lab that is only about to start passes."""

@@ -78,6 +78,11 @@ def to_start(names: Collection[str]) -> Obstacles:
     return find
 
 
+def to_run(name: str) -> Obstacles:
+    """Return a function that finds whether the named process is frozen or dead."""
+    return lambda snapshot, _: _processes(each for each in snapshot.members if each.name == name)
+
+
 def to_quorum(snapshot: Snapshot, _within_s: float) -> dict[str, str]:
     """Return the nodes if every one of them is stopped. Whether fewer nodes can form the cluster is not predicted."""
     nodes = [each for each in snapshot.members if each.node]

@@ -11,10 +11,12 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import MigrationState
-from model.errors import Failure, find, not_emulated
+from model.errors import Exit, Failure, find, not_emulated
 from orchestrator.driver.driver import Addresses
+from orchestrator.driver.local import WITNESS
 from orchestrator.observe.inventory import NOUNS
 from orchestrator.observe.observer import REQUEST_S, Observer
+from orchestrator.observe.obstacles import to_run
 from orchestrator.observe.records import with_node_names
 
 from .done import Done, Progress
@@ -97,9 +99,11 @@ async def _wait_for_witness(caller: Caller, name: str) -> Done:
     """Wait until a node holds the file share or cloud witness, which the database does not show."""
     timeout_s = REQUEST_S if caller.wait_s is None else caller.wait_s
     try:
-        await caller.observer.until(lambda now: now.witness_holder is not None, f"{name} to come online", timeout_s)
-    except Failure:
-        if caller.wait_s is None:
+        await caller.observer.until(
+            lambda now: now.witness_holder is not None, f"{name} to come online", timeout_s, obstacles=to_run(WITNESS)
+        )
+    except Failure as error:
+        if caller.wait_s is None or error.status is not Exit.TIMEOUT:
             raise
         return Done(f"{name} is being brought online")
     return Done(f"{name} is online")

@@ -50,28 +50,17 @@ async def _failback(
     """
     loop = asyncio.get_running_loop()
     end = math.inf if wait_s is None else loop.time() + wait_s
-    had_quorum = loop.time()
 
     def busy(row: GroupView) -> bool:
         changing = bool(row.moving_to) or (row.state is GroupState.PENDING and not row.problem)
         return changing and (row.name in drained or node in (row.owner, row.moving_to))
 
     def settled(snapshot: Snapshot) -> bool:
-        # Trust only the leader's view, and only if its log has no uncommitted entries, since one might start a move.
-        best = snapshot.best
-        if best is None or not best.quorum or best.leader != best.node or best.commit != best.last_index:
-            return False
-        return not any(map(busy, best.groups))
+        return snapshot.is_settled and not any(map(busy, snapshot.groups))
 
-    def finished(snapshot: Snapshot) -> bool:
-        nonlocal had_quorum
-        if snapshot.quorum:
-            had_quorum = loop.time()
-        elif loop.time() - had_quorum > REQUEST_S:
-            raise Failure(Exit.UNREACHABLE, "the cluster lost quorum during the failback", "see `hvc status`")
-        return settled(snapshot) or loop.time() >= end
-
-    snapshot = await observer.until(finished, "the failback", math.inf)
+    snapshot = await observer.until(
+        lambda now: settled(now) or loop.time() >= end, "the failback", math.inf, needs_quorum=True
+    )
     return snapshot if settled(snapshot) else None
 
 

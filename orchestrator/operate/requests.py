@@ -16,7 +16,6 @@ from model.errors import Exit, Failure
 from model.operations import Operation
 from model.operations.definition import UNKNOWN_OUTCOME
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
-from orchestrator.waiting import waiting_for
 from runtime.rpc import channels, operation_codec
 
 ELECTION_S: Final = 5.0
@@ -72,7 +71,7 @@ class Request:
 
     async def _repeat(self, timeout_s: float, *, early: bool) -> node_pb2.OperatorReply:
         self._message.early = early
-        with waiting_for(f"the result of {self._operation.NAME}"):
+        async with self._observer.explaining(f"the result of {self._operation.NAME}"):
             return await self._until_answered(timeout_s)
 
     async def _until_answered(self, timeout_s: float) -> node_pb2.OperatorReply:

@@ -17,6 +17,7 @@ from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.json_views import members
 from orchestrator.observe.observer import Observer
+from orchestrator.observe.obstacles import to_run
 from orchestrator.observe.snapshot import Snapshot
 
 from . import faults
@@ -108,5 +109,5 @@ async def _drain_and_restart(observer: Observer, node: NodeDefinition, incarnati
         newer = reply is not None and reply.incarnation > incarnation and reply.service is ServiceState.UP
         return newer and row is not None and row.state is NodeState.PAUSED
 
-    await observer.until(rejoined, f"{node.name} to rejoin the cluster", REJOIN_S)
+    await observer.until(rejoined, f"{node.name} to rejoin the cluster", REJOIN_S, obstacles=to_run(node.name))
     progress(f"{node.name}: restarted")

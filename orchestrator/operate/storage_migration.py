@@ -46,7 +46,8 @@ async def _move_storage(operation: op.MoveStorage, caller: Caller) -> Done:
         unattended = move.stage == INTERRUPTED or (not row.desired_online and row.owner not in now.replies)
         return not move.state.active or row.state is GroupState.FAILED or unattended
 
-    return _outcome(await observer.until(ended, f"the storage migration of {name}", wait_s or MAX_WAIT_S), name)
+    goal = f"the storage migration of {name}"
+    return _outcome(await observer.until(ended, goal, wait_s or MAX_WAIT_S, needs_quorum=True), name)
 
 
 def _outcome(snapshot: Snapshot, vm: str) -> Done:

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import contextlib
 import secrets
-import shlex
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from typing import Final
@@ -19,8 +18,6 @@ from model.errors import Exit, Failure, find
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.observe.observer import Observer
 from runtime.rpc import channels
-
-from .vm import is_off, state
 
 PREFIX: Final = "iqn.2026-01.lab.hvcluster:export-"
 CHUNK_BLOCKS: Final = 1_024
@@ -48,35 +45,15 @@ def find_vm(observer: Observer, vm: str) -> GroupDefinition:
     return definitions[find("VM", vm, definitions)]
 
 
-async def require_offline(observer: Observer, vm: str) -> GroupDefinition:
-    """Return a VM's definition. Raises Failure unless the VM is offline and will stay offline."""
-    group = find_vm(observer, vm)
-    row = await state(observer, group.name)
-    if not is_off(row):
-        text = f"{group.name} is {row.state.name.lower()} and could write to its disk during the copy"
-        raise Failure(Exit.REFUSED, text, f"take it offline first: `hvc offline {shlex.quote(group.name)}`")
-    if row.storage_move is not None and row.storage_move.state.active:
-        text = f"a storage migration of {group.name} has not ended, so its disk may be in either place"
-        raise Failure(Exit.REFUSED, text, f"wait, or end it: `hvc storage cancel {shlex.quote(group.name)}`")
-    return group
-
-
-async def offline_disk(observer: Observer, vm: str) -> VmDisk:
-    """Return the location of a VM's disk. Raises Failure unless the VM is offline."""
-    return await locate_disk(observer, await require_offline(observer, vm))
-
-
 async def locate_disk(observer: Observer, group: GroupDefinition) -> VmDisk:
     """Return the location of a VM's disk, even if the VM is running. Raises Failure if the array does not respond."""
     await observer.san_address()
-    snapshot = await observer.snapshot()
-    lun, row = snapshot.lun(group.lun), snapshot.group(group.name)
-    created = 0 if row is None else row.created
+    lun = (await observer.poll()).lun(group.lun)
     if lun is None:
         raise Failure(Exit.UNREACHABLE, f"the array did not report the size of LUN {group.lun}", "see `hvc status`")
     if group.extent is None:
-        return VmDisk(group.name, group.lun, 0, lun.blocks, created)
-    return VmDisk(group.name, group.lun, group.extent.disk_first, group.extent.disk_blocks, created)
+        return VmDisk(group.name, group.lun, 0, lun.blocks, group.id)
+    return VmDisk(group.name, group.lun, group.extent.disk_first, group.extent.disk_blocks, group.id)
 
 
 @contextlib.asynccontextmanager

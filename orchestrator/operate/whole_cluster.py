@@ -130,7 +130,7 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> Done:
 
 
 async def _undo_operations(observer: Observer, snapshot: Snapshot) -> None:
-    """Undo evictions, quarantines, pauses and offline requests."""
+    """Undo evictions, quarantines, pauses, holds on disks and offline requests."""
     for node in snapshot.nodes:
         if node.outside:
             await perform(observer, op.AddNode(node.name))
@@ -138,6 +138,8 @@ async def _undo_operations(observer: Observer, snapshot: Snapshot) -> None:
             await faults.clear_quarantine(observer, node.name)
         elif node.state is not NodeState.UP:  # a node that is still joining may have been paused before it went down
             await perform(observer, op.Resume(node.name))
+    for vm in sorted({hold.vm for hold in observer.driver.known_layout.layout.holds}):
+        await perform(observer, op.ReleaseDisk(vm))
     for group in snapshot.groups:
         if not group.desired_online:
             await perform(observer, op.Online(group.name, "group"), wait_s=0)

@@ -129,6 +129,7 @@ HTTP_RULES: Final = (
         """windows/cim
         add-disk add-node add-vm add-volume break-vm cancel-move cancel-move-storage clean-volume
         clear-disk-reservation clear-node clear-quarantine cut fail-resource fill-volume freeze grow-volume heal
+        hold-disk release-disk
         kill move move-csv move-storage offline online pause remove-affinity-rule remove-checkpoint remove-disk
         remove-group-set remove-node remove-vm reset restart restore-checkpoint resume resume-vm
         set-affinity-rule set-cluster set-group set-group-set set-hardware set-node set-quorum set-switch

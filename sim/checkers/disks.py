@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import TYPE_CHECKING
 
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, FencingToken, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, LunId, NodeId, ReservationKey
 from model.history.facts import Fact
 from model.storage.journal import JOURNAL_LBA, decode, follow_problem, is_blank, tail_after
 from model.storage.location import Forwarding
@@ -154,8 +154,8 @@ class DiskChecker:
         """Check that step 3 precedes steps 4 and 5: no node takes a disk from a newer fencing token."""
         key = ReservationKey.decode(entry.key) if entry.key is not None else None
         victim = ReservationKey.decode(entry.service_key) if entry.service_key else None
-        if key is None or (key.fencing_token == SPARE and (victim is None or key.node == NO_NODE)):
-            return  # a foreign initiator, a node clearing a foreign reservation, or an operator's restore
+        if key is None or (key.fencing_token == SPARE and victim is None):
+            return  # a foreign initiator, or a node clearing a foreign reservation
         if key.fencing_token < disk.fence and not disk.is_open_to(key.fencing_token):
             raise self._violation(
                 f"node {key.node} took {disk.group} with fencing token {key.fencing_token} "

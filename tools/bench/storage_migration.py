@@ -14,7 +14,7 @@ import time
 from dataclasses import replace
 
 from model import operations as op
-from model.cluster.vocabulary import BLOCK_BYTES, IMPORT_KEY, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, FencingToken, LunId, ReservationKey
 from model.lab.lab import LabLun
 from model.storage.scsi import (
     MAX_TRANSFER_BLOCKS,
@@ -42,7 +42,9 @@ JOURNAL_MIB = 64
 """The random data starts after this much room for the journal."""
 MIB_BLOCKS = MAX_TRANSFER_BLOCKS
 WRITE_EVERY_S = 0.005
-REGISTER = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=IMPORT_KEY)
+KEY = ReservationKey(FencingToken(0), NO_NODE).encode()
+"""It has the lowest fencing token, so the VM's next owner preempts it."""
+REGISTER = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=KEY)
 
 
 async def execute(path: ArraySession, lun: LunId, command: Command) -> bytes:

@@ -29,6 +29,7 @@ __all__ = [
     "freeze",
     "grow_volume",
     "heal",
+    "hold_disk",
     "kill",
     "move",
     "move_csv",
@@ -36,6 +37,7 @@ __all__ = [
     "offline",
     "online",
     "pause",
+    "release_disk",
     "remove_affinity_rule",
     "remove_checkpoint",
     "remove_disk",
@@ -299,7 +301,7 @@ def remove_vm(name: str, *, force: bool = False, configuration: Configuration = 
 
     Args:
         name: The name of a VM or another group (case-insensitive).
-        force: Turn it off if it is running.
+        force: Turn it off if it is running, and break any hold on its disk.
 
     Returns:
         The fields of `ActionResult`.
@@ -423,6 +425,56 @@ def cancel_move_storage(vm: str, configuration: Configuration = None) -> dict[st
         arguments: {"vm": "D1"}
     """
     return asdict(lab(configuration).cancel_move_storage(vm=vm))
+
+
+def hold_disk(
+    vm: str,
+    *,
+    holder: str,
+    purpose: Literal["backup", "export", "import"] = "backup",
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Hold a VM's disk for a program outside the cluster, so that it is not moved, restored or removed.
+
+    Args:
+        vm: A VM's name (case-insensitive).
+        holder: A name for the program, which refusals show.
+        purpose: `backup` lets the VM run. `export` keeps it off. `import` keeps it off, and excludes every other
+            holder.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.hold_disk`.
+
+    Example::
+
+        func: hold_disk
+        arguments: {"vm": "D1", "holder": "nightly"}
+    """
+    return asdict(lab(configuration).hold_disk(vm=vm, holder=holder, purpose=purpose))
+
+
+def release_disk(vm: str, *, holder: str | None = None, configuration: Configuration = None) -> dict[str, Any]:
+    """End the holds on a VM's disk, such as that of an import or export that was killed.
+
+    Args:
+        vm: A VM's name (case-insensitive).
+        holder: The holder whose hold ends. Default: all.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.release_disk`.
+
+    Example::
+
+        func: release_disk
+        arguments: {"vm": "D1"}
+    """
+    return asdict(lab(configuration).release_disk(vm=vm, holder=holder))
 
 
 def fill_volume(volume: str, configuration: Configuration = None) -> dict[str, Any]:

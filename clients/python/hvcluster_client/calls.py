@@ -634,15 +634,15 @@ class Calls(ABC):
 
         Args:
             name: The name of a VM or another group (case-insensitive).
-            force: Turn it off if it is running.
+            force: Turn it off if it is running, and break any hold on its disk.
 
         Returns:
             What happened, and a suggested next step.
 
         Raises:
             NotFoundError: The lab has no such group.
-            RefusedError: It is running and `force` is not set, it is a node of a guest cluster, or the cluster has
-                no quorum or is a guest cluster.
+            RefusedError: It runs or is held and `force` is not set, it is a node of a guest cluster, or the cluster
+                has no quorum or is a guest cluster.
             LabTimeoutError: The result did not arrive in time.
             UnreachableError: The API, or a process that it needs, does not respond.
 
@@ -784,6 +784,58 @@ class Calls(ABC):
             hvcluster_client.errors.RefusedError: the disk of D1 is not being moved
         """
         return self._send(ActionResult, "POST", "/cancel-move-storage", body={"vm": vm})
+
+    def hold_disk(
+        self, vm: str, *, holder: str, purpose: Literal["backup", "export", "import"] = "backup"
+    ) -> ActionResult:
+        """Hold a VM's disk for a program outside the cluster, so that it is not moved, restored or removed.
+
+        `hvc vhd import`, `hvc vhd export` and the commands that save or restore a VM's file do this by themselves.
+
+        Args:
+            vm: A VM's name (case-insensitive).
+            holder: A name for the program, which refusals show.
+            purpose: `backup` lets the VM run. `export` keeps it off. `import` keeps it off, and excludes every other
+                holder.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM.
+            RefusedError: The disk is held or being moved, the VM is not off, an import would destroy its
+                checkpoints, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.hold_disk(vm='D1', holder='nightly')
+        """
+        return self._send(ActionResult, "POST", "/hold-disk", body={"vm": vm, "holder": holder, "purpose": purpose})
+
+    def release_disk(self, vm: str, *, holder: str | None = None) -> ActionResult:
+        """End the holds on a VM's disk, such as that of an import or export that was killed.
+
+        A command that still runs then fails. A VM does not boot from a disk whose import was not finished.
+
+        Args:
+            vm: A VM's name (case-insensitive).
+            holder: The holder whose hold ends. Default: all.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM.
+            RefusedError: The disk is not held, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> held = cluster.hold_disk("D1", "export", purpose="backup")
+            >>> released = cluster.release_disk("D1")
+        """
+        return self._send(ActionResult, "POST", "/release-disk", body={"vm": vm, "holder": holder})
 
     def fill_volume(self, volume: str) -> ActionResult:
         """Fill a volume with a file, so that its VMs become Paused-Critical.
@@ -2181,6 +2233,18 @@ class AsyncCalls(ABC):
     async def cancel_move_storage(self, vm: str) -> ActionResult:
         """See `Lab.cancel_move_storage`."""
         return await self._send(ActionResult, "POST", "/cancel-move-storage", body={"vm": vm})
+
+    async def hold_disk(
+        self, vm: str, *, holder: str, purpose: Literal["backup", "export", "import"] = "backup"
+    ) -> ActionResult:
+        """See `Lab.hold_disk`."""
+        return await self._send(
+            ActionResult, "POST", "/hold-disk", body={"vm": vm, "holder": holder, "purpose": purpose}
+        )
+
+    async def release_disk(self, vm: str, *, holder: str | None = None) -> ActionResult:
+        """See `Lab.release_disk`."""
+        return await self._send(ActionResult, "POST", "/release-disk", body={"vm": vm, "holder": holder})
 
     async def fill_volume(self, volume: str) -> ActionResult:
         """See `Lab.fill_volume`."""

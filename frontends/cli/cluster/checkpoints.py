@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import asyncio
 import json
-from collections.abc import Coroutine
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, TypeVar
+from typing import TYPE_CHECKING
 
 import click
 
@@ -19,15 +18,13 @@ from model.errors import find
 from model.formats.counts import count
 from model.formats.sizes import describe_size
 from orchestrator.driver.driver import Driver
-from runtime.process import loop
 
-from .vhd import FILE, show_percent
+from .vhd import FILE, show_percent, until_stopped
 
 if TYPE_CHECKING:
     from orchestrator.disks.checkpoint import Downtime
 
 
-T = TypeVar("T")
 _VM = click.argument("vm", shell_complete=complete.groups)
 _FORCE = click.option("--force", is_flag=True, help="Overwrite an existing file.")
 
@@ -94,7 +91,7 @@ def _export(vm: str, file: Path, name: str | None, selector: LabSelector, *, for
         async with Observer(driver) as observer:
             return await files.export(observer, vm, path, show_percent, name=name, force=force)
 
-    size, records = asyncio.run(_until_stopped(work()))
+    size, records = asyncio.run(until_stopped(work()))
     document = json.dumps({"vm": vm, "file": str(path), "bytes": size, "records": records})
     click.echo(document if as_json else f"saved {vm} to {path} ({describe_size(size)}, {count(records, 'record')})")
 
@@ -140,7 +137,7 @@ def restore_vm(vm: str, file: Path | None, name: str, remove_newer: bool, as_jso
         async with Observer(driver) as observer:
             return await files.restore(observer, vm, path, show_percent)
 
-    size, absence = asyncio.run(_until_stopped(work(file)))
+    size, absence = asyncio.run(until_stopped(work(file)))
     if as_json:
         click.echo(json.dumps({"vm": vm, "file": str(file), "bytes": size, **_downtime_json(absence)}))
         return
@@ -221,20 +218,6 @@ add_commands(restore)
 def _find_vm(vm: str, selector: LabSelector) -> tuple[Driver, str]:
     driver = current_driver(selector)
     return driver, find("VM", vm, [group.name for group in driver.definition.groups if not group.resources])
-
-
-async def _until_stopped(work: Coroutine[Any, Any, T]) -> T:
-    """Run `work`, cancelling it on a signal so that it can roll back.
-
-    Repeated signals are ignored: the `timeout` command sends two, and exiting on the second would leave the VM offline.
-    """
-    stop = loop.Stop()
-    for number in loop.HANDLED:
-        asyncio.get_running_loop().add_signal_handler(number, stop.request, f"received {number.name}")
-    done = await loop.until_stopped(stop, work, "checkpoint")
-    if done is None:
-        raise KeyboardInterrupt
-    return done
 
 
 def _downtime_json(absence: Downtime) -> dict[str, object]:

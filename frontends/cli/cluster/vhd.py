@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import sys
+from collections.abc import Coroutine
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import Any, TypeVar
 
 import click
 
@@ -16,11 +17,9 @@ from frontends.cli.terminal.output import FORMS, render
 from model.errors import Exit, Failure
 from model.formats.sizes import parse_size
 from orchestrator import safe_output
+from runtime.process import loop
 
-if TYPE_CHECKING:
-    pass
-
-
+T = TypeVar("T")
 FILE = click.Path(path_type=Path, dir_okay=False)
 
 
@@ -33,6 +32,20 @@ def show_percent(percent: int) -> None:
     """Show the percentage done, if standard error is a terminal."""
     if sys.stderr.isatty():
         click.echo(f"\r{percent} %", nl=percent == 100, file=safe_output.unfiltered(sys.stderr))
+
+
+async def until_stopped(work: Coroutine[Any, Any, T]) -> T:
+    """Run `work`, cancelling it on a signal so that it can roll back and release the disk.
+
+    Repeated signals are ignored: the `timeout` command sends two, and exiting on the second would leave the VM offline.
+    """
+    stop = loop.Stop()
+    for number in loop.HANDLED:
+        asyncio.get_running_loop().add_signal_handler(number, stop.request, f"received {number.name}")
+    done = await loop.until_stopped(stop, work, "disk copy")
+    if done is None:
+        raise KeyboardInterrupt
+    return done
 
 
 @vhd.command("export")
@@ -57,7 +70,7 @@ def export(vm: str, file: Path, selector: LabSelector) -> None:
         async with Observer(selector.driver()) as observer:
             return await vhd_copy.export(observer, vm, file, show_percent)
 
-    size = asyncio.run(work())
+    size = asyncio.run(until_stopped(work()))
     click.echo(f"{file}: a fixed VHD of {size} bytes")
 
 
@@ -87,7 +100,7 @@ def load(vm: str, file: Path, selector: LabSelector) -> None:
         async with Observer(selector.driver()) as observer:
             return await vhd_copy.load(observer, vm, file, show_percent)
 
-    size = asyncio.run(work())
+    size = asyncio.run(until_stopped(work()))
     click.echo(f"imported {file} into {vm}: {size} bytes")
     from orchestrator.disks import vhd_file
 

@@ -169,6 +169,7 @@ class Database:
             version, self.definitions, volumes, self.witness_lun, self.file_witness, self.sets, self.settings,
             witness_name=self.witness_name, available=self.disks.available, missing_switches=self.missing_switches,
             former_witness_luns=self.former_witness_luns, disks=tuple(self.disks.definitions.values()),
+            holds=self.disks.holds,
         )  # fmt: skip
         """The current groups, volumes and witness. The object is replaced only when they change."""
 

@@ -12,6 +12,7 @@ partitions that have each forced quorum.
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from dataclasses import replace
 from itertools import pairwise
 from typing import Final
@@ -19,6 +20,7 @@ from typing import Final
 from model.cluster.definition import DiskDefinition, Extent, GroupDefinition, free_folder
 from model.cluster.force_epochs import first_fencing_token
 from model.cluster.vocabulary import MAX_LUN_BLOCKS, MAX_LUNS, NO_NODE, FencingToken, GroupState, LunId, ObjectId
+from model.storage.holds import DiskHold
 from model.storage.location import Location, StorageMoveState
 from node.core.interface.disk_commands import (
     AddGroup,
@@ -28,8 +30,10 @@ from node.core.interface.disk_commands import (
     DiskCommand,
     DropDisk,
     DropGroup,
+    DropHolds,
     EndStorageMove,
     PutDisk,
+    PutHold,
 )
 
 from .records import DisksImage, Group, StorageMove, Volume
@@ -55,12 +59,13 @@ class Disks:
         """Each VM's latest storage migration."""
         self.unverified = image.unverified
         """The VMs that have not been online since quorum was forced. Their disks may be anywhere."""
+        self.holds = image.holds
 
     def image(self) -> DisksImage:
         """Return this part of the database as an immutable value."""
         moves = tuple(sorted(self.moves.items(), key=lambda item: item[0]))
         disks = tuple(self.definitions.values())
-        return DisksImage(self._retired, self._released, self.available, disks, moves, self.unverified)
+        return DisksImage(self._retired, self._released, self.available, disks, moves, self.unverified, self.holds)
 
     # Queries
 
@@ -82,6 +87,15 @@ class Disks:
     def last_token(self, name: str) -> FencingToken:
         """Return the token of a VM's latest storage migration, or 0. The VM's next fencing token must exceed it."""
         return self.moves[name].token if name in self.moves else NO_TOKEN
+
+    def holds_on(self, name: str) -> list[DiskHold]:
+        """Return the holds on a VM's disk."""
+        return [each for each in self.holds if each.vm == name]
+
+    def may_be_importing(self, token: FencingToken) -> bool:
+        """Return True if an import has a hold with this token, or if the token is too new for this database to know."""
+        newest = max(self._retired, first_fencing_token(self._database.epoch))
+        return token > newest or any(each.writes and each.token == token for each in self.holds)
 
     def arriving(self, lun: LunId) -> list[GroupDefinition]:
         """Return the VMs whose disks are moving to a LUN, as they will be defined afterwards."""
@@ -165,7 +179,9 @@ class Disks:
                 return group is not None and self._change_group(group, command)
 
     def _change_group(
-        self, group: Group, command: DropGroup | BeginStorageMove | CancelStorageMove | EndStorageMove
+        self,
+        group: Group,
+        command: DropGroup | BeginStorageMove | CancelStorageMove | EndStorageMove | PutHold | DropHolds,
     ) -> bool:
         match command:
             case DropGroup():
@@ -181,9 +197,29 @@ class Disks:
                 return True
             case EndStorageMove():
                 return self.is_new(command) and self._end(group, command)
+            case PutHold():
+                return self._hold(group, command)
+            case DropHolds():
+                return self._keep_holds(lambda each: each.vm != group.name or each.holder not in command.holders)
+
+    def _hold(self, group: Group, command: PutHold) -> bool:
+        token = self._next_token(max(group.fencing_token, self.last_token(group.name)))
+        self.holds = (*self.holds, DiskHold(group.name, command.holder, token, command.keeps_off, command.writes))
+        if command.keeps_off:  # an assignment that is already planned is void, and the next one outranks the hold
+            self._database.put(replace(group, fencing_token=token))
+        self._database.layout_changed()
+        return True
+
+    def _keep_holds(self, keeps: Callable[[DiskHold], bool]) -> bool:
+        """End all other holds, and return True if there were any."""
+        before, self.holds = self.holds, tuple(filter(keeps, self.holds))
+        if self.holds != before:
+            self._database.layout_changed()
+        return self.holds != before
 
     def quorum_forced(self) -> None:
-        """Note that storage migrations of any VM may be missing from this database."""
+        """Note that storage migrations of any VM may be missing from this database, and so may the end of a hold."""
+        self.holds = ()
         self.unverified = tuple(each.name for each in self._database.definitions if not each.resources)
 
     def verified(self, name: str) -> None:
@@ -241,6 +277,7 @@ class Disks:
         self._release(Location.of(group.definition), group)
         self.moves.pop(group.name, None)
         self.verified(group.name)
+        self._keep_holds(lambda each: each.vm != group.name)
         self._database.drop(group)
         return True
 

@@ -32,6 +32,7 @@ from model.cluster.vocabulary import (
     StoreId,
 )
 from model.storage.checkpoints import DiskHistory
+from model.storage.holds import DiskHold
 from model.storage.location import Location, StorageMoveState
 from node.core.interface.commands import (
     AssignGroup,
@@ -406,6 +407,7 @@ class DisksImage:
         definitions: The cluster's disks, by LUN. Volumes are not among them.
         moves: Each VM's latest storage migration.
         unverified: The VMs that have not been online since quorum was forced.
+        holds: The holds of programs outside the cluster, oldest first.
     """
 
     retired: FencingToken = NEVER_ADMITTED
@@ -414,6 +416,7 @@ class DisksImage:
     definitions: tuple[DiskDefinition, ...] = ()
     moves: tuple[tuple[str, StorageMove], ...] = ()
     unverified: tuple[str, ...] = ()
+    holds: tuple[DiskHold, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)

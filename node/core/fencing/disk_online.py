@@ -21,7 +21,7 @@ import shlex
 from collections.abc import Callable
 from enum import Enum
 
-from model.cluster.vocabulary import FencingToken, Instant, LunId, PathName, ReservationKey
+from model.cluster.vocabulary import NO_NODE, FencingToken, Instant, LunId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.scsi import FullStatus, Nexus, Status
 from node.core.interface.outbox import Outbox
@@ -31,6 +31,7 @@ from .reservation import KeyState, is_absent, preempt, proof, read_keys, registe
 
 ROUNDS = 12  # each lost race means that another initiator made progress; more losses in a row count as a fault
 PAUSE_US = 50_000
+IMPORT_FENCED = "an import no longer holds the disk; its writes are now rejected"
 SPARE = FencingToken(0)
 """The fencing token of a placeholder key, which holds a cleared disk for its next owner (`clear_reservation`)."""
 
@@ -207,7 +208,9 @@ def _preempted(out: Outbox, group: str, lun: LunId, victim: int) -> None:
     reason = (
         f"{out.name(parts.node)} held the obsolete fencing token {parts.fencing_token}; its writes are now rejected"
     )
-    if parts.fencing_token == SPARE:
+    if parts.node == NO_NODE:
+        reason = IMPORT_FENCED
+    elif parts.fencing_token == SPARE:
         reason = f"{out.name(parts.node)} had cleared the reservation and reserved the disk for the next owner"
     out.fact(
         FactKind.DISK_PREEMPTED, reason, group=group, lun=lun, victim=parts.node, fencing_token=parts.fencing_token

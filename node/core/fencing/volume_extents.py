@@ -23,7 +23,7 @@ from enum import Enum
 from typing import Final
 
 from model.cluster.definition import Extent
-from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, LunId, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, FencingToken, LunId, NodeId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.journal import digest, is_blank
 from model.storage.scsi import Capacity, CompareAndWrite, FullStatus, Nexus, Read, ReadCapacity, SetCapacity, Status
@@ -32,7 +32,7 @@ from node.core.database.database import Database
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps, Wait, send_scsi
 
-from .disk_online import PAUSE_US, ROUNDS, DiskOutcome
+from .disk_online import IMPORT_FENCED, PAUSE_US, ROUNDS, DiskOutcome
 from .reservation import (
     READ_FULL_STATUS,
     KeyState,
@@ -120,7 +120,7 @@ class KeyKind(Enum):
     """What a key on a volume means to this node."""
 
     MINE = "this node's current key"
-    MEMBER = "another member's current key"
+    MEMBER = "the current key of another member, or of an import that holds a disk"
     LATE = "the old key of a member that is about to change it"
     STALE = "the key of an incarnation that has ended"
     FOREIGN = "a key from outside the cluster"
@@ -139,6 +139,8 @@ def classify_key(database: Database, me: NodeId, key: int) -> KeyKind:
     parts = ReservationKey.decode(key)
     if parts is None:
         return KeyKind.FOREIGN
+    if parts.node == NO_NODE and database.disks.may_be_importing(parts.fencing_token):
+        return KeyKind.MEMBER
     member = database.members.get(parts.node)
     if member is None:
         return KeyKind.STALE
@@ -353,6 +355,8 @@ def record_preemption(out: Outbox, group: str, lun: LunId, key: int, why: str) -
     parts = ReservationKey.decode(key)
     assert parts is not None, "foreign keys are never removed"
     reason = f"{out.name(parts.node)} can no longer write with this key: {why}"
+    if parts.node == NO_NODE:
+        reason = IMPORT_FENCED
     out.fact(
         FactKind.DISK_PREEMPTED, reason, group=group, lun=lun, victim=parts.node, fencing_token=parts.fencing_token
     )

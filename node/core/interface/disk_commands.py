@@ -83,6 +83,33 @@ class EndStorageMove:
     stopped: bool = False
 
 
+@dataclass(frozen=True, slots=True)
+class PutHold:
+    """Hold a VM's disk with a new token. The other fields are those of `DiskHold`."""
+
+    group: str
+    holder: str
+    keeps_off: bool
+    writes: bool
+
+
+@dataclass(frozen=True, slots=True)
+class DropHolds:
+    """End the holds of `holders` on a VM's disk."""
+
+    group: str
+    holders: tuple[str, ...]
+
+
 DiskCommand: TypeAlias = (
-    AddGroup | DropGroup | PutDisk | DropDisk | DescribeDisk | BeginStorageMove | CancelStorageMove | EndStorageMove
+    AddGroup
+    | DropGroup
+    | PutDisk
+    | DropDisk
+    | DescribeDisk
+    | BeginStorageMove
+    | CancelStorageMove
+    | EndStorageMove
+    | PutHold
+    | DropHolds
 )

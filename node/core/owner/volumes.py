@@ -11,7 +11,6 @@ from functools import partial
 
 from model.cluster.definition import VolumeDefinition
 from model.cluster.vocabulary import (
-    IMPORT_KEY,
     NO_NODE,
     FencingToken,
     GroupState,
@@ -299,8 +298,6 @@ class Volumes:
             kind = self._classify(key)
             if kind is not KeyKind.STALE and not (kind is KeyKind.LATE and self._left_behind(key, run.lun, keys)):
                 continue
-            if key == IMPORT_KEY and self._may_be_restored(run.lun):
-                continue
             at, parts = self.current_key(run.lun), ReservationKey.decode(key)
             if at is None or parts is None or parts.node == self._me:
                 continue
@@ -309,10 +306,6 @@ class Volumes:
                     self._out, run.group, run.lun, key, INCARNATION_ENDED if kind is KeyKind.STALE else _REPLACED
                 )
         return keys
-
-    def _may_be_restored(self, lun: LunId) -> bool:
-        """Return True if an operator has taken a VM on the volume offline, which is the first step of every restore."""
-        return any(group.definition.lun == lun and not group.desired for group in self._database().groups.values())
 
     def _left_behind(self, key: int, lun: LunId, keys: tuple[int, ...]) -> bool:
         """Return True if a member has both an old and a current key on a volume where it runs no VMs.

@@ -28,6 +28,7 @@ from node.core.interface.requests import DiskReading, Outcome, Request, RestoreE
 from node.core.interface.storage_commands import AddCheckpoint, DropCheckpoints, RevertDisk
 
 from .decision import Cluster, Decision, decide, done, failed, refused, result_of, succeeded
+from .holds import require_not_held
 from .names import resolved
 
 _UNREADABLE: Final = failed("the node cannot read the VM's disk; check the array with `hvc status`", "no-path")
@@ -152,6 +153,7 @@ def _space_problem(database: Database, vm: str) -> str:
 
 @decide.register
 def _take(operation: op.TakeCheckpoint, cluster: Cluster) -> Decision:
+    require_not_held(cluster, operation.vm, lambda hold: hold.writes)
     database, vm, reading = cluster.database, operation.vm, _reading(cluster, operation.vm)
     history = database.storage.of(vm)
     numbered = (f"Checkpoint {number}" for number in range(len(history.checkpoints) + 1, 2 * MAX_CHECKPOINTS + 2))
@@ -181,6 +183,7 @@ def _remove(operation: op.RemoveCheckpoint, cluster: Cluster) -> Decision:
 
 @decide.register
 def _restore(operation: op.RestoreCheckpoint, cluster: Cluster) -> Decision:
+    require_not_held(cluster, operation.vm)
     vm, checkpoint = operation.vm, _checkpoint(cluster, operation.vm, operation.name)
     reading = _reading(cluster, vm)
     if (checkpoint.name, checkpoint.checksum) != (reading.checkpoint, reading.checksum):

@@ -43,6 +43,7 @@ from .decision import (
     state_of,
     succeeded,
 )
+from .holds import require_not_held
 
 MAX_STORAGE_MIGRATIONS: Final = 2
 """The limit per host: the default of MaximumStorageMigrations."""
@@ -139,6 +140,7 @@ def _remove_vm(operation: op.RemoveVm, cluster: Cluster) -> Decision:
     if (group.runs or group.arrives) and not operation.force:
         text = f"{name} is {state_of(group)}: {INVALID_STATE}; take it offline first, or force the removal"
         return refused("refused", text)
+    require_not_held(cluster, name, lambda _: not operation.force)
     return done(f"{name} is removed", DropGroup(name, cluster.database.disks.created(name)))
 
 
@@ -208,6 +210,7 @@ def _refuse_absent_owner(cluster: Cluster, group: Group) -> Decision | None:
 def _move_storage(operation: op.MoveStorage, cluster: Cluster) -> Decision:
     database, lun, group = cluster.database, _lun(cluster, operation.to), cluster.database.groups[operation.vm]
     vm = group.definition
+    require_not_held(cluster, vm.name)
     if (refusal := _refuse_move(cluster, group)) is not None:
         return refusal
     if lun == vm.lun:

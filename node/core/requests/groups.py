@@ -33,6 +33,7 @@ from .decision import (
     succeeded,
     without_node,
 )
+from .holds import require_not_held
 from .names import fixed_resources, resolve, witness_resources
 
 RETRY_STEPS: Final = 3
@@ -45,6 +46,7 @@ def _set_online(operation: op.Online | op.Offline, cluster: Cluster) -> Decision
     online, database = isinstance(operation, op.Online), cluster.database
     if operation.kind == "group":
         group = database.groups[operation.name]
+        require_not_held(cluster, group.name, lambda hold: online and hold.keeps_off)
         return refuse_unmonitored(cluster, group) or begun(
             cluster, _settles(cluster, group, online), SetDesired(group.name, online)
         )

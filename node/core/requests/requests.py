@@ -29,7 +29,7 @@ from node.core.interface.requests import STARTED, Outcome, RecordRequest, Reques
 from node.core.placement.placement import Candidates
 from node.core.raft.state import RaftState
 
-from . import checkpoints, cluster, disks, groups, hardware, moves, nodes, placement, settings, volumes  # noqa: F401  handlers
+from . import checkpoints, cluster, disks, groups, hardware, holds, moves, nodes, placement, settings, volumes  # noqa: F401  handlers
 from .decision import Cluster, Decision, Probe, decide, failed, result_of
 from .names import resolved
 from .votes import Votes

@@ -56,12 +56,14 @@ class Operation(_message.Message):
     FAIL_RESOURCE_FIELD_NUMBER: _builtins.int
     FILL_VOLUME_FIELD_NUMBER: _builtins.int
     GROW_VOLUME_FIELD_NUMBER: _builtins.int
+    HOLD_DISK_FIELD_NUMBER: _builtins.int
     MOVE_FIELD_NUMBER: _builtins.int
     MOVE_CSV_FIELD_NUMBER: _builtins.int
     MOVE_STORAGE_FIELD_NUMBER: _builtins.int
     OFFLINE_FIELD_NUMBER: _builtins.int
     ONLINE_FIELD_NUMBER: _builtins.int
     PAUSE_FIELD_NUMBER: _builtins.int
+    RELEASE_DISK_FIELD_NUMBER: _builtins.int
     REMOVE_AFFINITY_RULE_FIELD_NUMBER: _builtins.int
     REMOVE_CHECKPOINT_FIELD_NUMBER: _builtins.int
     REMOVE_DISK_FIELD_NUMBER: _builtins.int
@@ -109,6 +111,8 @@ class Operation(_message.Message):
     @_builtins.property
     def grow_volume(self) -> Global___GrowVolume: ...
     @_builtins.property
+    def hold_disk(self) -> Global___HoldDisk: ...
+    @_builtins.property
     def move(self) -> Global___Move: ...
     @_builtins.property
     def move_csv(self) -> Global___MoveCsv: ...
@@ -120,6 +124,8 @@ class Operation(_message.Message):
     def online(self) -> Global___Online: ...
     @_builtins.property
     def pause(self) -> Global___Pause: ...
+    @_builtins.property
+    def release_disk(self) -> Global___ReleaseDisk: ...
     @_builtins.property
     def remove_affinity_rule(self) -> Global___RemoveAffinityRule: ...
     @_builtins.property
@@ -179,12 +185,14 @@ class Operation(_message.Message):
         fail_resource: Global___FailResource | None = ...,
         fill_volume: Global___FillVolume | None = ...,
         grow_volume: Global___GrowVolume | None = ...,
+        hold_disk: Global___HoldDisk | None = ...,
         move: Global___Move | None = ...,
         move_csv: Global___MoveCsv | None = ...,
         move_storage: Global___MoveStorage | None = ...,
         offline: Global___Offline | None = ...,
         online: Global___Online | None = ...,
         pause: Global___Pause | None = ...,
+        release_disk: Global___ReleaseDisk | None = ...,
         remove_affinity_rule: Global___RemoveAffinityRule | None = ...,
         remove_checkpoint: Global___RemoveCheckpoint | None = ...,
         remove_disk: Global___RemoveDisk | None = ...,
@@ -208,11 +216,11 @@ class Operation(_message.Message):
         stop: Global___Stop | None = ...,
         take_checkpoint: Global___TakeCheckpoint | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_disk", b"add_disk", "add_node", b"add_node", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fill_volume", b"fill_volume", "grow_volume", b"grow_volume", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "offline", b"offline", "online", b"online", "operation", b"operation", "pause", b"pause", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_vm", b"remove_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_hardware", b"set_hardware", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_disk", b"add_disk", "add_node", b"add_node", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fill_volume", b"fill_volume", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "offline", b"offline", "online", b"online", "operation", b"operation", "pause", b"pause", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_vm", b"remove_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_hardware", b"set_hardware", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_disk", b"add_disk", "add_node", b"add_node", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fill_volume", b"fill_volume", "grow_volume", b"grow_volume", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "offline", b"offline", "online", b"online", "operation", b"operation", "pause", b"pause", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_vm", b"remove_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_hardware", b"set_hardware", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_disk", b"add_disk", "add_node", b"add_node", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fill_volume", b"fill_volume", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "offline", b"offline", "online", b"online", "operation", b"operation", "pause", b"pause", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_vm", b"remove_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_hardware", b"set_hardware", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_disk", "add_node", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fill_volume", "grow_volume", "move", "move_csv", "move_storage", "offline", "online", "pause", "remove_affinity_rule", "remove_checkpoint", "remove_disk", "remove_group_set", "remove_node", "remove_vm", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_hardware", "set_network", "set_node", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
+    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_disk", "add_node", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fill_volume", "grow_volume", "hold_disk", "move", "move_csv", "move_storage", "offline", "online", "pause", "release_disk", "remove_affinity_rule", "remove_checkpoint", "remove_disk", "remove_group_set", "remove_node", "remove_vm", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_hardware", "set_network", "set_node", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
     _WhichOneofArgType_operation: _TypeAlias = _typing.Literal["operation", b"operation"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_operation) -> _WhichOneofReturnType_operation | None: ...
 
@@ -597,6 +605,49 @@ class GrowVolume(_message.Message):
 Global___GrowVolume: _TypeAlias = GrowVolume  # noqa: Y015
 
 @_typing.final
+class HoldDisk(_message.Message):
+    """Hold a VM's disk for a program outside the cluster, so that it is not moved, restored or removed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VM_FIELD_NUMBER: _builtins.int
+    HOLDER_FIELD_NUMBER: _builtins.int
+    PURPOSE_FIELD_NUMBER: _builtins.int
+    vm: _builtins.str
+    """A VM's name (case-insensitive)."""
+    holder: _builtins.str
+    """A name for the program, which refusals show."""
+    purpose: _builtins.str
+    """`backup` lets the VM run. `export` keeps it off. `import` keeps it off, and excludes every other holder. One of:
+    backup, export, import.
+    """
+    def __init__(
+        self,
+        *,
+        vm: _builtins.str | None = ...,
+        holder: _builtins.str | None = ...,
+        purpose: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_holder", b"_holder", "_purpose", b"_purpose", "_vm", b"_vm", "holder", b"holder", "purpose", b"purpose", "vm", b"vm"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_holder", b"_holder", "_purpose", b"_purpose", "_vm", b"_vm", "holder", b"holder", "purpose", b"purpose", "vm", b"vm"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__holder: _TypeAlias = _typing.Literal["holder"]  # noqa: Y015
+    _WhichOneofArgType__holder: _TypeAlias = _typing.Literal["_holder", b"_holder"]  # noqa: Y015
+    _WhichOneofReturnType__purpose: _TypeAlias = _typing.Literal["purpose"]  # noqa: Y015
+    _WhichOneofArgType__purpose: _TypeAlias = _typing.Literal["_purpose", b"_purpose"]  # noqa: Y015
+    _WhichOneofReturnType__vm: _TypeAlias = _typing.Literal["vm"]  # noqa: Y015
+    _WhichOneofArgType__vm: _TypeAlias = _typing.Literal["_vm", b"_vm"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__holder) -> _WhichOneofReturnType__holder | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__purpose) -> _WhichOneofReturnType__purpose | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__vm) -> _WhichOneofReturnType__vm | None: ...
+
+Global___HoldDisk: _TypeAlias = HoldDisk  # noqa: Y015
+
+@_typing.final
 class Move(_message.Message):
     """Move a VM to another node."""
 
@@ -846,6 +897,39 @@ class Pause(_message.Message):
 Global___Pause: _TypeAlias = Pause  # noqa: Y015
 
 @_typing.final
+class ReleaseDisk(_message.Message):
+    """End the holds on a VM's disk, such as that of an import or export that was killed."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VM_FIELD_NUMBER: _builtins.int
+    HOLDER_FIELD_NUMBER: _builtins.int
+    vm: _builtins.str
+    """A VM's name (case-insensitive)."""
+    holder: _builtins.str
+    """The holder whose hold ends. Default: all."""
+    def __init__(
+        self,
+        *,
+        vm: _builtins.str | None = ...,
+        holder: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_holder", b"_holder", "_vm", b"_vm", "holder", b"holder", "vm", b"vm"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_holder", b"_holder", "_vm", b"_vm", "holder", b"holder", "vm", b"vm"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__holder: _TypeAlias = _typing.Literal["holder"]  # noqa: Y015
+    _WhichOneofArgType__holder: _TypeAlias = _typing.Literal["_holder", b"_holder"]  # noqa: Y015
+    _WhichOneofReturnType__vm: _TypeAlias = _typing.Literal["vm"]  # noqa: Y015
+    _WhichOneofArgType__vm: _TypeAlias = _typing.Literal["_vm", b"_vm"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__holder) -> _WhichOneofReturnType__holder | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__vm) -> _WhichOneofReturnType__vm | None: ...
+
+Global___ReleaseDisk: _TypeAlias = ReleaseDisk  # noqa: Y015
+
+@_typing.final
 class RemoveAffinityRule(_message.Message):
     """Remove an affinity rule."""
 
@@ -1002,7 +1086,7 @@ class RemoveVm(_message.Message):
     name: _builtins.str
     """The name of a VM or another group (case-insensitive)."""
     force: _builtins.bool
-    """Turn it off if it is running."""
+    """Turn it off if it is running, and break any hold on its disk."""
     def __init__(
         self,
         *,

@@ -7,33 +7,37 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
-from model.cluster.vocabulary import (
-    BLOCK_BYTES,
-    IMPORT_KEY,
-    FencingToken,
-    NodeId,
-    NodeState,
-    ReservationKey,
-)
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId, NodeState, ReservationKey
 from model.errors import Exit, Failure
 from model.status.view import (
     NodeView,
-    View,
 )
 from model.storage import vhd
-from model.storage.scsi import PersistentReserveOut, Read, ReserveOut, Status, Write
+from model.storage.holds import DiskHold
+from model.storage.scsi import (
+    Capabilities,
+    PersistentReserveIn,
+    PersistentReserveOut,
+    Read,
+    ReserveIn,
+    ReserveOut,
+    Status,
+    Write,
+)
 from orchestrator.disks import vhd_copy, vhd_file
+from orchestrator.disks.holds import HeldDisk
 from orchestrator.driver.driver import Address
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.operate.vm_disk import VmDisk
 from tests.san.san_process import BLOCKS, LUN, array, host
 
 pytestmark = pytest.mark.system
+HELD = HeldDisk(VmDisk("D1", LUN, 0, BLOCKS), DiskHold("D1", "import", FencingToken(5), keeps_off=True, writes=True))
 
 
 async def test_import_fails_when_owner_preempts_it(tmp_path: Path) -> None:
-    """Fencing applies to an administrator's tool too, and a partial import is not a valid VHD."""
-    disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(FencingToken(1), NodeId(1)).encode()
+    """Fencing applies to an administrator's tool too."""
+    disk, mine = HELD.disk, ReservationKey(FencingToken(6), NodeId(1)).encode()
     file = tmp_path / "D1.vhd"
     vhd_file.create(file, (BLOCKS - 1) * BLOCK_BYTES)
     async with (
@@ -43,42 +47,43 @@ async def test_import_fails_when_owner_preempts_it(tmp_path: Path) -> None:
     ):
         percents: list[int] = []
         with vhd_file.opened(file) as image:
-            async with vhd_copy.registered(tool, disk):
+            async with vhd_copy.registered(tool, HELD):
                 await vhd_copy.write(tool, disk, image, percents.append)
                 assert percents[-1] == 100
                 for command in (
                     PersistentReserveOut(ReserveOut.REGISTER, service_key=mine),
                     PersistentReserveOut(ReserveOut.RESERVE, key=mine),
-                    PersistentReserveOut(ReserveOut.PREEMPT, key=mine, service_key=IMPORT_KEY),
+                    PersistentReserveOut(ReserveOut.PREEMPT, key=mine, service_key=HELD.hold.key),
                 ):
                     assert (await owner.execute(command)).status is Status.GOOD
-                with pytest.raises(Failure, match="was brought online") as refused:
+                with pytest.raises(Failure, match="was fenced") as refused:
                     await vhd_copy.write(tool, disk, image, percents.append)
         assert refused.value.status is Exit.REFUSED
         footer = (await owner.execute(Read(BLOCKS - 1, 1))).payload
         assert isinstance(footer, bytes)
         assert vhd.footer_problem(footer, BLOCKS) is None
-        assert vhd.footer_problem(vhd_copy.UNFINISHED, BLOCKS) is not None
 
 
 @pytest.mark.parametrize(
     ("state", "admission", "shared", "fenced"),
     [
         pytest.param("DOWN", 0, False, True, id="down"),
-        pytest.param("UP", 1, False, False, id="up"),
+        pytest.param("UP", 1, False, True, id="up"),
+        pytest.param("UP", 1, True, False, id="up, with its VMs on a volume"),
+        pytest.param("DOWN", 0, True, True, id="down, on a volume"),
         pytest.param("DOWN", 1, False, True, id="isolated"),
         pytest.param("DOWN", 1, True, False, id="isolated with its VMs on a volume"),
         pytest.param("DOWN", 2, True, True, id="isolated, and one VM on the volume was taken from it"),
     ],
 )
-async def test_an_import_fences_a_host_that_is_down(
-    tmp_path: Path, state: str, admission: int, shared: bool, fenced: bool
+async def test_an_import_fences_earlier_owners(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, state: str, admission: int, shared: bool, fenced: bool
 ) -> None:
     """The host may only be frozen. If it resumes after the import, its writes must be refused."""
-    disk, mine = VmDisk("D1", LUN, 0, BLOCKS), ReservationKey(FencingToken(1), NodeId(1)).encode()
-    best = View(NodeId(1), nodes=(NodeView(NodeId(1), "N1", NodeState[state], admission=admission),))
-    observer = Mock(snapshot=AsyncMock(return_value=Mock(best=best)))
-    observer.driver.definition.volumes = [Mock(lun=LUN)] * shared
+    mine = ReservationKey(FencingToken(1), NodeId(1)).encode()
+    node = NodeView(NodeId(1), "N1", NodeState[state], admission=admission)
+    snapshot = Mock(nodes=[node], definition=Mock(volumes=[Mock(lun=LUN)] * shared))
+    monkeypatch.setattr(vhd_copy, "confirm", AsyncMock(return_value=(snapshot, Mock(holds=[HELD.hold]), HELD.hold)))
     async with (
         array(tmp_path) as san,
         ArraySession(Address("127.0.0.1", san.port), "a", "A") as owner,
@@ -86,7 +91,17 @@ async def test_an_import_fences_a_host_that_is_down(
     ):
         await owner.do(LUN, PersistentReserveOut(ReserveOut.REGISTER, service_key=mine))
         await owner.do(LUN, PersistentReserveOut(ReserveOut.RESERVE, key=mine))
-        async with vhd_copy.registered(tool, disk):
-            await vhd_copy.fence(observer, tool, disk)
+        async with vhd_copy.registered(tool, HELD):
+            await vhd_copy.fence(Mock(), tool, HELD)
         late = await owner.do(LUN, Write(0, bytes(BLOCK_BYTES)))
         assert late.status is (Status.RESERVATION_CONFLICT if fenced else Status.GOOD)
+
+
+async def test_import_keeps_reservations_persistent(tmp_path: Path) -> None:
+    """The last registration sets APTPL for the whole LUN, and so for every other VM on a volume."""
+    async with array(tmp_path) as san, ArraySession(Address("127.0.0.1", san.port), "b", "A") as tool:
+        async with vhd_copy.registered(tool, HELD):
+            pass
+        able = (await tool.do(LUN, PersistentReserveIn(ReserveIn.REPORT_CAPABILITIES))).payload
+    assert isinstance(able, Capabilities)
+    assert able.ptpl_active

@@ -29,10 +29,10 @@ def test_secure_lab_without_recorded_options_stays_secure(tmp_path: Path) -> Non
     assert stored.last_options(directory) == ("--secure",)
 
 
-def test_a_definition_of_format_2_is_read(tmp_path: Path) -> None:
+def test_a_definition_of_format_3_is_read(tmp_path: Path) -> None:
     """Fails when `ClusterDefinition` changes while `FORMAT` stays the same, so that stored labs would seem damaged."""
     directory = state.LabDir(tmp_path)
-    directory.definition.write_bytes(Path(__file__).with_name("cluster-format-2.json").read_bytes())
+    directory.definition.write_bytes(Path(__file__).with_name("cluster-format-3.json").read_bytes())
     definition = stored.cluster(directory)
     assert definition is not None
     assert (definition.id, [group.name for group in definition.groups]) == ("228f9b856bfe", ["D1"])

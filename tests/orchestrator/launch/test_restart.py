@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import subprocess
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
@@ -13,6 +14,7 @@ from model.errors import Exit
 from model.lab.template import render
 from orchestrator.launch import container_credentials
 from orchestrator.launch.launcher import SECURE_VARIABLE
+from tests.frontends.cli import preloaded
 from tests.orchestrator.test_lab_end_to_end import Lab, fresh
 
 __all__ = ["fresh"]
@@ -55,6 +57,27 @@ def test_following_the_log_ends_with_the_lab(fresh: Lab) -> None:
         fresh.healthy()
         fresh.ok("down")
         assert following.result().returncode == Exit.NOT_FOUND
+
+
+@pytest.mark.system
+def test_storage_move_shows_what_it_waits_for_and_ends_with_the_lab(fresh: Lab) -> None:
+    """The owner is frozen, so that the migration cannot end first."""
+    fresh.ok("down")
+    file = fresh.hvc.folder / "ONE.toml"
+    file.write_text(file.read_text().replace("same_subnet_threshold = 30", "same_subnet_threshold = 120"))
+    assert fresh.hvc("up", "ONE.toml", "--fresh").returncode == Exit.OK
+    status = json.loads(fresh.ok("status", "--json"))
+    owner = next(node for node in ("HyperV-2", "HyperV-3") if node != status["leader"])
+    fresh.ok("move", "D1", owner)
+    fresh.ok("freeze", owner)
+    line = [preloaded.PROGRAM, "storage", "move", "D1", "new"]
+    with subprocess.Popen(line, env=fresh.hvc.environment, stderr=subprocess.PIPE, text=True) as move:
+        assert move.stderr is not None
+        shown = next(each for each in move.stderr if "the storage migration of D1" in each)
+        fresh.ok("down")
+        assert f"{owner} is frozen" in shown
+        assert "was stopped" in move.stderr.read()
+    assert move.returncode == Exit.NOT_FOUND
 
 
 def define(folder: Path) -> int:
