@@ -28,7 +28,7 @@ class TakeCheckpoint(Operation):
     vm: VmName
     name: Annotated[str, Ref.CHECKPOINT, 'The name. If empty, a name such as "Checkpoint 1".'] = ""
 
-    SPEC = Spec("group", "checkpoint vm", {"vm": "D1", "name": "monday"}, ("hvc checkpoint vm D1 --name monday",))
+    SPEC = Spec("group", "checkpoint vm", {"vm": "D1", "name": "monday"})
 
     def _check_combination(self) -> None:
         if len(self.name) > MAX_CHECKPOINT_NAME or not self.name.isprintable() or self.name != self.name.strip():
@@ -52,7 +52,7 @@ class RestoreCheckpoint(Operation):
     name: _Checkpoint = ""
     remove_newer: Annotated[bool, "Remove newer checkpoints, which a restore cannot keep."] = False
 
-    SPEC = Spec("group", "restore vm", {"vm": "D1", "name": "monday"}, ("hvc restore vm D1 --name monday",))
+    SPEC = Spec("group", "restore vm", {"vm": "D1", "name": "monday"})
 
 
 @dataclass(frozen=True)

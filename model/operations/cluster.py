@@ -12,7 +12,7 @@ from model.cluster.properties import CHANGEABLE
 from model.formats.suggestions import suggest
 
 from .definition import Cli, Operation, Ref, Spec, usage
-from .storage import lun_number
+from .storage import NEW_LUN, lun_number
 
 MAX_PROPERTY_VALUE: Final = 10**9
 """No cluster property accepts a larger value."""
@@ -83,7 +83,7 @@ class SetQuorum(Operation):
     disk: Annotated[
         str | None,
         Ref.DISK,
-        "The disk, as `4`, `LUN4` or `Cluster Disk 4`. Default: the configured disk witness, or a new LUN.",
+        "The disk, as `4`, `LUN4` or `Cluster Disk 4`, or `new`. Default: the configured disk witness, or `new`.",
     ] = None
     name: Annotated[
         str | None,
@@ -92,20 +92,34 @@ class SetQuorum(Operation):
         "Default: the configured one.",
     ] = None
 
-    SPEC = Spec("cluster", "set quorum", {"witness": "none"}, ("hvc set quorum --node-majority",))
+    SPEC = Spec("cluster", "set quorum", {"witness": "none"})
 
     def _check_combination(self) -> None:
         if self.disk is not None and not self.witness.startswith("disk"):
             raise usage("only a disk witness has a disk", "omit the disk")
         if self.name and self.witness not in ("file-share", "cloud"):
             raise usage("only a file share or cloud witness has a name", "omit the name")
-        if self.disk is not None:
+        if self.disk is not None and self.disk != NEW_LUN:
             lun_number(self.disk)
+
+    def arguments(self) -> list[str]:
+        """Return the words for `hvc set quorum`, which has the options of Set-ClusterQuorum."""
+        match self.witness:
+            case "disk" | "disk-only":
+                return ["--disk-witness" if self.witness == "disk" else "--disk-only", self.disk or NEW_LUN]
+            case "file-share":
+                return ["--file-share-witness", *([self.name] if self.name else [])]
+            case "cloud":
+                return ["--cloud-witness", *(["--account-name", self.name] if self.name else [])]
+            case _:
+                return ["--node-majority" if self.witness == "none" else "--configured-witness"]
 
     def resource(self, current: ClusterDefinition, initial: ClusterDefinition) -> WitnessResource | None:
         """Return the witness to use, or None if there is none. Raises Failure USAGE if the name is invalid."""
         if self.witness in ("none", "configured"):
             return None if self.witness == "none" else current.witness
+        if self.disk == NEW_LUN:
+            return None
         if self.witness.startswith("disk"):
             return WitnessResource.of(current.witness_lun if self.disk is None else lun_number(self.disk), None, "")
         kind, path = FileWitnessKind(self.witness), initial.settings.share_path

@@ -12,6 +12,7 @@ import dataclasses
 import inspect
 import json
 import re
+import shlex
 import typing
 from collections.abc import Mapping
 from dataclasses import dataclass
@@ -84,6 +85,7 @@ class Spec:
         usage: Examples for `hvc COMMAND --help`. By default, `example` is shown.
         lasts: The operation continues after it has started, so callers may choose how long to wait.
         receiver: The field that names the node to execute the operation, if the leader does not.
+        flags: The options that select this operation, if several share the command.
     """
 
     tag: Literal["node", "group", "resource", "volume", "cluster"]
@@ -92,6 +94,7 @@ class Spec:
     usage: tuple[str, ...] = ()
     lasts: bool = False
     receiver: str = ""
+    flags: tuple[str, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -113,6 +116,24 @@ class Field:
     def required(self) -> bool:
         """Whether the field has no default."""
         return self.default is dataclasses.MISSING
+
+    @property
+    def option(self) -> str:
+        """The field's option on the command line, or "" if it is an argument."""
+        if self.cli is not None:
+            return self.cli.option
+        return "" if self.required else f"--{self.name.replace('_', '-')}"
+
+    def words(self, value: Any) -> list[str]:
+        """Return the words of a command line that give the field a value other than its default."""
+        if isinstance(value, Mapping):
+            return [
+                f"{key}={','.join(map(str, each)) if isinstance(each, list) else each}" for key, each in value.items()
+            ]
+        if isinstance(value, bool) and ("/" in self.option or not self.nullable):
+            return [self.option.split("/")[0 if value else -1]]
+        items = value if isinstance(value, tuple) else (str(value).lower() if isinstance(value, bool) else str(value),)
+        return [word for item in items for word in ((self.option, item) if self.option else (item,))]
 
     def problem(self, value: Any) -> str:
         """Return what the field must be if `value` is not valid, or else ""."""
@@ -179,6 +200,16 @@ class Operation:
         """Return the fields that differ from their defaults."""
         found = ((field, getattr(self, field.name)) for field in self.fields())
         return {field.name: value for field, value in found if value != field.default}
+
+    def arguments(self) -> list[str]:
+        """Return the words that follow `SPEC.command` to perform this operation."""
+        values = self.values()
+        given = (field for field in self.fields() if field.name in values and not field.measured)
+        return [*(word for field in given for word in field.words(values[field.name])), *self.SPEC.flags]
+
+    def command_line(self) -> str:
+        """Return the `hvc` command that performs this operation."""
+        return shlex.join(("hvc", *self.SPEC.command.split(), *self.arguments()))
 
     def check(self) -> None:
         """Raise Failure USAGE if the operation is invalid in any cluster."""

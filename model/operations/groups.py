@@ -49,7 +49,7 @@ class Move(Operation):
     ] = "live"
     ignore_locked: Annotated[bool, "Move the VM even if its policy has `locked_from_moving`."] = False
 
-    SPEC = Spec("group", "move", {"vm": "D1", "to": "HyperV-2"}, ("hvc move D1 HyperV-2",), lasts=True)
+    SPEC = Spec("group", "move", {"vm": "D1", "to": "HyperV-2"}, lasts=True)
 
 
 @dataclass(frozen=True)
@@ -63,7 +63,7 @@ class CancelMove(Operation):
 
     vm: GroupName
 
-    SPEC = Spec("group", "move", {"vm": "D1"}, ("hvc move D1 --cancel",))
+    SPEC = Spec("group", "move", {"vm": "D1"}, flags=("--cancel",))
 
 
 @dataclass(frozen=True)
@@ -78,7 +78,7 @@ class MoveCsv(Operation):
     volume: VolumeName
     to: _Target = None
 
-    SPEC = Spec("volume", "move", {"volume": "Volume1", "to": "HyperV-2"}, ("hvc move Volume1 --volume --to HyperV-2",))
+    SPEC = Spec("volume", "move", {"volume": "Volume1", "to": "HyperV-2"}, flags=("--volume",))
 
 
 @dataclass(frozen=True)

@@ -26,11 +26,15 @@ class Pause(Operation):
     force: Annotated[bool, "When draining, turn off VMs that no other node can take."] = False
     to: Annotated[str | None, Ref.NODE, "The preferred target node for the drain."] = None
 
-    SPEC = Spec("node", "drain", {"name": "HyperV-2", "drain": True}, ("hvc drain HyperV-2",), lasts=True)
+    SPEC = Spec("node", "drain", {"name": "HyperV-2", "drain": True}, lasts=True)
 
     def _check_combination(self) -> None:
         if not self.drain and (self.force or self.to is not None):
             raise usage(f"--{'force' if self.force else 'to'} requires a drain", "add --drain")
+
+    def arguments(self) -> list[str]:
+        """Return the words for `hvc drain`, which drains by default."""
+        return [word for word in super().arguments() if word != "--drain"] + ([] if self.drain else ["--pause-only"])
 
 
 @dataclass(frozen=True)
@@ -66,7 +70,7 @@ class Stop(Operation):
 
     name: NodeName
 
-    SPEC = Spec("node", "stop", {"name": "HyperV-3"}, ("hvc stop HyperV-3",), receiver="name")
+    SPEC = Spec("node", "stop", {"name": "HyperV-3"}, receiver="name")
 
 
 @dataclass(frozen=True)
@@ -81,7 +85,7 @@ class Shutdown(Operation):
 
     name: NodeName
 
-    SPEC = Spec("node", "stop", {"name": "HyperV-3"}, ("hvc stop HyperV-3 --shutdown",), receiver="name")
+    SPEC = Spec("node", "stop", {"name": "HyperV-3"}, flags=("--shutdown",), receiver="name")
 
 
 @dataclass(frozen=True)
@@ -95,7 +99,7 @@ class ClearQuarantine(Operation):
 
     name: NodeName
 
-    SPEC = Spec("node", "start", {"name": "HyperV-3"}, ("hvc start HyperV-3 --clear-quarantine",))
+    SPEC = Spec("node", "start", {"name": "HyperV-3"}, flags=("--clear-quarantine",))
 
 
 @dataclass(frozen=True)

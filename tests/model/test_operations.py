@@ -46,15 +46,17 @@ def test_api_has_a_route_with_the_fields(kind: type[op.Operation]) -> None:
 
 
 @EVERY
-def test_documented_command_performs_the_example(kind: type[op.Operation], performed: list[op.Operation]) -> None:
+def test_documented_commands_are_valid_and_one_performs_the_example(
+    kind: type[op.Operation], performed: list[op.Operation]
+) -> None:
     """`hvc start` is the exception: it starts a dead node first, so only its options are parsed here."""
-    lines = kind.SPEC.usage or (operations.command_line(example(kind)),)
+    lines = (*kind.SPEC.usage, example(kind).command_line())
     own = [shlex.split(line)[1:] for line in lines if line.startswith(f"hvc {kind.SPEC.command} ")]
     if kind is op.ClearQuarantine:
         assert cli.command_of(["start"]).make_context("start", own[0][1:]).params["clear_quarantine"]
         return
     assert [cli.run(words) for words in own] == [Exit.OK] * len(own)
-    assert example(kind) in performed
+    assert performed[-1] == example(kind)
 
 
 @pytest.mark.parametrize(
@@ -70,13 +72,18 @@ def test_documented_command_performs_the_example(kind: type[op.Operation], perfo
             op.SetGroup("D1", {"preferred": ["A", "B"], "priority": "default"}),
         ),
         ("set cluster DrainOnShutdown=False", op.SetCluster({"DrainOnShutdown": False})),
+        ("drain A --pause-only", op.Pause("A")),
+        ("set quorum --disk-only new", op.SetQuorum("disk-only", "new")),
+        ("set quorum --cloud-witness --account-name a", op.SetQuorum("cloud", name="a")),
+        ("set quorum --configured-witness", op.SetQuorum("configured")),
         ("set node A --weight 1", op.SetNode("A", 1)),
         ("remove reservation 2 LUN3 --node A", op.ClearDiskReservation(("2", "LUN3"), "A")),
     ],
 )
 def test_options_become_fields(line: str, expected: op.Operation, performed: list[op.Operation]) -> None:
     assert cli.run(line.split()) == Exit.OK
-    assert performed == [expected]
+    assert cli.run(shlex.split(expected.command_line())[1:]) == Exit.OK
+    assert performed == [expected, expected]
 
 
 @pytest.mark.parametrize(

@@ -592,7 +592,7 @@ def set_quorum(
 
     Args:
         witness: The kind of witness.
-        disk: The disk, as `4`, `LUN4` or `Cluster Disk 4`. Default: the configured disk witness, or a new LUN.
+        disk: The disk, as `4`, `LUN4` or `Cluster Disk 4`, or `new`. Default: the configured disk witness, or `new`.
         name: The path of the file share, or the name of the storage account. If empty, the one in the lab file.
             Default: the configured one.
 

@@ -18,7 +18,8 @@ def set_() -> None:
 
 @set_.command("quorum")
 @click.option("--node-majority", is_flag=True, help="Do not use a witness.")
-@click.option("--disk-witness", metavar="DISK", help="Use this disk as the witness, such as LUN1.")
+@click.option("--configured-witness", is_flag=True, help="Use the witness that was used last.")
+@click.option("--disk-witness", metavar="DISK", help="Use this disk as the witness, such as LUN1, or `new`.")
 @click.option("--disk-only", metavar="DISK", help="Give this disk the only vote.")
 @click.option("--file-share-witness", is_flag=False, flag_value="", metavar="[SHARE]", help="Use a file share witness.")
 @click.option("--cloud-witness", is_flag=True, help="Use a cloud witness.")
@@ -26,6 +27,7 @@ def set_() -> None:
 @lab_options
 def quorum(
     node_majority: bool,
+    configured_witness: bool,
     disk_witness: str | None,
     disk_only: str | None,
     file_share_witness: str | None,
@@ -47,6 +49,7 @@ def quorum(
     """
     given: dict[op.WitnessChoice, bool] = {
         "none": node_majority,
+        "configured": configured_witness,
         "disk": disk_witness is not None,
         "disk-only": disk_only is not None,
         "file-share": file_share_witness is not None,

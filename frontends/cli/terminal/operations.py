@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import shlex
 import tomllib
-from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
 import click
@@ -66,7 +64,7 @@ def command(kind: type[op.Operation]) -> click.Command:
     for field in reversed(_offered(kind)):
         function = _parameter(field)(function)
     text = kind.description().partition("\n\nRaises:")[0]
-    examples = "\n".join(kind.SPEC.usage or (command_line(kind.from_values(kind.SPEC.example)),))
+    examples = "\n".join(kind.SPEC.usage or (kind.from_values(kind.SPEC.example).command_line(),))
     return click.command(kind.SPEC.command.rpartition(" ")[2], help=f"{text}\n\n\b\n{examples}")(function)
 
 
@@ -74,16 +72,9 @@ def _offered(kind: type[op.Operation]) -> list[Field]:
     return [field for field in kind.fields() if not field.measured]
 
 
-def _option(field: Field) -> str:
-    """Return a field's option, or "" if it is an argument."""
-    if field.cli is not None:
-        return field.cli.option
-    return "" if field.required else f"--{field.name.replace('_', '-')}"
-
-
 def _parameter(field: Field) -> Any:
     """Return the decorator that adds a field to a command."""
-    option, many = _option(field), field.type in (tuple, dict)
+    option, many = field.option, field.type in (tuple, dict)
     settings: dict[str, Any] = {"required": field.required, "metavar": field.cli and field.cli.metavar}
     if field.ref is not None:
         settings["shell_complete"] = _COMPLETIONS.get(field.ref)
@@ -103,24 +94,6 @@ def _parameter(field: Field) -> Any:
     is_flag = field.type is bool and (not field.nullable or "/" in option)
     shown = isinstance(field.default, str) and bool(field.default)
     return click.option(option, field.name, multiple=many, is_flag=is_flag, help=text, show_default=shown, **settings)
-
-
-def command_line(operation: op.Operation) -> str:
-    """Return the derived command that performs an operation."""
-    return shlex.join(("hvc", *operation.SPEC.command.split(), *_words(operation)))
-
-
-def _words(operation: op.Operation) -> Iterator[str]:
-    values = operation.values()
-    for field in (each for each in _offered(type(operation)) if each.name in values):
-        option, value = _option(field), values[field.name]
-        if isinstance(value, Mapping):
-            yield from (f"{key}={each}" for key, each in value.items())
-        elif isinstance(value, bool) and ("/" in option or not field.nullable):
-            yield option.split("/")[0 if value else -1]
-        else:
-            for each in value if isinstance(value, tuple) else (value,):
-                yield from (option, str(each)) if option else (str(each),)
 
 
 def _setting(text: str) -> tuple[str, Any]:

@@ -12,8 +12,9 @@ from frontends.api.live.actions import ACTIONS
 from frontends.api.live.monitor import LiveLab
 from frontends.api.live.scene import Scene
 from frontends.console.state.items import STOPPED, level_of, title
+from model import operations as op
 from model.cluster.hardware import processors_differ
-from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS
+from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Failure
 from model.formats.counts import count
 from model.lab.lab import BUS_NAMES
@@ -25,30 +26,6 @@ from orchestrator.operate.done import Done
 from orchestrator.operate.guest_lab import GuestLab
 
 NO_QUORUM: Final = "The cluster has no quorum."
-_VERBS: Final = {
-    "pause": "drain",
-    "move-csv": "move",
-    "cancel-move": "move",
-    "clear-quarantine": "start",
-    "break-vm": "break vm",
-    "set-quorum": "set quorum",
-    "set-hardware": "set hardware",
-    "set-switch": "set switch",
-    "take-checkpoint": "checkpoint vm",
-    "restore-checkpoint": "restore vm",
-    "remove-checkpoint": "checkpoint remove",
-    "fill-volume": "volume fill",
-    "add-vm": "add vm",
-    "remove-vm": "remove vm",
-    "add-disk": "add disk",
-    "add-volume": "add volume",
-    "remove-disk": "remove disk",
-    "move-storage": "storage move",
-    "cancel-move-storage": "storage cancel",
-    "clean-volume": "volume clean",
-    "grow-volume": "volume grow",
-}
-"""The actions whose `hvc` command has another name."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -71,7 +48,9 @@ class Command:
     @property
     def text(self) -> str:
         """The equivalent command line."""
-        verb = _VERBS.get(self.action, self.action).split()
+        verb = (
+            op.OPERATIONS[self.action].SPEC.command if self.action in op.OPERATIONS else self.action.replace("-", " ")
+        ).split()
         return self.lab.retarget(f"`{shlex.join(('hvc', *verb, *self.arguments))}`").strip("`")
 
     def to(self, node: str) -> Command:
@@ -116,9 +95,7 @@ def commands_for(lab: LiveLab, kind: str, name: str) -> dict[str, list[Command]]
         case "lun" if (lun := scene["luns"].get(name)) and lun["kind"] == "volume":
             refusal = _move_refusal(scene, lun["coordinator"])
             return {
-                "Operate": [
-                    Command(lab, "Move", "move-csv", {"volume": lun["use"]}, (lun["use"], "--volume"), refusal)
-                ],
+                "Operate": [_operation(lab, "Move", op.MoveCsv(lun["use"]), refusal)],
                 "Space": _space(lab, lun["use"]),
                 **_disk(lab, name),
             }
@@ -145,6 +122,19 @@ def _first(*reasons: tuple[bool, str]) -> str:
 
 def _move_refusal(scene: Scene, owner: str) -> str:
     return _first((not scene["cluster"]["quorum"], NO_QUORUM), (not move_targets(scene, owner), "No other node is up."))
+
+
+def _operation(
+    lab: LiveLab,
+    label: str,
+    operation: op.Operation,
+    refusal: str = "",
+    *,
+    destructive: bool = False,
+    warning: str = "",
+) -> Command:
+    arguments = tuple(operation.arguments())
+    return Command(lab, label, operation.NAME, operation.values(), arguments, refusal, destructive, warning)
 
 
 def _named(
@@ -180,14 +170,13 @@ def _node(lab: LiveLab, name: str) -> dict[str, list[Command]]:
     }
     not_up = operable or _first((state not in ("Up", "Paused"), f"It is {state.lower()}."))
     not_paused = operable or _first((state != "Paused", "It is not paused."))
-    resume = {"name": name, "failback": "immediate"}
     operate = [
-        Command(lab, "Drain", "pause", {"name": name, "drain": True}, (name,), not_up),
-        Command(lab, "Resume", "resume", resume, (name, "--failback", "immediate"), not_paused),
+        _operation(lab, "Drain", op.Pause(name, drain=True), not_up),
+        _operation(lab, "Resume", op.Resume(name, failback="immediate"), not_paused),
         _named(lab, "Stop gracefully", "stop", name, stopped),
     ]
     if state == "Quarantined":
-        operate.append(Command(lab, "End quarantine", "clear-quarantine", {"name": name}, (name, "--clear-quarantine")))
+        operate.append(_operation(lab, "End quarantine", op.ClearQuarantine(name)))
     if node["process"] == "dead" and not cluster["quorum"] and not isinstance(lab.driver, GuestLab):
         body = {"name": name, "mode": "force-quorum"}
         warning = (
@@ -204,17 +193,14 @@ def _node(lab: LiveLab, name: str) -> dict[str, list[Command]]:
         ],
         "Operate": operate,
         **_switches(lab, name, _first((not cluster["quorum"], NO_QUORUM))),
-        **_new_vm(lab, {"node": name}, ("--node", name), not_up),
+        **_new_vm(lab, not_up, node=name),
     }
 
 
 def _switches(lab: LiveLab, node: str, refusal: str) -> dict[str, list[Command]]:
     """Return a command for each switch that a host lacks."""
     missing = (name for each in lab.definition.nodes if each.name == node for name in each.missing_switches)
-    commands = [
-        Command(lab, f"Add switch {name}", "set-switch", {"name": name, "node": node}, (name, "--node", node), refusal)
-        for name in missing
-    ]
+    commands = [_operation(lab, f"Add switch {name}", op.SetSwitch(name, node=node), refusal) for name in missing]
     return {"Hardware": commands} if commands else {}
 
 
@@ -224,37 +210,35 @@ def _hardware(lab: LiveLab, name: str, refusal: str) -> dict[str, list[Command]]
     vm = next((each for each in cluster.groups if each.name == name), None)
     commands: list[Command] = []
 
-    def add(label: str, body: Mapping[str, Any], *arguments: str, why: str = "") -> None:
-        commands.append(Command(lab, label, "set-hardware", {"name": name, **body}, (name, *arguments), refusal or why))
+    def add(label: str, change: op.SetHardware, why: str = "") -> None:
+        commands.append(_operation(lab, label, change, refusal or why))
 
     if vm is not None and vm.iso:
-        add("Eject ISO", {"iso": ""}, "--iso", "")
+        add("Eject ISO", op.SetHardware(name, iso=""))
     if vm is not None and (not vm.adapter_connected or any(vm.network in n.missing_switches for n in cluster.nodes)):
         verb = "disconnect" if vm.adapter_connected else "connect"
-        add(f"{verb.capitalize()} adapter", {"connected": not vm.adapter_connected}, f"--{verb}")
+        add(f"{verb.capitalize()} adapter", op.SetHardware(name, connected=not vm.adapter_connected))
     if vm is not None and processors_differ(cluster.nodes):
         wanted = not vm.processor_compatibility
         running = _first((lab.scene["groups"][name]["state"] not in ("Offline", "Failed"), "Take it offline first."))
         label = f"{'Enable' if wanted else 'Disable'} processor compatibility"
-        add(label, {"processor_compatibility": wanted}, "--processor-compatibility", str(wanted).lower(), why=running)
+        add(label, op.SetHardware(name, processor_compatibility=wanted), running)
     return {"Hardware": commands} if commands else {}
 
 
-def _new_vm(
-    lab: LiveLab, body: Mapping[str, str], arguments: tuple[str, ...], refusal: str
-) -> dict[str, list[Command]]:
+def _new_vm(lab: LiveLab, refusal: str, storage: str = "", node: str | None = None) -> dict[str, list[Command]]:
     """Return the command that creates a VM with the next free name. A guest cluster cannot change its VMs and disks."""
     taken = {name.lower() for name in lab.scene["groups"]}
     name = next(f"VM{number}" for number in range(1, len(taken) + 2) if f"vm{number}" not in taken)
-    create = Command(lab, "New VM", "add-vm", {"name": name, **body}, (name, *arguments), refusal)
+    create = _operation(lab, "New VM", op.AddVm(name, storage, node=node), refusal)
     return {} if isinstance(lab.driver, GuestLab) else {"Virtual machines": [create]}
 
 
 def _new_storage(lab: LiveLab) -> dict[str, list[Command]]:
     refusal = _first((not lab.scene["cluster"]["quorum"], NO_QUORUM))
     commands = [
-        Command(lab, "Add a disk", "add-disk", {}, (), refusal),
-        Command(lab, "Add a shared volume", "add-volume", {}, (), refusal),
+        _operation(lab, "Add a disk", op.AddDisk(), refusal),
+        _operation(lab, "Add a shared volume", op.AddVolume(), refusal),
     ]
     return {} if isinstance(lab.driver, GuestLab) else {"Storage": commands}
 
@@ -267,10 +251,10 @@ def _disk(lab: LiveLab, lun: str) -> dict[str, list[Command]]:
     users = [each.name for each in lab.definition.groups if str(each.lun) == lun]
     if lab.scene["luns"][lun]["kind"] == "volume" or int(lun) in lab.definition.available_disks:
         in_use = _first((bool(users), f"It holds {count(len(users), 'VM')}."))
-        change = Command(lab, "Remove from the cluster", "remove-disk", {"disk": disk}, (disk,), refusal or in_use)
+        change = _operation(lab, "Remove from the cluster", op.RemoveDisk(disk), refusal or in_use)
     else:
-        change = Command(lab, "Add to the cluster", "add-disk", {"disk": disk}, (disk,), refusal)
-    return {**_new_vm(lab, {"storage": disk}, ("--storage", disk), refusal), "Storage": [change]}
+        change = _operation(lab, "Add to the cluster", op.AddDisk(disk), refusal)
+    return {**_new_vm(lab, refusal, disk), "Storage": [change]}
 
 
 def _vm_storage(lab: LiveLab, vm: str, no_quorum: str, not_ready: str) -> dict[str, list[Command]]:
@@ -279,36 +263,33 @@ def _vm_storage(lab: LiveLab, vm: str, no_quorum: str, not_ready: str) -> dict[s
         return {}
     move = lab.snapshot.storage_move(vm) if lab.snapshot is not None else None
     if move is not None and move.state.active:
-        moves = [Command(lab, "Cancel the storage migration", "cancel-move-storage", {"vm": vm}, (vm,), no_quorum)]
+        moves = [_operation(lab, "Cancel the storage migration", op.CancelMoveStorage(vm), no_quorum)]
     else:
         own = lab.scene["groups"][vm]["lun"]
         targets = {each.name: each.name for each in lab.definition.volumes if each.lun != own} | {"a new LUN": "new"}
         moves = [
-            Command(
-                lab, f"Move storage to {label}", "move-storage", {"vm": vm, "to": to}, (vm, to), no_quorum or not_ready
-            )
+            _operation(lab, f"Move storage to {label}", op.MoveStorage(vm, to=to), no_quorum or not_ready)
             for label, to in targets.items()
         ]
     lost = f"{vm} is turned off, and its disk and checkpoints are lost."
-    remove = Command(lab, "Remove VM", "remove-vm", {"name": vm, "force": True}, (vm, "--force"), no_quorum, True, lost)
+    remove = _operation(lab, "Remove VM", op.RemoveVm(vm, force=True), no_quorum, destructive=True, warning=lost)
     return {"Storage": [*moves, remove]}
 
 
 def _witness_changes(lab: LiveLab) -> list[Command]:
-    """Return a command for each kind of witness. A new disk witness gets the lowest LUN that the array does not use."""
-    cluster = lab.scene["cluster"]
-    lun = lab.definition.witness_lun or min(set(range(1, MAX_LUNS + 1)) - set(map(int, lab.scene["luns"])))
-    changes = (
-        ("Use a disk witness", {"witness": "disk", "disk": f"LUN{lun}"}, ("--disk-witness", f"LUN{lun}")),
-        ("Use a file share witness", {"witness": "file-share"}, ("--file-share-witness",)),
-        ("Use a cloud witness", {"witness": "cloud"}, ("--cloud-witness",)),
-        ("Use no witness", {"witness": "none"}, ("--node-majority",)),
-    )
+    """Return a command for each kind of witness."""
+    cluster, lun = lab.scene["cluster"], lab.definition.witness_lun
+    changes = {
+        "Use a disk witness": op.SetQuorum("disk", op.NEW_LUN if lun is None else f"LUN{lun}"),
+        "Use a file share witness": op.SetQuorum("file-share"),
+        "Use a cloud witness": op.SetQuorum("cloud"),
+        "Use no witness": op.SetQuorum("none"),
+    }
     commands = []
-    for label, body, arguments in changes:
-        in_use = body["witness"] == (cluster["witness"] or "none")
+    for label, change in changes.items():
+        in_use = change.witness == (cluster["witness"] or "none")
         refusal = _first((not cluster["quorum"], NO_QUORUM), (in_use, "This is the current configuration."))
-        commands.append(Command(lab, label, "set-quorum", body, arguments, refusal))
+        commands.append(_operation(lab, label, change, refusal))
     return commands
 
 
@@ -348,16 +329,14 @@ def _group(lab: LiveLab, name: str) -> dict[str, list[Command]]:
     started = group["state"] not in ("Offline", "Failed", "Partial_online")
     offline = no_quorum or _first((group["state"] == "Offline", state))
     operate = [
-        Command(
-            lab, "Move", "move", {"vm": name}, (name,), _move_refusal(scene, group["owner"]) or moving or unmonitored
-        ),
+        _operation(lab, "Move", op.Move(name), _move_refusal(scene, group["owner"]) or moving or unmonitored),
         _named(lab, "Bring online", "online", name, no_quorum or _first((started, state))),
         _named(lab, "Take offline", "offline", name, offline, destructive=True),
     ]
     if group["kind"] != "VM":
         return {"Operate": operate}
     if group["to"]:
-        operate.append(Command(lab, "Cancel the move", "cancel-move", {"vm": name}, (name, "--cancel")))
+        operate.append(_operation(lab, "Cancel the move", op.CancelMove(name)))
     host = scene["nodes"].get(group["owner"])
     refusal = _first(
         (group["state"] != "Online", state), (host is not None and host["process"] in STOPPED, "Its host has stopped.")
@@ -380,28 +359,29 @@ def _group(lab: LiveLab, name: str) -> dict[str, list[Command]]:
 def _checkpoints(lab: LiveLab, vm: str, refusal: str) -> list[Command]:
     """Return the commands to take a checkpoint, and to restore or remove the latest one."""
     row = lab.snapshot.group(vm) if lab.snapshot is not None else None
-    take = Command(lab, "Take a checkpoint", "take-checkpoint", {"vm": vm}, (vm,), refusal)
+    take = _operation(lab, "Take a checkpoint", op.TakeCheckpoint(vm), refusal)
     if row is None or not row.checkpoints:
         return [take]
     name = row.checkpoints[-1].name
-    body, arguments = {"vm": vm, "name": name}, (vm, "--name", name)
     lost = f"{vm} is turned off, and everything that it has written since {name} is lost."
     return [
         take,
-        Command(lab, f"Restore {name}", "restore-checkpoint", body, arguments, refusal, True, lost),
-        Command(lab, f"Remove {name}", "remove-checkpoint", body, arguments, refusal, warning=f"{name} is lost."),
+        _operation(
+            lab, f"Restore {name}", op.RestoreCheckpoint(vm, name=name), refusal, destructive=True, warning=lost
+        ),
+        _operation(lab, f"Remove {name}", op.RemoveCheckpoint(vm, name=name), refusal, warning=f"{name} is lost."),
     ]
 
 
 def _space(lab: LiveLab, volume: str) -> list[Command]:
     space = (lab.snapshot.spaces() if lab.snapshot is not None else {}).get(volume, Space(0))
     refusal = _first((not lab.scene["cluster"]["quorum"], NO_QUORUM), (not space.size, "Its size is not known yet."))
-    body, size = {"volume": volume}, f"{(2 * max(space.size, space.used) * BLOCK_BYTES >> 20) + 1}MiB"
+    size = f"{(2 * max(space.size, space.used) * BLOCK_BYTES >> 20) + 1}MiB"
     fill, clean = _first((space.full, "It is already full.")), _first((not space.filler, "No file fills it."))
     return [
-        Command(lab, "Fill", "fill-volume", body, (volume,), refusal or fill, destructive=True),
-        Command(lab, "Delete the large file", "clean-volume", body, (volume,), refusal or clean),
-        Command(lab, "Grow", "grow-volume", {**body, "size": size}, (volume, size), refusal),
+        _operation(lab, "Fill", op.FillVolume(volume), refusal or fill, destructive=True),
+        _operation(lab, "Delete the large file", op.CleanVolume(volume), refusal or clean),
+        _operation(lab, "Grow", op.GrowVolume(volume, size=size), refusal),
     ]
 
 

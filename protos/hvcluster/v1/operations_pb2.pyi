@@ -1582,7 +1582,7 @@ class SetQuorum(_message.Message):
     witness: _builtins.str
     """The kind of witness. One of: none, configured, disk, disk-only, file-share, cloud."""
     disk: _builtins.str
-    """The disk, as `4`, `LUN4` or `Cluster Disk 4`. Default: the configured disk witness, or a new LUN."""
+    """The disk, as `4`, `LUN4` or `Cluster Disk 4`, or `new`. Default: the configured disk witness, or `new`."""
     name: _builtins.str
     """The path of the file share, or the name of the storage account. If empty, the one in the lab file. Default: the
     configured one.
