@@ -404,9 +404,9 @@ def test_vm_boots_from_imported_disk(lab: Lab, tmp_path: Path) -> None:
     again = tmp_path / "again.vhd"
     lab.ok("vhd", "export", "D1", str(again))
     assert again.read_bytes() == file.read_bytes()
+    lab.ok("online", "D1")  # until then, the import's key holds the reservation
     registered = json.loads(lab.ok("get", "reservations", "-o", "json"))
     assert [row for row in registered if "export" in row["Initiator"]] == []
-    lab.ok("online", "D1")
     assert lab.healthy()["state"] == "ONLINE"
 
 
