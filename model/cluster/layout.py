@@ -12,9 +12,8 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import TypeAlias
 
-from model.storage.holds import DiskHold
-
 from .definition import ClusterDefinition, DiskDefinition, FileWitnessKind, GroupDefinition, VolumeDefinition
+from .holds import DiskHold
 from .policy import GroupSet
 from .settings import ClusterSettings
 from .vocabulary import LunId, NodeId

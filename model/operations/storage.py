@@ -12,11 +12,11 @@ from dataclasses import dataclass, replace
 from typing import Annotated, Any, Final, TypeAlias
 
 from model.cluster.definition import ClusterDefinition
+from model.cluster.holds import Purpose
 from model.cluster.identity import volume_at
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, MAX_LUNS, LunId
 from model.errors import Exit, Failure, find
 from model.formats.sizes import describe_size, parse_size
-from model.storage.holds import Purpose
 from model.storage.space import DISK_FULL
 
 from .definition import MEASURED, Cli, GroupName, Operation, Ref, Spec, VmName, VolumeName, usage

@@ -10,9 +10,9 @@ from dataclasses import dataclass
 
 from model import operations as op
 from model.cluster.definition import GroupDefinition
+from model.cluster.holds import DiskHold, Purpose
 from model.cluster.layout import Layout
 from model.errors import Exit, Failure
-from model.storage.holds import DiskHold, Purpose
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.requests import send

@@ -19,8 +19,8 @@ from typing import Final
 
 from model.cluster.definition import DiskDefinition, Extent, GroupDefinition, free_folder
 from model.cluster.force_epochs import first_fencing_token
+from model.cluster.holds import DiskHold
 from model.cluster.vocabulary import MAX_LUN_BLOCKS, MAX_LUNS, NO_NODE, FencingToken, GroupState, LunId, ObjectId
-from model.storage.holds import DiskHold
 from model.storage.location import Location, StorageMoveState
 from node.core.interface.disk_commands import (
     AddGroup,

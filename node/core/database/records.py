@@ -10,6 +10,7 @@ from dataclasses import dataclass, field, replace
 
 from model.cluster.definition import VOLUME_BLOCKS, DiskDefinition, FileWitnessKind, GroupDefinition
 from model.cluster.dependencies import resource_names
+from model.cluster.holds import DiskHold
 from model.cluster.layout import MissingSwitches
 from model.cluster.policy import AffinityRule, GroupSet, Priority
 from model.cluster.properties import Changes
@@ -32,7 +33,6 @@ from model.cluster.vocabulary import (
     StoreId,
 )
 from model.storage.checkpoints import DiskHistory
-from model.storage.holds import DiskHold
 from model.storage.location import Location, StorageMoveState
 from node.core.interface.commands import (
     AssignGroup,

@@ -6,8 +6,8 @@ import shlex
 from collections.abc import Callable
 
 from model import operations as op
+from model.cluster.holds import MAX_HOLDS, DiskHold
 from model.errors import Exit, Failure
-from model.storage.holds import MAX_HOLDS, DiskHold
 from node.core.interface.disk_commands import DropHolds, PutHold
 
 from .decision import Cluster, Decision, decide, done, refused, state_of

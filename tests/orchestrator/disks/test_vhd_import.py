@@ -7,13 +7,13 @@ from unittest.mock import AsyncMock, Mock
 
 import pytest
 
+from model.cluster.holds import DiskHold
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId, NodeState, ReservationKey
 from model.errors import Exit, Failure
 from model.status.view import (
     NodeView,
 )
 from model.storage import vhd
-from model.storage.holds import DiskHold
 from model.storage.scsi import (
     Capabilities,
     PersistentReserveIn,

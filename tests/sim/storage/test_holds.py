@@ -8,9 +8,9 @@ from functools import partial
 import pytest
 
 from model import operations as op
+from model.cluster.holds import Purpose
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.scenario.faults import FaultKind
-from model.storage.holds import Purpose
 from model.storage.scsi import PersistentReserveOut, ReserveOut, Status, SynchronizeCache
 from tests.mutants import in_holds
 from tests.mutants.patching import Mutant, applied

@@ -9,7 +9,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Final, Literal, TypeAlias
 
-from model.cluster.vocabulary import NO_NODE, FencingToken, ReservationKey
+from .vocabulary import NO_NODE, FencingToken, ReservationKey
 
 Purpose: TypeAlias = Literal["backup", "export", "import"]
 """A backup reads while the VM may run. An export reads while the VM stays off. An import is the disk's only user."""
