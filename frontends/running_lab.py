@@ -8,6 +8,7 @@ from dataclasses import replace
 from typing import Final
 
 from analysis.assess.start_state import StartState
+from model import operations as op
 from model.cluster.definition import initiator_name
 from model.cluster.policy import Priority
 from model.cluster.properties import with_changes
@@ -15,6 +16,7 @@ from model.cluster.vocabulary import GroupState, NodeId, NodeState
 from model.errors import Exit, Failure
 from model.lab.lab import BUS_NAMES, Lab
 from model.lab.lab_document import lab_of
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import Fault, FaultKind
 from orchestrator.driver import chaos
 from orchestrator.driver.state import ProcessState
@@ -77,12 +79,14 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
         row.name for row in best.groups if row.owner in up and row.state not in (GroupState.OFFLINE, GroupState.FAILED)
     }
     # A group that waits for a node stays offline until the faults are in place, so that it displaces no other.
-    requests = [Fault(FaultKind.OFFLINE, name) for name in groups if name not in placed]
+    requests = [Submit(op.Offline(name, "group")) for name in groups if name not in placed]
     manual = (name for name, group in groups.items() if group.policy.priority is Priority.NO_AUTO_START)
-    requests += [Fault(FaultKind.ONLINE, name) for name in manual if name in placed]
+    requests += [Submit(op.Online(name, "group")) for name in manual if name in placed]
     if cluster.has_witness and (settings.disk_only or not settings.witness):
-        requests.append(Fault(FaultKind.USE_WITNESS, amount=2 * settings.disk_only))
-    waiting = (Fault(FaultKind.ONLINE, name) for name, group in groups.items() if group.online and name not in placed)
+        requests.append(Submit(op.SetQuorum("disk-only" if settings.disk_only else "none")))
+    waiting = (
+        Submit(op.Online(name, "group")) for name, group in groups.items() if group.online and name not in placed
+    )
     spare = (row.name for row in best.nodes if row.id in up and row.id in settings.voters and not row.dynamic_weight)
     without_vote = "" if settings.disk_only else next(spare, "")
     links = (cut for cut in cuts if any(nodes[node].name == cut.target for node in up))
@@ -90,12 +94,12 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
     return lab_of(current), StartState(tuple(requests), snapshot.node_name(best.leader), faults, without_vote)
 
 
-def _faults(snapshot: Snapshot, up: set[NodeId]) -> Iterator[Fault]:
+def _faults(snapshot: Snapshot, up: set[NodeId]) -> Iterator[Action]:
     assert snapshot.best is not None
     rows = [row for row in snapshot.best.nodes if not row.outside]
     stopped = [member.name for member in snapshot.members if member.state is not ProcessState.RUNNING]
-    yield from (Fault(FaultKind.PAUSE, row.name) for row in rows if row.state is NodeState.PAUSED)
-    yield from (Fault(FaultKind.FILL_VOLUME, name) for name, space in snapshot.spaces().items() if space.full)
+    yield from (Submit(op.Pause(row.name)) for row in rows if row.state is NodeState.PAUSED)
+    yield from (Submit(op.FillVolume(name)) for name, space in snapshot.spaces().items() if space.full)
     if "witness" in stopped:  # before the nodes, because the last two of them may keep quorum only in this order
         yield SERVICE_FAULTS["witness"]
     yield from (Fault(FaultKind.KILL, row.name) for row in rows if row.id not in up)

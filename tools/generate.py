@@ -102,7 +102,7 @@ def main(name: str | None, arguments: tuple[str, ...], check: bool) -> None:
     protobuf     the code in protos/hvcluster/v1
     client       the Python client and the Chaos Toolkit actions, from the HTTP API
     conformance  docs/reference/conformance.md
-    references   the references of the CLI, cmdlets and lab file, its schema, and the tables in SECURITY.md
+    references   the references of the CLI, cmdlets, steps and lab file, its schema, and SECURITY.md's tables
 
     The slow ones run only by NAME, and take further ARGUMENTS:
 

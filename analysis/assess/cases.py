@@ -6,15 +6,17 @@ from collections.abc import Iterable, Iterator, Mapping
 from itertools import combinations, permutations
 from typing import Final, TypeAlias
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.lab.lab import BUS_NAMES, Lab
+from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import RACK, SITE, domains, expand
 from model.scenario.faults import Fault, FaultKind
 from model.storage.space import initial_space
 
 from .result import FailureCase, FailureKind, PairOrder, SingleFailure
 
-Catalogue: TypeAlias = Mapping[SingleFailure, tuple[Fault, ...]]
+Catalogue: TypeAlias = Mapping[SingleFailure, tuple[Action, ...]]
 """The faults that cause each single failure. The faults of one failure are injected at the same instant."""
 
 MAX_DEPTH: Final = 2
@@ -25,7 +27,7 @@ def catalogue_of(lab: Lab) -> Catalogue:
     return {SingleFailure(kind, target): tuple(faults) for kind, target, faults in _failures(lab)}
 
 
-def _failures(lab: Lab) -> Iterator[tuple[FailureKind, str, Iterable[Fault]]]:
+def _failures(lab: Lab) -> Iterator[tuple[FailureKind, str, Iterable[Action]]]:
     cluster = lab.definition("")
     hosts = [node.name for node in cluster.nodes if not node.outside]
     for host in hosts:
@@ -40,7 +42,7 @@ def _failures(lab: Lab) -> Iterator[tuple[FailureKind, str, Iterable[Fault]]]:
         yield FailureKind.VOLUME, volume.name, [Fault(FaultKind.MASK_LUN, amount=volume.lun)]
     for volume in cluster.volumes:
         if (space := initial_space(volume, cluster.groups)).grows:
-            yield FailureKind.GROWTH, volume.name, [Fault(FaultKind.FILL_VOLUME, volume.name)] * space.overcommitted
+            yield FailureKind.GROWTH, volume.name, [Submit(op.FillVolume(volume.name))] * space.overcommitted
     for bus in BUS_NAMES:
         yield FailureKind.NETWORK, f"Cluster Network {bus}", [Fault(FaultKind.BUS_KILL, bus)]
     for network in cluster.networks:
@@ -49,10 +51,10 @@ def _failures(lab: Lab) -> Iterator[tuple[FailureKind, str, Iterable[Fault]]]:
     for path in cluster.paths:
         yield FailureKind.PATH, path, (Fault(FaultKind.CUT_ARRAY, name, link=path) for name in initiators)
     for host in hosts:
-        yield FailureKind.DRAIN, host, [Fault(FaultKind.DRAIN, host)]
+        yield FailureKind.DRAIN, host, [Submit(op.Pause(host, drain=True))]
 
 
-def _domain_failures(cluster: ClusterDefinition) -> Iterator[tuple[FailureKind, str, Iterable[Fault]]]:
+def _domain_failures(cluster: ClusterDefinition) -> Iterator[tuple[FailureKind, str, Iterable[Action]]]:
     known = domains(cluster)
     sites = [name for name in known if name.startswith(SITE)]
     for name in known:
@@ -88,6 +90,6 @@ def cases_of(lab: Lab, depth: int = 1) -> tuple[FailureCase, ...]:
     return tuple(cases)
 
 
-def elementary(cluster: ClusterDefinition, faults: Iterable[Fault]) -> list[Fault]:
-    """Replace each fault of a site or rack by the faults of its nodes, witness and array."""
-    return [part for fault in faults for part in expand(cluster, fault)]
+def elementary(cluster: ClusterDefinition, faults: Iterable[Action]) -> list[Fault]:
+    """Return the faults, each one of a site or rack as those of its nodes, witness and array. Omit operations."""
+    return [part for fault in faults if isinstance(fault, Fault) for part in expand(cluster, fault)]

@@ -12,9 +12,11 @@ from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import dataclass, replace
-from typing import Final
+from typing import Final, Literal
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import Fault, FaultKind
 
 from .cases import Catalogue, elementary
@@ -27,6 +29,7 @@ GAP_DELAYS: Final = 1.5
 DRAIN_HEAD_START_S: Final = 0.2
 """How long a drain runs before a second failure. Its first migration takes longer."""
 
+_WEIGHTS: Final[tuple[Literal[0, 1], ...]] = (0, 1)
 _CUTS: Final = (FaultKind.CUT_PEERS, FaultKind.CUT_WITNESS)
 
 
@@ -34,7 +37,7 @@ _CUTS: Final = (FaultKind.CUT_PEERS, FaultKind.CUT_WITNESS)
 class Stage:
     """Faults that are injected at one instant. The next stage follows after `wait_s`, or once the cluster settles."""
 
-    faults: tuple[Fault, ...]
+    faults: tuple[Action, ...]
     wait_s: float | None = None
 
 
@@ -82,7 +85,7 @@ def detection_orders(
 
 def setups(
     cluster: ClusterDefinition, catalogue: Catalogue, case: FailureCase, usual: Condition, voters: Sequence[str]
-) -> Iterator[tuple[Fault, ...]]:
+) -> Iterator[tuple[Action, ...]]:
     """Yield the operator actions that lead to each condition in which the case may end differently from `usual`.
 
     `voters` are the running members with NodeWeight 1, in the order of their ids.
@@ -114,15 +117,15 @@ def setups(
                 yield (*lead, *take_vote(spare))
 
 
-def make_leader(leader: str, voters: Sequence[str], peers: Collection[str] = ()) -> tuple[Fault, ...]:
+def make_leader(leader: str, voters: Sequence[str], peers: Collection[str] = ()) -> tuple[Action, ...]:
     """Return actions that make `leader` or one of `peers` lead: all other voters briefly lose their votes."""
     others = [name for name in reversed(voters) if name != leader and name not in peers]
-    return tuple(Fault(FaultKind.SET_WEIGHT, name, amount=weight) for weight in (0, 1) for name in others)
+    return tuple(Submit(op.SetNode(name, weight)) for weight in _WEIGHTS for name in others)
 
 
-def take_vote(node: str) -> tuple[Fault, ...]:
+def take_vote(node: str) -> tuple[Action, ...]:
     """Return actions that leave `node` without a vote in a tie, because a node that has no vote is not given one."""
-    return tuple(Fault(FaultKind.SET_WEIGHT, node, amount=weight) for weight in (0, 1))
+    return tuple(Submit(op.SetNode(node, weight)) for weight in _WEIGHTS)
 
 
 def _killed(faults: Sequence[Fault]) -> list[str]:

@@ -9,7 +9,7 @@ from functools import partial
 from typing import Final
 
 from model.lab.lab import Lab
-from model.scenario.faults import Fault
+from model.scenario.actions import Action
 from sim.faults.run_seed import infrequent_gc
 
 from .assumptions import assumptions_of
@@ -31,7 +31,7 @@ class _Run:
     """One simulation: a case, and how to reach its condition."""
 
     case: FailureCase
-    setup: tuple[Fault, ...] = ()
+    setup: tuple[Action, ...] = ()
     detected: tuple[str, ...] = ()
 
 

@@ -8,12 +8,14 @@ from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from model import operations as op
 from model.lab.lab import Lab
 from model.lab.scenario_file import Scenario
-from model.scenario.faults import REQUESTS, Fault, FaultKind
+from model.scenario.actions import Action, Submit
+from model.scenario.faults import FaultKind
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
 
-from .cases import catalogue_of
+from .cases import catalogue_of, elementary
 from .conditions import make_leader, stages_of, take_vote
 from .result import CaseOutcome, CaseResult, DownReason, VmFate
 from .start_state import StartState
@@ -44,7 +46,7 @@ def scenario_of(lab: Lab, result: CaseResult, start: StartState | None = None) -
         steps += [ScenarioStep(fault) for fault in stage.faults]
         if stage is not last:
             steps[-1] = replace(steps[-1], wait_s=_failover_s(lab) if stage.wait_s is None else stage.wait_s)
-    first = (before[0] if before else last).faults
+    first = elementary(lab.definition(""), (before[0] if before else last).faults)
     expected = _expectation(lab, outcome, {fault.link for fault in first if fault.kind is FaultKind.CUT_NETWORK})
     steps += [ScenarioStep(expect=expected)]
     if not any(vm.reason is DownReason.STORAGE for vm in outcome.vms):  # the cluster keeps trying to start those
@@ -55,7 +57,7 @@ def scenario_of(lab: Lab, result: CaseResult, start: StartState | None = None) -
     )
 
 
-def _setup(lab: Lab, result: CaseResult, start: StartState | None) -> Iterator[Fault]:
+def _setup(lab: Lab, result: CaseResult, start: StartState | None) -> Iterator[Action]:
     condition, faults = result.worst.condition, () if start is None else start.faults
     yield from () if start is None else start.requests
     if start is not None or result.depends:
@@ -65,12 +67,12 @@ def _setup(lab: Lab, result: CaseResult, start: StartState | None) -> Iterator[F
         yield from take_vote(condition.without_vote)
 
 
-def _one_by_one(lab: Lab, faults: Iterable[Fault]) -> Iterator[ScenarioStep]:
+def _one_by_one(lab: Lab, faults: Iterable[Action]) -> Iterator[ScenarioStep]:
     for fault in faults:
-        if fault.kind is FaultKind.OFFLINE:
-            yield ScenarioStep(fault, expect=Expectation(_failover_s(lab), down=(fault.target,)))
+        if isinstance(fault, Submit) and isinstance(fault.operation, op.Offline):
+            yield ScenarioStep(fault, expect=Expectation(_failover_s(lab), down=(fault.operation.name,)))
         else:
-            yield ScenarioStep(fault, wait_s=REQUEST_S if fault.kind in REQUESTS else _failover_s(lab))
+            yield ScenarioStep(fault, wait_s=REQUEST_S if isinstance(fault, Submit) else _failover_s(lab))
 
 
 def _failover_s(lab: Lab) -> int:

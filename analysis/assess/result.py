@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 from enum import Enum, StrEnum
 from typing import Any
 
-from model.scenario.faults import Fault
+from model.scenario.actions import Action
 
 
 class FailureKind(StrEnum):
@@ -180,7 +180,7 @@ class Condition:
     leader: str
     without_vote: str = ""
     detected: tuple[str, ...] = ()
-    setup: tuple[Fault, ...] = field(default=(), compare=False)
+    setup: tuple[Action, ...] = field(default=(), compare=False)
 
     def __str__(self) -> str:
         vote = f" and {self.without_vote} has no vote" if self.without_vote else ""

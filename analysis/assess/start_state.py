@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from dataclasses import dataclass
 
-from model.scenario.faults import Fault
+from model.scenario.actions import Action
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,9 +18,9 @@ class StartState:
         without_vote: The node that has lost its vote to break a tie, or "".
     """
 
-    requests: tuple[Fault, ...]
+    requests: tuple[Action, ...]
     leader: str
-    faults: tuple[Fault, ...] = ()
+    faults: tuple[Action, ...] = ()
     without_vote: str = ""
 
     @property

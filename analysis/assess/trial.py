@@ -13,9 +13,10 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, Instant, NodeId
 from model.history.facts import Fact
 from model.lab.lab import Lab
-from model.scenario.faults import LINK_CUTS, REQUESTS, Fault, FaultKind
+from model.scenario.actions import Action, Submit
+from model.scenario.faults import LINK_CUTS
 from sim.faults.injector import NotElected
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 from sim.scenario.cluster import TwoClusters, simulated_lab
 
 from .cluster_probe import ClusterProbe
@@ -29,7 +30,7 @@ NEVER_S: Final = 1e9
 PLAIN_REQUESTS_EVERY_S: Final = 5.0
 PLAIN_SETUP_S: Final = 30
 """In a plain trial, the time allowed for a change of NodeWeight."""
-_BATCHED: Final = (FaultKind.OFFLINE, FaultKind.ONLINE, FaultKind.PAUSE, *LINK_CUTS)
+_BATCHED: Final = (op.Offline, op.Online, op.Pause, *LINK_CUTS)
 
 
 class NoQuorum(ValueError):
@@ -42,7 +43,7 @@ class Transcript:
 
     definition: ClusterDefinition
     facts: tuple[Fact, ...]
-    faults: tuple[ScheduledFault, ...]
+    faults: tuple[ScheduledAction, ...]
     began_us: int
 
 
@@ -65,18 +66,18 @@ class Trial:
         self._probes = [self.hosts, *([ClusterProbe(self._lab.guests)] if isinstance(self._lab, TwoClusters) else [])]
         self._plain = plain_s is not None
         self._pace = FastPace(self._lab, self._probes) if plain_s is None else Pace(self._lab, int(plain_s * US_PER_S))
-        self._injected: list[ScheduledFault] = []
+        self._injected: list[ScheduledAction] = []
         self._began = 0
         self._lab.start()
         self._pace.settle()
 
-    def set_up(self, faults: Iterable[Fault]) -> None:
+    def set_up(self, faults: Iterable[Action]) -> None:
         """Inject faults, and let the lab settle after each. Adjacent faults of a kind in _BATCHED go in together."""
         for kind, alike in groupby(faults, lambda fault: fault.kind):
             same = list(alike)
             for batch in [same] if kind in _BATCHED else [[fault] for fault in same]:
                 self._inject(batch)
-                if self._plain and kind is FaultKind.SET_WEIGHT:
+                if self._plain and kind is op.SetNode:
                     self._pace.run_for(PLAIN_SETUP_S * US_PER_S)
                 else:
                     self._pace.settle()
@@ -100,7 +101,7 @@ class Trial:
                 return
             misplaced = found
             for name in misplaced:
-                self._lab.hosts.injector.send_request(leader, op.Move(name, str(owners[name])))
+                self._lab.hosts.injector.requests.send(leader, op.Move(name, str(owners[name])))
             self._pace.disturbed(noticed=True)
             self._pace.settle()
 
@@ -132,7 +133,8 @@ class Trial:
                 self._pace.settle()
             else:
                 self._pace.run_for(int(stage.wait_s * US_PER_S))
-        drained = {fault.target for stage in stages for fault in stage.faults if fault.kind is FaultKind.DRAIN}
+        operations = (each.operation for stage in stages for each in stage.faults if isinstance(each, Submit))
+        drained = {each.name for each in operations if isinstance(each, op.Pause)}
         vms = [vm for pair in zip(self._probes, histories, strict=True) for vm in self._results(*pair, drained)]
         settled_s = (self._pace.unskipped(self._lab.now) - self._pace.unskipped(last)) / US_PER_S
         leader, serving = self.hosts.leader(), tuple(name for probe in self._probes for name in sorted(probe.serving()))
@@ -145,11 +147,11 @@ class Trial:
         faults = tuple(replace(each, at_us=unskipped(each.at_us)) for each in self._injected)
         return Transcript(world.definition, facts, faults, unskipped(self._began))
 
-    def _inject(self, faults: Sequence[Fault]) -> None:
+    def _inject(self, faults: Sequence[Action]) -> None:
         for fault in faults:
             with suppress(NotElected):  # without a leader, an operator's request has no effect
-                self._injected.append(ScheduledFault(self._lab.now, self._lab.inject(fault)))
-        self._pace.disturbed(noticed=all(fault.kind in REQUESTS for fault in faults))
+                self._injected.append(ScheduledAction(self._lab.now, self._lab.inject(fault)))
+        self._pace.disturbed(noticed=all(isinstance(fault, Submit) for fault in faults))
 
     def _results(self, probe: ClusterProbe, history: Interruptions, drained: set[str]) -> Iterator[VmResult]:
         """Yield the result of each affected group of one cluster, in the order of the lab file."""

@@ -6,19 +6,21 @@ from collections.abc import Iterable
 from dataclasses import dataclass, fields, replace
 from typing import Final
 
+from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import LunId
 from model.lab.lab import Lab, LabLun
 from model.lab.short_form import LARGE_LUN_BYTES
-from model.scenario.faults import Fault, FaultKind
+from model.scenario.actions import Action
+from model.scenario.faults import FaultKind
 
 from .cases import catalogue_of
 from .engine import assess
 from .result import Assessment, FailureCase, FailureKind, SingleFailure
 from .start_state import StartState
 
-_OF_THE_WITNESS: Final = (FaultKind.USE_WITNESS, FaultKind.WITNESS_KILL, FaultKind.CUT_WITNESS)
+_OF_THE_WITNESS: Final = (op.SetQuorum, FaultKind.WITNESS_KILL, FaultKind.CUT_WITNESS)
 
 
 @dataclass(frozen=True, slots=True)
@@ -54,7 +56,7 @@ class Question:
         def renamed(part: SingleFailure) -> SingleFailure:
             return new if new is not None and part.kind is FailureKind.WITNESS else part
 
-        def kept(faults: Iterable[Fault]) -> tuple[Fault, ...]:
+        def kept(faults: Iterable[Action]) -> tuple[Action, ...]:
             return tuple(fault for fault in faults if fault.kind not in _OF_THE_WITNESS)
 
         case, start = self.case, self.start

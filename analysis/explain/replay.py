@@ -32,7 +32,7 @@ FAULT_STEPS: Final[dict[str, Callable[[str], str]]] = {
     "node-died": lambda node: f'do = "kill"\ntarget = "{node}"',
     "quarantined": lambda node: f'do = "kill"\ntarget = "{node}"',
     "stood-still": lambda node: f'do = "freeze"\ntarget = "{node}"',
-    "stopped-on-purpose": lambda node: f'do = "stop"\ntarget = "{node}"',
+    "stopped-on-purpose": lambda node: f'do = "stop"\nname = "{node}"',
 }
 """For each cause, the scenario step that reproduces it on the lost node."""
 CUT: Final = frozenset({"cut-off", "outrun"})

@@ -5,8 +5,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from model.cluster.definition import NETWORK_NAME
-from model.cluster.hardware import MAX_PATH, is_local
-from model.scenario.faults import LOCAL_ISO
+from model.cluster.hardware import LOCAL_ISO, MAX_PATH, is_local
 
 from .draft import Draft, Value
 from .export_file import Record

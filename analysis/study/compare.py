@@ -11,9 +11,11 @@ from dataclasses import dataclass, replace
 from enum import Enum
 from typing import Final
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import RestartAction
 from model.cluster.vocabulary import US_PER_S, NodeId
+from model.scenario.actions import Submit
 from model.scenario.faults import OWNER_OF, Fault, FaultKind
 from model.storage.damage import Damage
 from sim.checkers.lab import Lab
@@ -225,13 +227,13 @@ class Service:
     def repair(self, fault: FaultCase, vm: str) -> None:
         """Repair the fault as an operator would. A single VM with a damaged disk is restored from its checkpoint."""
         if fault in DISK_FAULTS and self.nested is None:
-            self.host_faults.inject(Fault(FaultKind.RESTORE_VM, vm))
+            self.host_faults.inject(Submit(op.RestoreCheckpoint(vm, remove_newer=True), retry=True))
         elif fault not in DISK_FAULTS:
             self.host_faults.inject(Fault(FaultKind.REPAIR))
             if self.nested is not None:
                 self.service_faults.inject(Fault(FaultKind.REPAIR))
             self.wait(SETTLE_S)
-            self.host_faults.inject(Fault(FaultKind.ONLINE, vm))
+            self.host_faults.inject(Submit(op.Online(vm, "group")))
 
 
 def measure_cell(topology: ServiceTopology, fault: FaultCase, seed: int = 1) -> Cell:
@@ -239,7 +241,7 @@ def measure_cell(topology: ServiceTopology, fault: FaultCase, seed: int = 1) -> 
     service = Service(topology, seed)
     service.start()
     if service.nested is None:
-        service.host_faults.inject(Fault(FaultKind.CHECKPOINT_VM, service.name))
+        service.host_faults.inject(Submit(op.TakeCheckpoint(service.name), retry=True))
         service.wait(CHECKPOINT_S)
     service.wait(CHECKPOINT_S)
     vm, records_before = service.vm(), service.records()

@@ -11,6 +11,8 @@ from typing import Final
 from .definition import ClusterDefinition, GroupDefinition, NodeDefinition
 
 VENDORS: Final = ("intel", "amd")
+LOCAL_ISO: Final = r"D:\ISO\setup.iso"
+"""An example of a path that exists on only one host."""
 MAX_PATH: Final = 260
 _SHARED: Final = ("\\\\", "c:\\clusterstorage\\")
 

@@ -8,7 +8,7 @@ reference. `restart_threshold` is 1 as in the sample output of Get-ClusterResour
 
 from __future__ import annotations
 
-from collections.abc import Collection, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from enum import Enum, IntEnum
 from typing import Final
@@ -130,9 +130,11 @@ def placement_problems(rules: Collection[AffinityRule], sets: Collection[GroupSe
     for key, names in (("affinity", [rule.name for rule in rules]), ("set", [each.name for each in sets])):
         twice = sorted({name for name in names if names.count(name) > 1})
         found += [(key, f"the name {name!r} is used twice; choose a unique name") for name in twice]
-    together = [set(rule.groups) for rule in rules if rule.kind is RuleKind.SAME_NODE]
-    for rule in rules:
-        if rule.kind is RuleKind.DIFFERENT_NODE and any(len(set(rule.groups) & groups) > 1 for groups in together):
+    pairs = [set(rule.groups) for rule in rules if rule.kind is RuleKind.SAME_NODE]
+    chains = _joined(rule.groups for rule in rules if rule.kind is RuleKind.SAME_NODE and not rule.soft)
+    for rule in (rule for rule in rules if not rule.kind.together):
+        together = (pairs if rule.kind is RuleKind.DIFFERENT_NODE else []) + ([] if rule.soft else chains)
+        if any(len(groups.intersection(rule.groups)) > 1 for groups in together):
             text = f"rule {rule.name!r} separates groups that another rule keeps together; remove one of them"
             found.append(("affinity", text))
     known = {each.name: each for each in sets}
@@ -145,6 +147,15 @@ def placement_problems(rules: Collection[AffinityRule], sets: Collection[GroupSe
                 found.append(("set", text))
         if _reaches(known, each.name, each.name):
             found.append(("set", f"set {each.name!r} depends on itself; break the cycle"))
+    return found
+
+
+def _joined(lists: Iterable[Iterable[str]]) -> list[set[str]]:
+    """Merge the lists that share a name, directly or through other lists."""
+    found: list[set[str]] = []
+    for names in map(set, lists):
+        merged = names.union(*(each for each in found if each & names))
+        found = [*(each for each in found if not each & names), merged]
     return found
 
 

@@ -296,8 +296,13 @@ class Table:
         if not isinstance(value, list) or not all(isinstance(item, dict) for item in value):
             self.error(name, f"{name} must be an array of tables", f"write each as {self.header(name)}")
             return []
-        keys = self.keys[name].keys or {}
-        return [Table(self.report, (*self.path, name, index), item, keys) for index, item in enumerate(value)]
+        keys = self.keys[name].keys
+        return [
+            Table(
+                self.report, (*self.path, name, index), item, dict.fromkeys(item, Key(object)) if keys is None else keys
+            )
+            for index, item in enumerate(value)
+        ]
 
     def require_tables(self, name: str, text: str) -> list[Table]:
         """Like `tables`, but report `text` if the array is absent or empty."""

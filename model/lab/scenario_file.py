@@ -14,7 +14,7 @@ from model.cluster.policy import Priority
 from model.formats.toml_groups import NOT_BLANK
 from model.formats.toml_reader import Key, Report, Schema, Table, TomlSyntaxError, parse_toml
 from model.scenario.faults import LEADER, OWNER_OF, Fault, FaultKind
-from model.scenario.read_steps import STEP_KEYS, LabNames, read_steps
+from model.scenario.read_steps import LabNames, read_steps
 from model.scenario.scenario import Expectation, ScenarioError, ScenarioStep
 
 from . import embedded, lab_file
@@ -27,7 +27,7 @@ _FILE_KEYS: Final[Schema] = {
     "seed": Key(int, limits=(0, 2**63 - 1)),
     "requests_every_s": Key(float, 1.0, limits=(0.01, 3600)),
     "lab": Key(object),
-    "step": Key(dict, many=True, keys=STEP_KEYS),
+    "step": Key(dict, many=True),
 }
 
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator, Mapping
 from typing import Any
 
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import AMOUNTS, TARGETS, Direction, Fault
+from model.scenario.actions import keys_of
 from model.scenario.scenario import OK, Expectation, ScenarioStep
 
 from .lab_document import document_of
@@ -42,33 +42,14 @@ def _step(step: ScenarioStep) -> Iterator[str]:
         yield f"at_s = {step.at_us / US_PER_S!r}"
     if step.remember:
         yield "remember = true"
-    if step.fault is not None:
-        yield from _fault(step.fault)
+    if step.action is not None:
+        yield from (f"{key} = {_value(value)}" for key, value in keys_of(step.action).items())
     if step.reply != (OK,):
         yield f"reply = {_value(step.reply[0] if len(step.reply) == 1 else list(step.reply))}"
     if step.wait_s:
         yield f"wait_s = {step.wait_s!r}"
     if step.expect is not None:
         yield f"expect = {{ {', '.join(_expectation(step.expect))} }}"
-
-
-def _fault(fault: Fault) -> Iterator[str]:
-    yield f"do = {_value(fault.kind.name.lower())}"
-    if fault.kind in TARGETS and fault.target:
-        yield f"target = {_value(fault.target)}"
-    if fault.direction is not Direction.BOTH:
-        yield f"direction = {_value(fault.direction.name.lower())}"
-    if fault.side:
-        yield f"side = {_value(list(fault.side))}"
-    amount = AMOUNTS.get(fault.kind)
-    if amount is not None and not (amount.optional and fault.amount == 0.0):
-        yield f"amount = {_value(fault.amount)}"
-    if fault.link:
-        yield f"link = {_value(fault.link)}"
-    if fault.via:
-        yield f"via = {_value(fault.via)}"
-    if fault.type:
-        yield f"type = {_value(fault.type)}"
 
 
 def _expectation(expect: Expectation) -> Iterator[str]:
@@ -96,7 +77,7 @@ def _value(value: Any) -> str:
         return '"' + "".join(c if c >= " " and c != "\x7f" else f"\\u{ord(c):04x}" for c in plain) + '"'
     if isinstance(value, float):
         return f"{int(value)}" if value == int(value) and abs(value) < 1e15 else repr(value)
-    if isinstance(value, list):
+    if isinstance(value, list | tuple):
         return "[" + ", ".join(_value(item) for item in value) + "]"
     if isinstance(value, Mapping):
         return "{ " + ", ".join(f"{_key(key)} = {_value(item)}" for key, item in value.items()) + " }"

@@ -1,4 +1,4 @@
-"""The faults and operator actions shared by the simulator, process labs and container labs.
+"""The faults shared by the simulator, process labs and container labs. They act on processes and links.
 
 A node is identified by name ("HyperV-1") or by role: "owner of D1", "leader", "a follower" or "holder of the witness".
 `fault_domains` describes the faults of sites and racks.
@@ -24,55 +24,18 @@ class FaultKind(Enum):
     START_IGNORING = "start a node's process; if it helps to form the cluster, all groups stay offline"
     FREEZE = "suspend a node's process (SIGSTOP), now or just before effect number `amount`, counted from now"
     THAW = "resume a frozen node's process (SIGCONT)"
-    STOP = "stop a node's cluster service gracefully"
-    SHUTDOWN = "shut a host down gracefully, moving or saving its VMs first"
     CRASH = "kill a node's process just before effect number `amount`, counted from now"
     WIPE = "erase the store of a node that is down"
-    PAUSE = "pause a node: it keeps its groups but accepts no new ones"
-    DRAIN = "pause a node and move its groups away"
-    RESUME = "resume a paused node"
-    MOVE = "move a group"
-    OFFLINE = "take a VM offline"
-    ONLINE = "bring a VM online, or retry a failed one"
     HANG_VM = "hang a VM's guest: it stops serving requests and sending heartbeats"
     CRASH_APP = "crash the application in a VM"
     CORRUPT_OS = "corrupt the operating system on a VM's disk: the VM crashes and cannot boot on any node"
     CORRUPT_APP = "corrupt the application on a VM's disk: the application fails after every start"
     INFECT = "infect a VM, so that it returns wrong replies and infects other VMs on its network"
     FILL_DISK = "fill the disk of a VM: it rejects further writes"
-    CHECKPOINT_VM = "take a checkpoint of a VM, which keeps running"
-    RESTORE_VM = "restore a VM from its latest checkpoint, or from the one that is `amount` checkpoints older"
-    REMOVE_CHECKPOINT = "remove the latest checkpoint of a VM, or the one that is `amount` checkpoints older"
-    FILL_VOLUME = "fill a Cluster Shared Volume with a file: its VMs become Paused-Critical"
-    CLEAN_VOLUME = "delete the file that filled a Cluster Shared Volume"
-    GROW_VOLUME = "grow a Cluster Shared Volume to `amount` MiB"
-    ADD_VM = "create a VM on the LUN or volume with the number `amount`; a missing LUN is created"
-    REMOVE_VM = "remove a VM or role, turning it off if it runs"
-    ADD_DISK = "add the LUN with the number `amount` to Available Storage; a missing LUN is created"
-    ADD_VOLUME = "add the LUN with the number `amount` as a Cluster Shared Volume; a missing LUN is created"
-    REMOVE_DISK = "remove the available disk or empty volume with the LUN `amount` from the cluster"
-    MOVE_STORAGE = "move a VM's disk to the LUN or volume with the number `amount`; a missing LUN is created"
-    CANCEL_STORAGE_MOVE = "cancel the storage migration of a VM"
     CRASH_VM = "stop a VM as if its worker process had died"
-    FAIL_RESOURCE = "simulate the failure of a resource"
-    OFFLINE_RESOURCE = "take a resource of a role offline"
-    ONLINE_RESOURCE = "bring a resource of a role online"
     CRASH_RESOURCE = "make a resource fail silently"
     CRASH_MONITOR = "kill a node's resource monitor"
     HANG_MONITOR = "hang every call to a node's resource monitor"
-    CANCEL_MOVE = "cancel the live migration of a group"
-    SET_WEIGHT = "set a node's NodeWeight to `amount`"
-    EVICT = "evict a node, even if that turns its VMs off"
-    ADD_NODE = "add a node that was evicted"
-    SET_PROPERTY = "set a cluster property to `amount`"
-    USE_WITNESS = "remove the witness from the quorum (`amount` 0), add it (1), or use Disk Only (2)"
-    SET_WITNESS = "replace the witness with disk:LUN, disk-only:LUN, file-share:NAME or cloud:NAME, which is created"
-    SET_SWITCH = "remove the virtual switch for network `link` from a host (`amount` 0), or add it (1)"
-    SET_ADAPTER = "disconnect the network adapter of a VM (`amount` 0), or connect it (1)"
-    SET_ISO = "eject the ISO of a VM (`amount` 0), or insert one that is on a local drive of its owner (1)"
-    SET_COMPATIBILITY = (
-        "disable the processor compatibility mode of a VM that is offline (`amount` 0), or enable it (1)"
-    )
     CUT_BUSES = "cut a node from every bus, or only from `link`"
     CUT_PEERS = "cut a node's direct connections to all peers, or only to those in `side`"
     CUT_ARRAY = "cut a node from the array, or only its path `link`"
@@ -116,16 +79,9 @@ class Target(Enum):
     DOMAIN = auto()
     """A site or rack."""
     VM = auto()
-    VOLUME = auto()
-    NEW = auto()
-    """The name of a VM or volume that the step creates."""
     RESOURCE = auto()
     """A resource of a role, by its name."""
     BUS = auto()
-    PROPERTY = auto()
-    """A cluster property that can change at run time."""
-    WITNESS = auto()
-    """A witness in the form that `injection.witness_of` reads."""
 
 
 TARGETS: Final[dict[FaultKind, Target]] = {
@@ -136,43 +92,17 @@ TARGETS: Final[dict[FaultKind, Target]] = {
     FaultKind.START_IGNORING: Target.NAMED_NODE,
     FaultKind.FREEZE: Target.NODE,
     FaultKind.THAW: Target.NAMED_NODE,
-    FaultKind.STOP: Target.NODE,
-    FaultKind.SHUTDOWN: Target.NODE,
     FaultKind.CRASH: Target.NODE,
     FaultKind.WIPE: Target.NAMED_NODE,
-    FaultKind.PAUSE: Target.NODE,
-    FaultKind.RESUME: Target.NAMED_NODE,
-    FaultKind.DRAIN: Target.NODE,
-    FaultKind.SET_WEIGHT: Target.NODE,
-    FaultKind.EVICT: Target.NODE,
-    FaultKind.ADD_NODE: Target.NAMED_NODE,
-    FaultKind.MOVE: Target.VM,
-    FaultKind.CANCEL_MOVE: Target.VM,
-    FaultKind.FAIL_RESOURCE: Target.RESOURCE,
-    FaultKind.OFFLINE_RESOURCE: Target.RESOURCE,
-    FaultKind.ONLINE_RESOURCE: Target.RESOURCE,
     FaultKind.CRASH_RESOURCE: Target.RESOURCE,
     FaultKind.CRASH_MONITOR: Target.NODE,
     FaultKind.HANG_MONITOR: Target.NODE,
-    FaultKind.OFFLINE: Target.VM,
-    FaultKind.ONLINE: Target.VM,
     FaultKind.HANG_VM: Target.VM,
     FaultKind.CRASH_APP: Target.VM,
     FaultKind.CORRUPT_OS: Target.VM,
     FaultKind.CORRUPT_APP: Target.VM,
     FaultKind.INFECT: Target.VM,
     FaultKind.FILL_DISK: Target.VM,
-    FaultKind.CHECKPOINT_VM: Target.VM,
-    FaultKind.RESTORE_VM: Target.VM,
-    FaultKind.REMOVE_CHECKPOINT: Target.VM,
-    FaultKind.FILL_VOLUME: Target.VOLUME,
-    FaultKind.CLEAN_VOLUME: Target.VOLUME,
-    FaultKind.GROW_VOLUME: Target.VOLUME,
-    FaultKind.ADD_VM: Target.NEW,
-    FaultKind.ADD_VOLUME: Target.NEW,
-    FaultKind.REMOVE_VM: Target.VM,
-    FaultKind.MOVE_STORAGE: Target.VM,
-    FaultKind.CANCEL_STORAGE_MOVE: Target.VM,
     FaultKind.CRASH_VM: Target.VM,
     FaultKind.CUT_BUSES: Target.NODE,
     FaultKind.CUT_PEERS: Target.NODE,
@@ -186,12 +116,6 @@ TARGETS: Final[dict[FaultKind, Target]] = {
     FaultKind.DRIFT: Target.NAMED_NODE,
     FaultKind.BUS_KILL: Target.BUS,
     FaultKind.BUS_START: Target.BUS,
-    FaultKind.SET_PROPERTY: Target.PROPERTY,
-    FaultKind.SET_WITNESS: Target.WITNESS,
-    FaultKind.SET_SWITCH: Target.NODE,
-    FaultKind.SET_ADAPTER: Target.VM,
-    FaultKind.SET_ISO: Target.VM,
-    FaultKind.SET_COMPATIBILITY: Target.VM,
 }
 
 
@@ -205,27 +129,13 @@ class Amount:
     optional: bool = False
 
 
-NEED_LUN: Final = (FaultKind.ADD_VM, FaultKind.ADD_DISK, FaultKind.ADD_VOLUME, FaultKind.MOVE_STORAGE)
-"""Faults that create the LUN with the number `amount` if the array lacks it."""
-LAYOUT_FAULTS: Final = (*NEED_LUN, FaultKind.REMOVE_VM, FaultKind.REMOVE_DISK, FaultKind.CANCEL_STORAGE_MOVE)
-"""Requests that add, remove or move VMs and disks."""
-
-HARDWARE_FAULTS: Final = (FaultKind.SET_SWITCH, FaultKind.SET_ADAPTER, FaultKind.SET_ISO, FaultKind.SET_COMPATIBILITY)
-LOCAL_ISO: Final = r"D:\ISO\setup.iso"
 AMOUNTS: Final[dict[FaultKind, Amount]] = {
-    **dict.fromkeys(HARDWARE_FAULTS, Amount("on", 0, 1)),
     FaultKind.CRASH: Amount("effects", 1, 1000),
     FaultKind.FREEZE: Amount("effects", 0, 1000, optional=True),
-    FaultKind.SET_WEIGHT: Amount("NodeWeight", 0, 1),
-    FaultKind.USE_WITNESS: Amount("used", 0, 2),
-    FaultKind.SET_PROPERTY: Amount("value", -1, 3001),
     FaultKind.HOLD_PATH: Amount("seconds", 0.001, 600),
     FaultKind.SLOW_OFF: Amount("seconds", 0, 60),
     FaultKind.SAN_CRASH: Amount("effects", 1, 1000),
-    **dict.fromkeys((FaultKind.MASK_LUN, FaultKind.REMOVE_DISK, *NEED_LUN), Amount("LUN", 0, MAX_LUNS - 1)),
-    FaultKind.RESTORE_VM: Amount("checkpoints", 0, 49, optional=True),
-    FaultKind.REMOVE_CHECKPOINT: Amount("checkpoints", 0, 49, optional=True),
-    FaultKind.GROW_VOLUME: Amount("MiB", 1, 64 << 20),
+    FaultKind.MASK_LUN: Amount("LUN", 0, MAX_LUNS - 1),
     FaultKind.SAN_SLOW: Amount("ms", 0, 60_000),
     FaultKind.WITNESS_SLOW: Amount("ms", 0, 60_000),
     FaultKind.LOSS: Amount("fraction", 0.0, 0.9),
@@ -244,42 +154,12 @@ WITH_DIRECTION: Final = (
 """Faults that can affect a single direction of a link."""
 WITH_SIDE: Final = (FaultKind.PARTITION, FaultKind.CUT_PEERS)
 """Faults that may name several nodes in `side`."""
-REQUESTS: Final = (
-    *HARDWARE_FAULTS,
-    FaultKind.MOVE, FaultKind.CANCEL_MOVE, FaultKind.OFFLINE, FaultKind.ONLINE, FaultKind.STOP, FaultKind.PAUSE,
-    FaultKind.DRAIN, FaultKind.RESUME, FaultKind.FAIL_RESOURCE, FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE,
-    FaultKind.SET_WEIGHT, FaultKind.USE_WITNESS, FaultKind.EVICT, FaultKind.ADD_NODE, FaultKind.SET_PROPERTY,
-    FaultKind.CHECKPOINT_VM, FaultKind.RESTORE_VM, FaultKind.REMOVE_CHECKPOINT, FaultKind.FILL_VOLUME,
-    FaultKind.CLEAN_VOLUME, FaultKind.GROW_VOLUME, *LAYOUT_FAULTS,
-)  # fmt: skip
-"""Operator requests. `via` can name the node that receives the request."""
-ANSWERED: Final = frozenset({*REQUESTS, FaultKind.SET_WITNESS, FaultKind.SHUTDOWN})
-"""The steps that get a reply from the cluster."""
-WITH_LINK: Final = (
-    FaultKind.CUT_BUSES,
-    FaultKind.CUT_ARRAY,
-    FaultKind.HOLD_PATH,
-    FaultKind.CUT_NETWORK,
-    FaultKind.SET_SWITCH,
-)
+WITH_LINK: Final = (FaultKind.CUT_BUSES, FaultKind.CUT_ARRAY, FaultKind.HOLD_PATH, FaultKind.CUT_NETWORK)
 """Faults that can be limited to one bus, path or network."""
 FILE_WITNESS_FAULTS: Final = (
     FaultKind.WITNESS_KILL, FaultKind.WITNESS_START, FaultKind.WITNESS_SLOW, FaultKind.CUT_WITNESS,
 )  # fmt: skip
 """Faults that require a file share or cloud witness."""
-RESOURCE_FAULTS: Final = (
-    FaultKind.FAIL_RESOURCE, FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE, FaultKind.CRASH_RESOURCE,
-)  # fmt: skip
-CHECKPOINT_FAULTS: Final = (FaultKind.CHECKPOINT_VM, FaultKind.RESTORE_VM, FaultKind.REMOVE_CHECKPOINT)
-"""These faults are not allowed for guest nodes, because a node restored from an older disk would forget its votes."""
-GUEST_FAULTS: Final = frozenset(
-    {
-        FaultKind.KILL, FaultKind.FREEZE, FaultKind.THAW, FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME,
-        FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY, FaultKind.PARTITION, FaultKind.HEAL,
-        FaultKind.MOVE, FaultKind.OFFLINE, FaultKind.ONLINE, FaultKind.CRASH_APP,
-    }
-)  # fmt: skip
-"""Faults that act on a guest node itself or on its roles. Other faults act on the guest node's VM."""
 LAB_WIDE_FAULTS: Final = frozenset(
     {FaultKind.HEAL, FaultKind.REPAIR, FaultKind.LOSS, FaultKind.DUPLICATION, FaultKind.SLOWDOWN, FaultKind.SAN_SLOW}
 )
@@ -306,8 +186,6 @@ WITNESS_LINK: Final = "witness"
 ARRAY_LINKS: Final = "array"
 """As the `link` of a HEAL, these restore only a node's link to the witness or its paths to the array."""
 
-MOVE_TYPES: Final = ("live", "quick", "shutdown", "shutdown-force", "turn-off")
-
 LEADER: Final = "leader"
 A_FOLLOWER: Final = "a follower"
 HOLDER: Final = "holder of the witness"
@@ -330,8 +208,7 @@ class Direction(Enum):
 class Fault:
     """A fault to inject. TARGETS and AMOUNTS define `target` and `amount` for each kind.
 
-    `link` limits the fault to one bus, path or network. `via` is the node that receives an operator's request, by
-    default the leader. `type` is one of MOVE_TYPES, or "" for the default.
+    `link` limits the fault to one bus, path or network.
     """
 
     kind: FaultKind
@@ -340,5 +217,3 @@ class Fault:
     side: tuple[str, ...] = ()
     amount: float = 0.0
     link: str = ""
-    via: str = ""
-    type: str = ""

@@ -2,34 +2,41 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
+from typing import Final
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
 
-from .faults import OWNER_OF, TARGETS, Fault, FaultKind, Target
+from .actions import Action, ActionKind, Submit
+from .faults import OWNER_OF, TARGETS, FaultKind, Target
 from .scenario import Observation
 
-
-def names_guest(kind: FaultKind, target: object, side: object, nodes: Collection[str], roles: Collection[str]) -> bool:
-    """Return True if a step names a node or role of the guest cluster. `target` and `side` are not yet validated."""
-    if not isinstance(target, str):
-        return False
-
-    def is_node(name: object) -> bool:
-        return isinstance(name, str) and (name in nodes or name.removeprefix(OWNER_OF) in roles)
-
-    wanted = TARGETS.get(kind)
-    if wanted is None:
-        return isinstance(side, list | tuple) and any(is_node(name) for name in side)
-    if wanted is Target.VM:
-        return target in roles
-    return wanted in (Target.NODE, Target.NAMED_NODE, Target.NODE_OR_ALL) and is_node(target)
+GUEST_ACTIONS: Final[tuple[ActionKind, ...]] = (
+    FaultKind.KILL, FaultKind.FREEZE, FaultKind.THAW, FaultKind.CUT_BUSES, FaultKind.CUT_PEERS, FaultKind.CUT_ARRAY,
+    FaultKind.PARTITION, FaultKind.HEAL, FaultKind.CRASH_APP, op.Pause, op.Resume, op.Move, op.Offline, op.Online,
+)  # fmt: skip
+"""What a step can do to a guest node itself or to its roles. Other faults and operations act on the node's VM."""
+_OF_NODES: Final = (Target.NODE, Target.NAMED_NODE, Target.NODE_OR_ALL)
 
 
-def targets_guests(fault: Fault, guests: ClusterDefinition) -> bool:
-    """Return True if a fault applies to the guest cluster."""
-    nodes, roles = [node.name for node in guests.nodes], [group.name for group in guests.groups]
-    return names_guest(fault.kind, fault.target, fault.side, nodes, roles)
+def names_guest(action: Action, nodes: Collection[str], roles: Collection[str]) -> bool:
+    """Return True if a fault or operation names a node or role of the guest cluster."""
+    groups: Sequence[str]
+    hosts: Sequence[str]
+    if isinstance(action, Submit):
+        groups, hosts = action.names(*{*op.Ref} - {op.Ref.NODE, op.Ref.NEW}), action.names(op.Ref.NODE)
+    else:
+        wanted = TARGETS.get(action.kind)
+        groups = [action.target] * (wanted is Target.VM)
+        hosts = action.side if wanted is None else [action.target] * (wanted in _OF_NODES)
+    is_role = any(name in roles for name in groups)
+    return is_role or any(name in nodes or name.removeprefix(OWNER_OF) in roles for name in hosts)
+
+
+def targets_guests(action: Action, guests: ClusterDefinition) -> bool:
+    """Return True if a fault or operation applies to the guest cluster."""
+    return names_guest(action, [node.name for node in guests.nodes], [group.name for group in guests.groups])
 
 
 def merge_observations(hosts: Observation, guests: Observation) -> Observation:

@@ -1,33 +1,33 @@
-"""Reads the steps of a scenario file: faults, their timing, and expectations."""
+"""Reads the steps of a scenario file: faults, operations, their timing, and expectations."""
 
 from __future__ import annotations
 
-from collections.abc import Collection, Sequence
+import re
+from collections.abc import Collection, Mapping, Sequence
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from typing import Final
+from itertools import count
+from typing import Any, Final
 
-from model.cluster.definition import OBJECT_NAME, OBJECT_NAME_RULE, ClusterDefinition, FileWitnessKind
-from model.cluster.properties import CHANGEABLE
-from model.cluster.vocabulary import MAX_LUNS, US_PER_S, NodeState
-from model.formats.suggestions import format_names
+from model import operations as op
+from model.cluster.definition import ClusterDefinition, FileWitnessKind
+from model.cluster.identity import AVAILABLE_STORAGE, CORE_GROUP
+from model.cluster.vocabulary import MAX_LUNS, US_PER_S, LunId, NodeState
+from model.errors import Failure
+from model.formats.suggestions import format_names, suggest
 from model.formats.toml_groups import enum_choices
 from model.formats.toml_reader import Key, Schema, Table
 from model.storage.location import StorageMoveState
 
+from .actions import KINDS, Action, ActionKind, Submit, is_role, name_of
 from .fault_domains import DOMAIN_FAULTS, SITE, domains, is_domain
 from .faults import (
     A_FOLLOWER,
     AMOUNTS,
-    ANSWERED,
-    CHECKPOINT_FAULTS,
     FILE_WITNESS_FAULTS,
-    GUEST_FAULTS,
     HOLDER,
-    MOVE_TYPES,
-    NEED_LUN,
     OTHER_SIDE,
     OWNER_OF,
-    REQUESTS,
     ROLE_TARGETS,
     TARGETS,
     WITH_DIRECTION,
@@ -38,23 +38,21 @@ from .faults import (
     FaultKind,
     Target,
 )
-from .guest_cluster import names_guest
-from .injection import witness_of
+from .guest_cluster import GUEST_ACTIONS, names_guest
+from .old_steps import OldSteps
 from .scenario import ANY_REPLY, MIGRATIONS, NO_WITNESS, OK, Expectation, ScenarioStep
 
 MAX_STEPS: Final = 200
 BUSES: Final = ("A", "B")
 _SECONDS: Final = (0, 1e7)
-_KINDS: Final = {kind.name.lower().replace("_", gap): kind for gap in "_- " for kind in FaultKind}
+_KINDS: Final = {name.replace("_", gap): kind for gap in "_- " for name, kind in KINDS.items()}
 _APPLIES_TO: Final[dict[str, Collection[FaultKind]]] = {
     "target": TARGETS,
     "amount": AMOUNTS,
     "direction": WITH_DIRECTION,
     "side": WITH_SIDE,
     "link": WITH_LINK,
-    "via": REQUESTS,
-    "reply": ANSWERED,
-    "type": (FaultKind.MOVE,),
+    **dict.fromkeys(("via", "retry", "reply"), ()),
 }
 """The kinds of fault that accept each key."""
 _VM_LISTS: Final = ("online", "stayed", "moved", "restarted", "down", "served", "unserved")
@@ -62,7 +60,7 @@ _NODE_LISTS: Final = ("not_on", "off", "refused")
 _CONDITIONS: Final = (*_VM_LISTS, *_NODE_LISTS, "node", "state", "healthy", "witness", "answered")
 _OF_ONLINE: Final = ("lun", "migration", "storage_migration")
 """Conditions on the VMs in `online`."""
-_UNNAMED_WITNESSES: Final = (NO_WITNESS, *(kind.value for kind in FileWitnessKind))
+_WITNESS: Final = re.compile(rf"{NO_WITNESS}|disk(-only)?:[0-9]{{1,3}}|(file-share|cloud)(:[a-z0-9.-]+)?")
 _EXPECT_KEYS: Final[Schema] = {
     "within_s": Key(float, 0.0, limits=_SECONDS, required=True),
     "hold": Key(bool, False),
@@ -70,7 +68,7 @@ _EXPECT_KEYS: Final[Schema] = {
     "lun": Key(int, limits=(0, MAX_LUNS - 1)),
     "migration": Key(str, "", choices=MIGRATIONS),
     "storage_migration": Key(str, "", choices=tuple(state.value for state in StorageMoveState)),
-    "witness": Key(str, ""),
+    "witness": Key(str, "", pattern=(_WITNESS, "none, disk:LUN, disk-only:LUN, file-share[:NAME] or cloud[:NAME]")),
     "answered": Key(bool, False),
     "node": Key(str, ""),
     "state": Key(str, "", choices=tuple(NodeState.__members__)),
@@ -80,16 +78,19 @@ STEP_KEYS: Final[Schema] = {
     "at_s": Key(float, limits=_SECONDS),
     "wait_s": Key(float, 0.0, limits=_SECONDS),
     "remember": Key(bool, False),
-    "do": Key(str, choices={kind.name.lower(): kind for kind in FaultKind}),
+    "do": Key(str, choices=KINDS),
+    "via": Key(str, ""),
+    "retry": Key(bool, False),
+    "reply": Key(str, (OK,), many=True, or_one=True),
+    "expect": Key(dict, keys=_EXPECT_KEYS),
+}
+"""The keys of every step. The others are the fields of its operation, or else those of a fault."""
+_FAULT_KEYS: Final[Schema] = {
     "target": Key(str, ""),
     "amount": Key(float, 0.0),
     "direction": Key(str, Direction.BOTH, choices=enum_choices(Direction)),
     "side": Key(str, (), many=True),
     "link": Key(str, ""),
-    "via": Key(str, ""),
-    "type": Key(str, "", choices=MOVE_TYPES),
-    "reply": Key(str, (OK,), many=True, or_one=True),
-    "expect": Key(dict, keys=_EXPECT_KEYS),
 }
 
 
@@ -108,20 +109,40 @@ class LabNames:
         """Return the names in a cluster definition. Roles count as VMs."""
         return LabNames(tuple(n.name for n in definition.nodes), tuple(g.name for g in definition.groups), definition)
 
-    def after(self, fault: Fault | None) -> LabNames:
+    def after(self, action: Action | None) -> LabNames:
         """Return the names that later steps may use."""
-        if fault is not None and fault.kind in NEED_LUN:
-            vms = (fault.target,) if fault.kind is FaultKind.ADD_VM and fault.target not in self.vms else ()
-            volumes = self.added_volumes + ((fault.target,) if fault.kind is FaultKind.ADD_VOLUME else ())
-            luns = (*self.added_luns, int(fault.amount))
-            return replace(self, vms=self.vms + vms, added_volumes=volumes, added_luns=luns)
-        found = witness_of(fault.target) if fault is not None and fault.kind is FaultKind.SET_WITNESS else None
-        if found is None:
+        if not isinstance(action, Submit):
             return self
-        new = found[0]  # the old witness may still be the target of a fault, so each kind stays available
-        lun = self.definition.witness_lun if new.lun is None else new.lun
-        kind = new.kind or self.definition.file_witness
-        return replace(self, definition=replace(self.definition, witness_lun=lun, file_witness=kind))
+        operation, definition = action.operation, self.definition
+        names = replace(self, added_luns=(*self.added_luns, *_luns(action.names(op.Ref.DISK))))
+        if isinstance(operation, op.AddVm):
+            return replace(names, vms=tuple(dict.fromkeys((*self.vms, operation.name))))
+        if isinstance(operation, op.AddVolume):
+            free = (name for number in count(1) if (name := f"Volume{number}") not in self.of_ref(op.Ref.VOLUME))
+            return replace(names, added_volumes=(*self.added_volumes, operation.name or next(free)))
+        if isinstance(operation, op.SetQuorum):  # the old witness may still be the target of a fault, so it stays
+            if operation.witness in [kind.value for kind in FileWitnessKind]:
+                definition = replace(definition, file_witness=FileWitnessKind(operation.witness))
+            elif operation.witness.startswith("disk") and definition.witness_lun is None:
+                definition = replace(definition, witness_lun=LunId(max(names.added_luns, default=0)))
+        return replace(names, definition=definition)
+
+    def of_ref(self, ref: op.Ref | None) -> tuple[str, ...]:
+        """Return the names that a field may hold. The result is empty if only the running cluster can tell."""
+        cluster = self.definition
+        resources = tuple(each.name for group in cluster.groups for each in group.resources)
+        witnesses = tuple(kind.resource_name for kind in FileWitnessKind)
+        known: dict[op.Ref | None, tuple[str, ...]] = {
+            op.Ref.GROUP: self.vms,
+            op.Ref.ANY_GROUP: (*self.vms, CORE_GROUP, AVAILABLE_STORAGE),
+            op.Ref.VM: self.vms,
+            op.Ref.RESOURCE: resources,
+            op.Ref.GROUP_OR_RESOURCE: (*self.vms, *resources, *witnesses),
+            op.Ref.VOLUME: (*(volume.name for volume in cluster.volumes), *self.added_volumes),
+            op.Ref.NETWORK: tuple(cluster.networks),
+            op.Ref.NODE: (*self.nodes, *(str(node.id) for node in cluster.nodes)),
+        }
+        return known.get(ref, ())
 
     def check_node(self, table: Table, key: str, name: str) -> None:
         """Report an error unless `name` identifies a node by name or by role, such as "leader"."""
@@ -130,20 +151,42 @@ class LabNames:
             table.invalid(key, name, f"use {format_names(self.nodes)}, {', '.join(roles)} or {OWNER_OF}VM")
 
 
+def _luns(disks: Sequence[str]) -> list[int]:
+    """Return the numbers of the disks that are given as LUNs."""
+    found: list[int] = []
+    for disk in disks:
+        with suppress(Failure):
+            found.append(op.lun_number(disk))
+    return found
+
+
 def read_steps(top: Table, hosts: LabNames, guests: LabNames | None) -> tuple[ScenarioStep, ...]:
     """Read [[step]]. `guests` are the names in the guest cluster, if there is one."""
-    tables = top.require_tables("step", "the scenario has no steps")
+    old = OldSteps()
+    tables = [
+        _with_schema(each, old.translated(each)) for each in top.require_tables("step", "the scenario has no steps")
+    ]
     if len(tables) > MAX_STEPS:
         top.error("step", f"the scenario has {len(tables)} steps", f"use at most {MAX_STEPS}")
     if tables and "at_s" in tables[0]:  # a recorded history may name a VM before the step that adds it
-        added = (str(each.values.get("target")) for each in tables if each.values.get("do") == "add_vm")
+        added = (str(each.values.get("name")) for each in tables if each.values.get("do") == "add_vm")
         hosts = replace(hosts, vms=tuple(dict.fromkeys((*hosts.vms, *added))))
     steps: list[ScenarioStep] = []
     for table in tables:
         steps.append(_read_step(table, hosts, guests))
-        hosts = hosts.after(steps[-1].fault)
+        hosts = hosts.after(steps[-1].action)
     _check_times(tables, steps)
     return tuple(steps)
+
+
+def _with_schema(step: Table, values: Mapping[str, Any]) -> Table:
+    """Return a step as a table that accepts the keys of its fault or operation."""
+    kind = _KINDS.get(str(values.get("do")))
+    if isinstance(kind, type):
+        own: Schema = {field.name: Key(object) for field in kind.fields() if not field.measured}
+    else:  # if `do` is wrong, that is the only problem to report
+        own = _FAULT_KEYS if kind or "do" not in values else dict.fromkeys(values, Key(object))
+    return Table(step.report, step.path, values, {**own, **STEP_KEYS})
 
 
 def _check_times(tables: Sequence[Table], steps: Sequence[ScenarioStep]) -> None:
@@ -152,7 +195,7 @@ def _check_times(tables: Sequence[Table], steps: Sequence[ScenarioStep]) -> None
     latest = 0
     for table, step in zip(tables, steps, strict=True):
         if step.at_us is None:
-            if timed and step.fault is not None:
+            if timed and step.action is not None:
                 table.error(None, "at_s is missing", "the first step has at_s, so every fault needs it")
         elif not timed:
             table.error(None, "at_s requires at_s in the first step", "use wait_s for a delay after the previous step")
@@ -165,25 +208,77 @@ def _read_step(table: Table, hosts: LabNames, guests: LabNames | None) -> Scenar
     if "do" not in table and any(key in table for key in _APPLIES_TO):
         table.error(None, "the step has fault settings but no fault", "add `do`")
     kind = _KINDS.get(str(table.values.get("do"))) or table.get("do")
-    fault = None if kind is None else _read_fault(table, kind, hosts, guests)
-    expect = _read_expectation(table.table("expect"), hosts.after(fault), guests) if "expect" in table else None
-    at_s = table.get("at_s")
-    at_us = None if at_s is None else round(at_s * US_PER_S)
     reply = table.get("reply")
     if not reply or "" in reply or (ANY_REPLY[0] in reply and reply != ANY_REPLY):
         table.error("reply", "reply is empty, or combines 'any' with other replies", "list the acceptable replies")
-    return ScenarioStep(fault, at_us, table.get("wait_s"), expect, table.get("remember"), reply)
+    action = None if kind is None else _read_action(table, kind, hosts, guests)
+    expect = _read_expectation(table.table("expect"), hosts.after(action), guests) if "expect" in table else None
+    at_s = table.get("at_s")
+    at_us = None if at_s is None else round(at_s * US_PER_S)
+    return ScenarioStep(action, at_us, table.get("wait_s"), expect, table.get("remember"), reply)
 
 
-def _read_fault(step: Table, kind: FaultKind, names: LabNames, guests: LabNames | None) -> Fault:
-    do = f"`{kind.name.lower()}`"
-    if guests and names_guest(kind, step.values.get("target", ""), step.values.get("side"), guests.nodes, guests.vms):
+def _read_action(step: Table, kind: ActionKind, names: LabNames, guests: LabNames | None) -> Action | None:
+    if isinstance(kind, FaultKind):
+        side = step.values.get("side")
+        side = tuple(map(str, side)) if isinstance(side, list) else ()
+        action: Action | None = Fault(kind, str(step.values.get("target", "")), side=side)
+    else:
+        action = _read_operation(step, kind)
+    if action is None:
+        return None
+    if guests and names_guest(action, guests.nodes, guests.vms):
         names = guests
-        if kind not in GUEST_FAULTS:
-            supported = ", ".join(sorted(each.name.lower() for each in GUEST_FAULTS))
-            step.error("do", f"{do} does not apply to a guest cluster", f"use {supported}, or a fault of the VM")
-    elif guests and kind in CHECKPOINT_FAULTS:
-        names = replace(names, vms=tuple(vm for vm in names.vms if vm not in guests.nodes))
+        if kind not in GUEST_ACTIONS:
+            remedy = f"use {', '.join(sorted(map(name_of, GUEST_ACTIONS)))}, or a fault of the VM"
+            step.error("do", f"`{name_of(kind)}` does not apply to a guest cluster", remedy)
+    if isinstance(action, Fault):
+        return _read_fault(step, action.kind, names)
+    if guests and isinstance(action.operation, op.RestoreCheckpoint) and action.operation.vm in guests.nodes:
+        step.invalid("vm", action.operation.vm, "use another VM, because a restored guest node forgets its votes")
+    _check_operation(step, action, names)
+    return action
+
+
+def _read_operation(step: Table, kind: type[op.Operation]) -> Submit | None:
+    """Read an operation's fields. Return None if one is missing or has the wrong type."""
+    values, is_valid = {}, True
+    for field in kind.fields():
+        if field.name in step and not field.measured:
+            value = step.values[field.name]
+            values[field.name] = tuple(value) if isinstance(value, list) else value
+            if expected := field.problem(values[field.name]):
+                step.invalid(field.name, value, f"use {expected}")
+                is_valid = False
+        elif field.required:
+            step.error(None, f"{field.name} is missing", f"add it: {field.description}")
+            is_valid = False
+    return Submit(kind(**values), step.get("via"), step.get("retry")) if is_valid else None
+
+
+def _check_operation(step: Table, submit: Submit, names: LabNames) -> None:
+    """Check the roles in an operation. If it is expected to succeed, also check its names and values."""
+    operation, must_be_valid = submit.operation, OK in step.get("reply")
+    if submit.via:
+        names.check_node(step, "via", submit.via)
+    if submit.retry and operation.SPEC.receiver:
+        step.error("retry", f"`{name_of(submit.kind)}` is executed by one node, and cannot be retried", "remove it")
+    for field in operation.fields():
+        value, known = getattr(operation, field.name), names.of_ref(field.ref)
+        for name in filter(None, value if field.type is tuple else [value]):
+            if field.ref is op.Ref.NODE and is_role(name):
+                names.check_node(step, field.name, name)
+            elif must_be_valid and known and name.lower() not in map(str.lower, known):
+                step.invalid(field.name, name, suggest(name, known) or f"use one of {format_names(known)}")
+    try:
+        operation.check()
+    except Failure as error:
+        if must_be_valid:
+            step.error("do", error.text, error.remedy or "see `do` in the reference of scenario files")
+
+
+def _read_fault(step: Table, kind: FaultKind, names: LabNames) -> Fault:
+    do = f"`{name_of(kind)}`"
     definition = names.definition
     if kind in FILE_WITNESS_FAULTS and definition.file_witness is None:
         step.error("do", f"{do} requires a file share or cloud witness", 'set witness = "file-share" in [lab]')
@@ -194,11 +289,7 @@ def _read_fault(step: Table, kind: FaultKind, names: LabNames, guests: LabNames 
     for key, kinds in _APPLIES_TO.items():
         if key in step and kind not in kinds:
             step.error(key, f"{do} takes no {key}", "remove it")
-    fault = Fault(
-        kind, _read_target(step, kind, names), step.get("direction"), via=step.get("via"), type=step.get("type")
-    )
-    if fault.via:
-        names.check_node(step, "via", fault.via)
+    fault = Fault(kind, _read_target(step, kind, names), step.get("direction"))
     if amount := AMOUNTS.get(kind):
         limits = (amount.minimum, amount.maximum)
         fault = replace(fault, amount=step.get("amount", limits=limits, required=not amount.optional))
@@ -206,9 +297,7 @@ def _read_fault(step: Table, kind: FaultKind, names: LabNames, guests: LabNames 
         luns = {definition.witness_lun, *(g.lun for g in definition.groups), *(v.lun for v in definition.volumes)}
         if fault.amount not in (*luns, *names.added_luns):
             step.error("amount", f"the cluster does not use LUN {fault.amount:g}", "use the LUN of a disk or volume")
-    if kind is FaultKind.SET_SWITCH:
-        fault = replace(fault, link=step.get("link", choices=definition.networks, required=True))
-    elif kind in WITH_LINK:
+    if kind in WITH_LINK:
         links = {FaultKind.CUT_BUSES: BUSES, FaultKind.CUT_NETWORK: definition.networks}.get(kind, definition.paths)
         fault = replace(fault, link=step.get("link", choices=links))
     if kind is FaultKind.PARTITION or (kind in WITH_SIDE and "side" in step):
@@ -235,24 +324,14 @@ def _read_target(step: Table, kind: FaultKind, names: LabNames) -> str:
     expected = TARGETS.get(kind)
     if expected is None:
         return ""
-    if expected is Target.WITNESS:
-        witness: str = step.get("target", required=True)
-        if "target" in step and witness_of(witness) is None:
-            step.invalid("target", witness, "use disk:LUN, disk-only:LUN, file-share:NAME or cloud:NAME, in lower case")
-        return witness
     choices = {
         Target.BUS: BUSES,
-        Target.PROPERTY: CHANGEABLE,
         Target.VM: names.vms,
-        Target.VOLUME: (*(volume.name for volume in names.definition.volumes), *names.added_volumes),
-        Target.RESOURCE: tuple(each.name for group in names.definition.groups for each in group.resources),
+        Target.RESOURCE: names.of_ref(op.Ref.RESOURCE),
         Target.NAMED_NODE: names.nodes,
     }.get(expected)
     target: str = step.get("target", choices=choices, required=expected is not Target.NODE_OR_ALL)
-    if expected is Target.NEW:
-        if "target" in step and not OBJECT_NAME.fullmatch(target):
-            step.invalid("target", target, f"use {OBJECT_NAME_RULE}")
-    elif choices is None and (target or (expected is Target.NODE and step.values.get("target") == "")):
+    if choices is None and (target or (expected is Target.NODE and step.values.get("target") == "")):
         names.check_node(step, "target", target)
     return target
 
@@ -290,8 +369,6 @@ def _read_expectation(table: Table, hosts: LabNames, guests: LabNames | None) ->
     for key in _OF_ONLINE:
         if key in table and not table.values.get("online"):
             table.error(key, f"{key} applies to the VMs in `online`", 'add online = "VM"')
-    if "witness" in table and values["witness"] not in _UNNAMED_WITNESSES and not witness_of(values["witness"]):
-        table.invalid("witness", values["witness"], f"use {', '.join(_UNNAMED_WITNESSES)}, or a target of set_witness")
     if ("node" in table) != ("state" in table):
         table.error(None, "node and state must be used together", "set both or neither")
     if "healthy" in table and not values["healthy"]:

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
-from .faults import ANSWERED
+from .actions import Submit
 from .scenario import ANY_REPLY, OK, ScenarioStep
 
 NO_REPLY: Final = "none"
@@ -45,7 +45,7 @@ class ExpectedReplies:
 
     def add(self, number: int, step: ScenarioStep, poll: PollReply) -> None:
         """Follow the request of a step. Do nothing if the step sends none, or accepts any reply."""
-        if step.fault is not None and step.fault.kind in ANSWERED and step.reply != ANY_REPLY:
+        if isinstance(step.action, Submit) and step.reply != ANY_REPLY:
             self._open[number] = step, poll
 
     def unanswered(self) -> tuple[int, ...]:

@@ -14,7 +14,7 @@ from model.history.facts import VM_BOOTED, VM_RESTORED_FROM_SAVE, VM_RESUMED_FRO
 from model.status.cluster_view import ClusterView
 from model.status.view import RunPhase, View
 
-from .faults import ANSWERED, Fault
+from .actions import Action, Submit
 
 OK: Final = "ok"
 """The code of the reply to a request that succeeded."""
@@ -89,13 +89,13 @@ class Expectation:
 
 @dataclass(frozen=True, slots=True)
 class ScenarioStep:
-    """A step can inject a fault, wait, check an expectation, and `remember` the current state.
+    """A step can inject a fault or submit an operation, wait, check an expectation, and `remember` the current state.
 
     `at_us` is the time since the lab started, or None if the step runs right after the previous one. `reply`
     lists the acceptable replies to the step's request; see `replies`.
     """
 
-    fault: Fault | None = None
+    action: Action | None = None
     at_us: int | None = None
     wait_s: float = 0.0
     expect: Expectation | None = None
@@ -105,7 +105,7 @@ class ScenarioStep:
 
 def accepting_any_reply(step: ScenarioStep) -> ScenarioStep:
     """Return the step with no expectation about the reply to its request, if it sends one."""
-    return replace(step, reply=ANY_REPLY) if step.fault is not None and step.fault.kind in ANSWERED else step
+    return replace(step, reply=ANY_REPLY) if isinstance(step.action, Submit) else step
 
 
 @dataclass(frozen=True, slots=True)
@@ -174,7 +174,7 @@ def observation_of(cluster: ClusterView, online_reasons: Mapping[tuple[str, int]
 
 
 def witness_label(view: View) -> str:
-    """Name the witness as `set_witness` does."""
+    """Name the witness as an expectation does."""
     if view.witness == "disk":
         return f"disk-only:{view.witness_lun}" if view.disk_only else f"disk:{view.witness_lun}"
     return f"{view.witness}:{view.witness_name}" if view.witness_name else view.witness or NO_WITNESS

@@ -214,6 +214,7 @@ def _group(
 ) -> GroupView:
     state = ResourceState.FAILED if group.cannot_start else _RESOURCE[group.state]
     name = group.name
+    is_dynamic = group.definition.dynamic_disk and group.definition.extent is not None  # it fills a LUN of its own
     return GroupView(
         name,
         shown_state(group),
@@ -234,7 +235,7 @@ def _group(
         problem,
         group.home,
         checkpoints=history.checkpoints,
-        disk_blocks=volume_space(0, [(group.definition, history)]).disks if group.definition.dynamic_disk else 0,
+        disk_blocks=volume_space(0, [(group.definition, history)]).disks if is_dynamic else 0,
         created=created,
         storage_move=storage_move,
     )

@@ -33,18 +33,26 @@ SWITCH_TIMEOUT_S: Final = 120.0
 @run.register
 async def _set_quorum(operation: op.SetQuorum, caller: Caller) -> Done:
     """Provide a new witness, and wait until it is in use."""
-    observer, before = caller.observer, (await caller.observer.poll_all()).definition
+    observer = caller.observer
+    operation, witness, created = await provide_witness(observer, operation)
+    text = await send(observer, operation)
+    if witness is not None:
+        await observer.until(lambda now: _is_in_use(now, witness), f"{witness} to come online", SWITCH_TIMEOUT_S)
+    return Done(f"{created}; {text}" if created else text)
+
+
+async def provide_witness(
+    observer: Observer, operation: op.SetQuorum
+) -> tuple[op.SetQuorum, WitnessResource | None, str]:
+    """Return the operation to send, the witness if it is a new one, and what was created for it. Raises Failure."""
+    before = (await observer.poll_all()).definition
     wanted = operation.resource(before, observer.driver.initial_definition)
     if operation.witness in ("none", "configured") or (wanted is not None and wanted == before.witness):
-        return Done(await send(observer, operation))
-    if wanted is None or wanted.kind is None:
-        lun, created = await _provide_lun(observer, None if wanted is None else wanted.lun)
-        witness, operation = WitnessResource(lun), op.SetQuorum(operation.witness, str(lun))
-    else:
-        witness, created = wanted, await _provide_server(observer, wanted)
-    text = await send(observer, operation)
-    await observer.until(lambda now: _is_in_use(now, witness), f"{witness} to come online", SWITCH_TIMEOUT_S)
-    return Done(f"{created}; {text}" if created else text)
+        return operation, None, ""
+    if wanted is not None and wanted.kind is not None:
+        return operation, wanted, await _provide_server(observer, wanted)
+    lun, created = await _provide_lun(observer, None if wanted is None else wanted.lun)
+    return op.SetQuorum(operation.witness, str(lun)), WitnessResource(lun), created
 
 
 def _is_in_use(snapshot: Snapshot, resource: WitnessResource) -> bool:

@@ -1,6 +1,6 @@
 """Injects a scenario's faults into a lab of processes or containers.
 
-Injecting a fault either takes effect immediately or raises Failure. Operator actions are sent as requests without
+Injecting a fault either takes effect immediately or raises Failure. Operations are sent as requests without
 waiting for the reply, which `model.scenario.replies` checks later. This module and the simulator both follow the
 rules in `model.scenario.injection`.
 """
@@ -15,42 +15,25 @@ from typing import Any, Final, Protocol, TypeVar
 from hvcluster.v1 import san_pb2
 from model import operations as op
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_MS, NodeId, NodeState, NodeStatus
+from model.cluster.vocabulary import US_PER_MS, NodeId, NodeState, NodeStatus
 from model.errors import Exit, Failure
+from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.fault_domains import expand, is_domain
-from model.scenario.faults import (
-    CHECKPOINT_FAULTS,
-    LEADER,
-    OWNER_OF,
-    VM_FAULTS,
-    Direction,
-    Fault,
-    FaultKind,
-)
-from model.scenario.injection import (
-    NODE_FAULTS,
-    NodeRoles,
-    no_such_role,
-    operation_of,
-    readmissions,
-    witness_of,
-)
-from model.scenario.replies import NO_REPLY, PollReply, RequestReply
-from model.scenario.scenario import OK
+from model.scenario.faults import LEADER, OWNER_OF, VM_FAULTS, Fault, FaultKind
+from model.scenario.injection import NODE_FAULTS, NodeRoles, no_such_role, readmissions
+from model.scenario.replies import PollReply, RequestReply
 from orchestrator.clients.stale_clients import StaleClients
 from orchestrator.driver.driver import Cut, Driver, LinkKind, StartMode
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults, layout, luns
+from orchestrator.operate import faults
 from orchestrator.operate.fault_domains import CUTS, cut_stages, cuts_of, processes_of
-from orchestrator.operate.operations import perform
-from orchestrator.operate.requests import UNANSWERED, Request
+from orchestrator.operate.requests import Request
 from runtime.rpc import channels
 
-from .checkpoints import Checkpoints
-from .lab import LUN_BYTES
 from .links import PERFECT, Links
+from .requests import StepRequests, reply_to
 from .vm_clients import VmClients
 
 MESSAGE_US: Final = 1_100
@@ -86,7 +69,7 @@ class FaultInjector:
         self._orchestrator = orchestrator
         self._links = Links(driver)
         self.clients = VmClients(observer)
-        self.checkpoints = Checkpoints(observer, self.clients)
+        self._requests = StepRequests(observer, self.clients)
         self.stale_clients = StaleClients(driver, observer)
         self._scale = driver.definition.properties.time_scale
         self._tasks: set[asyncio.Task[Any]] = set()
@@ -126,8 +109,11 @@ class FaultInjector:
 
     # Faults
 
-    async def inject(self, fault: Fault) -> None:
-        """Inject one fault. Raises Failure if its target does not exist."""
+    async def inject(self, fault: Action) -> None:
+        """Inject a fault or submit an operation. Raises Failure if its target does not exist."""
+        if isinstance(fault, Submit):
+            await self._submit(fault.renamed({role: await self.resolve(role) for role in fault.roles()}, op.Ref.NODE))
+            return
         kind = fault.kind
         if is_domain(fault.target):
             await self._on_domain(fault)
@@ -136,16 +122,11 @@ class FaultInjector:
             await self._on_node(await self.resolve(fault.target), fault)
             return
         if kind is not FaultKind.PARTITION:
-            self._progress(_describe(fault, fault.target))
-        if (operation := operation_of(fault)) is not None:
-            await self._submit(fault, operation)
-            return
+            self._progress(describe_action(fault))
         match kind:
             case _ if kind in VM_FAULTS:
                 owner = await self.resolve(f"{OWNER_OF}{fault.target}")
                 await faults.break_on(self._driver, owner, fault.target, VM_FAULTS[kind])
-            case _ if kind in CHECKPOINT_FAULTS:
-                await self._send(await self.checkpoints.prepare(fault))
             case FaultKind.PARTITION:
                 await self._partition(fault.side)
             case FaultKind.HEAL:
@@ -175,8 +156,6 @@ class FaultInjector:
             case FaultKind.WITNESS_START:
                 for name in await self._in_state(ProcessState.DEAD, role=Role.WITNESS):
                     await self._start(name)
-            case FaultKind.SET_WITNESS:
-                await self._send(self._set_witness(fault.target))
             case FaultKind.WITNESS_SLOW:
                 slow_us = int(fault.amount * US_PER_MS * self._scale)
                 await self._links.degrade(replace(self._links.quality, witness_delay_us=slow_us))
@@ -194,7 +173,7 @@ class FaultInjector:
 
     async def _on_domain(self, fault: Fault) -> None:
         """Inject a fault of a site or rack."""
-        self._progress(_describe(fault, fault.target))
+        self._progress(describe_action(fault))
         cluster, links = self._driver.definition, self._links
         if fault.kind in (FaultKind.KILL, FaultKind.START):
             act = self._kill if fault.kind is FaultKind.KILL else self._start
@@ -206,10 +185,7 @@ class FaultInjector:
                 await links.cut_together(stage)
 
     async def _on_node(self, name: str, fault: Fault) -> None:
-        self._progress(_describe(fault, name))
-        if (operation := operation_of(replace(fault, target=name))) is not None:
-            await self._submit(fault, operation)
-            return
+        self._progress(describe_action(replace(fault, target=name)))
         match fault.kind:
             case FaultKind.KILL | FaultKind.CRASH:
                 await self._kill(name)
@@ -223,11 +199,6 @@ class FaultInjector:
                 await self._thaw(name)
             case FaultKind.WIPE:
                 await faults.wipe(self._driver, name)
-            case FaultKind.STOP:
-                via = self._id(await self.resolve(fault.via)) if fault.via else None
-                self._leaving[name] = self._send(self._stop(name, via))
-            case FaultKind.SHUTDOWN:
-                self._leaving[name] = self._send(self._stop(name, None, shutdown=True))
             case FaultKind.CRASH_MONITOR | FaultKind.HANG_MONITOR:
                 await faults.break_on(self._driver, name, "", _MONITOR_FAULTS[fault.kind])
             case kind if kind in CUTS:
@@ -306,54 +277,32 @@ class FaultInjector:
         task.add_done_callback(self._tasks.discard)
         return task
 
-    def _send(self, request: Awaitable[str]) -> asyncio.Task[RequestReply]:
-        """Send the request of a step in the background."""
-        self._last_request = self._later(self._reply(request), "a step's request")
-        return self._last_request
-
     @property
     def last_reply(self) -> PollReply:
-        """Polls the reply to the latest fault that was a request."""
+        """Polls the reply to the latest operation."""
         task = self._last_request
         return lambda: task.result() if task is not None and task.done() else None
 
-    async def _reply(self, request: Awaitable[str]) -> RequestReply:
-        try:
-            reply = RequestReply(OK, await request)
-        except Failure as error:
-            reply = RequestReply(NO_REPLY if error.code in ("", "restarted", UNANSWERED) else error.code, error.text)
+    async def _reply(self, request: Awaitable[RequestReply]) -> RequestReply:
+        reply = await request
         self._progress(f"request {reply}")
         return reply
 
-    async def _submit(self, fault: Fault, operation: op.Operation) -> None:
-        at = self._id(await self.resolve(fault.via or LEADER))
-        if isinstance(operation, op.RemoveVm):
-            await self.clients.removing(operation.name, await layout.current(self._observer))
-        elif isinstance(operation, op.LunOperation):
-            operation = await self._with_lun(operation)
-        self._send(Request(self._observer, operation, at).once())
+    async def _submit(self, submit: Submit) -> None:
+        """Send the request of a step in the background. With `retry`, wait for its reply."""
+        self._progress(describe_action(submit))
+        at = None if submit.retry and not submit.via else await self._receiver(submit.receiver)
+        self._last_request = self._later(self._reply(await self._requests.prepared(submit, at)), "a step's request")
+        if at is not None and submit.kind in (op.Stop, op.Shutdown):
+            self._leaving[self._driver.definition.node_name(at)] = self._last_request
+        if submit.retry:
+            await self._last_request
 
-    async def _with_lun(self, operation: op.LunOperation) -> op.LunOperation:
-        """Create the LUN that an operation needs. Raises Failure."""
-        snapshot = await layout.current(self._observer)
-        if isinstance(operation, op.AddVm):
-            self.clients.adding(operation.name, snapshot)
-        operation = op.measured(operation, snapshot.definition, luns.sizes(snapshot))
-        wanted = op.lun_wanted(operation, snapshot.definition)
-        if wanted is None or wanted[0] in luns.sizes(snapshot):
-            return operation
-        return op.on_lun(
-            operation, await luns.create(self._observer, max(wanted[1], LUN_BYTES // BLOCK_BYTES), wanted[0])
-        )
-
-    async def _set_witness(self, target: str) -> str:
-        found = witness_of(target)
-        assert found is not None, "the scenario reader checks the target"
-        return (await perform(self._observer, op.SetQuorum.of(found[0], only=found[1]))).text
-
-    async def _stop(self, name: str, via: NodeId | None, *, shutdown: bool = False) -> str:
-        await faults.leave(self._observer, name, via, shutdown=shutdown)
-        return f"{name} has stopped"
+    async def _receiver(self, target: str) -> NodeId:
+        """Return the node to which a request goes. If `target` names no node, the leader will refuse the request."""
+        name, nodes = (await self.resolve(target)).lower(), self._driver.definition.nodes
+        found = next((node.id for node in nodes if name in (node.name.lower(), str(node.id))), None)
+        return found or self._id(await self.resolve(LEADER))
 
     # Repair
 
@@ -390,7 +339,7 @@ class FaultInjector:
                 joining -= set(await self._in_state(ProcessState.DEAD))
             clear = clear + 1 if rows and not requests and not joining else 0
             for request in requests:
-                await self._reply(Request(self._observer, request).once())
+                await self._reply(reply_to(Request(self._observer, request).once()))
             await asyncio.sleep(RETRY_S)
 
 
@@ -405,14 +354,6 @@ _START_MODES: Final = {
     FaultKind.START_PREVENTED: StartMode.PREVENT_QUORUM,
     FaultKind.START_IGNORING: StartMode.IGNORE_PERSISTENT_STATE,
 }
-
-
-def _describe(fault: Fault, target: str) -> str:
-    """Describe a fault in the terms of the scenario file."""
-    parts = [fault.kind.name.lower(), target, *fault.side, fault.link, fault.type]
-    parts += [f"{fault.amount:g}"] if fault.amount else []
-    parts += [fault.direction.name.lower()] if fault.direction is not Direction.BOTH else []
-    return " ".join(filter(None, parts))
 
 
 def _roles(snapshot: Snapshot) -> NodeRoles:

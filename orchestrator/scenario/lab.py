@@ -11,7 +11,7 @@ from model.errors import Exit, Failure
 from model.lab.embedded import at_time_scale
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
-from model.scenario.faults import SIMULATED_ONLY, FaultKind
+from model.scenario.faults import SIMULATED_ONLY, Fault, FaultKind
 from model.storage.scsi import Transport
 
 LUN_BYTES: Final = 16 << 20
@@ -49,7 +49,7 @@ def _temporary(lab: Lab) -> Lab:
 
 
 def fault_kinds(scenario: Scenario) -> frozenset[FaultKind]:
-    return frozenset(step.fault.kind for step in scenario.steps if step.fault is not None)
+    return frozenset(step.action.kind for step in scenario.steps if isinstance(step.action, Fault))
 
 
 def cuts_power(scenario: Scenario) -> bool:
@@ -69,11 +69,11 @@ def _simulated(scenario: Scenario) -> Iterator[str]:
     if not scenario.lab.paths:
         yield f"{scenario.name}: [lab]: `paths` is 0; a real array always has a port"
     for number, step in enumerate(scenario.steps, 1):
-        if scenario.lab.guests and step.fault is not None and step.fault.kind is FaultKind.ORCHESTRATOR_KILL:
+        if scenario.lab.guests and step.action is not None and step.action.kind is FaultKind.ORCHESTRATOR_KILL:
             yield (
                 f"{scenario.name}: step {number}: `orchestrator_kill`: a lab with guests cannot outlive its "
                 "orchestrator"
             )
-        if step.fault is not None and step.fault.kind in SIMULATED_ONLY:
-            kind = step.fault.kind
+        if isinstance(step.action, Fault) and step.action.kind in SIMULATED_ONLY:
+            kind = step.action.kind
             yield f"{scenario.name}: step {number}: `{kind.name.lower()}`: {SIMULATED_ONLY[kind]}"

@@ -19,6 +19,7 @@ from model.errors import Exit, Failure
 from model.formats.counts import count
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import LAB_WIDE_FAULTS, Fault, FaultKind
 from model.scenario.guest_cluster import merge_observations, targets_guests
 from model.scenario.injection import with_other_side
@@ -257,13 +258,16 @@ class ScenarioRunner:
         for at_us, line in facts:
             self.progress(f"{(at_us - facts[-1][0]) / US_PER_S:+8.3f} s  {line}")
 
-    async def _inject(self, fault: Fault) -> None:
+    async def _inject(self, fault: Action) -> None:
         """Inject a fault into the host cluster, the guest cluster or both, depending on its target."""
         hosts, guests = self._levels[0], self._scenario.guests
         if guests is None:
             await hosts.injector.inject(fault)
             return
         level = self._levels[targets_guests(fault, guests)]
+        if isinstance(fault, Submit):
+            await level.injector.inject(fault)
+            return
         if fault.kind is FaultKind.PARTITION:
             self._partitioned = level
         if fault.kind in ON_DISK and fault.target in [node.name for node in guests.nodes]:
@@ -278,10 +282,10 @@ class ScenarioRunner:
         """Perform one step. Return why its expectation was not met, or "". Raises Failure if fault injection fails."""
         if step.remember:
             self._remembered = await self._observe()
-        if step.fault is not None:
-            await self._inject(step.fault)
+        if step.action is not None:
+            await self._inject(step.action)
             guests = self._scenario.guests
-            level = self._levels[guests is not None and targets_guests(step.fault, guests)]
+            level = self._levels[guests is not None and targets_guests(step.action, guests)]
             self._replies.add(number, step, level.injector.last_reply)
         if step.wait_s:
             await asyncio.sleep(step.wait_s * self._scale)

@@ -48,6 +48,11 @@ class VmClients:
             self._removed.append(verdict)
         await self.probe.remove(vm)
 
+    def restored(self, vm: str, records: int) -> None:
+        """Forget the writes that a VM has discarded by returning to a checkpoint with so many records."""
+        if self.probe is not None and (stats := self.probe.stats.get(vm)) is not None:
+            stats.acknowledged = {payload: at for payload, at in stats.acknowledged.items() if at <= records}
+
     async def verify(self) -> list[JournalVerdict]:
         """Return the verdicts on the removed VMs, followed by those on the remaining ones."""
         assert self.probe is not None, "the scenario has started"

@@ -22,9 +22,9 @@ class CheckpointChecker:
         self._due: dict[str, dict[int, Revert]] = {}  # VM -> fencing token -> a restore that has not happened yet
 
     def requested(self, vm: str, name: str) -> None:
-        """Note that an operator is requesting a checkpoint."""
-        if vm in self._disks:
-            self._requests[vm, name] = self._disks[vm].acknowledged
+        """Note that an operator is requesting a checkpoint. Of several requests for one name, any may succeed."""
+        for disk in (disk for each, disk in self._disks.items() if each.lower() == vm.lower()):
+            self._requests.setdefault((disk.group, name), disk.acknowledged)
 
     def removed(self, vm: str) -> None:
         """Forget a VM that was removed."""
@@ -34,7 +34,7 @@ class CheckpointChecker:
     def taken(self, fact: Fact) -> None:
         """Check that a new checkpoint lacks no write that was acknowledged before it was requested."""
         vm, name, records = str(fact.get("group")), str(fact.get("checkpoint")), int(fact.get("records") or 0)
-        if records < (needed := self._requests.get((vm, name), 0)):
+        if records < (needed := self._requests.pop((vm, name), 0)):
             raise self._violation(f"{name} of {vm} has {records} records, but {needed} were acknowledged before it")
 
     def vm_started(self, start: StartVm) -> None:

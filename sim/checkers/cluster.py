@@ -17,7 +17,7 @@ from model.cluster.votes import Configuration, Quorums
 from model.history.facts import Fact, FactKind
 from model.storage.scsi import Nexus, Status
 from node.core.database.database import Group
-from node.core.interface.effects import CallResource, Save, Send, StartVm
+from node.core.interface.effects import CallResource, Reply, Save, Send, StartVm
 from node.core.node import NodeCore
 from san.core.interface import JournalEntry
 from sim.world.interface import Watcher
@@ -52,6 +52,7 @@ class ClusterChecker(Watcher):
         self._disks = DiskChecker(world, self.counts, self.refused, self.roles)
         self.records, self.checkpoints = self._disks.records, self._disks.checkpoints
         self._raft = RaftChecker(world, self.counts, self.witnesses, self._disks, self.roles)
+        self.requests = self._raft.requests
 
     # Watcher hooks
 
@@ -117,6 +118,9 @@ class ClusterChecker(Watcher):
 
     def entries_applied(self, machine: NodeProcess, core: NodeCore, votes: Quorums) -> None:
         self._raft.entries_applied(machine, core, votes)
+
+    def replied(self, machine: NodeProcess, reply: Reply) -> None:
+        self.requests.replied(machine.node, reply)
 
     def fact(self, fact: Fact) -> None:
         kind = fact.kind

@@ -98,6 +98,8 @@ class Lab(World):
         self.disturbances = Disturbances(self)
         self.quorum_loss_listeners: list[Callable[[Fact], None]] = []
         """Additional checks to run on each loss of quorum."""
+        self.last_ticket = 0
+        """The number of the latest request to any node."""
         return self.checker
 
     def record(self, fact: Fact) -> None:

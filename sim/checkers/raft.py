@@ -37,6 +37,7 @@ from node.core.raft.state import Role
 
 from .committed_log import FIRST, CommittedLog, CommittedLogs, Quorums
 from .pre_votes import PreVoteChecker
+from .requests import RequestChecker
 from .votes import VoteChecker
 from .witness import WitnessCheckers
 
@@ -93,6 +94,7 @@ class RaftChecker:
         self._prevented_runs: set[tuple[NodeId, int]] = set()
         self._handed_over: dict[tuple[NodeId, int], int] = {}  # (transfer target, term) -> time of TimeoutNow
         self.pre_votes = PreVoteChecker(world)
+        self.requests = RequestChecker(world, counts, self._histories.of(0))
 
     # Saved state and messages
 
@@ -120,6 +122,7 @@ class RaftChecker:
                 f"node {machine.node} starts epoch {format_epoch(epoch_of(term))}, which has already started"
             )
         self._histories.begin(term, machine.saved)
+        self.requests.forced(self._histories.of(term), machine.saved)
         self._counts["forced"] = self._counts.get("forced", 0) + 1
 
     def _snapshot(self, node: NodeId, snapshot: Snapshot) -> None:
@@ -294,6 +297,7 @@ class RaftChecker:
             raise self._violation(f"node {node} applied index {entry.index} before any node applied the previous index")
         before = history.last()
         history.committed.append(entry)
+        self.requests.committed(history, entry)
         match entry.command:
             case AssignGroup() as command:
                 self._assigned(command)

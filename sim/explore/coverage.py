@@ -11,17 +11,19 @@ from dataclasses import dataclass, field
 from itertools import chain, pairwise
 from typing import Final
 
+from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact, FactKind
+from model.scenario.actions import KINDS, name_of
 from model.scenario.faults import FaultKind
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 
 PAIR_US: Final = 10 * US_PER_S
 """Two faults within this time form a pair, because the cluster cannot yet have recovered from the first."""
 REPAIRS: Final = frozenset(
     {
         FaultKind.START, FaultKind.START_PREVENTED, FaultKind.START_IGNORING,
-        FaultKind.THAW, FaultKind.HEAL, FaultKind.RESUME, FaultKind.ONLINE,
+        FaultKind.THAW, FaultKind.HEAL, op.Resume, op.Online,
         FaultKind.BUS_START, FaultKind.SAN_START,
         FaultKind.START_ALL, FaultKind.REPAIR, FaultKind.DRIFT,
     }
@@ -33,7 +35,7 @@ NOT_DRAWN: Final = frozenset(
     }
 )  # fmt: skip
 """Faults that schedules never contain: other faults cover them, they need an operator, or they are not simulated."""
-PAIRED: Final = tuple(kind.name for kind in FaultKind if kind not in REPAIRS and kind not in NOT_DRAWN)
+PAIRED: Final = tuple(name.upper() for name, kind in KINDS.items() if kind not in REPAIRS and kind not in NOT_DRAWN)
 """The faults counted in pairs."""
 PAIR_LINES: Final = 10
 """Maximum number of table rows for missed pairs. A short campaign misses most pairs."""
@@ -71,17 +73,18 @@ class Coverage:
 _PARTS: Final = ("facts", "faults", "pairs", "transitions")
 
 
-def coverage_of(schedule: Iterable[ScheduledFault], facts: Iterable[Fact]) -> Coverage:
+def coverage_of(schedule: Iterable[ScheduledAction], facts: Iterable[Fact]) -> Coverage:
     """Count the faults and facts of one history."""
     coverage = Coverage()
-    recent: list[ScheduledFault] = []
+    recent: list[ScheduledAction] = []
     for scheduled in schedule:
-        kind = scheduled.fault.kind
-        coverage.faults[kind.name] += 1
+        kind = scheduled.action.kind
+        name = name_of(kind).upper()
+        coverage.faults[name] += 1
         if kind in REPAIRS:
             continue
         recent = [old for old in recent if scheduled.at_us - old.at_us <= PAIR_US]
-        coverage.pairs.update({f"{old.fault.kind.name} then {kind.name}" for old in recent})
+        coverage.pairs.update({f"{name_of(old.action.kind).upper()} then {name}" for old in recent})
         recent.append(scheduled)
     kinds: defaultdict[object, list[str]] = defaultdict(list)  # per VM or node
     for fact in facts:
@@ -93,7 +96,7 @@ def coverage_of(schedule: Iterable[ScheduledFault], facts: Iterable[Fact]) -> Co
 
 def table(coverage: Coverage) -> Iterator[str]:
     """Yield the lines of the coverage table."""
-    faults = [kind.name for kind in FaultKind if kind not in NOT_DRAWN]
+    faults = [name.upper() for name, kind in KINDS.items() if kind not in NOT_DRAWN]
     kinds = [kind.name for kind in FactKind]
     yield f"{'':16}{'seen':>8}{'of':>8}   never seen"
     for name, known, seen in (("faults", faults, coverage.faults), ("facts", kinds, coverage.facts)):

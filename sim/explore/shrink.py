@@ -14,16 +14,18 @@ from dataclasses import dataclass, replace
 from math import ceil
 from typing import TypeVar
 
+from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.lab.lab_document import lab_of
 from model.lab.scenario_file import Scenario
 from model.lab.short_form import cluster_name
-from model.scenario.faults import OWNER_OF, RESOURCE_FAULTS, Fault, FaultKind
+from model.scenario.actions import Action, Submit
+from model.scenario.faults import OWNER_OF, Fault, FaultKind
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
 from sim.faults.labs import Plan
 from sim.faults.layout_changes import NEW_VMS, SPARE_LUNS
 from sim.faults.run_seed import Verdict, heal_limit_us, run_history
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 from sim.nested.labs import NestedPlan
 from sim.nested.run_seed import NestedVerdict, run_nested_history
 
@@ -41,7 +43,7 @@ class History:
 
     plan: Plan
     seed: int
-    schedule: tuple[ScheduledFault, ...]
+    schedule: tuple[ScheduledAction, ...]
 
     def run(self, *, keep_facts: bool = False) -> Verdict:
         return run_history(self.plan, self.seed, self.schedule, keep_facts=keep_facts)
@@ -162,13 +164,11 @@ class Shrinker:
         vms = {f"D{n}" for n in range(1, plan.vms + 1)} | {f"R{n}" for n in range(1, plan.roles + 1)}
         paths = {chr(ord("A") + n) for n in range(plan.paths)}
         networks = plan.definition().networks
-        kept: list[ScheduledFault] = []
+        kept: list[ScheduledAction] = []
         for scheduled in self.best.schedule:
-            fault = _within(scheduled.fault, nodes, vms, paths, networks)
-            if fault is not None and fault.kind in RESOURCE_FAULTS and int(fault.target[1:].split()[0]) > plan.roles:
-                continue
+            fault = _within(scheduled.action, nodes, vms, paths, networks)
             if fault is not None:
-                kept.append(replace(scheduled, fault=fault))
+                kept.append(replace(scheduled, action=fault))
         return History(plan, self.best.seed, tuple(kept))
 
     def _closer(self) -> None:
@@ -187,30 +187,38 @@ class Shrinker:
                         break
 
 
-def _within(fault: Fault, nodes: set[str], vms: set[str], paths: set[str], networks: Collection[str]) -> Fault | None:
+def _within(fault: Action, nodes: set[str], vms: set[str], paths: set[str], networks: Collection[str]) -> Action | None:
+    if isinstance(fault, Submit):  # the cluster refuses the names that it lacks
+        owned = {role.removeprefix(OWNER_OF) for role in fault.roles() if role.startswith(OWNER_OF)}
+        return replace(fault, via=fault.via if fault.via in nodes else "") if owned <= vms else None
     target = fault.target
     if target.startswith(OWNER_OF) and target.removeprefix(OWNER_OF) not in vms:
         return None
     if (target.startswith("HyperV-") and target not in nodes) or (
-        target.startswith(("D", "R")) and " " not in target and target not in vms
+        target.startswith(("D", "R")) and target.split()[0] not in vms
     ):
         return None
     if fault.kind is FaultKind.CUT_ARRAY and fault.link and fault.link not in paths:
         return None
-    if fault.kind in (FaultKind.CUT_NETWORK, FaultKind.SET_SWITCH) and fault.link not in networks:
+    if fault.kind is FaultKind.CUT_NETWORK and fault.link not in networks:
         return None
     side = tuple(name for name in fault.side if name in nodes)
     if fault.side and (not side or len(side) == len(nodes)):
         return None
-    via = fault.via if fault.via in nodes else ""
-    return replace(fault, side=side, via=via)
+    return replace(fault, side=side)
 
 
 def _never_added(history: History) -> list[str]:
     """Return the VMs that faults name but that no fault adds. A scenario file must add them, so it does that last."""
-    faults = [scheduled.fault for scheduled in history.schedule]
-    named = {fault.target.removeprefix(OWNER_OF) for fault in faults}
-    known = {fault.target for fault in faults if fault.kind is FaultKind.ADD_VM}
+    actions = [scheduled.action for scheduled in history.schedule]
+    targets = (name for each in actions for name in (each.roles() if isinstance(each, Submit) else [each.target]))
+    named = {name.removeprefix(OWNER_OF) for name in targets}
+    known = {
+        name
+        for each in actions
+        if isinstance(each, Submit) and each.kind is op.AddVm
+        for name in each.names(op.Ref.NEW)
+    }
     known.update(group.name for group in history.plan.definition().groups)
     return [vm for vm in NEW_VMS if vm in named - known]
 
@@ -220,16 +228,20 @@ def as_scenario(history: History, name: str, why: str) -> Scenario:
 
     The cluster is right to refuse many random requests, so the steps accept any reply.
     """
-    steps = [ScenarioStep(scheduled.fault, scheduled.at_us) for scheduled in history.schedule]
+    steps = [ScenarioStep(scheduled.action, scheduled.at_us) for scheduled in history.schedule]
     end = int(history.plan.minutes * 60 * US_PER_S)
     steps.append(ScenarioStep(Fault(FaultKind.REPAIR), end))
-    steps.append(ScenarioStep(at_us=end, expect=Expectation(heal_limit_us(history.plan) / US_PER_S, healthy=True)))
-    steps += (ScenarioStep(Fault(FaultKind.ADD_VM, vm, amount=SPARE_LUNS[0]), end) for vm in _never_added(history))
+    steps.append(
+        ScenarioStep(
+            at_us=end, expect=Expectation(heal_limit_us(history.plan, history.schedule) / US_PER_S, healthy=True)
+        )
+    )
+    steps += (ScenarioStep(Submit(op.AddVm(vm, str(SPARE_LUNS[0]))), end) for vm in _never_added(history))
     lab = history.plan.lab or lab_of(replace(history.plan.definition(), name=cluster_name(name)))
     return Scenario(name, why, lab, tuple(map(accepting_any_reply, steps)), history.seed, history.plan.requests_every_s)
 
 
-LayeredFault = tuple[bool, ScheduledFault]
+LayeredFault = tuple[bool, ScheduledAction]
 """A fault, preceded by a flag that is True if the fault targets the guest cluster."""
 
 

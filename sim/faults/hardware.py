@@ -1,4 +1,4 @@
-"""Generates hosts that differ, and the faults of an operator who changes switches and the hardware of VMs."""
+"""Generates hosts that differ, and changes to switches and to the hardware of VMs that race with moves."""
 
 from __future__ import annotations
 
@@ -7,12 +7,15 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import Final
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
+from model.cluster.hardware import LOCAL_ISO
 from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import LOCAL_ISO, Fault, FaultKind
+from model.scenario.actions import Action, Submit
 
 NETWORK: Final = "Production"
 MAX_CHANGES: Final = 12
+_MOVES: Final[tuple[op.MoveType, ...]] = ("live", "quick", "shutdown")
 
 
 def with_differences(cluster: ClusterDefinition, number: int) -> ClusterDefinition:
@@ -39,22 +42,19 @@ def with_differences(cluster: ClusterDefinition, number: int) -> ClusterDefiniti
 
 def hardware_changes(
     seed: int, cluster: ClusterDefinition, moments: Sequence[int], end: int
-) -> Iterator[tuple[int, Fault, int | None]]:
-    """Yield (time, fault, delay until repair or None) in microseconds. Many changes race with a move of the same VM."""
+) -> Iterator[tuple[int, Action, int | None]]:
+    """Yield (time, operation, delay until it is undone or None) in microseconds."""
     draw = random.Random(f"{seed}/hardware changes")
     vms = [group for group in cluster.groups if group.network]
     for _ in range(draw.randrange(MAX_CHANGES) if vms else 0):
         at = max(1, min(draw.choice(moments) + draw.randrange(-US_PER_S, 12 * US_PER_S), end - 1))
-        vm, node, amount = draw.choice(vms), draw.choice(cluster.nodes).name, float(draw.randrange(2))
-        kind = draw.choice(
-            (FaultKind.SET_SWITCH, FaultKind.SET_ADAPTER, FaultKind.SET_ISO, FaultKind.SET_COMPATIBILITY)
-        )
-        if kind is FaultKind.SET_SWITCH:
-            yield at, Fault(kind, node, amount=amount, link=vm.network), None
+        vm, node, on = draw.choice(vms), draw.choice(cluster.nodes).name, draw.random() < 0.5
+        mode = op.SetHardware(vm.name, processor_compatibility=on)
+        devices = op.SetHardware(vm.name, connected=on), op.SetHardware(vm.name, iso=LOCAL_ISO if on else "")
+        change = draw.choice((op.SetSwitch(vm.network, node, on), *devices, mode))
+        yield at, Submit(change, node), None
+        if change is mode:
+            yield max(1, at - 15 * US_PER_S), Submit(op.Offline(vm.name)), 16 * US_PER_S
         else:
-            yield at, Fault(kind, vm.name, amount=amount, via=node), None
-        if kind is FaultKind.SET_COMPATIBILITY:
-            yield max(1, at - 15 * US_PER_S), Fault(FaultKind.OFFLINE, vm.name), 16 * US_PER_S
-        else:
-            move = Fault(FaultKind.MOVE, vm.name, type=draw.choice(("", "quick", "shutdown")))
+            move = Submit(op.Move(vm.name, type=draw.choice(_MOVES)))
             yield max(1, at + draw.randrange(-US_PER_S // 2, US_PER_S // 2)), move, None

@@ -1,6 +1,6 @@
-"""Injects faults into a simulated world.
+"""Injects faults into a simulated world, and submits operations to it.
 
-A fault takes effect immediately, or raises `NoSuchTarget`. Operator actions become requests to a node. Schedules and
+A fault takes effect immediately, or raises `NoSuchTarget`. Operations become requests to a node. Schedules and
 scenario files decide which faults occur and when. Rules that also apply to real processes are in
 `model.scenario.injection`.
 """
@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 from model import operations as op
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import (
+    MAX_LUNS,
     US_PER_MS,
     US_PER_S,
     LunId,
@@ -22,12 +23,10 @@ from model.cluster.vocabulary import (
 )
 from model.cluster.votes import Voter
 from model.errors import Failure
+from model.scenario.actions import Action, Submit, is_role
 from model.scenario.fault_domains import expand, is_domain
 from model.scenario.faults import (
     ARRAY_LINKS,
-    CHECKPOINT_FAULTS,
-    HARDWARE_FAULTS,
-    LAYOUT_FAULTS,
     LEADER,
     TARGETS,
     VM_FAULTS,
@@ -36,24 +35,15 @@ from model.scenario.faults import (
     Fault,
     FaultKind,
     Target,
-)  # fmt: skip
-from model.scenario.injection import (
-    NODE_FAULTS,
-    NodeRoles,
-    no_such_role,
-    operation_of,
-    readmissions,
-    witness_of,
 )
+from model.scenario.injection import NODE_FAULTS, NodeRoles, no_such_role, readmissions
 from model.scenario.replies import PollReply, RequestReply
 from model.scenario.scenario import OK
-from node.core.interface import events as ev
-from node.core.interface.requests import Request
 from node.core.quorum.force_quorum import Start, refusal
 from node.core.quorum.witness import HoldState
 from node.core.requests.requests import outcome_of
 
-from .checkpoints import Checkpoints, reply_to
+from .requests import Requests
 
 if TYPE_CHECKING:
     from sim.checkers.lab import Lab
@@ -75,14 +65,13 @@ class NotElected(NoSuchTarget):
 class FaultInjector:
     def __init__(self, world: Lab) -> None:
         self._world = world
-        self._tickets = 0
-        self._stops: dict[NodeId, tuple[Machine, int, int]] = {}
-        """For each node's last stop request: the node that received it, that node's `run_id`, and the ticket."""
-        self._checkpoints = Checkpoints(world, self.send_request)
+        self._stops: dict[NodeId, PollReply] = {}
+        """Polls the reply to the last stop request of each node."""
+        self.requests = Requests(world)
         self.other_side: tuple[str, ...] = ()
         """The nodes on the other side of the last partition."""
         self.last_reply: PollReply = _succeeded
-        """Polls the reply to the latest fault that was a request."""
+        """Polls the reply to the latest operation."""
 
     # Targets
 
@@ -97,17 +86,17 @@ class FaultInjector:
             m.alive and not m.frozen and m.clock() < m.core.quorum.deadline() for m in self._world.machines.values()
         )
 
-    def waits_for(self, fault: Fault | None) -> str:
+    def waits_for(self, fault: Action | None) -> str:
         """Return what the real-process injector would wait for before injecting `fault`, or "" if it would not wait.
 
         If `fault` is None, return what it would wait for before considering the previous fault finished.
         """
-        if self._checkpoints.unfinished:
-            return f"the checkpoint or restore of {', '.join(sorted(self._checkpoints.unfinished))}"
+        if self.requests.unfinished:
+            return f"the result of {self.requests.unfinished[0].NAME}"
         if fault is None:
             return ""
-        if fault.kind is FaultKind.STOP and self.leader() is None and self.quorum():
-            return "a leader"
+        if isinstance(fault, Submit):
+            return "a leader" if fault.kind is op.Stop and self.leader() is None and self.quorum() else ""
         everyone = fault.kind in (FaultKind.START_ALL, FaultKind.REPAIR)
         started = (
             m
@@ -139,8 +128,10 @@ class FaultInjector:
             owners={group.name: machines[group.owner].name for group in groups if group.owner in machines},
         )
 
-    def resolve(self, fault: Fault) -> Fault:
-        """Return the fault with a role in its target replaced by a node name. Raises NoSuchTarget."""
+    def resolve(self, fault: Action) -> Action:
+        """Return the fault or operation with its roles replaced by node names. Raises NoSuchTarget."""
+        if isinstance(fault, Submit):
+            return fault.renamed({role: self.machine(role).name for role in fault.roles()}, op.Ref.NODE)
         of_node = TARGETS.get(fault.kind) in (Target.NODE, Target.NAMED_NODE, Target.NODE_OR_ALL)
         if not fault.target or not of_node or is_domain(fault.target):
             return fault
@@ -148,8 +139,11 @@ class FaultInjector:
 
     # Faults
 
-    def inject(self, fault: Fault) -> None:
-        """Inject one fault, which may be that of a site or rack. Raises NoSuchTarget."""
+    def inject(self, fault: Action) -> None:
+        """Submit an operation, or inject a fault, which may be that of a site or rack. Raises NoSuchTarget."""
+        if isinstance(fault, Submit):
+            self._submit(fault.renamed({role: self.machine(role).name for role in fault.roles()}, op.Ref.NODE))
+            return
         try:
             parts = expand(self._world.definition, fault)
         except KeyError as error:
@@ -164,16 +158,9 @@ class FaultInjector:
         if kind in NODE_FAULTS:
             self._on_machine(self.machine(fault.target), fault)
             return
-        if (operation := operation_of(fault)) is not None:
-            self._submit(self.machine(fault.via or LEADER), operation)
-            return
         match kind:
             case _ if kind in VM_FAULTS:
                 self._break_vm(fault.target, VM_FAULTS[kind])
-            case _ if kind in CHECKPOINT_FAULTS:
-                if (poll := self._checkpoints.begin(fault, self.leader())) is None:
-                    raise NoSuchTarget(f"{fault.target} has no checkpoint")
-                self.last_reply = poll
             case FaultKind.CRASH_RESOURCE:
                 for machine in world.machines.values():
                     machine.monitor.kill_resource(fault.target)
@@ -202,8 +189,6 @@ class FaultInjector:
             case FaultKind.SAN_START:
                 world.array.crash_in = None
                 world.array.restart()
-            case FaultKind.SET_WITNESS:
-                self._set_witness(fault)
             case FaultKind.WITNESS_KILL:
                 world.share.kill()
             case FaultKind.WITNESS_START:
@@ -225,9 +210,6 @@ class FaultInjector:
 
     def _on_machine(self, machine: Machine, fault: Fault) -> None:
         network, way = self._world.network, fault.direction.name.lower()
-        if (operation := operation_of(replace(fault, target=machine.name))) is not None:
-            self._submit(self.machine(fault.via or LEADER), operation)
-            return
         match fault.kind:
             case FaultKind.KILL:
                 machine.kill()
@@ -244,10 +226,6 @@ class FaultInjector:
                 if machine.alive:
                     raise NoSuchTarget(f"cannot wipe {machine.name} while it is running")
                 machine.wipe()
-            case FaultKind.STOP:
-                self._stop(machine, self.machine(fault.via) if fault.via else machine, shutdown=False)
-            case FaultKind.SHUTDOWN:
-                self._stop(machine, machine, shutdown=True)
             case FaultKind.DRIFT:
                 machine.drift(fault.amount)
             case FaultKind.CUT_BUSES:
@@ -283,30 +261,6 @@ class FaultInjector:
             case _:
                 raise AssertionError(f"{fault.kind} does not apply to a node")
 
-    def _set_witness(self, fault: Fault) -> None:
-        """Create the witness disk if it does not exist, then request the change."""
-        world, found = self._world, witness_of(fault.target)
-        if found is None:
-            raise NoSuchTarget(f"there is no witness '{fault.target}'")
-        resource, only = found
-        via = self.machine(LEADER)
-        if resource.lun is not None and resource.lun not in world.array.images and world.array.alive:
-            world.array.create_lun(resource.lun, world.witness_blocks)
-        self._submit(via, op.SetQuorum.of(resource, only=only))
-
-    def _with_lun(self, operation: op.LunOperation) -> op.LunOperation:
-        """Create the LUN that an operation needs, as the lab does. Raises Failure or NoSuchTarget."""
-        array, cluster = self._world.array, self._world.definition
-        operation = op.measured(operation, cluster, {lun: image.blocks for lun, image in array.images.items()})
-        wanted = op.lun_wanted(operation, cluster)
-        if wanted is None or wanted[0] in array.images:
-            return operation
-        if not array.alive or array.crash_in is not None:
-            raise NoSuchTarget("the array cannot create a LUN now")
-        lun = LunId(max(array.images, default=0) + 1) if wanted[0] is None else wanted[0]
-        array.create_lun(lun, wanted[1])
-        return op.on_lun(operation, lun)
-
     def _break_vm(self, vm: str, how: str) -> None:
         hosts = [machine for machine in self._world.machines.values() if vm in machine.guests]
         if not hosts:
@@ -337,38 +291,74 @@ class FaultInjector:
         """Return True if the node is running and a request to stop it or shut it down is still in progress."""
         if not machine.alive:
             return False
-        if machine.core.leaving.requested:
-            return True
-        if machine.node not in self._stops:
-            return False
-        via, run_id, ticket = self._stops[machine.node]
-        return via.run_id == run_id and ticket not in via.replies
+        poll = self._stops.get(machine.node, _succeeded)
+        return machine.core.leaving.requested or poll() is None
 
-    def _stop(self, machine: Machine, via: Machine, *, shutdown: bool) -> None:
-        """Stop a node as `hvc stop` does. Without quorum there is nothing to move, so the process simply exits."""
-        if not shutdown and machine.alive and not machine.frozen and not machine.core.groups.runs and not self.quorum():
-            machine.exited = True
-            machine.kill()
-            self.last_reply = _succeeded
+    # Operations
+
+    def _submit(self, submit: Submit) -> None:
+        operation, receiver = submit.operation, self._receiver(submit)
+        if isinstance(operation, op.Stop | op.Shutdown):
+            self._stop(receiver, operation)
             return
-        self._submit(via, (op.Shutdown if shutdown else op.Stop)(machine.name))
-        if via.alive:
-            self._stops[machine.node] = (via, via.run_id, self._tickets)
-
-    def _submit(self, machine: Machine, operation: op.Operation) -> None:
         try:
-            operation = self._with_lun(operation) if isinstance(operation, op.LunOperation) else operation
+            operation = self._prepared(operation)
         except Failure as error:
             self.last_reply = partial(RequestReply, outcome_of(error).code, str(error))
             return
-        run_id = machine.run_id
-        self.last_reply = partial(reply_to, machine, run_id, self.send_request(machine, operation))
+        self.last_reply = (self.requests.until_answered if submit.retry else self.requests.once)(receiver, operation)
 
-    def send_request(self, machine: Machine, request: Request | op.Operation) -> int:
-        """Deliver an operator's request to a node, and return its ticket."""
-        self._tickets += 1
-        machine.deliver(ev.Requested(self._tickets, request if isinstance(request, Request) else Request(request)))
-        return self._tickets
+    def _receiver(self, submit: Submit) -> Machine:
+        """Return the node to which a request goes first. If it names no node, the leader will refuse it."""
+        machines, name = list(self._world.machines.values()), submit.receiver
+        if not is_role(name):
+            return next((m for m in machines if name.lower() in (m.name.lower(), str(m.node))), None) or self.machine(
+                LEADER
+            )
+        return (self.leader() or machines[0]) if submit.retry and name == LEADER else self.machine(name)
+
+    def _prepared(self, operation: op.Operation) -> op.Operation:
+        """Create the LUN that an operation needs, as the lab does. Raises Failure or NoSuchTarget."""
+        world, cluster = self._world, self._world.definition
+        if isinstance(operation, op.SetQuorum) and operation.witness.startswith("disk"):
+            operation.check()
+            witness = operation.resource(cluster, world.initial)
+            return replace(
+                operation, disk=str(self._lun(None if witness is None else witness.lun, world.witness_blocks))
+            )
+        if not isinstance(operation, op.LunOperation):
+            return operation
+        operation.check()
+        operation = op.measured(operation, cluster, {lun: image.blocks for lun, image in world.array.images.items()})
+        wanted = op.lun_wanted(operation, cluster)
+        return (
+            operation if wanted is None or wanted[0] in world.array.images else op.on_lun(operation, self._lun(*wanted))
+        )
+
+    def _lun(self, lun: LunId | None, blocks: int) -> LunId:
+        """Return a LUN, which is created if the array lacks it. None stands for a new one. Raises NoSuchTarget."""
+        array = self._world.array
+        if lun is not None and lun in array.images:
+            return lun
+        if lun is None:
+            lun = next((LunId(number) for number in range(1, MAX_LUNS) if number not in array.images), None)
+        if lun is None or not array.alive or array.crash_in is not None:
+            raise NoSuchTarget("the array cannot create a LUN now")
+        array.create_lun(lun, blocks)
+        return lun
+
+    def _stop(self, machine: Machine, operation: op.Stop | op.Shutdown) -> None:
+        """Stop a node as `hvc stop` does. Without quorum there is nothing to move, so the process simply exits."""
+        self._world.disturbances.disturbed()
+        is_idle = machine.alive and not machine.frozen and not machine.core.groups.runs
+        if isinstance(operation, op.Stop) and operation.name == machine.name and is_idle and not self.quorum():
+            machine.exited = True
+            machine.kill()
+            self.last_reply = _succeeded
+        else:
+            self.last_reply = self._stops[machine.node] = self.requests.once(machine, operation)
+
+    # Links and repair
 
     def _partition(self, side: tuple[str, ...]) -> None:
         chosen: list[Machine] = []
@@ -454,7 +444,7 @@ class FaultInjector:
         )
         if leader is not None:
             for operation in requests:
-                self.send_request(leader, operation)
+                self.requests.send(leader, operation)
         if leader is None or requests or not all(m.up for m in members) or self._world.now < until:
             self._world.after(US_PER_S, self._readmit_all, until)
 
@@ -486,18 +476,10 @@ _START_MODES: Final = {
     FaultKind.START_PREVENTED: Start.PREVENTED,
     FaultKind.START_IGNORING: Start.IGNORING,
 }
-_HARMLESS = frozenset(
+_HARMLESS: Final = frozenset(
     {
-        FaultKind.START, FaultKind.START_IGNORING, FaultKind.START_ALL, FaultKind.MOVE, FaultKind.OFFLINE,
-        FaultKind.ONLINE, FaultKind.CRASH_VM,
-        FaultKind.CORRUPT_OS, FaultKind.CORRUPT_APP, FaultKind.INFECT, FaultKind.FILL_DISK,
-        *LAYOUT_FAULTS,
-        *CHECKPOINT_FAULTS, FaultKind.FILL_VOLUME, FaultKind.CLEAN_VOLUME, FaultKind.GROW_VOLUME,
-        FaultKind.HANG_VM, FaultKind.CRASH_APP, FaultKind.FAIL_RESOURCE, FaultKind.CRASH_RESOURCE,
-        FaultKind.OFFLINE_RESOURCE, FaultKind.ONLINE_RESOURCE, FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR,
-        FaultKind.PAUSE, FaultKind.DRAIN, FaultKind.RESUME, FaultKind.CANCEL_MOVE,
-        FaultKind.SET_WEIGHT, FaultKind.USE_WITNESS, FaultKind.EVICT, FaultKind.ADD_NODE,
-        FaultKind.SET_PROPERTY, FaultKind.SET_WITNESS, *HARDWARE_FAULTS,
+        FaultKind.START, FaultKind.START_IGNORING, FaultKind.START_ALL, *VM_FAULTS, FaultKind.CRASH_RESOURCE,
+        FaultKind.CRASH_MONITOR, FaultKind.HANG_MONITOR,
     }
 )  # fmt: skip
-"""Routine operations and VM-level faults, which must never cause a loss of quorum."""
+"""The faults that must never cause a loss of quorum. Nor must any operation, except for stopping a node."""

@@ -26,6 +26,7 @@ from model.cluster.resources import ResourceDefinition, ResourcePolicy, disk_nam
 from model.cluster.vocabulary import LunId, MoveKind, NodeId, OfflineAction, PathName
 from model.lab.embedded import at_time_scale
 from model.lab.lab import Lab
+from model.operations import Operation
 
 from .hardware import with_differences
 
@@ -112,6 +113,8 @@ class Plan:
         volume_kib: If not 0, the size of each volume per VM on it. The disks are then dynamically expanding.
         layout_changes: Whether operators add and remove VMs and disks, and migrate storage.
         hardware: Seed for the differences between hosts, which operators then change; 0 makes all hosts alike.
+        operations: The operations that operators send at random; see `sim.faults.operations`. If it is None, the seed
+            chooses them.
         lab: The lab file to use instead of a generated lab; see `with_lab`.
     """
 
@@ -137,6 +140,7 @@ class Plan:
     checkpoints: bool = False
     volume_kib: int = 0
     hardware: int = 0
+    operations: tuple[type[Operation], ...] | None = None
 
     def with_lab(self, lab: Lab) -> Plan:
         """Return a plan that runs a lab file at Windows Server's own timing, with this plan's duration and faults."""

@@ -6,8 +6,10 @@ import random
 from collections.abc import Generator, Iterator, Sequence
 from typing import Final, TypeAlias
 
-from model.cluster.definition import ClusterDefinition
+from model import operations as op
+from model.cluster.definition import EXTENT_BLOCKS, VOLUME_BLOCKS, ClusterDefinition
 from model.cluster.vocabulary import US_PER_S
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import LEADER, OWNER_OF, Direction, Fault, FaultKind
 
 NEW_VMS: Final = ("New1", "New2")
@@ -15,6 +17,7 @@ SPARE_LUNS: Final = (240, 241)
 SPARE_VOLUME: Final = 242
 """There are few names and LUNs, so that they are often reused."""
 NEW_LUNS: Final = range(228, 240)
+DISK_SIZE: Final = op.size_of(EXTENT_BLOCKS - 1)
 FIRST_US: Final = 8 * US_PER_S
 MEAN_GAP_S: Final = 5.0
 MIGRATION_US: Final = 35_000
@@ -23,36 +26,32 @@ SAVING_US: Final = 20 * US_PER_S
 """Enough time for most VMs to go offline."""
 
 
-Timed: TypeAlias = tuple[int, Fault, int | None]
-"""A time, a fault, and the delay until its repair or None; in microseconds."""
+Timed: TypeAlias = tuple[int, Action, int | None]
+"""A time, a fault or operation, and the delay until its repair or None; in microseconds."""
 
 
 def layout_changes(seed: int, cluster: ClusterDefinition, moments: Sequence[int], end: int) -> Iterator[Timed]:
-    """Yield changes of every kind. `moments` are the times of other faults."""
+    """Yield changes, and faults that interrupt them. `moments` are the times of other faults."""
     chance = random.Random(f"{seed}/layout")
     first = [group for group in cluster.groups if not group.resources][:2]
     vms = [*NEW_VMS, *(vm.name for vm in first)]
     luns = sorted({*SPARE_LUNS, SPARE_VOLUME, *(vm.lun for vm in first), *(each.lun for each in cluster.volumes)})
-    yield FIRST_US - US_PER_S, Fault(FaultKind.ADD_VOLUME, "Spare", amount=SPARE_VOLUME), None
+    yield FIRST_US - US_PER_S, Submit(op.AddVolume(str(SPARE_VOLUME), op.size_of(VOLUME_BLOCKS), "Spare")), None
     at = FIRST_US
     while at < end:
-        vm, lun, draw = chance.choice(vms), float(chance.choice(luns)), chance.random()
+        vm, lun, draw = chance.choice(vms), str(chance.choice(luns)), chance.random()
         when = max(FIRST_US, min(chance.choice(moments) + chance.randrange(10 * US_PER_S), end - 1))
         when = when if chance.random() < 0.2 else at
         if draw < 0.55:
             when = yield from _move(chance, vm, lun, when, end)
         elif draw < 0.8:
             vm = chance.choice(NEW_VMS)
-            yield when, Fault(FaultKind.ADD_VM, vm, amount=lun), None
-        elif draw < 0.95:  # replace a VM, perhaps while its host cannot learn of the removal
+            yield when, Submit(op.AddVm(vm, lun, DISK_SIZE)), None
+        else:  # replace a VM, perhaps while its host cannot learn of the removal
             if chance.random() < 0.5:
                 yield when - 1, Fault(FaultKind.FREEZE, OWNER_OF + vm), chance.randrange(2, 30) * US_PER_S
-            yield when, Fault(FaultKind.REMOVE_VM, vm), None
-            yield when + MIGRATION_US, Fault(FaultKind.ADD_VM, vm, amount=lun), None
-        else:
-            kind = chance.choice((FaultKind.ADD_DISK, FaultKind.REMOVE_DISK))
-            yield when, Fault(kind, amount=lun), None
-            yield when + US_PER_S, Fault(FaultKind.ADD_VOLUME, "Spare", amount=SPARE_VOLUME), None
+            yield when, Submit(op.RemoveVm(vm, force=True)), None
+            yield when + MIGRATION_US, Submit(op.AddVm(vm, lun, DISK_SIZE)), None
         if draw < 0.8:
             yield from _interruptions(chance, vm, when, end)
         at += int(chance.expovariate(1 / MEAN_GAP_S) * US_PER_S)
@@ -68,18 +67,18 @@ def moves_to_new_luns(seed: int, cluster: ClusterDefinition, moments: Sequence[i
     vms = [group.name for group in cluster.groups if not group.resources][:2]
     for lun in NEW_LUNS if vms else ():
         vm, when = chance.choice(vms), min(chance.choice(moments) + chance.randrange(30 * US_PER_S), end - 1)
-        when = yield from _move(chance, vm, float(lun), when, end)
+        when = yield from _move(chance, vm, str(lun), when, end)
         yield from _interruptions(chance, vm, when, end)
 
 
-def _move(chance: random.Random, vm: str, lun: float, when: int, end: int) -> Generator[Timed, None, int]:
+def _move(chance: random.Random, vm: str, lun: str, when: int, end: int) -> Generator[Timed, None, int]:
     """Yield a storage migration, and return its time. The VM may be off, and may start during the migration."""
     if chance.random() < 0.3:
-        yield when, Fault(FaultKind.OFFLINE, vm), None
+        yield when, Submit(op.Offline(vm)), None
         when = min(when + chance.randrange(SAVING_US), end - 1)
         later = chance.choice((2 * MIGRATION_US, 15 * US_PER_S))
-        yield min(when + chance.randrange(later), end - 1), Fault(FaultKind.ONLINE, vm), None
-    yield when, Fault(FaultKind.MOVE_STORAGE, vm, amount=lun), None
+        yield min(when + chance.randrange(later), end - 1), Submit(op.Online(vm)), None
+    yield when, Submit(op.MoveStorage(vm, lun)), None
     return when
 
 
@@ -89,7 +88,7 @@ def _interruptions(chance: random.Random, vm: str, when: int, end: int) -> Itera
         yield during, _interruption(chance, vm), chance.randrange(1, 15) * US_PER_S
 
 
-def _interruption(chance: random.Random, vm: str) -> Fault:
+def _interruption(chance: random.Random, vm: str) -> Action:
     owner, effects = OWNER_OF + vm, float(chance.randrange(1, 30))
     return chance.choice(
         (
@@ -100,9 +99,9 @@ def _interruption(chance: random.Random, vm: str) -> Fault:
             Fault(FaultKind.SAN_CRASH, amount=effects),
             Fault(FaultKind.SAN_POWER_LOSS),
             Fault(FaultKind.SAN_SLOW, amount=10 * effects),
-            Fault(FaultKind.CANCEL_STORAGE_MOVE, vm),
+            Submit(op.CancelMoveStorage(vm)),
             Fault(FaultKind.CRASH_VM, vm),
-            Fault(FaultKind.OFFLINE, vm),
-            Fault(FaultKind.DRAIN, owner),
+            Submit(op.Offline(vm)),
+            Submit(op.Pause(owner, drain=True)),
         )
     )

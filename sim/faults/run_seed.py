@@ -14,8 +14,10 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from heapq import heapify, heappop, heappush
 
+from model import operations as op
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import Fact
+from model.scenario.actions import name_of
 from model.scenario.faults import Fault, FaultKind
 from sim.checkers.lab import Lab, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
@@ -24,7 +26,7 @@ from sim.world.interface import InvariantViolation
 
 from .injector import FaultInjector, NoSuchTarget
 from .labs import Plan
-from .schedule import ScheduledFault, draw, repair_of
+from .schedule import ScheduledAction, draw, repair_of
 
 HEAL_LIMIT_S = 900  # sum of all protocol waits that can follow the last fault: arbitration, group wait and restarts
 
@@ -45,19 +47,19 @@ class Verdict:
     counts: dict[str, int] = field(default_factory=dict)
     faults: dict[str, int] = field(default_factory=dict)
     facts: list[Fact] = field(default_factory=list)
-    performed: tuple[ScheduledFault, ...] = ()
+    performed: tuple[ScheduledAction, ...] = ()
 
 
 class FaultPlayer:
     """Injects a schedule's faults into a world, and repairs each one when its repair is due."""
 
-    def __init__(self, world: Lab, schedule: Iterable[ScheduledFault]) -> None:
+    def __init__(self, world: Lab, schedule: Iterable[ScheduledAction]) -> None:
         self.world = world
         self._injector = FaultInjector(world)
         self._due = [(scheduled.at_us, order, scheduled) for order, scheduled in enumerate(schedule)]
         self._order = len(self._due)
         heapify(self._due)
-        self.performed: list[ScheduledFault] = []
+        self.performed: list[ScheduledAction] = []
 
     def until(self, end_us: int) -> None:
         """Run the simulation until `end_us`, injecting the faults due before then."""
@@ -77,21 +79,21 @@ class FaultPlayer:
         self._due = []
         self._injector.inject(Fault(FaultKind.REPAIR))
 
-    def _inject(self, at: int, scheduled: ScheduledFault) -> None:
+    def _inject(self, at: int, scheduled: ScheduledAction) -> None:
         try:
-            fault = self._injector.resolve(scheduled.fault)
-            if fault.kind is FaultKind.WIPE and not self._prepare_wipe(at, fault):
+            fault = self._injector.resolve(scheduled.action)
+            if isinstance(fault, Fault) and fault.kind is FaultKind.WIPE and not self._prepare_wipe(at, fault):
                 return
             self._injector.inject(fault)
         except NoSuchTarget:
             return
-        self.performed.append(ScheduledFault(at, fault))
+        self.performed.append(ScheduledAction(at, fault))
         repair = repair_of(fault)
         if scheduled.repair_after_us is not None and repair is not None:
             self._order += 1
             heappush(
                 self._due,
-                (at + scheduled.repair_after_us, self._order, ScheduledFault(at + scheduled.repair_after_us, repair)),
+                (at + scheduled.repair_after_us, self._order, ScheduledAction(at + scheduled.repair_after_us, repair)),
             )
 
     def _prepare_wipe(self, at: int, fault: Fault) -> bool:
@@ -102,16 +104,20 @@ class FaultPlayer:
         if machine.alive:
             kill = Fault(FaultKind.KILL, fault.target)
             self._injector.inject(kill)
-            self.performed.append(ScheduledFault(at, kill))
+            self.performed.append(ScheduledAction(at, kill))
         return True
 
 
-def heal_limit_us(plan: Plan) -> int:
-    """Return the time allowed for recovery, including resiliency, quarantine and witness restart periods."""
+def heal_limit_us(plan: Plan, schedule: Iterable[ScheduledAction] = ()) -> int:
+    """Return the time allowed for recovery, including resiliency, quarantine and witness restart periods.
+
+    If `schedule` changes group sets, a group may also have to wait for one that an operator has left offline.
+    """
     properties = plan.definition().properties
     waits_ms = properties.resiliency_default_period_ms * bool(properties.resiliency_level)
     waits_ms += properties.witness_restart_interval_ms * (plan.file_witness is not None)
     waits_ms += properties.quarantine_duration_ms * bool(properties.quarantine_threshold)
+    waits_ms += properties.group_dependency_timeout_ms * any(each.action.kind is op.SetGroupSet for each in schedule)
     if plan.lab is not None:  # generated labs shorten these periods
         waits_ms += properties.retry_period_on_failure_ms + properties.shutdown_timeout_ms
         waits_ms += max(
@@ -137,7 +143,7 @@ def infrequent_gc() -> Iterator[None]:
 
 
 @infrequent_gc()
-def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledFault], *, keep_facts: bool = False) -> Verdict:
+def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, keep_facts: bool = False) -> Verdict:
     """Simulate a lab with the given faults. The result is deterministic except for `wall_s`."""
     began = time.perf_counter()
     world = Lab(plan.definition(), seed, append_every_us=int(plan.requests_every_s * US_PER_S))
@@ -156,7 +162,7 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledFault], *, ke
         for checker in checkers:
             checker.stop()
         repaired_at = world.now
-        timeout_us = heal_limit_us(plan)
+        timeout_us = heal_limit_us(plan, play.performed)
         limit = repaired_at + timeout_us
         while (problems := world.checker.problems() or space.problems()) and world.now < limit:
             world.run_for(US_PER_S)
@@ -169,7 +175,7 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledFault], *, ke
         broken = f"seed {seed}, {world.now / US_PER_S:.3f} s: a core failed: {where(error)}"
     counts = dict(world.checker.counts)
     counts["acknowledged"] = world.clients.acknowledged_count
-    faults = dict(Counter(scheduled.fault.kind.name for scheduled in play.performed))
+    faults = dict(Counter(name_of(scheduled.action.kind).upper() for scheduled in play.performed))
     return Verdict(
         seed,
         not broken,

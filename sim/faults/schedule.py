@@ -2,7 +2,7 @@
 
 Targets such as "leader" or "owner of D1" are resolved by the injector when the fault is due.
 
-Optional fault families (voter set changes, evictions, forced quorum, unplugged cables, rack failures) use separate
+Optional fault families (random operations, forced quorum, unplugged cables, rack failures) use separate
 random streams, so that they do not change the rest of a seed's schedule.
 """
 
@@ -11,81 +11,21 @@ from __future__ import annotations
 import random
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
-from itertools import chain
 from typing import Final
 
+from model import operations as op
 from model.cluster.properties import MAX_CLOCK_DRIFT
 from model.cluster.vocabulary import US_PER_S
+from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import domains
 from model.scenario.faults import HOLDER, LEADER, OWNER_OF, Direction, Fault, FaultKind
 
 from .hardware import hardware_changes
 from .labs import Plan
 from .layout_changes import layout_changes, moves_to_new_luns
+from .operations import operations
 from .storage import storage_faults
 from .witness_changes import witness_changes
-
-VOTING: Final = 0.25
-"""Fraction of histories in which an operator changes the voter set."""
-DISK_ONLY: Final = 0.3
-"""Fraction of witness changes that select the disk-only quorum mode."""
-EVICTING: Final = 0.2
-"""Fraction of histories in which an operator evicts nodes."""
-CHANGES: Final = (
-    ("lower_quorum_priority_node_id", 0.0), ("lower_quorum_priority_node_id", 1.0),
-    ("lower_quorum_priority_node_id", 2.0), ("cluster_enforced_anti_affinity", 0.0),
-    ("cluster_enforced_anti_affinity", 1.0), ("maximum_parallel_migrations", 1.0), ("auto_balancer_mode", 2.0),
-    ("quarantine_threshold", 2.0), ("quarantine_threshold", 0.0),
-    ("failover_threshold", 1.0), ("move_type_threshold", 3001.0),
-)  # fmt: skip
-"""Cluster property changes that an operator may make."""
-
-
-def operator_faults(
-    seed: int, witness: bool, nodes: Sequence[str], moments: Sequence[int], end: int
-) -> Iterator[tuple[int, Fault]]:
-    """Yield (time in microseconds, request) pairs, mostly within two seconds of one of `moments`."""
-    return chain(_votes(seed, witness, nodes, moments, end), _evictions(seed, nodes, moments, end))
-
-
-def _time_close_to(chance: random.Random, moments: Sequence[int], end: int) -> int:
-    at = moments[chance.randrange(len(moments))] + chance.randrange(-2 * US_PER_S, 2 * US_PER_S)
-    return max(1, min(at, end - 1))
-
-
-def _votes(
-    seed: int, witness: bool, nodes: Sequence[str], moments: Sequence[int], end: int
-) -> Iterator[tuple[int, Fault]]:
-    """Yield changes to NodeWeight, the quorum mode and cluster properties."""
-    chance = random.Random(f"{seed}/votes")
-    if chance.random() >= VOTING:
-        return
-    for _ in range(1 + chance.randrange(6)):
-        at, via = _time_close_to(chance, moments, end), nodes[chance.randrange(len(nodes))]
-        used = float(chance.random() < 0.4)
-        if chance.random() < 0.2:
-            name, value = chance.choice(CHANGES)
-            yield at, Fault(FaultKind.SET_PROPERTY, name, amount=value, via=via)
-        elif witness and chance.random() < 0.4:
-            only = chance.random() < DISK_ONLY
-            yield at, Fault(FaultKind.USE_WITNESS, amount=2.0 if only else used, via=via)
-        else:
-            target = LEADER if chance.random() < 0.3 else nodes[chance.randrange(len(nodes))]
-            yield at, Fault(FaultKind.SET_WEIGHT, target, amount=used, via=via)
-
-
-def _evictions(seed: int, nodes: Sequence[str], moments: Sequence[int], end: int) -> Iterator[tuple[int, Fault]]:
-    """Yield evictions. Most evicted nodes are added back later."""
-    chance = random.Random(f"{seed}/belonging")
-    if chance.random() >= EVICTING or len(nodes) < 2:
-        return
-    for _ in range(1 + chance.randrange(4)):
-        at, via = _time_close_to(chance, moments, end), nodes[chance.randrange(len(nodes))]
-        name = nodes[chance.randrange(len(nodes))]
-        yield at, Fault(FaultKind.EVICT, name if chance.random() < 0.7 else LEADER, via=via)
-        if chance.random() < 0.7:
-            yield at + chance.randrange(1, 60 * US_PER_S), Fault(FaultKind.ADD_NODE, name, via=via)
-
 
 DISCONNECTING: Final = 0.5
 """Fraction of histories with shared volumes in which a host loses all paths to the array."""
@@ -95,7 +35,7 @@ CUT_LOW_S, CUT_HIGH_S = 5, 70
 
 def path_faults(
     seed: int, nodes: Sequence[str], vms: Sequence[str], end: int
-) -> Iterator[tuple[int, Fault, int | None]]:
+) -> Iterator[tuple[int, Action, int | None]]:
     """Yield (time, fault, delay until repair) in microseconds. The delay is None for faults that end by themselves."""
     chance = random.Random(f"{seed}/cables")
     if chance.random() >= DISCONNECTING or not vms:
@@ -107,11 +47,11 @@ def path_faults(
         for _ in range(chance.randrange(4)):
             then = min(at + chance.randrange(lasts + 5 * US_PER_S), end - 1)
             fault = _trouble(chance, victim, nodes, vms)
-            ends = fault.kind in (FaultKind.HOLD_PATH, FaultKind.MOVE)
+            ends = fault.kind in (FaultKind.HOLD_PATH, op.Move)
             yield then, fault, None if ends else chance.randrange(1, 40) * US_PER_S
 
 
-def _trouble(chance: random.Random, victim: str, nodes: Sequence[str], vms: Sequence[str]) -> Fault:
+def _trouble(chance: random.Random, victim: str, nodes: Sequence[str], vms: Sequence[str]) -> Action:
     """Choose a fault that affects the disconnected node, a VM, or a node that may carry its redirected I/O."""
     other = chance.choice(nodes)
     match chance.randrange(7):
@@ -128,7 +68,7 @@ def _trouble(chance: random.Random, victim: str, nodes: Sequence[str], vms: Sequ
         case 5:
             return Fault(FaultKind.FREEZE, victim)
         case _:
-            return Fault(FaultKind.MOVE, chance.choice(vms), via=other)
+            return Submit(op.Move(chance.choice(vms)), other)
 
 
 REPAIR_LOW_S, REPAIR_HIGH_S = 2, 60
@@ -157,8 +97,6 @@ _REPAIRS: Final = {
     FaultKind.KILL: FaultKind.START,
     FaultKind.CRASH: FaultKind.START,
     FaultKind.WIPE: FaultKind.START,
-    FaultKind.STOP: FaultKind.START,
-    FaultKind.SHUTDOWN: FaultKind.START,
     FaultKind.FREEZE: FaultKind.THAW,
     FaultKind.CUT_BUSES: FaultKind.HEAL,
     FaultKind.CUT_PEERS: FaultKind.HEAL,
@@ -166,10 +104,6 @@ _REPAIRS: Final = {
     FaultKind.CUT_WITNESS: FaultKind.HEAL,
     FaultKind.CUT_NETWORK: FaultKind.HEAL,
     FaultKind.WITNESS_KILL: FaultKind.WITNESS_START,
-    FaultKind.PAUSE: FaultKind.RESUME,
-    FaultKind.DRAIN: FaultKind.RESUME,
-    FaultKind.OFFLINE: FaultKind.ONLINE,
-    FaultKind.OFFLINE_RESOURCE: FaultKind.ONLINE_RESOURCE,
     FaultKind.PARTITION: FaultKind.HEAL,
     FaultKind.CUT: FaultKind.HEAL,
     FaultKind.BUS_KILL: FaultKind.BUS_START,
@@ -177,7 +111,6 @@ _REPAIRS: Final = {
     FaultKind.SAN_CRASH: FaultKind.SAN_START,
     FaultKind.SAN_POWER_LOSS: FaultKind.SAN_START,
     FaultKind.KILL_ALL: FaultKind.START_ALL,
-    FaultKind.FILL_VOLUME: FaultKind.CLEAN_VOLUME,
 }
 _NORMAL_AMOUNTS: Final = {
     FaultKind.LOSS: 0.0,
@@ -190,23 +123,41 @@ _NORMAL_AMOUNTS: Final = {
 
 
 @dataclass(frozen=True, slots=True)
-class ScheduledFault:
-    """A fault, its time in microseconds since the lab started, and the delay until its repair."""
+class ScheduledAction:
+    """A fault or operation, its time in microseconds since the lab started, and the delay until its repair."""
 
     at_us: int
-    fault: Fault
+    action: Action
     repair_after_us: int | None = None
 
 
-def repair_of(fault: Fault) -> Fault | None:
-    """Return the fault that undoes `fault`, or None if there is none. The target must already be resolved."""
+def _undoing(operation: op.Operation) -> Action | None:
+    match operation:
+        case op.Stop(name) | op.Shutdown(name):
+            return Fault(FaultKind.START, name)
+        case op.Pause(name):
+            return Submit(op.Resume(name))
+        case op.RemoveNode(name):
+            return Submit(op.AddNode(name))
+        case op.Offline(name, kind):
+            return Submit(op.Online(name, kind))
+        case op.FillVolume(volume):
+            return Submit(op.CleanVolume(volume))
+        case _:
+            return None
+
+
+def repair_of(fault: Action) -> Action | None:
+    """Return what undoes a fault or operation, or None if nothing does. Its roles must already be resolved."""
+    if isinstance(fault, Submit):
+        return _undoing(fault.operation)
     if fault.kind in _NORMAL_AMOUNTS:
         return Fault(fault.kind, fault.target, amount=_NORMAL_AMOUNTS[fault.kind])
     kind = _REPAIRS.get(fault.kind)
     return Fault(kind, fault.target) if kind is not None else None
 
 
-def draw(plan: Plan, seed: int) -> tuple[ScheduledFault, ...]:
+def draw(plan: Plan, seed: int) -> tuple[ScheduledAction, ...]:
     """Generate the faults of a seed, in time order."""
     return _Draw(plan, seed).all()
 
@@ -223,7 +174,7 @@ class _Draw:
         self._vms = tuple(group.name for group in cluster.groups if not group.resources)
         self._roles = tuple(group.name for group in cluster.groups if group.resources)
         self._paths = cluster.paths
-        self._schedule: list[ScheduledFault] = []
+        self._schedule: list[ScheduledAction] = []
         self._choices: tuple[tuple[int, Callable[[int], None]], ...] = (
             (20, lambda at: self._on_node(at, FaultKind.KILL)),
             (10, lambda at: self._on_node(at, FaultKind.CRASH, float(self._random.randrange(1, 12)))),
@@ -243,14 +194,14 @@ class _Draw:
             (6, self._bad_network),
             (2, self._kill_all),
             (4, lambda at: self._add(at, Fault(FaultKind.WIPE, self._name()))),
-            (16, lambda at: self._on_vm(at, FaultKind.MOVE)),
+            (16, self._move),
             (5, self._stop),
-            (2, lambda at: self._add(at, Fault(FaultKind.PAUSE, self._name(), via=self._name()))),
-            (3, lambda at: self._add(at, Fault(FaultKind.DRAIN, self._name(), via=self._name()))),
+            (2, lambda at: self._add(at, Submit(op.Pause(self._name()), self._name()))),
+            (3, lambda at: self._add(at, Submit(op.Pause(self._name(), drain=True), self._name()))),
             (5, lambda at: self._on_vm(at, FaultKind.CRASH_VM)),
             (2, lambda at: self._on_vm(at, FaultKind.HANG_VM)),
             (2, lambda at: self._on_vm(at, FaultKind.CRASH_APP)),
-            (3, lambda at: self._on_vm(at, FaultKind.OFFLINE)),
+            (3, lambda at: self._offline(at, self._vms)),
         )
         if plan.file_witness is not None:
             self._choices += (
@@ -261,23 +212,23 @@ class _Draw:
         self._resources = tuple(each.name for group in cluster.groups for each in group.resources)
         if self._resources:
             self._choices += (
-                (10, lambda at: self._on_resource(at, FaultKind.FAIL_RESOURCE)),
-                (10, lambda at: self._on_resource(at, FaultKind.CRASH_RESOURCE)),
-                (6, lambda at: self._on_role(at, FaultKind.MOVE)),
-                (6, lambda at: self._on_role(at, FaultKind.OFFLINE)),
+                (10, lambda at: self._add(at, Submit(op.FailResource(self._resource())))),
+                (10, lambda at: self._add(at, Fault(FaultKind.CRASH_RESOURCE, self._resource()))),
+                (6, lambda at: self._add(at, Submit(op.Move(self._role(), type="shutdown"), self._name()))),
+                (6, lambda at: self._offline(at, self._roles)),
                 (6, lambda at: self._on_monitor(at, FaultKind.CRASH_MONITOR)),
                 (4, lambda at: self._on_monitor(at, FaultKind.HANG_MONITOR)),
-                (4, lambda at: self._add(at, Fault(FaultKind.OFFLINE_RESOURCE, self._resource(), via=self._name()))),
+                (4, lambda at: self._offline(at, self._resources)),
             )
         if plan.lab is not None and domains(cluster):
             self._choices += ((12, self._on_domain),)
         self._total = sum(weight for weight, _ in self._choices)
 
-    def all(self) -> tuple[ScheduledFault, ...]:
+    def all(self) -> tuple[ScheduledAction, ...]:
         if self._random.random() < 0.5:
             for name in self._nodes:
                 share = (self._random.random() - 0.5) * MAX_CLOCK_DRIFT
-                self._schedule.append(ScheduledFault(0, Fault(FaultKind.DRIFT, name, amount=round(share, 6))))
+                self._schedule.append(ScheduledAction(0, Fault(FaultKind.DRIFT, name, amount=round(share, 6))))
         end = int(self._plan.minutes * 60 * US_PER_S)
         at = 0
         while True:
@@ -290,25 +241,25 @@ class _Draw:
                 self._one(min(at + gap, end - 1))
         self._cables(end)
         self._administrator(end)
-        for at, fault in operator_faults(self._seed, self._plan.witness, self._nodes, self._moments(end), end):
-            self._schedule.append(ScheduledFault(at, fault))
         self._adapters(end)
         self._racks(end)
         if self._plan.volumes and self._paths and self._vms:
             for at, fault, lasts in path_faults(self._seed, self._nodes, self._vms, end):
-                self._schedule.append(ScheduledFault(at, fault, lasts))
+                self._schedule.append(ScheduledAction(at, fault, lasts))
         if self._plan.checkpoints and self._paths:
             for at, fault, lasts in storage_faults(self._seed, self._cluster, self._moments(end), end):
-                self._schedule.append(ScheduledFault(at, fault, lasts))
+                self._schedule.append(ScheduledAction(at, fault, lasts))
         changes = list(witness_changes(self._seed, self._cluster, self._moments(end), end))
         if self._plan.hardware:
             changes += hardware_changes(self._seed, self._cluster, self._moments(end), end)
-        self._schedule.extend(ScheduledFault(*each) for each in changes)
-        forced = any(each.fault.kind is FaultKind.START_FORCED for each in self._schedule)
+        self._schedule.extend(ScheduledAction(*each) for each in changes)
+        forced = any(each.action.kind is FaultKind.START_FORCED for each in self._schedule)
         if self._plan.layout_changes and self._paths:
             generate = moves_to_new_luns if forced else layout_changes
             for at, fault, lasts in generate(self._seed, self._cluster, self._moments(end), end):
-                self._schedule.append(ScheduledFault(at, fault, lasts))
+                self._schedule.append(ScheduledAction(at, fault, lasts))
+        drawn = operations(self._seed, self._plan, self._cluster, self._moments(end), end, forced=forced)
+        self._schedule.extend([ScheduledAction(*each) for each in drawn])
         return tuple(sorted(self._schedule, key=lambda scheduled: scheduled.at_us))
 
     def _administrator(self, end: int) -> None:
@@ -327,25 +278,25 @@ class _Draw:
             if chance.random() < 0.6 and len(self._nodes) > 1:
                 more = chance.sample(self._nodes, chance.randrange(1, len(self._nodes)))
                 side = tuple(sorted({forced[0], *more}))[: len(self._nodes) - 1]
-                self._schedule.append(ScheduledFault(at, Fault(FaultKind.PARTITION, side=side), cut_for))
+                self._schedule.append(ScheduledAction(at, Fault(FaultKind.PARTITION, side=side), cut_for))
             elif chance.random() < 0.5:
                 for name in self._nodes:
-                    self._schedule.append(ScheduledFault(at, Fault(FaultKind.KILL, name), cut_for))
+                    self._schedule.append(ScheduledAction(at, Fault(FaultKind.KILL, name), cut_for))
             for name in forced:
                 dead_for = chance.randrange(1, 40 * US_PER_S)
-                self._schedule.append(ScheduledFault(at, Fault(FaultKind.KILL, name)))
-                self._schedule.append(ScheduledFault(at + dead_for, Fault(FaultKind.START_FORCED, name)))
+                self._schedule.append(ScheduledAction(at, Fault(FaultKind.KILL, name)))
+                self._schedule.append(ScheduledAction(at + dead_for, Fault(FaultKind.START_FORCED, name)))
                 if chance.random() < 0.3:
                     kind = FaultKind.CRASH if chance.random() < 0.5 else FaultKind.KILL
                     amount = float(chance.randrange(1, 12)) if kind is FaultKind.CRASH else 0.0
                     again = at + dead_for + chance.randrange(1, 5 * US_PER_S)
-                    self._schedule.append(ScheduledFault(again, Fault(kind, name, amount=amount), US_PER_S))
+                    self._schedule.append(ScheduledAction(again, Fault(kind, name, amount=amount), US_PER_S))
             if chance.random() < 0.3:
                 name = self._nodes[chance.randrange(len(self._nodes))]
-                self._schedule.append(ScheduledFault(at, Fault(FaultKind.KILL, name)))
+                self._schedule.append(ScheduledAction(at, Fault(FaultKind.KILL, name)))
                 later = at + chance.randrange(1, 60 * US_PER_S)
                 how = FaultKind.START_PREVENTED if chance.random() < 0.7 else FaultKind.START_IGNORING
-                self._schedule.append(ScheduledFault(later, Fault(how, name)))
+                self._schedule.append(ScheduledAction(later, Fault(how, name)))
 
     def _cables(self, end: int) -> None:
         """Occasionally unplug a cable to a VM network."""
@@ -358,7 +309,7 @@ class _Draw:
                 target = OWNER_OF + self._vms[chance.randrange(len(self._vms))]
             cut = Fault(FaultKind.CUT_NETWORK, target, link=network)
             repair_us = None if chance.random() < NEVER_REPAIRED else chance.randrange(2, 60) * US_PER_S
-            self._schedule.append(ScheduledFault(chance.randrange(end), cut, repair_us))
+            self._schedule.append(ScheduledAction(chance.randrange(end), cut, repair_us))
 
     def _moments(self, end: int) -> list[int]:
         """Return the times of the faults so far. Operator actions are scheduled close to them."""
@@ -375,10 +326,10 @@ class _Draw:
         for _ in range(1 + chance.randrange(3)):
             at, held = chance.randrange(1, end), chance.randrange(5, 40)
             self._schedule.append(
-                ScheduledFault(at, Fault(FaultKind.HOLD_PATH, LEADER, Direction.BOTH, amount=float(held)))
+                ScheduledAction(at, Fault(FaultKind.HOLD_PATH, LEADER, Direction.BOTH, amount=float(held)))
             )
             side = Fault(FaultKind.PARTITION, side=(LEADER,))
-            self._schedule.append(ScheduledFault(at + chance.randrange(1, US_PER_S), side, held * US_PER_S))
+            self._schedule.append(ScheduledAction(at + chance.randrange(1, US_PER_S), side, held * US_PER_S))
 
     def _racks(self, end: int) -> None:
         """Occasionally cut the power to a rack, which may include the leader. The hosts return one by one."""
@@ -392,7 +343,7 @@ class _Draw:
         for name in lost:
             dead_for = chance.randrange(5, 120) * US_PER_S
             then = at + chance.randrange(SWITCHED_OFF_WITHIN_US)
-            self._schedule.append(ScheduledFault(then, Fault(FaultKind.KILL, name), dead_for))
+            self._schedule.append(ScheduledAction(then, Fault(FaultKind.KILL, name), dead_for))
 
     def _wait(self) -> int:
         return int(self._random.expovariate(1.0) * self._plan.fault_every_s * US_PER_S) + 1
@@ -405,10 +356,10 @@ class _Draw:
                 return
             drawn -= weight
 
-    def _add(self, at: int, fault: Fault) -> None:
+    def _add(self, at: int, fault: Action) -> None:
         seconds = self._random.randrange(REPAIR_LOW_S, REPAIR_HIGH_S)
         repair_us = None if self._random.random() < NEVER_REPAIRED else seconds * US_PER_S
-        self._schedule.append(ScheduledFault(at, fault, repair_us))
+        self._schedule.append(ScheduledAction(at, fault, repair_us))
 
     def _name(self) -> str:
         return self._nodes[self._random.randrange(len(self._nodes))]
@@ -427,7 +378,7 @@ class _Draw:
     def _stop(self, at: int) -> None:
         """Stop a cluster service or shut down its host."""
         shuts = random.Random(f"{self._seed}/{at}/shutdown").random() < 0.5
-        self._add(at, Fault(FaultKind.SHUTDOWN if shuts else FaultKind.STOP, self._name()))
+        self._add(at, Submit((op.Shutdown if shuts else op.Stop)(self._name())))
 
     def _on_node(self, at: int, kind: FaultKind, amount: float = 0.0) -> None:
         self._add(at, Fault(kind, self._target(), amount=amount))
@@ -447,7 +398,7 @@ class _Draw:
         direction = Direction.BOTH if self._random.random() < 0.5 else Direction.OUT
         link = self._paths[self._random.randrange(len(self._paths))] if self._paths else ""
         amount = float(self._random.randrange(1, 40))
-        scheduled = ScheduledFault(at, Fault(FaultKind.HOLD_PATH, self._target(), direction, amount=amount, link=link))
+        scheduled = ScheduledAction(at, Fault(FaultKind.HOLD_PATH, self._target(), direction, amount=amount, link=link))
         self._schedule.append(scheduled)
 
     def _partition(self, at: int) -> None:
@@ -488,31 +439,22 @@ class _Draw:
 
     def _on_monitor(self, at: int, kind: FaultKind) -> None:
         target = OWNER_OF + self._role() if self._random.random() < 0.7 else self._name()
-        self._schedule.append(ScheduledFault(at, Fault(kind, target)))
-
-    def _on_resource(self, at: int, kind: FaultKind) -> None:
-        self._schedule.append(ScheduledFault(at, Fault(kind, self._resource())))
-
-    def _on_role(self, at: int, kind: FaultKind) -> None:
-        how = "" if kind is FaultKind.OFFLINE else "shutdown"
-        fault = Fault(kind, self._role(), via=self._name(), type=how)
-        if kind is FaultKind.OFFLINE:
-            self._add(at, fault)
-        else:
-            self._schedule.append(ScheduledFault(at, fault))
+        self._schedule.append(ScheduledAction(at, Fault(kind, target)))
 
     def _on_vm(self, at: int, kind: FaultKind) -> None:
+        if self._vms:
+            self._schedule.append(ScheduledAction(at, Fault(kind, self._random.choice(self._vms))))
+
+    def _offline(self, at: int, names: Sequence[str]) -> None:
+        if names:
+            self._add(at, Submit(op.Offline(self._random.choice(names)), self._name()))
+
+    def _move(self, at: int) -> None:
         if not self._vms:
             return
-        vm = self._vms[self._random.randrange(len(self._vms))]
-        if kind in (FaultKind.CRASH_VM, FaultKind.HANG_VM, FaultKind.CRASH_APP):
-            self._schedule.append(ScheduledFault(at, Fault(kind, vm)))
-        elif kind is FaultKind.MOVE:
-            roll = self._random.random()
-            how = "" if roll < LIVE else "quick" if roll < LIVE + QUICK else "shutdown"
-            self._schedule.append(ScheduledFault(at, Fault(kind, vm, via=self._name(), type=how)))
-            if self._random.random() < CANCELLED:
-                later = at + int(self._random.random() * CANCEL_WITHIN_US)
-                self._schedule.append(ScheduledFault(later, Fault(FaultKind.CANCEL_MOVE, vm, via=self._name())))
-        else:
-            self._add(at, Fault(kind, vm, via=self._name()))
+        vm, roll = self._random.choice(self._vms), self._random.random()
+        how: op.MoveType = "live" if roll < LIVE else "quick" if roll < LIVE + QUICK else "shutdown"
+        self._schedule.append(ScheduledAction(at, Submit(op.Move(vm, type=how), self._name())))
+        if self._random.random() < CANCELLED:
+            later = at + int(self._random.random() * CANCEL_WITHIN_US)
+            self._schedule.append(ScheduledAction(later, Submit(op.CancelMove(vm), self._name())))

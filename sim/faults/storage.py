@@ -6,8 +6,10 @@ import random
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S
+from model.cluster.vocabulary import US_PER_S
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import OWNER_OF, Direction, Fault, FaultKind
 
 FOLLOW_LOW_US: Final = 1_000
@@ -17,7 +19,7 @@ FOLLOW_DECADES: Final = 3.5
 
 def storage_faults(
     seed: int, cluster: ClusterDefinition, moments: Sequence[int], end: int
-) -> Iterator[tuple[int, Fault, int | None]]:
+) -> Iterator[tuple[int, Action, int | None]]:
     """Yield (time, fault, delay until repair) in microseconds. Half of the requests are close to one of `moments`."""
     chance = random.Random(f"{seed}/storage")
     vms = [group.name for group in cluster.groups if not group.resources][:3]
@@ -28,26 +30,24 @@ def storage_faults(
         return max(1, min(close if chance.random() < 0.5 else chance.randrange(end), end - 1))
 
     for vm in vms:
-        for _ in range(1 + chance.randrange(3)):
-            yield when() // 2, Fault(FaultKind.CHECKPOINT_VM, vm, via=chance.choice(nodes)), None
-        for _ in range(1 + chance.randrange(4)):
-            kind = chance.choice((FaultKind.RESTORE_VM,) * 3 + (FaultKind.REMOVE_CHECKPOINT, FaultKind.CHECKPOINT_VM))
-            back = 0.0 if kind is FaultKind.CHECKPOINT_VM else float(chance.random() < 0.3)
-            at = when()
-            yield at, Fault(kind, vm, amount=back, via=chance.choice(nodes)), None
+        names = [f"Early {number}" for number in range(1 + chance.randrange(3))]
+        for name in names:
+            yield when() // 2, Submit(op.TakeCheckpoint(vm, name), chance.choice(nodes), retry=True), None
+        for number in range(1 + chance.randrange(4)):
+            at, name = when(), chance.choice(names) if chance.random() < 0.3 else ""
+            others = op.RemoveCheckpoint(vm, name), op.TakeCheckpoint(vm, f"Late {number}")
+            operation = op.RestoreCheckpoint(vm, name, True) if chance.random() < 0.6 else chance.choice(others)
+            yield at, Submit(operation, chance.choice(nodes), retry=True), None
             if chance.random() < 0.7:
                 gap = int(FOLLOW_LOW_US * 10.0 ** (FOLLOW_DECADES * chance.random()))
                 yield min(at + gap, end - 1), _interruption(chance, vm), chance.randrange(1, 30) * US_PER_S
     for volume in cluster.volumes:
         for _ in range(chance.randrange(3)):
-            fill = Fault(FaultKind.FILL_VOLUME, volume.name, via=chance.choice(nodes))
+            fill = Submit(op.FillVolume(volume.name), chance.choice(nodes))
             yield when(), fill, chance.randrange(5, 90) * US_PER_S
-        if chance.random() < 0.5:
-            mib = (volume.blocks * BLOCK_BYTES >> 20) + 1.0
-            yield when(), Fault(FaultKind.GROW_VOLUME, volume.name, amount=mib, via=chance.choice(nodes)), None
 
 
-def _interruption(chance: random.Random, vm: str) -> Fault:
+def _interruption(chance: random.Random, vm: str) -> Action:
     owner, effects = OWNER_OF + vm, float(chance.randrange(1, 40))
     return chance.choice(
         (
@@ -56,8 +56,8 @@ def _interruption(chance: random.Random, vm: str) -> Fault:
             Fault(FaultKind.FREEZE, owner, amount=effects),
             Fault(FaultKind.HOLD_PATH, owner, Direction.OUT, amount=effects, link="A"),
             Fault(FaultKind.SAN_CRASH, amount=effects),
-            Fault(FaultKind.CHECKPOINT_VM, vm),
+            Submit(op.TakeCheckpoint(vm), retry=True),
             Fault(FaultKind.CRASH_VM, vm),
-            Fault(FaultKind.MOVE, vm),
+            Submit(op.Move(vm)),
         )
     )

@@ -10,11 +10,13 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from typing import Final
 
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, NodeId
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import OWNER_OF, Fault, FaultKind
 from sim.faults.labs import Plan, random_plan
-from sim.faults.schedule import ScheduledFault, draw
+from sim.faults.schedule import ScheduledAction, draw
 
 MAX_HOSTS: Final = 4
 MAX_GUESTS: Final = 4
@@ -23,13 +25,14 @@ MAX_OTHER_VMS: Final = 3
 GUESTS_CLASS: Final = "guest cluster"
 ENFORCED_ANTI_AFFINITY: Final = "cluster_enforced_anti_affinity"
 
-_NOT_IN_VMS: Final = frozenset({FaultKind.WIPE, FaultKind.SET_WITNESS, FaultKind.WITNESS_KILL})
-"""Faults that do not apply to guest nodes.
+_OF_VOTES: Final = (op.SetNode, op.RemoveNode, op.AddNode, op.SetCluster)
+"""The operations that are drawn at random. Others could keep a guest node, and so its cluster, down for good."""
+_NOT_IN_VMS: Final = frozenset({FaultKind.WIPE, op.SetQuorum, FaultKind.WITNESS_KILL})
+"""What does not apply to guest nodes.
 
 Their store is on the host cluster's array, they have no witness server, and the spare witness LUNs belong to the hosts.
 """
-_DISCARD_THE_STORE: Final = frozenset({FaultKind.REMOVE_VM, FaultKind.RESTORE_VM})
-"""Faults that are not drawn for the VM of a guest node. Raft's guarantees do not hold if saved state is discarded."""
+_MOVES: Final[tuple[op.MoveType, ...]] = ("live", "live", "quick")
 
 
 @dataclass(frozen=True, slots=True)
@@ -77,22 +80,34 @@ class NestedPlan:
         nodes = {f"HyperV-{n}": f"G{n}" for n in range(1, self.guests.nodes + 1)}
         return nodes | {f"D{n}": f"S{n}" for n in range(1, self.guests.vms + 1)}
 
-    def schedule(self, seed: int) -> tuple[tuple[ScheduledFault, ...], tuple[ScheduledFault, ...]]:
+    def schedule(self, seed: int) -> tuple[tuple[ScheduledAction, ...], tuple[ScheduledAction, ...]]:
         """Generate the faults of a seed, for the hosts and for the guests."""
         drawn = (*draw(self.hosts, seed), *self._on_guest_nodes(seed))
         hosts = tuple(
             _renamed_fault(scheduled, self._vms())
             for scheduled in sorted(drawn, key=lambda scheduled: scheduled.at_us)
-            if self.has_host_per_guest or scheduled.fault.target != ENFORCED_ANTI_AFFINITY
-            if scheduled.fault.kind not in _DISCARD_THE_STORE or scheduled.fault.target not in self._vms()
+            if self._spares_guests(scheduled.action)
         )
         drawn = draw(self.guests, seed + 1_000_003)
         guests = (
-            _renamed_fault(scheduled, self._nodes()) for scheduled in drawn if scheduled.fault.kind not in _NOT_IN_VMS
+            _renamed_fault(scheduled, self._nodes()) for scheduled in drawn if scheduled.action.kind not in _NOT_IN_VMS
         )
         return hosts, tuple(guests)
 
-    def _on_guest_nodes(self, seed: int) -> Iterator[ScheduledFault]:
+    def _spares_guests(self, action: Action) -> bool:
+        """Return False if an operation would leave a guest node without a host, or discard its store.
+
+        Raft's guarantees do not hold if saved state is discarded.
+        """
+        match action:
+            case Submit(op.RemoveVm(vm) | op.RestoreCheckpoint(vm)):
+                return vm not in self._vms()
+            case Submit(op.SetCluster(settings)):
+                return self.has_host_per_guest or ENFORCED_ANTI_AFFINITY not in settings
+            case _:
+                return True
+
+    def _on_guest_nodes(self, seed: int) -> Iterator[ScheduledAction]:
         """Yield guest node moves, and host freezes and partitions that last long enough to cause a failover."""
         chance = random.Random(f"{seed}/old lives")
         end = int(self.hosts.minutes * 60 * US_PER_S)
@@ -100,16 +115,16 @@ class NestedPlan:
             at, lasts = chance.randrange(end), chance.randrange(10, 60) * US_PER_S
             target = f"{OWNER_OF}D{1 + chance.randrange(self.guests.nodes)}"
             if chance.random() < 0.7:
-                yield ScheduledFault(at, Fault(FaultKind.FREEZE, target), lasts)
+                yield ScheduledAction(at, Fault(FaultKind.FREEZE, target), lasts)
                 if chance.random() < 0.4:  # the host cannot reach the array right after it thaws
-                    yield ScheduledFault(
+                    yield ScheduledAction(
                         at + 1, Fault(FaultKind.CUT_ARRAY, target), lasts + chance.randrange(1, 40) * US_PER_S
                     )
             else:
-                yield ScheduledFault(at, Fault(FaultKind.PARTITION, side=(target,)), lasts)
+                yield ScheduledAction(at, Fault(FaultKind.PARTITION, side=(target,)), lasts)
         for _ in range(chance.randrange(6) if self.hosts.nodes > 1 and not self.pinned else 0):
-            vm, how = f"D{1 + chance.randrange(self.guests.nodes)}", ("", "", "quick")[chance.randrange(3)]
-            yield ScheduledFault(chance.randrange(end), Fault(FaultKind.MOVE, vm, type=how))
+            vm, how = f"D{1 + chance.randrange(self.guests.nodes)}", chance.choice(_MOVES)
+            yield ScheduledAction(chance.randrange(end), Submit(op.Move(vm, type=how)))
 
     def describe(self) -> str:
         """Describe the lab in one line."""
@@ -130,22 +145,21 @@ def _renamed(definition: ClusterDefinition, names: Mapping[str, str]) -> Cluster
     )
 
 
-def _renamed_fault(scheduled: ScheduledFault, names: Mapping[str, str]) -> ScheduledFault:
-    """Translate the node and VM names in a fault."""
-    fault = scheduled.fault
-    target = fault.target
-    if target.startswith(OWNER_OF):
-        vm = target.removeprefix(OWNER_OF)
-        target = OWNER_OF + names.get(vm, vm)
-    side = tuple(names.get(name, name) for name in fault.side)
-    renamed = replace(fault, target=names.get(target, target), side=side, via=names.get(fault.via, fault.via))
-    return replace(scheduled, fault=renamed)
+def _renamed_fault(scheduled: ScheduledAction, names: Mapping[str, str]) -> ScheduledAction:
+    """Translate the node and VM names in a fault or operation."""
+    action, names = scheduled.action, {**names, **{OWNER_OF + old: OWNER_OF + new for old, new in names.items()}}
+    if isinstance(action, Submit):
+        action = replace(action.renamed(names, *op.Ref), via=names.get(action.via, action.via))
+    else:
+        side = tuple(names.get(name, name) for name in action.side)
+        action = replace(action, target=names.get(action.target, action.target), side=side)
+    return replace(scheduled, action=action)
 
 
 def random_nested(seed: int, minutes: float) -> NestedPlan:
     """Generate a random nested lab: one or more hosts, two or more guest nodes, and any profile and witness."""
     chance = random.Random(f"{seed}/nested")
-    wanted = Plan(minutes=minutes)
+    wanted = Plan(minutes=minutes, operations=_OF_VOTES if random.Random(f"{seed}/votes").random() < 0.4 else ())
     nodes = 2 + min(chance.randrange(MAX_GUESTS - 1), chance.randrange(MAX_GUESTS - 1))
     vms = nodes + chance.randrange(MAX_OTHER_VMS + 1)
     hosts = replace(

@@ -9,13 +9,15 @@ from contextlib import suppress
 from dataclasses import dataclass
 from typing import Final
 
+from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
+from model.scenario.actions import Submit, name_of
 from model.scenario.faults import Fault, FaultKind
 from sim.checkers.lab import PartitionChecker
 from sim.faults.injector import FaultInjector, NoSuchTarget
 from sim.faults.run_seed import FaultPlayer, Verdict, heal_limit_us, infrequent_gc, where
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 from sim.world.interface import InvariantViolation
 
 from .labs import NestedPlan
@@ -35,15 +37,15 @@ class NestedVerdict:
     verdict: Verdict
     host_facts: tuple[Fact, ...]
     guest_facts: tuple[Fact, ...]
-    host_schedule: tuple[ScheduledFault, ...]
-    guest_schedule: tuple[ScheduledFault, ...]
+    host_schedule: tuple[ScheduledAction, ...]
+    guest_schedule: tuple[ScheduledAction, ...]
 
 
 class _Both:
     """Plays the host and guest schedules on one clock."""
 
     def __init__(
-        self, plan: NestedPlan, nested: NestedLab, hosts: Iterable[ScheduledFault], guests: Iterable[ScheduledFault]
+        self, plan: NestedPlan, nested: NestedLab, hosts: Iterable[ScheduledAction], guests: Iterable[ScheduledAction]
     ) -> None:
         self.nested = nested
         self.hosts = FaultPlayer(nested.hosts, hosts)
@@ -73,8 +75,8 @@ class _Both:
             self.nested.guests.now = self.nested.hosts.now
             self.nested.guests.disturbances.disturbed()
         for scheduled in new:
-            if self._array is not None and scheduled.fault.kind in OF_THE_ARRAY:
-                self._array.inject(scheduled.fault)
+            if self._array is not None and scheduled.action.kind in OF_THE_ARRAY:
+                self._array.inject(scheduled.action)
 
     def repair_all(self) -> None:
         self.hosts.repair_all()
@@ -92,7 +94,7 @@ class _Both:
         for node in nested.guests.nodes.values():
             if node.vm is None or not node.vm.exists:
                 with suppress(NoSuchTarget):
-                    self._operator.inject(Fault(FaultKind.ONLINE, node.name))
+                    self._operator.inject(Submit(op.Online(node.name)))
             elif node.vm.injected.failed or not node.alive:
                 with suppress(NoSuchTarget):
                     self._operator.inject(Fault(FaultKind.CRASH_VM, node.name))
@@ -105,7 +107,7 @@ def run_nested(plan: NestedPlan, seed: int) -> NestedVerdict:
 
 @infrequent_gc()
 def run_nested_history(
-    plan: NestedPlan, seed: int, hosts: Iterable[ScheduledFault], guests: Iterable[ScheduledFault]
+    plan: NestedPlan, seed: int, hosts: Iterable[ScheduledAction], guests: Iterable[ScheduledAction]
 ) -> NestedVerdict:
     """Simulate a nested lab with the given faults."""
     began = time.perf_counter()
@@ -142,7 +144,7 @@ def _verdict(nested: NestedLab, both: _Both, seed: int, broken: str, healed: flo
     counts["acknowledged"] = nested.hosts.clients.acknowledged_count + nested.guests.clients.acknowledged_count
     facts = sorted([*nested.hosts.facts, *nested.guests.facts], key=lambda fact: fact.at)
     performed = tuple(sorted((*hosts, *guests), key=lambda scheduled: scheduled.at_us))
-    faults = dict(Counter(scheduled.fault.kind.name for scheduled in performed))
+    faults = dict(Counter(name_of(scheduled.action.kind).upper() for scheduled in performed))
     verdict = Verdict(
         seed, not broken, broken, nested.hosts.now / US_PER_S, wall_s, nested.hosts.events, healed, counts, faults,
         facts, performed,

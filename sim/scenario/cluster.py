@@ -12,6 +12,7 @@ from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact, FactKind
 from model.lab.lab import Lab as LabFile
+from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import expand
 from model.scenario.faults import LAB_WIDE_FAULTS, Fault, FaultKind
 from model.scenario.guest_cluster import merge_observations, targets_guests
@@ -102,11 +103,11 @@ class OneCluster:
         """Return the lab's health problems. If there are none, return any problems found by the liveness checker."""
         return self.hosts.problems() or self.hosts.world.checker.problems()
 
-    def waits_for(self, fault: Fault | None) -> str:
+    def waits_for(self, fault: Action | None) -> str:
         """Return what must finish before `fault` is injected; see `FaultInjector.waits_for`."""
         return self.hosts.injector.waits_for(fault)
 
-    def inject(self, fault: Fault) -> Fault:
+    def inject(self, fault: Action) -> Action:
         """Inject a fault and return it with its target resolved. Raises NoSuchTarget."""
         fault = self.hosts.injector.resolve(fault)
         self.hosts.injector.inject(fault)
@@ -117,7 +118,7 @@ class OneCluster:
         """The nodes on the other side of the last partition."""
         return self.hosts.injector.other_side
 
-    def last_reply(self, fault: Fault) -> PollReply:
+    def last_reply(self, fault: Action) -> PollReply:
         """Return the poll for the reply to `fault`, which must be the latest request."""
         return self.hosts.injector.last_reply
 
@@ -161,13 +162,19 @@ class TwoClusters:
         """Return both clusters' health problems. If there are none, return any found by the liveness checker."""
         return self.hosts.problems() + self.guests.problems() or self._nested.problems()
 
-    def waits_for(self, fault: Fault | None) -> str:
+    def waits_for(self, fault: Action | None) -> str:
         """Return what must finish before `fault` is injected; see `FaultInjector.waits_for`."""
         level = self.guests if fault is not None and targets_guests(fault, self._definition) else self.hosts
         return level.injector.waits_for(fault) or self.guests.injector.waits_for(None)
 
-    def inject(self, fault: Fault) -> Fault:
+    def inject(self, fault: Action) -> Action:
         """Inject a fault and return it unchanged. Raises NoSuchTarget."""
+        if isinstance(fault, Submit):
+            level = self.guests if targets_guests(fault, self._definition) else self.hosts
+            level.injector.inject(fault)
+            if level is self.hosts:
+                self._nested.guests.disturbances.disturbed()
+            return fault
         for part in expand(self.hosts.world.definition, fault):
             self._inject(part)
         return fault
@@ -193,7 +200,7 @@ class TwoClusters:
         """The nodes on the other side of the last partition."""
         return self._partitioned.injector.other_side
 
-    def last_reply(self, fault: Fault) -> PollReply:
+    def last_reply(self, fault: Action) -> PollReply:
         """Return the poll for the reply to `fault`, which must be the latest request."""
         return (self.guests if targets_guests(fault, self._definition) else self.hosts).injector.last_reply
 

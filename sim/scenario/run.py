@@ -11,12 +11,12 @@ from dataclasses import dataclass, replace
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import Fact
 from model.lab.scenario_file import Scenario
-from model.scenario.faults import Fault
+from model.scenario.actions import Action
 from model.scenario.injection import with_other_side
 from model.scenario.replies import ExpectedReplies
 from model.scenario.scenario import Expectation, Observation, unmet
 from sim.faults.injector import NoSuchTarget, NotElected
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 from sim.world.interface import InvariantViolation
 
 from .cluster import simulated_lab, start_delay_s
@@ -25,7 +25,7 @@ POLL_US = US_PER_S // 4
 TARGET_TIMEOUT_S = 50
 """How long a step waits for the leader or owner that it names. Real labs run ten times faster and wait 5 s."""
 OPERATION_TIMEOUT_S = 600
-"""How long a step waits for a stop, a checkpoint or a restore to finish, and a scenario for its last replies."""
+"""How long a step waits for a stop or a step with `retry` to finish, and a scenario for its last replies."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -35,7 +35,7 @@ class SimulationResult:
     problem: str
     virtual_s: float
     facts: tuple[Fact, ...]
-    performed: tuple[ScheduledFault, ...] = ()
+    performed: tuple[ScheduledAction, ...] = ()
 
 
 class ScenarioFailed(Exception):
@@ -53,7 +53,7 @@ class _Runner:
         self._scale = scenario.lab.properties.time_scale
         self._remembered = Observation()
         self._replies = ExpectedReplies()
-        self._performed: list[ScheduledFault] = []
+        self._performed: list[ScheduledAction] = []
 
     def run(self) -> SimulationResult:
         problem = ""
@@ -73,9 +73,9 @@ class _Runner:
                 self._lab.run_until(max(step.at_us, self._lab.now))
             if step.remember:
                 self._remembered = self._lab.observe()
-            if step.fault is not None:
-                self._inject(number, step.fault)
-                self._replies.add(number, step, self._lab.last_reply(step.fault))
+            if step.action is not None:
+                self._inject(number, step.action)
+                self._replies.add(number, step, self._lab.last_reply(step.action))
             self._run_for(self._us(step.wait_s))
             if step.expect is not None:
                 self._await(number, step.expect)
@@ -100,13 +100,13 @@ class _Runner:
         if unexpected := self._replies.problem():
             raise ScenarioFailed(unexpected)
 
-    def _inject(self, number: int, fault: Fault) -> None:
+    def _inject(self, number: int, fault: Action) -> None:
         """Inject a fault. Before and after it, wait for the same conditions as the real-process injector does."""
         self._wait_for_operations(number, fault)
         until = self._lab.now + self._us(0 if self._scenario.timed else TARGET_TIMEOUT_S)
         while True:
             try:
-                self._performed.append(ScheduledFault(self._lab.now, self._lab.inject(fault)))
+                self._performed.append(ScheduledAction(self._lab.now, self._lab.inject(fault)))
                 break
             except NoSuchTarget as error:
                 if not isinstance(error, NotElected) or self._lab.now >= until:
@@ -114,7 +114,7 @@ class _Runner:
             self._run_for(POLL_US)
         self._wait_for_operations(number, None)
 
-    def _wait_for_operations(self, number: int, fault: Fault | None) -> None:
+    def _wait_for_operations(self, number: int, fault: Action | None) -> None:
         """Wait for pending operations. A timed scenario never waits, because it must replay its history exactly."""
         until = self._lab.now + self._us(OPERATION_TIMEOUT_S)
         while not self._scenario.timed and (awaited := self._lab.waits_for(fault)):

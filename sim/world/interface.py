@@ -15,7 +15,7 @@ from model.history.facts import Fact
 from model.storage.scsi import Result
 from node.core.guest.guest import Guest
 from node.core.guest.interface import GuestEvent
-from node.core.interface.effects import CallResource, Save, Send, StartVm
+from node.core.interface.effects import CallResource, Reply, Save, Send, StartVm
 from node.core.interface.events import Event
 from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
@@ -121,6 +121,9 @@ class Watcher:
 
     def entries_applied(self, machine: NodeProcess, core: NodeCore, votes: Quorums) -> None:
         """Called after a node applies entries. `votes` are the configurations in effect before the event."""
+
+    def replied(self, machine: NodeProcess, reply: Reply) -> None:
+        """Called when a node replies to an operator's request."""
 
     def layout_changed(self) -> None:
         """Called when the groups, volumes or witness of the world's `definition` have changed."""

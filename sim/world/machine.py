@@ -312,6 +312,7 @@ class Machine(SimulatedHost):
 
     def _reply(self, effect: ef.Reply) -> None:
         self.replies[effect.ticket] = effect
+        self._world.watcher.replied(self, effect)
 
     def _restart(self, _: ef.RestartService) -> None:
         self._begin(self.core.next_start)

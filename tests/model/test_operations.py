@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shlex
+from dataclasses import replace
 from typing import Any
 
 import pytest
@@ -14,7 +15,15 @@ from frontends.cli.terminal import operations
 from hvcluster.v1 import operations_pb2
 from model import operations as op
 from model.errors import Exit, Failure
+from model.lab.scenario_file import parse
+from model.lab.write_scenario import format_scenario
+from model.scenario.actions import KINDS, Submit, name_of
+from model.scenario.faults import FaultKind
+from model.scenario.read_steps import STEP_KEYS
+from model.scenario.scenario import ANY_REPLY, ScenarioStep
 from runtime.rpc import operation_codec
+from sim.faults.labs import Plan
+from sim.faults.schedule import draw
 
 EVERY = pytest.mark.parametrize("kind", op.OPERATIONS.values(), ids=op.OPERATIONS)
 
@@ -43,6 +52,25 @@ def test_api_has_a_route_with_the_fields(kind: type[op.Operation]) -> None:
     model = ACTIONS[kind.NAME].model
     assert {field.name for field in kind.fields() if not field.measured} <= model.model_fields.keys()
     model.model_validate(kind.SPEC.example)
+
+
+@EVERY
+def test_example_is_a_scenario_step(kind: type[op.Operation]) -> None:
+    """No fault has its name, and none of its fields has the name of another key of a step."""
+    step = ScenarioStep(Submit(example(kind), via="leader"), reply=ANY_REPLY)
+    scenario = replace(parse("steps", 'why = "a test"\nstep = [{ wait_s = 1 }]'), steps=(step,))
+    assert parse("steps", format_scenario(scenario)).steps == (step,)
+    assert KINDS[name_of(kind)] is kind
+    assert name_of(kind).upper() not in FaultKind.__members__
+    assert not {field.name for field in kind.fields()} & {*STEP_KEYS, "target", "amount"}
+
+
+def test_campaigns_draw_every_field_of_every_operation() -> None:
+    actions = (each.action for seed in range(200) for each in draw(Plan(minutes=0.5), seed))
+    drawn = {(each.kind, name) for each in actions if isinstance(each, Submit) for name in each.operation.values()}
+    assert drawn == {
+        (kind, each.name) for kind in op.OPERATIONS.values() for each in kind.fields() if not each.measured
+    }
 
 
 @EVERY

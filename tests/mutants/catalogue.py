@@ -13,6 +13,7 @@ from tests.mutants.in_layout import LAYOUT
 from tests.mutants.in_migration import MIGRATION
 from tests.mutants.in_placement import PLACEMENT
 from tests.mutants.in_raft import RAFT
+from tests.mutants.in_requests import REQUESTS
 from tests.mutants.in_resiliency import RESILIENCY
 from tests.mutants.in_roles import ROLES
 from tests.mutants.in_saving import SAVING
@@ -27,6 +28,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *WITNESS_CHANGES, *PLACEMENT,
     *CHECKPOINTS,
     *LAYOUT,
+    *REQUESTS,
 )  # fmt: skip
 
 

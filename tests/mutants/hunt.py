@@ -17,9 +17,10 @@ from typing import Final
 
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
+from model.operations import OPERATIONS
 from model.scenario.faults import LEADER, OWNER_OF, Fault, FaultKind
 from sim.faults.run_seed import Plan, run_history, run_seed
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 from sim.world.array import LINK_HIGH_US
 from tests.mutants.catalogue import named
 from tests.mutants.patching import Mutant, applied
@@ -73,6 +74,8 @@ BURST_EVERY: Final = 3
 """In every third rotation through the labs, each seed also runs a burst. In the next, it uses checkpoints, and in
 the one after that, it adds, removes and moves disks.
 """
+OPERATIONS_EVERY: Final = 3
+"""One seed in this many also runs random operations."""
 AFTER_S: Final = 40
 
 DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "explanation" / "mutants.md"
@@ -103,7 +106,7 @@ def lab_of(seed: int) -> Plan:
     return replace(lab, minutes=MINUTES * scale, fault_every_s=every_s * scale, hardware=hardware)
 
 
-def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledFault]]:
+def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledAction]]:
     """Return a short extra run for a seed: in a stable lab one host dies, closely followed by another host or the
     array.
 
@@ -114,15 +117,15 @@ def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledFault]]:
     lab, rng = LABS[seed % len(LABS)], random.Random(f"{seed}/burst")
     scale = SHORT_TIMEOUTS_SCALE if lab is SHORT_TIMEOUTS else 1.0
     at = int((QUIET_S + rng.random()) * scale * US_PER_S)
-    first = ScheduledFault(at, Fault(FaultKind.KILL, rng.choice((LEADER, f"{OWNER_OF}D1"))))
+    first = ScheduledAction(at, Fault(FaultKind.KILL, rng.choice((LEADER, f"{OWNER_OF}D1"))))
     plan = replace(lab, minutes=(QUIET_S + AFTER_S) * scale / 60)
     if rng.random() < 0.2:
         kill = Fault(FaultKind.KILL, f"HyperV-{rng.randint(1, lab.nodes)}")
-        return plan, seed, [first, ScheduledFault(at + rng.randrange(BURST_US), kill)]
+        return plan, seed, [first, ScheduledAction(at + rng.randrange(BURST_US), kill)]
     facts = run_history(plan, seed, [first], keep_facts=True).facts
     steps = [fact.at for fact in facts if fact.at > at and fact.get("lun") is not None]
     then = rng.choice(steps or [at]) - rng.randrange(2 * LINK_HIGH_US)
-    return plan, seed, [first, ScheduledFault(then, Fault(FaultKind.SAN_KILL), US_PER_S // 10)]
+    return plan, seed, [first, ScheduledAction(then, Fault(FaultKind.SAN_KILL), US_PER_S // 10)]
 
 
 def with_checkpoints(seed: int) -> Plan:
@@ -134,6 +137,11 @@ def with_checkpoints(seed: int) -> Plan:
 def with_layout_changes(seed: int) -> Plan:
     """Return the lab of a short extra run, in which operators add and remove VMs and migrate their storage."""
     return Plan(3, 2, paths=1 + seed % 2, minutes=2, requests_every_s=0.1, volumes=1, on_volumes=1, layout_changes=True)
+
+
+def with_operations(seed: int) -> Plan:
+    """Return the lab of a short extra run, in which operators send bursts of every operation."""
+    return Plan(3, 2, minutes=1, volumes=1, on_volumes=1, operations=tuple(OPERATIONS.values()))
 
 
 def known_seeds() -> dict[str, int]:
@@ -155,6 +163,8 @@ def find_violation(mutant: Mutant | None, seed: int) -> str | None:
                 verdict = run_seed(with_checkpoints(seed), seed)
             if verdict.ok and seed // len(LABS) % BURST_EVERY == 0:
                 verdict = run_seed(with_layout_changes(seed), seed)
+            if verdict.ok and seed % OPERATIONS_EVERY == 0:
+                verdict = run_seed(with_operations(seed), seed)
         except CpuLimitExceeded:
             return f"seed {seed}: does not terminate within {MAX_CPU_S:g} s of CPU time"
         finally:

@@ -26,7 +26,7 @@ class ReplyCase(NamedTuple):
         assert re.fullmatch(self.problem, problem), (self.keys, problem)
 
 
-_MOVE: Final = 'do = "move", target = "D1"'
+_MOVE: Final = 'do = "move", vm = "D1"'
 _NO_CANDIDATE: Final = r"step 1: the request was refused with the code 'no-candidate' \(no other node can take D1.*\)"
 CASES: Final = {
     "refused": ReplyCase(_MOVE, f'{_NO_CANDIDATE}; if that is correct, add reply = "no-candidate"'),
@@ -39,7 +39,7 @@ CASES: Final = {
     "any": ReplyCase(f'{_MOVE}, reply = "any"', ""),
     "other code": ReplyCase(f'{_MOVE}, reply = "locked"', f"{_NO_CANDIDATE}, but the step expects 'locked'"),
     "not refused": ReplyCase(
-        'do = "online", target = "D1", reply = "refused"', "step 1: the request succeeded .* expects 'refused'"
+        'do = "online", name = "D1", reply = "refused"', "step 1: the request succeeded .* expects 'refused'"
     ),
-    "stop": ReplyCase('do = "stop", target = "HyperV-1"', "step 1: the request was refused with the code 'quorum'.*"),
+    "stop": ReplyCase('do = "stop", name = "HyperV-1"', "step 1: the request was refused with the code 'quorum'.*"),
 }

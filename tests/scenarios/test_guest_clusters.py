@@ -28,11 +28,11 @@ def test_scenario_with_guests_round_trips() -> None:
 @pytest.mark.parametrize(
     ("step", "problem"),
     [
-        ('do = "stop"\ntarget = "G1"', "`stop` does not apply to a guest cluster"),
+        ('do = "stop"\nname = "G1"', "`stop` does not apply to a guest cluster"),
         ('do = "cut_peers"\ntarget = "G1"\nside = ["HyperV-1"]', "invalid value for side: 'HyperV-1'"),
-        ('do = "restore_vm"\ntarget = "G1"', "invalid value for target: 'G1'"),
+        ('do = "restore_checkpoint"\nvm = "G1"', "invalid value for vm: 'G1'"),
         ('do = "kill"\ntarget = "G3"', "invalid value for target: 'G3'"),
-        ('do = "move"\ntarget = "Orders"\nvia = "HyperV-1"', "invalid value for via: 'HyperV-1'"),
+        ('do = "move"\nvm = "Orders"\nvia = "HyperV-1"', "invalid value for via: 'HyperV-1'"),
         ('expect = { within_s = 1, served = ["G1"] }', "invalid value for served: 'G1'"),
     ],
 )

@@ -6,8 +6,9 @@ from pathlib import Path
 
 import pytest
 
+from model import operations as op
 from model.lab.scenario_file import parse
-from model.scenario.faults import ANSWERED, FaultKind
+from model.scenario.actions import Submit
 from model.scenario.scenario import ANY_REPLY, ScenarioError
 from node.core.requests.requests import Requests
 from sim.scenario.run import run
@@ -27,8 +28,10 @@ def leader_refuses_every_request(patch: Patch) -> None:
 
 def asks_the_leader(path: Path) -> bool:
     """Return True if the scenario checks the reply to a request. A host's shutdown needs no consent of the leader."""
-    checked = {step.fault.kind for step in read(path).steps if step.fault is not None and step.reply != ANY_REPLY}
-    return bool(checked & ANSWERED - {FaultKind.SHUTDOWN})
+    checked = {
+        step.action.kind for step in read(path).steps if isinstance(step.action, Submit) and step.reply != ANY_REPLY
+    }
+    return bool(checked - {op.Shutdown})
 
 
 @pytest.mark.parametrize("path", [path for path in ALL if asks_the_leader(path)], ids=lambda path: path.stem)
@@ -44,13 +47,13 @@ def test_reply_is_compared_with_the_step_in_the_simulator(case: ReplyCase) -> No
 
 
 def test_request_to_a_node_that_stays_frozen_counts_as_unanswered_at_the_end() -> None:
-    steps = '{ do = "freeze", target = "HyperV-2" }, { do = "offline", target = "D1", via = "HyperV-2" }'
+    steps = '{ do = "freeze", target = "HyperV-2" }, { do = "offline", name = "D1", via = "HyperV-2" }'
     problem = run(parse("frozen", f'why = "a test"\nlab = {{ vms = 1 }}\nstep = [{steps}]')).problem
     assert problem.startswith("step 2: the request got no reply")
 
 
 def test_answered_is_not_met_while_a_request_is_in_progress() -> None:
-    step = '{ do = "move", target = "D1", type = "quick", expect = { within_s = 1, answered = true } }'
+    step = '{ do = "move", vm = "D1", type = "quick", expect = { within_s = 1, answered = true } }'
     problem = run(parse("slow", f'why = "a test"\nstep = [{step}]')).problem
     assert problem.endswith("the request of step 1 has no reply yet")
 
@@ -59,8 +62,8 @@ def test_answered_is_not_met_while_a_request_is_in_progress() -> None:
     ("step", "problem"),
     [
         ('do = "kill_all", reply = "quorum"', "`kill_all` takes no reply"),
-        ('do = "move", target = "D1", reply = []', "reply is empty"),
-        ('do = "move", target = "D1", reply = ["any", "ok"]', "combines 'any'"),
+        ('do = "move", vm = "D1", reply = []', "reply is empty"),
+        ('do = "move", vm = "D1", reply = ["any", "ok"]', "combines 'any'"),
         ('expect = { within_s = 1, healthy = true, migration = "live" }', "applies to the VMs in `online`"),
         ('expect = { within_s = 1, witness = "disk" }', "a target of set_witness"),
         ("expect = { within_s = 1, answered = false }", "there is nothing to check"),

@@ -23,11 +23,11 @@ vm.D2 = { network = "Production", protected_network = false }
 [[step]]
 remember = true
 do = "move"
-target = "D2"
+vm = "D2"
 expect = { within_s = 60, moved = ["D2"] }
 [[step]]
 do = "offline"
-target = "D3"
+name = "D3"
 expect = { within_s = 60, down = ["D3"], healthy = true }
 [[step]]
 do = "crash_app"

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 import tracemalloc
 
+from model import operations as op
 from model.cluster.vocabulary import US_PER_S, LunId
 from model.lab.lab_file import parse
+from model.scenario.actions import Submit
 from model.scenario.faults import Fault, FaultKind
 from sim.scenario.cluster import simulated_lab
 
@@ -25,10 +27,14 @@ def test_large_disks_keep_their_size_and_use_no_memory() -> None:
     try:
         lab = simulated_lab(parse(LARGE))
         lab.start()
-        for kind, target in ((FaultKind.CHECKPOINT_VM, "SQL"), (FaultKind.RESTORE_VM, "SQL"), (FaultKind.KILL, "A")):
+        for action in (
+            Submit(op.TakeCheckpoint("SQL")),
+            Submit(op.RestoreCheckpoint("SQL")),
+            Fault(FaultKind.KILL, "A"),
+        ):
             lab.run_until(lab.now + 4 * US_PER_S)
             assert lab.problems() == []
-            lab.inject(Fault(kind, target))
+            lab.inject(action)
         lab.run_until(lab.now + 6 * US_PER_S)
         peak = tracemalloc.get_traced_memory()[1]
     finally:

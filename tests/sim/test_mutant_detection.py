@@ -50,6 +50,8 @@ SAMPLE: Final = (
     "placement_ignores_devices",
     "switch_is_not_recorded_on_the_source",
     "new_vm_gets_no_id",
+    "request_is_decided_on_committed_database",
+    "duplicate_is_executed_again",
     "force_epoch_is_not_saved",
     "forced_side_does_not_raise_tokens",
 )

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.vocabulary import US_PER_S
+from model.scenario.actions import Submit
 from model.scenario.faults import OWNER_OF, Fault, FaultKind
 from sim.explore.campaign import Campaign, Pool, explore
 from sim.faults.injector import FaultInjector
@@ -53,12 +55,12 @@ def test_guest_node_dies_with_its_host_and_restarts_with_its_vm() -> None:
     lab.assert_healthy_within(60)
 
 
-@pytest.mark.parametrize("how", ["", "quick"])
-def test_migrated_guest_node_keeps_running(how: str) -> None:
+@pytest.mark.parametrize("how", ["live", "quick"])
+def test_migrated_guest_node_keeps_running(how: op.MoveType) -> None:
     lab = Lab()
     node = lab.nested.guests.nodes["G1"]
     run_id, host = node.run_id, lab.hosts.machine(OWNER_OF + "G1").name
-    lab.hosts.inject(Fault(FaultKind.MOVE, "G1", type=how))
+    lab.hosts.inject(Submit(op.Move("G1", type=how)))
     lab.wait(30)
     assert lab.hosts.machine(OWNER_OF + "G1").name != host
     assert lab.nested.counts["moved nodes"] == 1

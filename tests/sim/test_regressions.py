@@ -17,6 +17,7 @@ from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S, Instant, NodeId, PathName, StoreId
 from model.cluster.votes import Configuration, Electorate, Voter, next_vote_change
 from model.history.facts import Fact, FactKind
+from model.scenario.actions import Submit
 from model.scenario.faults import Fault, FaultKind
 from model.storage.scsi import Status
 from node.core.database.database import Database
@@ -412,15 +413,15 @@ def test_path_lost_during_a_key_change_keeps_no_old_key() -> None:
     machine, lun = world.machines[NodeId(1)], world.definition.volumes[0].lun
     volumes = machine.core.volumes
     old = volumes._mine()
-    FaultInjector(world).inject(Fault(FaultKind.OFFLINE, "D1"))
+    FaultInjector(world).inject(Submit(op.Offline("D1")))
     wait(world, 20)
-    FaultInjector(world).inject(Fault(FaultKind.ONLINE, "D1"))
+    FaultInjector(world).inject(Submit(op.Online("D1")))
     for _ in range(10_000):
         if volumes._mine() == old:
             world.run_until(world._heap[0].at)
     assert volumes._mine() != old
     inject(world, FaultKind.CUT_ARRAY, machine, link="B")
-    FaultInjector(world).inject(Fault(FaultKind.OFFLINE, "D1"))
+    FaultInjector(world).inject(Submit(op.Offline("D1")))
     wait(world, 60)
     assert old not in {key for _, key in world.array.core.image_of(lun).registrations}
 

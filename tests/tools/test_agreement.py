@@ -10,7 +10,9 @@ from analysis.assess.engine import assess
 from analysis.assess.result import FailureCase, FailureKind, SingleFailure
 from analysis.assess.start_state import StartState
 from analysis.assess.what_if import Question
+from model import operations as op
 from model.lab.lab_file import parse
+from model.scenario.actions import Submit
 from model.scenario.faults import Fault, FaultKind
 from orchestrator.operate import faults
 from tests.orchestrator.scenario.verdict import TIME_SCALE
@@ -55,7 +57,7 @@ async def test_what_if_knows_which_of_two_nodes_has_the_vote(tmp_path: Path) -> 
         await faults.leave(observer, "A", None)
         await faults.start(observer.driver, "A")
         await observer.until_healthy(60)
-        await real.cluster.injector.inject(Fault(FaultKind.MOVE, "D1"))
+        await real.cluster.injector.inject(Submit(op.Move("D1")))
         await observer.until(lambda now: "D1" in now.running(lab.nodes[0].id), "D1 on A", 60)
         found = await real.compare(LOSS_OF_A, assessed)
     assert found.after == Observed(True, {"D1": "B"})

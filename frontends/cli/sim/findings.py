@@ -11,12 +11,13 @@ from model.cluster.vocabulary import US_PER_S
 from model.formats.counts import count
 from model.history.facts import Fact
 from model.lab.write_scenario import format_scenario
+from model.scenario.actions import describe_action
 from sim.explore.campaign import Campaign, SeedResult
 from sim.explore.shrink import DoesNotFail, History, NestedShrinker, Shrinker, as_scenario
-from sim.explore.timeline import ROUTINE_FACTS, describe_fault, timeline
+from sim.explore.timeline import ROUTINE_FACTS, timeline
 from sim.explore.trace import trace
 from sim.faults.run_seed import Verdict, run_seed
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 from sim.nested.labs import random_nested
 from sim.nested.run_seed import NestedVerdict, run_nested
 from sim.scenario.run import run
@@ -85,10 +86,10 @@ def _nested_timeline(verdict: NestedVerdict) -> Iterator[str]:
 
 
 def _timeline_entries(
-    level: str, node: str, schedule: Iterable[ScheduledFault], facts: Iterable[Fact]
+    level: str, node: str, schedule: Iterable[ScheduledAction], facts: Iterable[Fact]
 ) -> Iterator[tuple[int, int, str]]:
     for scheduled in schedule:
-        yield scheduled.at_us, 0, f"* {level}: {describe_fault(scheduled.fault)}"
+        yield scheduled.at_us, 0, f"* {level}: {describe_action(scheduled.action)}"
     for fact in facts:
         if fact.kind not in ROUTINE_FACTS:
             yield fact.at, 1, f"  {node}{fact.node}: {fact.line()}"

@@ -15,7 +15,9 @@ from frontends.console.pages.widgets import pill
 from frontends.console.state.recordings import publish
 from frontends.console.state.simulations import Simulation, Simulations
 from frontends.console.state.viewable import Viewable
+from model import operations as op
 from model.errors import Failure
+from model.scenario.actions import ActionKind, Submit
 from model.scenario.faults import FaultKind
 
 STYLE: Final = Path(__file__).with_name("simulated.css")
@@ -24,9 +26,9 @@ REFRESH_S: Final = 0.25
 NO_LAB: Final = "No lab is running. Start one with `hvc up`."
 OUTDATED: Final = "The lab has changed since this result was simulated. Run it again to start from the current state."
 _TONES: Final = {"survives": "good", "partial": "wait", "outage": "bad"}
-_STATES: Final = {
+_STATES: Final[dict[ActionKind, str]] = {
     FaultKind.KILL: "{} is down",
-    FaultKind.PAUSE: "{} is paused",
+    op.Pause: "{} is paused",
     FaultKind.BUS_KILL: "Cluster Network {} is down",
     FaultKind.WITNESS_KILL: "the witness is down",
     FaultKind.SAN_KILL: "the array is down",
@@ -53,9 +55,10 @@ def verdict_pill(result: CaseResult, assessment: Assessment) -> str:
 
 def describe_start(start: StartState) -> str:
     """Return a sentence that names the leader, and what was already wrong when a simulation started."""
-    states = [
-        *dict.fromkeys(_STATES[fault.kind].format(fault.target) for fault in start.faults if fault.kind in _STATES)
-    ]
+    subjects = (
+        (each.kind, each.names(op.Ref.NODE) if isinstance(each, Submit) else [each.target]) for each in start.faults
+    )
+    states = [*dict.fromkeys(_STATES[kind].format(*names) for kind, names in subjects if kind in _STATES)]
     if len(states) > MAX_STATES:
         states[MAX_STATES - 1 :] = [f"{len(states) - MAX_STATES + 1} more faults"]
     vote = [f"{start.without_vote} has no vote"] if start.without_vote else []

@@ -22,7 +22,7 @@ from model.history.recorded import RecordedFact, from_simulator, in_time_order, 
 from model.lab.lab import BUS_NAMES
 from model.scenario.fault_domains import expand
 from model.scenario.faults import Fault, FaultKind
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 
 from . import incident_facts
 
@@ -89,13 +89,13 @@ _PROCESS_STATES: Final = {
 
 
 def recorded(
-    definition: ClusterDefinition, facts: Iterable[Fact], performed: Iterable[ScheduledFault] = ()
+    definition: ClusterDefinition, facts: Iterable[Fact], performed: Iterable[ScheduledAction] = ()
 ) -> list[RecordedFact]:
     """Convert simulator facts to recorded facts, and add a PROCESS fact for each process fault. Times are virtual."""
     ids = {node.name: node.id for node in definition.nodes}
     found = [from_simulator(fact, number, fact.at) for number, fact in enumerate(facts, 1)]
     for scheduled in performed:
-        parts = expand(definition, scheduled.fault)
+        parts = expand(definition, scheduled.action) if isinstance(scheduled.action, Fault) else ()
         for process, state in (change for part in parts for change in _process_changes(part, list(ids))):
             change = process_changed(scheduled.at_us, process, state, ids.get(process, NO_NODE))
             found.append(replace(change, sequence=len(found) + 1))
@@ -122,7 +122,7 @@ class SimulatorRun(Recording):
     """A simulator run, with the faults that were injected in it. Faults before `began_us` only prepared the run."""
 
     def __init__(
-        self, definition: ClusterDefinition, facts: Iterable[Fact], faults: Sequence[ScheduledFault], began_us: int = 0
+        self, definition: ClusterDefinition, facts: Iterable[Fact], faults: Sequence[ScheduledAction], began_us: int = 0
     ) -> None:
         converted = recorded(definition, facts, faults)
         first_us = next((each.at_us for each in faults if each.at_us >= began_us), math.inf)

@@ -12,10 +12,12 @@ from frontends.api.live.scene import Scene
 from frontends.console.state.recordings import Recording
 from frontends.console.state.viewable import Viewable
 from frontends.running_lab import SERVICE_FAULTS, read_running_lab
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure
 from model.lab.lab import Lab
 from model.lab.lab_document import lab_of
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import Fault, FaultKind
 
 _CUTS: Final = {"bus": FaultKind.CUT_BUSES, "array": FaultKind.CUT_ARRAY, "network": FaultKind.CUT_NETWORK}
@@ -44,17 +46,17 @@ def recorded_lab(definition: ClusterDefinition, scene: Scene) -> tuple[Lab, Star
         nodes=tuple(replace(each, outside=nodes[each.name]["state"] == "Evicted") for each in definition.nodes),
         groups=tuple(replace(each, owner=ids.get(groups[each.name]["owner"])) for each in definition.groups),
     )
-    offline = tuple(Fault(FaultKind.OFFLINE, name) for name, view in groups.items() if view["state"] == "Offline")
+    offline = tuple(Submit(op.Offline(name, "group")) for name, view in groups.items() if view["state"] == "Offline")
     voters = [node.name for node in current.nodes if node.weight and node.name in up]
     leader = cluster["leader"] if cluster["leader"] in up else (voters or up)[0]
     without_vote = next((name for name in voters if not nodes[name]["vote"]), "")
     return lab_of(current), StartState(offline, leader, tuple(_faults(scene, up)), without_vote)
 
 
-def _faults(scene: Scene, up: list[str]) -> Iterator[Fault]:
+def _faults(scene: Scene, up: list[str]) -> Iterator[Action]:
     for name, view in scene["nodes"].items():
         if view["state"] == "Paused":
-            yield Fault(FaultKind.PAUSE, name)
+            yield Submit(op.Pause(name))
         if name not in up and view["state"] != "Evicted":
             yield Fault(FaultKind.KILL, name)
     yield from (fault for name, fault in SERVICE_FAULTS.items() if scene["processes"].get(name) in ("dead", "frozen"))

@@ -84,4 +84,5 @@ def _replace_witness(operation: op.SetQuorum, witness: WitnessResource, cluster:
         path = operation.name  # the resource's name is normalised, but scripts compare the path as given
     settings = replace(cluster.database.settings, share_path=path, witness_description="")
     use = UseWitness(True, operation.witness == "disk-only", witness)
-    return done(f"the witness is {witness}", use, ChangeSettings(settings, "the settings of the witness"))
+    changes = [] if settings == cluster.database.settings else [ChangeSettings(settings, "the settings of the witness")]
+    return done(f"the witness is {witness}", use, *changes)

@@ -33,15 +33,20 @@ def _change_group(database: Database, group: str, settings: GroupSettings) -> Si
     return ChangeSettings(database.settings.with_object(core), f"the settings of {group}")
 
 
+def _stored(cluster: Cluster, text: str, command: SingleCommand) -> Decision:
+    """Return the decision to store settings, which needs no command if the object has them already."""
+    return done(text, command) if cluster.after(command).image() != cluster.database.image() else done(text)
+
+
 @decide.register
 def _set_description(operation: op.SetDescription, cluster: Cluster) -> Decision:
     database, text, what = cluster.database, operation.text, f"the description of {operation.subject()}"
     settings, result = database.settings, f"{what} is {'set' if text else 'removed'}"
     if operation.group is not None:
         changed = replace(_settings_of(database, operation.group), description=text)
-        return done(result, _change_group(database, operation.group, changed))
+        return _stored(cluster, result, _change_group(database, operation.group, changed))
     if operation.resource is not None:
-        return done(result, _describe_resource(database, operation.resource, text, what))
+        return _stored(cluster, result, _describe_resource(database, operation.resource, text, what))
     network = None if operation.network is None else _network(database, operation.network)
     if operation.node is not None:
         member = cluster.member(operation.node)
@@ -57,7 +62,7 @@ def _set_description(operation: op.SetDescription, cluster: Cluster) -> Decision
         settings = settings.with_object(replace(network, description=text))
     else:
         settings = replace(settings, description=text)
-    return done(result, ChangeSettings(settings, what))
+    return _stored(cluster, result, ChangeSettings(settings, what))
 
 
 def _describe_resource(database: Database, resource: str, text: str, what: str) -> SingleCommand:
@@ -79,7 +84,7 @@ def _set_vm(operation: op.SetVm, cluster: Cluster) -> Decision:
     services = {name: value for name, value in operation.values().items() if isinstance(value, bool)}
     notes = before.notes if operation.notes is None else operation.notes
     after = replace(before, notes=notes, services=replace(before.services, **services))
-    return done(f"the settings of {operation.name} are stored", ChangeGroupSettings(operation.name, after))
+    return _stored(cluster, f"the settings of {operation.name} are stored", ChangeGroupSettings(operation.name, after))
 
 
 @decide.register
@@ -95,7 +100,7 @@ def _set_network(operation: op.SetNetwork, cluster: Cluster) -> Decision:
     clients = before.clients if operation.clients is None else operation.clients
     after = replace(before, name=name, clients=clients, metric=metric)
     text = f"{name} has the role {after.role} and the metric {after.effective_metric}"
-    return done(text, ChangeSettings(settings.with_object(after), f"the settings of {name}"))
+    return _stored(cluster, text, ChangeSettings(settings.with_object(after), f"the settings of {name}"))
 
 
 def _tenure(member: Member) -> Tenure:

@@ -10,8 +10,10 @@ import pytest
 
 from analysis.explain.cause import STAYED_DOWN, Cause, Confidence
 from analysis.explain.correlation import incidents
+from model import operations as op
 from model.history.recorded import RecordedFact
-from model.scenario.faults import Fault, FaultKind
+from model.scenario.actions import Action, ActionKind, Submit
+from model.scenario.faults import FaultKind
 from orchestrator.observe import logs
 from tests.analysis.explain.inline_logs import read_lines
 from tests.scenarios.files import ALL, find, read
@@ -22,21 +24,21 @@ _VM: Final = frozenset({"resource-failed"})
 _STORAGE: Final = frozenset({"storage-lost"})
 _NETWORK: Final = frozenset({"cut-off", "route-lost"})
 _REQUESTED: Final = frozenset({"moved-on-request"})
-CAUSES: Final[dict[FaultKind, frozenset[str]]] = {
+CAUSES: Final[dict[ActionKind, frozenset[str]]] = {
     **dict.fromkeys((FaultKind.KILL, FaultKind.CRASH, FaultKind.KILL_ALL), frozenset({"node-died", "quarantined"})),
     FaultKind.FREEZE: frozenset({"stood-still"}),
     FaultKind.CUT: _NETWORK | _STORAGE | {"witness-lost"},  # a site can lose the array and the witness too
-    **dict.fromkeys((FaultKind.STOP, FaultKind.SHUTDOWN, FaultKind.EVICT), frozenset({"stopped-on-purpose"})),
+    **dict.fromkeys((op.Stop, op.Shutdown, op.RemoveNode), frozenset({"stopped-on-purpose"})),
     **dict.fromkeys((FaultKind.PARTITION, FaultKind.CUT_PEERS, FaultKind.CUT_BUSES, FaultKind.BUS_KILL), _NETWORK),
     **dict.fromkeys((FaultKind.SAN_KILL, FaultKind.SAN_CRASH, FaultKind.SAN_POWER_LOSS, FaultKind.CUT_ARRAY), _STORAGE),
     **dict.fromkeys((FaultKind.WITNESS_KILL, FaultKind.CUT_WITNESS), frozenset({"witness-lost"})),
-    **dict.fromkeys((FaultKind.DRAIN, FaultKind.PAUSE), _REQUESTED),
-    FaultKind.MOVE: _REQUESTED | {"migration-failed"},
-    FaultKind.MOVE_STORAGE: frozenset({"storage-move-failed"}),
-    FaultKind.FILL_VOLUME: frozenset({"volume-full"}),
+    op.Pause: _REQUESTED,
+    op.Move: _REQUESTED | {"migration-failed"},
+    op.MoveStorage: frozenset({"storage-move-failed"}),
+    op.FillVolume: frozenset({"volume-full"}),
     **dict.fromkeys((FaultKind.CRASH_VM, FaultKind.HANG_VM, FaultKind.CRASH_APP, FaultKind.CUT_NETWORK), _VM),
     **dict.fromkeys((FaultKind.CORRUPT_OS, FaultKind.CORRUPT_APP, FaultKind.INFECT, FaultKind.FILL_DISK), _VM),
-    **dict.fromkeys((FaultKind.FAIL_RESOURCE, FaultKind.CRASH_RESOURCE), _VM),
+    **dict.fromkeys((op.FailResource, FaultKind.CRASH_RESOURCE), _VM),
     FaultKind.CRASH_MONITOR: frozenset({"monitor-ended"}),
     FaultKind.HANG_MONITOR: frozenset({"deadlock"}),
 }
@@ -46,7 +48,7 @@ NO_TRACE: Final = frozenset({"flapping-cable", "leader-cannot-call"})
 
 
 @cache
-def run_and_explain(name: str) -> tuple[tuple[Fault, ...], tuple[Cause, ...]]:
+def run_and_explain(name: str) -> tuple[tuple[Action, ...], tuple[Cause, ...]]:
     """Run a scenario. Return the injected faults and the causes found in the nodes' logs."""
     path = find(name)
     outcome, definition = played(path), read(path).definition
@@ -68,19 +70,20 @@ def run_and_explain(name: str) -> tuple[tuple[Fault, ...], tuple[Cause, ...]]:
     written = {node.name: [*logs.of_node(facts, definition, node.id)] for node in definition.nodes}
     cases = [read_lines(f"{node}_cluster.log", lines) for node, lines in written.items() if lines]
     causes = tuple(cause for incident in incidents(cases) for cause in incident.causes)
-    return tuple(done.fault for done in outcome.performed if done.fault.kind in CAUSES), causes
+    return tuple(done.action for done in outcome.performed if done.action.kind in CAUSES), causes
 
 
-def fits(fault: Fault, cause: Cause) -> bool:
+def fits(fault: Action, cause: Cause) -> bool:
     """Return True if the cause matches the fault and its target."""
-    named = fault.target.startswith("HyperV-") and bool(cause.lost)
-    return cause.name in CAUSES[fault.kind] and (not named or fault.target in cause.lost)
+    target = "".join(fault.names(op.Ref.NODE)[:1]) if isinstance(fault, Submit) else fault.target
+    named = target.startswith("HyperV-") and bool(cause.lost)
+    return cause.name in CAUSES[fault.kind] and (not named or target in cause.lost)
 
 
 def has_a_cause(path: Path) -> bool:
     """Return True if a scenario injects a fault listed in CAUSES. Guest clusters are skipped: they mix two logs."""
     scenario = read(path)
-    done = {step.fault.kind for step in scenario.steps if step.fault is not None}
+    done = {step.action.kind for step in scenario.steps if step.action is not None}
     return scenario.guests is None and bool(done & {*CAUSES})
 
 

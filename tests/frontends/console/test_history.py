@@ -11,14 +11,16 @@ from frontends.api.live import playback
 from frontends.api.live.playback import FactLog
 from frontends.console.state.history import history_of
 from frontends.console.state.recordings import recorded
+from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S
 from model.history.bars import DownPhase, Outage
 from model.history.facts import Fact, FactKind
 from model.lab.lab_document import lab_of
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import Fault, FaultKind
 from sim.faults.labs import Plan, random_plan
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 from sim.scenario.cluster import simulated_lab
 from tests.conftest import amount
 from tests.frontends.console.test_incidents import load
@@ -34,10 +36,10 @@ class Run(NamedTuple):
 
     definition: ClusterDefinition
     facts: tuple[Fact, ...]
-    performed: list[ScheduledFault]
+    performed: list[ScheduledAction]
 
 
-def simulate(profile: str, end_s: int, *faults: tuple[int, Fault]) -> Run:
+def simulate(profile: str, end_s: int, *faults: tuple[int, Action]) -> Run:
     """Run three hosts with one VM each. Each fault is injected the given number of seconds after FAULT_US."""
     definition = Plan(nodes=3, vms=3, profile=profile).definition()
     groups = tuple(
@@ -48,7 +50,7 @@ def simulate(profile: str, end_s: int, *faults: tuple[int, Fault]) -> Run:
     performed = []
     for after_s, fault in faults:
         lab.run_until(FAULT_US + after_s * US_PER_S)
-        performed.append(ScheduledFault(lab.now, lab.inject(fault)))
+        performed.append(ScheduledAction(lab.now, lab.inject(fault)))
     lab.run_until(FAULT_US + end_s * US_PER_S)
     return Run(definition, lab.facts(), performed)
 
@@ -104,7 +106,7 @@ def test_short_freeze_is_downtime_without_a_move() -> None:
 
 
 def test_array_outage_is_one_incident_and_a_later_drain_is_another() -> None:
-    faults = (0, Fault(FaultKind.SAN_KILL)), (40, Fault(FaultKind.SAN_START)), (120, Fault(FaultKind.DRAIN, HOST))
+    faults = (0, Fault(FaultKind.SAN_KILL)), (40, Fault(FaultKind.SAN_START)), (120, Submit(op.Pause(HOST, drain=True)))
     fact_log = log_of(simulate("ws2022", 150, *faults))
     assert [incident.title for incident in history_of(fact_log).incidents] == ["SAN array failed", f"{HOST} paused"]
     stall, migration = outages(fact_log, "D1")

@@ -16,7 +16,7 @@ from orchestrator.observe.inventory import state_name
 from sim.checkers.lab import Lab
 from sim.faults.labs import Plan, random_plan
 from sim.faults.run_seed import FaultPlayer
-from sim.faults.schedule import ScheduledFault, draw
+from sim.faults.schedule import ScheduledAction, draw
 from tests.conftest import amount
 
 MINUTES = 1.0
@@ -29,7 +29,7 @@ def played(plan: Plan, seed: int) -> tuple[Lab, FactLog]:
     play = FaultPlayer(lab, draw(plan, seed))
     lab.start()
     play.until(int(plan.minutes * 60 * US_PER_S))
-    performed = [*play.performed, ScheduledFault(lab.now, Fault(FaultKind.REPAIR))]
+    performed = [*play.performed, ScheduledAction(lab.now, Fault(FaultKind.REPAIR))]
     play.repair_all()
     for _ in range(RECOVERY_TIMEOUT_S):
         if not lab.checker.problems():

@@ -20,9 +20,11 @@ from frontends.console.state.recordings import recorded
 from frontends.console.state.rows import group_rows, lun_rows, node_rows
 from frontends.console.state.scene_health import lab_state_of
 from hvcluster.v1 import san_pb2
+from model import operations as op
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NO_NODE, US_PER_S
 from model.lab import lab_file
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import Fault, FaultKind
 from model.status.health import verdict
 from orchestrator.driver.driver import Addresses, Member
@@ -30,7 +32,7 @@ from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.inventory import NOUNS
 from orchestrator.observe.json_views import as_json
 from orchestrator.observe.snapshot import Snapshot
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 from sim.scenario.cluster import simulated_lab
 from sim.scenario.health import cluster_view
 from tests.frontends.cli.test_tables import format_status
@@ -49,19 +51,19 @@ CASES = {
     "healthy": (Fault(FaultKind.HEAL), 1),
     "isolated host": (Fault(FaultKind.KILL, "A"), 30),
     "failed over": (Fault(FaultKind.KILL, "A"), 270),
-    "drained host": (Fault(FaultKind.DRAIN, "A"), 60),
+    "drained host": (Submit(op.Pause("A", drain=True)), 60),
     "array lost": (Fault(FaultKind.SAN_KILL), 90),
-    "volume full": (Fault(FaultKind.FILL_VOLUME, "Volume1"), 20),
+    "volume full": (Submit(op.FillVolume("Volume1")), 20),
 }
 """A fault, and the seconds after which the screens are compared."""
 
 
-def monitored(fault: Fault, after_s: int) -> tuple[LiveLab, Snapshot]:
+def monitored(fault: Action, after_s: int) -> tuple[LiveLab, Snapshot]:
     """Return a lab that has received the facts of a simulation, and its snapshot. A holds the volume's reservation."""
     simulation = simulated_lab(lab_file.parse(LAB), requests_every_s=5)
     simulation.start()
     simulation.run_until(20 * US_PER_S)
-    performed = [ScheduledFault(simulation.now, simulation.inject(fault))]
+    performed = [ScheduledAction(simulation.now, simulation.inject(fault))]
     simulation.run_until(simulation.now + after_s * US_PER_S)
     world = simulation.hosts.world
     lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=world.definition))))

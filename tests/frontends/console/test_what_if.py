@@ -24,11 +24,13 @@ from frontends.console.state.scene_health import lab_state_of
 from frontends.console.state.simulations import Simulations
 from frontends.console.state.starting_point import recorded_lab, starting_point
 from frontends.console.state.worker import Report, in_process
+from model import operations as op
 from model.cluster.definition import ClusterDefinition, GroupDefinition, NodeDefinition
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import US_PER_S, LunId, NodeId
 from model.errors import Failure
 from model.lab.lab_document import lab_of
+from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import RACK, domains
 from model.scenario.faults import Fault, FaultKind
 from model.status.health import Health, verdict
@@ -46,12 +48,12 @@ LAB = lab_of(
 HOSTS = [SingleFailure(FailureKind.HOST, node.name) for node in LAB.nodes]
 FAULT_SETS = (
     (Fault(FaultKind.KILL, "HyperV-2"), Fault(FaultKind.KILL, "HyperV-3")),
-    (Fault(FaultKind.OFFLINE, "D2"), Fault(FaultKind.PAUSE, "HyperV-4"), Fault(FaultKind.KILL, "HyperV-1")),
+    (Submit(op.Offline("D2")), Submit(op.Pause("HyperV-4")), Fault(FaultKind.KILL, "HyperV-1")),
     (Fault(FaultKind.BUS_KILL, "A"), Fault(FaultKind.CUT_ARRAY, "HyperV-2")),
 )
 
 
-def recording_of(trial: Trial, *faults: Fault) -> SimulatorRun:
+def recording_of(trial: Trial, *faults: Action) -> SimulatorRun:
     trial.set_up(faults)
     run = trial.transcript()
     return SimulatorRun(run.definition, run.facts, run.faults)
@@ -66,7 +68,7 @@ def essentials(scene: Scene) -> list[object]:
 
 
 @pytest.mark.parametrize("faults", FAULT_SETS, ids=lambda faults: faults[0].kind.name)
-def test_simulator_recreates_a_degraded_lab_from_its_scene(faults: tuple[Fault, ...]) -> None:
+def test_simulator_recreates_a_degraded_lab_from_its_scene(faults: tuple[Action, ...]) -> None:
     original = recording_of(Trial(LAB), *faults)
     lab, start = recorded_lab(original.definition, original.scene)
     again = Trial(lab)
@@ -78,14 +80,14 @@ def test_simulator_recreates_a_degraded_lab_from_its_scene(faults: tuple[Fault, 
     ("faults", "expected"),
     [
         ((), Health.HEALTHY),
-        ((Fault(FaultKind.OFFLINE, "D2"),), Health.HEALTHY),
-        ((Fault(FaultKind.PAUSE, "HyperV-2"),), Health.DEGRADED),
+        ((Submit(op.Offline("D2")),), Health.HEALTHY),
+        ((Submit(op.Pause("HyperV-2")),), Health.DEGRADED),
         ((Fault(FaultKind.KILL, "HyperV-2"),), Health.DEGRADED),
         ((Fault(FaultKind.BUS_KILL, "A"),), Health.DEGRADED),
         ((Fault(FaultKind.KILL_ALL),), Health.DOWN),
     ],
 )
-def test_replay_has_the_health_of_its_last_scene(faults: tuple[Fault, ...], expected: Health) -> None:
+def test_replay_has_the_health_of_its_last_scene(faults: tuple[Action, ...], expected: Health) -> None:
     """A VM that was taken offline on purpose is no problem, as in `hvc status --check`."""
     recording = recording_of(Trial(LAB), *faults)
     assert verdict(lab_state_of(recording.definition, recording.scene)) is expected

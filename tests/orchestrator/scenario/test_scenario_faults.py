@@ -15,6 +15,7 @@ from model.cluster.vocabulary import (
 )
 from model.errors import Exit, Failure
 from model.lab.scenario_file import parse
+from model.scenario.actions import Submit
 from model.scenario.faults import Direction, Fault, FaultKind
 from model.scenario.replies import RequestReply
 from model.status.view import (
@@ -218,9 +219,9 @@ async def test_request_goes_to_via_node_and_refusal_is_reported(lab: FakeLab, mo
 
     monkeypatch.setattr(Request, "_call", refuse)
     faults = injector(lab, output)
-    await faults.inject(Fault(FaultKind.MOVE, "D1", via="holder of the witness"))
-    await faults.inject(Fault(FaultKind.PAUSE, "leader"))
-    await faults.inject(Fault(FaultKind.RESUME, THREE, via=FOUR))
+    await faults.inject(Submit(op.Move("D1"), via="holder of the witness"))
+    await faults.inject(Submit(op.Pause("leader")))
+    await faults.inject(Submit(op.Resume(THREE), via=FOUR))
     for _ in range(3):
         await asyncio.sleep(0)  # let the background requests run
     assert sent == [(op.Move("D1"), 2), (op.Pause(ONE), 1), (op.Resume(THREE), 4)]

@@ -13,7 +13,7 @@ from hypothesis import strategies as st
 
 from model.errors import Exit
 from model.lab.scenario_file import Scenario, parse
-from model.scenario.faults import AMOUNTS, TARGETS, FaultKind, Target
+from model.scenario.faults import AMOUNTS, TARGETS, Fault, FaultKind, Target
 from model.scenario.scenario import ScenarioError
 
 LAB = 'why = "a test"\n[lab]\n'
@@ -90,7 +90,7 @@ BAD = {
         LAB + '[[step]]\ndo = "cut_array"\ntarget = "leader"\nlink = "B"\n',
         "link: 'B'; use one of A",
     ),
-    "an unknown via node": (LAB + '[[step]]\ndo = "move"\ntarget = "D1"\nvia = "HyperV-9"\n', "invalid value for via"),
+    "an unknown via node": (LAB + '[[step]]\ndo = "move"\nvm = "D1"\nvia = "HyperV-9"\n', "invalid value for via"),
     "via on a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\nvia = "leader"\n', "takes no via"),
     "a time in the middle": (LAB + STEP + "[[step]]\nat_s = 5\n", "requires at_s in the first step"),
     "a time left out": (LAB + '[[step]]\nat_s = 1\n[[step]]\ndo = "heal"\n', "at_s is missing"),
@@ -159,17 +159,15 @@ def test_node_faults_accept_names_and_roles() -> None:
     for kind in nodes.values():
         for target in ("HyperV-2", "leader", "a follower", "owner of D2", "holder of the witness"):
             amount = f"amount = {AMOUNTS[kind].maximum}\n" if kind in AMOUNTS else ""
-            link = 'link = "Production"\n' if kind is FaultKind.SET_SWITCH else ""
-            step = f'[[step]]\ndo = "{kind.name.lower()}"\ntarget = "{target}"\n{amount}{link}'
+            step = f'[[step]]\ndo = "{kind.name.lower()}"\ntarget = "{target}"\n{amount}'
             fault = (
-                parse("x", LAB + 'witness = "file-share"\n[lab.vm.D1]\nnetwork = "Production"\n' + step).steps[0].fault
+                parse("x", LAB + 'witness = "file-share"\n[lab.vm.D1]\nnetwork = "Production"\n' + step).steps[0].action
             )
-            assert fault is not None
+            assert isinstance(fault, Fault)
             assert (fault.kind, fault.target) == (kind, target)
     cuts = {"CUT_BUSES", "CUT_PEERS", "CUT_ARRAY", "CUT_WITNESS", "CUT_NETWORK"}
-    operators = {"STOP", "SHUTDOWN", "PAUSE", "DRAIN", "SET_WEIGHT", "EVICT", "SET_SWITCH"}
     monitors = {"CRASH_MONITOR", "HANG_MONITOR"}
-    assert {"KILL", "FREEZE", "CRASH", "HOLD_PATH", "SLOW_OFF", *operators, *monitors, *cuts} == set(nodes)
+    assert {"KILL", "FREEZE", "CRASH", "HOLD_PATH", "SLOW_OFF", *monitors, *cuts} == set(nodes)
 
 
 _VALUES = st.one_of(

@@ -24,8 +24,8 @@ SCENARIO = """
 why = "a test"
 lab = { nodes = 2, vms = 1 }
 step = [
-    { do = "add_vm", target = "Web", amount = 9, expect = { within_s = 60, served = "Web" } },
-    { do = "remove_vm", target = "Web" },
+    { do = "add_vm", name = "Web", storage = "LUN 9", size = "1 MiB", expect = { within_s = 60, served = "Web" } },
+    { do = "remove_vm", name = "Web", force = true },
 ]
 """
 

@@ -15,6 +15,7 @@ from pathlib import Path
 import pytest
 
 from frontends import cli
+from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.scenario.faults import FaultKind
 from sim.explore.campaign import MIN_BATCHES, Campaign, CampaignReport, Journal, Pool, SeedResult, explore, run_one
@@ -273,17 +274,17 @@ def test_random_labs_are_reproducible_and_cover_all_variants() -> None:
     shared, roles = Plan(file_witness=FileWitnessKind.FILE_SHARE), Plan(roles=2, role_draw=1)
     plans = [Plan(), shared, roles, Plan(policies=1), Plan(volumes=1, on_volumes=2, checkpoints=True)]
     plans += [Plan(layout_changes=True), Plan(hardware=1)]
-    kinds = {scheduled.fault.kind for plan in plans for seed in range(60) for scheduled in draw(plan, seed)}
+    kinds = {scheduled.action.kind for plan in plans for seed in range(60) for scheduled in draw(plan, seed)}
     never = {FaultKind.ORCHESTRATOR_KILL, FaultKind.KILL_ALL, FaultKind.START_ALL, FaultKind.REPAIR, FaultKind.CUT}
     never.add(FaultKind.MASK_LUN)
     repairs = {
-        FaultKind.START, FaultKind.THAW, FaultKind.HEAL, FaultKind.RESUME, FaultKind.BUS_START, FaultKind.SAN_START,
-        FaultKind.WITNESS_START, FaultKind.ONLINE_RESOURCE, FaultKind.CLEAN_VOLUME,
+        FaultKind.START, FaultKind.THAW, FaultKind.HEAL, FaultKind.BUS_START, FaultKind.SAN_START,
+        FaultKind.WITNESS_START,
     }  # fmt: skip
     permanent = {  # the cluster cannot recover from these, so the lab would never be healthy again
         FaultKind.CORRUPT_OS, FaultKind.CORRUPT_APP, FaultKind.INFECT, FaultKind.FILL_DISK,
     }  # fmt: skip
-    assert kinds == set(FaultKind) - never - repairs - permanent
+    assert kinds == {*FaultKind, *op.OPERATIONS.values()} - never - repairs - permanent
 
 
 def test_random_lab_gives_each_disk_its_own_lun() -> None:

@@ -12,7 +12,7 @@ from model.cluster.hardware import incompatibilities
 from model.cluster.policy import Policy, RestartAction
 from model.cluster.vocabulary import GroupState, NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import Fault, FaultKind
+from model.scenario.actions import Submit
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from node.core.status import shown_state
@@ -176,7 +176,7 @@ def test_disk_of_a_vm_that_is_off_moves_on_a_host_that_cannot_start_it() -> None
     wait(world, 40)
     assert send_request(world, op.Offline("D1")).ok
     failures = len(errors(world))
-    FaultInjector(world).inject(Fault(FaultKind.MOVE_STORAGE, "D1", amount=40))
+    FaultInjector(world).inject(Submit(op.MoveStorage("D1", "40")))
     wait(world, 10)
     assert leader(world).core.replica.database.groups["D1"].definition.lun == 40
     assert (state(world), len(errors(world))) == ((GroupState.OFFLINE, TWO), failures)

@@ -15,6 +15,7 @@ from model.cluster.policy import Policy, RestartAction
 from model.cluster.resources import EntryPoint, ResourceDefinition, ResourcePolicy
 from model.cluster.vocabulary import GroupState, LunId, NodeId, ResourceState
 from model.history.facts import Fact, FactKind
+from model.scenario.actions import Submit
 from model.scenario.faults import Fault, FaultKind
 from node.core.database.database import Group
 from node.core.interface import effects as ef
@@ -88,7 +89,7 @@ def test_resources_start_in_dependency_order_and_stop_in_reverse() -> None:
     assert came.index("Name") > min(came.index("Address 1"), came.index("Address 2"))
     assert came[-1] == "Web"
     at = world.now
-    inject(world, FaultKind.OFFLINE, "Shop")
+    FaultInjector(world).inject(Submit(op.Offline("Shop")))
     wait(world, 30)
     went = [name for name, step in changes(world, at) if step.endswith("to OFFLINE")]
     assert went[:2] == ["Web", "Name"]
@@ -113,7 +114,7 @@ def test_or_dependency_survives_failure_of_one_provider() -> None:
 def test_dependents_go_offline_before_failed_provider_restarts() -> None:
     world = lab()
     at = world.now
-    inject(world, FaultKind.FAIL_RESOURCE, "Name")
+    FaultInjector(world).inject(Submit(op.FailResource("Name")))
     wait(world, 30)
     steps = changes(world, at)
     assert steps.index(("Web", "OFFLINE_PENDING to OFFLINE")) < steps.index(("Name", "OFFLINE to ONLINE_PENDING"))
@@ -143,7 +144,7 @@ def test_dont_restart_leaves_resource_failed_and_others_online() -> None:
     wait(world, 60)
     assert states(world) == {"Address 1": "ONLINE", "Address 2": "ONLINE", "Name": "FAILED", "Web": "OFFLINE"}
     assert shop(world).fencing_token == 1
-    inject(world, FaultKind.ONLINE_RESOURCE, "Web")
+    FaultInjector(world).inject(Submit(op.Online("Web")))
     wait(world, 30)
     assert states(world) == ALL_ONLINE
 
@@ -225,7 +226,7 @@ def test_role_fails_over_when_its_node_dies() -> None:
 def test_operator_stops_and_starts_single_resource() -> None:
     """Stop-ClusterResource also stops its dependents. Start-ClusterResource also starts its providers."""
     world = lab()
-    inject(world, FaultKind.OFFLINE_RESOURCE, "Name")
+    FaultInjector(world).inject(Submit(op.Offline("Name")))
     wait(world, 20)
     assert states(world) == ALL_ONLINE | {"Name": "OFFLINE", "Web": "OFFLINE"}
     world.machines[NodeId(1)].kill()
@@ -233,7 +234,7 @@ def test_operator_stops_and_starts_single_resource() -> None:
     assert states(world) == ALL_ONLINE | {"Name": "OFFLINE", "Web": "OFFLINE"}, (
         "the requested state should survive a failover"
     )
-    inject(world, FaultKind.ONLINE_RESOURCE, "Web")
+    FaultInjector(world).inject(Submit(op.Online("Web")))
     wait(world, 20)
     assert states(world) == ALL_ONLINE
 
@@ -261,7 +262,7 @@ def test_planned_move_takes_role_offline_first() -> None:
     """Resources have no memory to migrate."""
     world = lab()
     at = world.now
-    inject(world, FaultKind.MOVE, "Shop")
+    FaultInjector(world).inject(Submit(op.Move("Shop")))
     wait(world, 60)
     steps = changes(world, at)
     assert steps.index(("Address 1", "OFFLINE_PENDING to OFFLINE")) < steps.index(

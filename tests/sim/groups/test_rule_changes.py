@@ -8,8 +8,9 @@ from model import operations as op
 from model.cluster.policy import AffinityRule, RuleKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
+from sim.faults.labs import Plan
 from tests.sim.groups.test_operator_requests import lab
-from tests.sim.lab import database, leader, owners, send_request, set_rule, since, wait
+from tests.sim.lab import database, leader, owners, running, send_request, set_rule, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 APART = AffinityRule("apart", RuleKind.DIFFERENT_NODE, ("D1", "D2"))
@@ -74,3 +75,12 @@ def test_invalid_rule_is_refused_and_changes_nothing() -> None:
         assert send_request(world, set_rule(rule), seconds=2).code == code, rule
     assert send_request(world, op.RemoveAffinityRule("x"), seconds=2).code == "unknown-rule"
     assert database(world) == before
+
+
+@pytest.mark.parametrize("apart", ["different-node", "different-fault-domain"])
+def test_rule_that_contradicts_a_chain_of_rules_is_refused(apart: op.RuleKindName) -> None:
+    world = running(Plan(nodes=3, vms=3))
+    assert send_request(world, op.SetAffinityRule("a", "same-node", add=("D1", "D2")), seconds=1).ok
+    assert send_request(world, op.SetAffinityRule("b", "same-node", add=("D2", "D3")), seconds=1).ok
+    reply = send_request(world, op.SetAffinityRule("c", apart, add=("D1", "D3")), seconds=1)
+    assert (reply.code, "separates groups" in reply.text) == ("refused", True)

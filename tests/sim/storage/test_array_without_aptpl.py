@@ -7,9 +7,11 @@ from __future__ import annotations
 
 import pytest
 
+from model import operations as op
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
 from model.lab.scenario_file import parse
+from model.scenario.actions import Submit
 from model.scenario.faults import Fault, FaultKind
 from node.core.guest import guest
 from node.core.quorum.lease import QuorumLease
@@ -57,9 +59,9 @@ def _thaw_superseded_owner(group: str) -> Lab:
         wait(world, 60)
     assert leader(world).node != LATE
     inject = FaultInjector(world).inject
-    inject(Fault(FaultKind.OFFLINE, group))
+    inject(Submit(op.Offline(group)))
     wait(world, 20)
-    inject(Fault(FaultKind.ONLINE, group))
+    inject(Submit(op.Online(group)))
     _until(world, FactKind.GROUP_ASSIGNED)
     inject(Fault(FaultKind.FREEZE, f"HyperV-{LATE}"))
     wait(world, 0.1)
@@ -102,7 +104,7 @@ def forget_forced_owner(after: FactKind) -> Lab:
     inject(Fault(FaultKind.KILL, forced))
     inject(Fault(FaultKind.PARTITION, side=(forced,)))
     wait(world, 30)
-    inject(Fault(FaultKind.OFFLINE, "D1", via="HyperV-1"))
+    inject(Submit(op.Offline("D1"), via="HyperV-1"))
     wait(world, 20)
     inject(Fault(FaultKind.START_FORCED, forced))
     _until(world, after)
@@ -110,7 +112,7 @@ def forget_forced_owner(after: FactKind) -> Lab:
     inject(Fault(FaultKind.SAN_KILL))
     inject(Fault(FaultKind.SAN_START))
     wait(world, 5)
-    inject(Fault(FaultKind.ONLINE, "D1", via="HyperV-1"))
+    inject(Submit(op.Online("D1"), via="HyperV-1"))
     return world
 
 

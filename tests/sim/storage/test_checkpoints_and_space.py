@@ -6,6 +6,7 @@ import pytest
 
 from model import operations as op
 from model.history.facts import FactKind
+from model.scenario.actions import Submit
 from model.scenario.faults import Direction, Fault, FaultKind
 from model.status import health
 from model.storage.checkpoints import MAX_CHECKPOINTS
@@ -36,12 +37,16 @@ class Operator:
     def send(self, request: op.Operation, seconds: float = 3) -> Reply:
         """Send a request to HyperV-2 and return the reply that has arrived after `seconds`."""
         machine = self.faults.machine("HyperV-2")
-        ticket = self.faults.send_request(machine, request)
+        ticket = self.faults.requests.send(machine, request)
         wait(self.world, seconds)
         return machine.replies[ticket]
 
     def do(self, kind: FaultKind, target: str = "", seconds: float = 0, amount: float = 0) -> None:
         self.faults.inject(Fault(kind, target, amount=amount))
+        wait(self.world, seconds)
+
+    def submit(self, operation: op.Operation, seconds: float = 0, *, retry: bool = False) -> None:
+        self.faults.inject(Submit(operation, retry=retry))
         wait(self.world, seconds)
 
     def checkpoints(self) -> dict[str, int]:
@@ -104,7 +109,7 @@ def test_restore_completes_after_a_crash_at_any_step(kind: FaultKind) -> None:
         lab = Operator()
         assert lab.send(op.TakeCheckpoint("D1"), 8).ok
         lab.do(kind, "HyperV-1" if kind is FaultKind.CRASH else "", amount=effects)
-        lab.do(FaultKind.RESTORE_VM, "D1", 1)
+        lab.submit(op.RestoreCheckpoint("D1"), 1, retry=True)
         lab.do(FaultKind.REPAIR, seconds=25)
         assert lab.restores() == list(lab.checkpoints().values()), effects
         assert lab.world.checker.problems() == []
@@ -114,7 +119,7 @@ def test_delayed_erase_cannot_destroy_records_written_after_the_restore() -> Non
     """One path stalls while the guest erases records, and delivers the write long after its retry has succeeded."""
     lab = Operator()
     assert lab.send(op.TakeCheckpoint("D1"), 10).ok
-    lab.do(FaultKind.RESTORE_VM, "D1")
+    lab.submit(op.RestoreCheckpoint("D1"), retry=True)
     owner = lab.faults.machine("HyperV-1")
     while "D1" not in owner.guests or owner.guests["D1"].guest.state is not GuestState.REVERTING:
         lab.world.run_for(50)
@@ -140,7 +145,7 @@ def test_dynamic_disk_fills_its_volume_and_resumes_when_the_volume_grows() -> No
     refused = lab.send(op.TakeCheckpoint("D1"))
     assert (refused.code, "0x80070070" in refused.text, lab.count(FactKind.CHECKPOINT_FAILED)) == ("no-space", True, 1)
     assert "can only grow" in lab.send(op.GrowVolume("Volume1", op.size_of(8))).text
-    lab.do(FaultKind.GROW_VOLUME, "Volume1", 1, amount=4)
+    lab.submit(op.GrowVolume("Volume1", "4 MiB"), 1)
     assert health.problems(lab_state(lab.world)) == []
     assert lab.count(FactKind.VM_STOPPED) == 0
     assert {write.acknowledged for write in lab.world.clients.slow_writes} == {True}
@@ -149,10 +154,10 @@ def test_dynamic_disk_fills_its_volume_and_resumes_when_the_volume_grows() -> No
 def test_cancelled_migration_does_not_resume_vm_on_full_volume() -> None:
     """A live migration succeeds too, and the VM is paused again on the target."""
     lab = Operator(volumes=1)
-    lab.do(FaultKind.FILL_VOLUME, "Volume1", 1)
-    lab.do(FaultKind.MOVE, "D1", 0.05)
-    lab.do(FaultKind.CANCEL_MOVE, "D1", 5)
-    lab.do(FaultKind.MOVE, "D1", 10)
+    lab.submit(op.FillVolume("Volume1"), 1)
+    lab.submit(op.Move("D1"), 0.05)
+    lab.submit(op.CancelMove("D1"), 5)
+    lab.submit(op.Move("D1"), 10)
     assert owners(lab.world) != {"D1": 1}
     written = lab.world.checker.records("D1")
     wait(lab.world, 10)

@@ -42,8 +42,8 @@ def contents(lab: Operator, lun: LunId) -> dict[int, bytes]:
 def test_vm_does_not_start_on_an_abandoned_copy() -> None:
     """The disk had moved away. Its return was interrupted just before the switch, and the VM kept writing."""
     lab = leave_behind(Operator())
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
-    lab.do(FaultKind.MOVE_STORAGE, "D1", amount=OWN)
+    lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
+    lab.submit(op.MoveStorage("D1", str(OWN)))
     while OWN not in whole_disks(lab, (OWN,)):
         lab.world.run_for(20)
     lab.do(FaultKind.CRASH_VM, "D1", seconds=15)
@@ -58,9 +58,9 @@ def test_vm_starts_on_a_disk_that_has_returned(off: bool) -> None:
     """If the VM has not written since the return, it confirms the switch at the source first."""
     lab = leave_behind(Operator())
     if off:
-        lab.do(FaultKind.OFFLINE, "D1", seconds=12)
+        lab.submit(op.Offline("D1"), seconds=12)
     for lun in (SPARE, OWN):
-        lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=lun)
+        lab.submit(op.MoveStorage("D1", str(lun)), seconds=2)
     assert Origin.of(lab.world.array.media[OWN].read(BLOCKS - 1)) is not None
     force_old_database(lab)
     assert group(lab).definition.lun == OWN
@@ -70,15 +70,15 @@ def test_vm_starts_on_a_disk_that_has_returned(off: bool) -> None:
 def test_new_disks_are_refused_until_every_vm_has_found_its_disk() -> None:
     """D1 is off, and its disk has moved to a LUN that is free in the old database."""
     lab = Operator()
-    lab.do(FaultKind.OFFLINE, "D1", seconds=12)
-    leave_behind(lab).do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
+    lab.submit(op.Offline("D1"), seconds=12)
+    leave_behind(lab).submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     force_old_database(lab)
     for request in (
         op.AddVm("Web", f"LUN {SPARE}", op.size_of(BLOCKS)),
         op.MoveStorage("D1", f"LUN {SPARE}", blocks=BLOCKS),
     ):
         assert "`hvc online D1`" in lab.send(request, 0.1).text
-    lab.do(FaultKind.ONLINE, "D1", seconds=15)
+    lab.submit(op.Online("D1"), seconds=15)
     assert group(lab).definition.lun == SPARE
     assert_serves(lab)
     assert lab.send(op.AddVm("Web", f"LUN {OWN}", op.size_of(BLOCKS))).ok
@@ -87,12 +87,12 @@ def test_new_disks_are_refused_until_every_vm_has_found_its_disk() -> None:
 def test_vm_follows_its_disk_once_the_lost_volume_is_added_again() -> None:
     """The reason for the VM's failure names the command."""
     lab = leave_behind(Operator())
-    lab.do(FaultKind.ADD_VOLUME, "Late", seconds=2, amount=VOLUME)
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=VOLUME)
+    lab.submit(op.AddVolume(str(VOLUME), "4 GiB", "Late"), seconds=2)
+    lab.submit(op.MoveStorage("D1", str(VOLUME)), seconds=2)
     force_old_database(lab)
     assert f"hvc add volume {VOLUME}" in group(lab).reason
     assert lab.send(op.AddVolume(f"LUN {VOLUME}", op.size_of(lab.world.array.media[VOLUME].blocks), name="Late")).ok
-    lab.do(FaultKind.ONLINE, "D1", seconds=15)
+    lab.submit(op.Online("D1"), seconds=15)
     assert group(lab).definition.lun == VOLUME
     assert_serves(lab)
 
@@ -110,17 +110,17 @@ def test_removed_vm_returns_with_all_its_records() -> None:
 def test_removed_vm_that_never_started_does_not_erase_its_successor() -> None:
     """The old database still has Web on the LUN to which D1 has moved."""
     lab = Operator()
-    lab.do(FaultKind.ADD_DISK, seconds=1, amount=SPARE)
+    lab.submit(op.AddDisk(str(SPARE), "1 MiB"), seconds=1)
     assert lab.send(op.AddVm("Web", f"LUN {SPARE}", op.size_of(BLOCKS), start=False)).ok
     assert leave_behind(lab).send(op.RemoveVm("Web")).ok
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
+    lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     force_old_database(lab)
     before = contents(lab, SPARE)
-    lab.do(FaultKind.ONLINE, "Web", seconds=5)
+    lab.submit(op.Online("Web"), seconds=5)
     assert (group(lab, "Web").reason, contents(lab, SPARE)) == (NOT_ERASED, before)
     assert "start or remove Web" in group(lab).reason
     assert lab.send(op.RemoveVm("Web", force=True)).ok
-    lab.do(FaultKind.ONLINE, "D1", seconds=15)
+    lab.submit(op.Online("D1"), seconds=15)
     assert (group(lab).state, group(lab).definition.lun) == (GroupState.ONLINE, SPARE)
 
 
@@ -128,10 +128,10 @@ def test_removed_vm_that_never_started_does_not_erase_its_successor() -> None:
 def test_vm_does_not_start_on_the_disk_of_its_successor(started: bool, reason: str) -> None:
     """D1 was removed, and the disk of Web has moved to its LUN."""
     lab = leave_behind(Operator())
-    lab.do(FaultKind.ADD_DISK, seconds=1, amount=SPARE)
+    lab.submit(op.AddDisk(str(SPARE), "1 MiB"), seconds=1)
     assert lab.send(op.RemoveVm("D1", force=True)).ok
     assert lab.send(op.AddVm("Web", f"LUN {SPARE}", op.size_of(BLOCKS), start=started), 5).ok
-    lab.do(FaultKind.MOVE_STORAGE, "Web", seconds=2, amount=OWN)
+    lab.submit(op.MoveStorage("Web", str(OWN)), seconds=2)
     lab.do(FaultKind.KILL_ALL, seconds=1)
     before = contents(lab, OWN)
     force_old_database(lab)
@@ -144,7 +144,7 @@ def test_vm_whose_extent_was_reused_blames_no_outside_host() -> None:
     lab = leave_behind(Operator(volumes=1))
     volume, extent = group(lab).definition.lun, group(lab).definition.extent
     assert extent is not None
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
+    lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     assert lab.send(op.AddVm("Web", f"LUN {volume}", op.size_of(extent.disk_blocks), start=True), 5).ok
     force_old_database(lab)
     assert group(lab).state is GroupState.FAILED

@@ -8,6 +8,7 @@ import pytest
 
 from model import operations as op
 from model.cluster.vocabulary import US_PER_MS, US_PER_S, LunId, PathName
+from model.scenario.actions import Submit
 from model.scenario.faults import Fault, FaultKind
 from model.storage.scsi import Command, Nexus, PersistentReserveOut, ReservationType, ReserveOut, Result
 from san.core import interface as array_io
@@ -74,9 +75,9 @@ def run_random_faults(seed: int, *, volumes: int = 0) -> Lab:
                 case 0:
                     foreign.take(lun, draw.choice(tuple(ReservationType)))
                 case 1 | 2 | 3:
-                    injector.send_request(injector.machine(node), op.ClearDiskReservation((f"LUN {lun}",)))
+                    injector.requests.send(injector.machine(node), op.ClearDiskReservation((f"LUN {lun}",)))
                 case 4:
-                    injector.inject(Fault(FaultKind.ONLINE, draw.choice(("D1", "D2", "D3"))))
+                    injector.inject(Submit(op.Online(draw.choice(("D1", "D2", "D3")))))
                 case 5:
                     kind = (FaultKind.FREEZE, FaultKind.KILL, FaultKind.CUT_ARRAY, FaultKind.HOLD_PATH)[
                         draw.randrange(4)
@@ -92,10 +93,10 @@ def run_random_faults(seed: int, *, volumes: int = 0) -> Lab:
     injector.inject(Fault(FaultKind.REPAIR))
     world.run_for(120 * US_PER_S)
     for lun in luns:
-        injector.send_request(injector.machine("leader"), op.ClearDiskReservation((f"LUN {lun}",)))
+        injector.requests.send(injector.machine("leader"), op.ClearDiskReservation((f"LUN {lun}",)))
     world.run_for(10 * US_PER_S)
     for name in ("D1", "D2", "D3"):
-        injector.inject(Fault(FaultKind.ONLINE, name))
+        injector.inject(Submit(op.Online(name)))
     world.run_for(60 * US_PER_S)
     return world
 

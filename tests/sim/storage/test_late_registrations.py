@@ -9,10 +9,12 @@ from dataclasses import replace
 
 import pytest
 
+from model import operations as op
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import FencingToken, LunId, NodeId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.lab.scenario_file import parse
+from model.scenario.actions import Submit
 from model.scenario.faults import Fault, FaultKind
 from model.storage.scsi import Nexus, PersistentReserveOut, ReserveOut, TestUnitReady
 from node.core.fencing.reservation import KeyState, read_keys
@@ -163,7 +165,7 @@ def test_late_key_of_rejoined_node_is_removed(has_vm: bool) -> None:
         injector.inject(Fault(kind, "HyperV-2"))
         wait(world, 40)
     if has_vm:
-        injector.inject(Fault(FaultKind.MOVE, "D2"))  # to the node with the fewest groups
+        injector.inject(Submit(op.Move("D2")))  # to the node with the fewest groups
         wait(world, 30)
     assert bool(leader(world).core.replica.database.owned_by(NodeId(2))) == has_vm
     members, key = registered(world, lun), ReservationKey(FencingToken(1), NodeId(2)).encode()

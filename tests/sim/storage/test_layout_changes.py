@@ -48,7 +48,7 @@ def test_kill_at_any_step_leaves_one_disk_with_every_write(victim: str) -> None:
     outcomes = set()
     for delay_us in range(0, 48_000, amount(8_000, 500)):
         lab = Operator()
-        lab.do(FaultKind.MOVE_STORAGE, "D1", amount=SPARE)
+        lab.submit(op.MoveStorage("D1", str(SPARE)))
         lab.world.run_for(delay_us)
         lab.faults.inject(Fault(FaultKind.SAN_POWER_LOSS) if victim == "array" else Fault(FaultKind.KILL, victim))
         wait(lab.world, 1)
@@ -62,7 +62,7 @@ def test_kill_at_any_step_leaves_one_disk_with_every_write(victim: str) -> None:
 def test_next_owner_follows_the_forwarding_block() -> None:
     """The owner dies between the switch and its report, so only the source disk knows that the VM has moved."""
     lab = Operator()
-    lab.do(FaultKind.MOVE_STORAGE, "D1", amount=SPARE)
+    lab.submit(op.MoveStorage("D1", str(SPARE)))
     while not lab.count(FactKind.STORAGE_SWITCHED):
         lab.world.run_for(50)
     lab.do(FaultKind.KILL, "HyperV-1", seconds=20)
@@ -76,7 +76,7 @@ def test_forced_quorum_on_an_old_database_finds_the_moved_disk() -> None:
     """HyperV-3 has never heard of the migration, and no acknowledged write is lost."""
     lab = Operator()
     lab.do(FaultKind.KILL, "HyperV-3", seconds=15)
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
+    lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     assert lab.count(FactKind.STORAGE_MOVED) == 1
     lab.do(FaultKind.KILL_ALL)
     lab.do(FaultKind.START_FORCED, "HyperV-3", seconds=60)
@@ -90,7 +90,7 @@ def test_vm_keeps_running_on_the_source(outcome: StorageMoveState) -> None:
     """The migration is cancelled, or its target disappears. The same instance of the VM continues."""
     lab = Operator()
     lab.world.array.slow_us = 20 * US_PER_MS
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=0.2, amount=SPARE)
+    lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=0.2)
     assert lab.send(op.Move("D1", str(lab.world.definition.nodes[1].id)), 0.02).code == "busy"
     if outcome is StorageMoveState.CANCELLED:
         assert "stays on LUN 2" in lab.send(op.CancelMoveStorage("D1")).text
@@ -106,8 +106,8 @@ def test_moved_vm_can_be_live_migrated_and_move_back() -> None:
     """The VM's next fencing token skips the token of the storage migration, and the VM still resumes."""
     lab = Operator()
     for lun in (SPARE, LunId(2)):
-        lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=1, amount=lun)
-        lab.do(FaultKind.MOVE, "D1", seconds=3)
+        lab.submit(op.MoveStorage("D1", str(lun)), seconds=1)
+        lab.submit(op.Move("D1"), seconds=3)
     group = database_of(lab).groups["D1"]
     assert (group.fencing_token, group.definition.lun) == (5, 2)
     assert lab.world.machines[group.owner].guests["D1"].guest.boots == 1
@@ -118,29 +118,29 @@ def test_moving_off_a_full_volume_frees_it_and_resumes_the_vm() -> None:
     """A volume without room is refused as a target."""
     lab = Operator(volumes=1)
     volume = lab.world.definition.volumes[0]
-    lab.do(FaultKind.FILL_VOLUME, volume.name, seconds=2)
+    lab.submit(op.FillVolume(volume.name), seconds=2)
     assert lab.count(FactKind.VM_OUT_OF_SPACE) == 1
     assert lab.send(op.AddVm("Web", f"LUN {volume.lun}", op.size_of(BLOCKS))).code == "no-space"
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
+    lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     assert database_of(lab).storage.space(volume.name).free == BLOCKS + 1
     assert not lab.world.array.media[volume.lun].used(range(2, BLOCKS))
     assert_serves(lab)
-    lab.do(FaultKind.FILL_VOLUME, volume.name, seconds=2)
+    lab.submit(op.FillVolume(volume.name), seconds=2)
     assert lab.send(op.MoveStorage("D1", f"LUN {volume.lun}", blocks=BLOCKS)).code == "no-space"
 
 
 def test_owner_grows_the_lun_for_dynamic_disks_that_exceed_their_volume() -> None:
     """The volume is added at run time. Two disks arrive at once, and one of them then moves to the other volume."""
     lab, large = Operator(volumes=1), (40 << 30) // BLOCK_BYTES
-    lab.do(FaultKind.ADD_VOLUME, "Spare", seconds=1, amount=SPARE)
-    lab.faults.send_request(
+    lab.submit(op.AddVolume(str(SPARE), "4 GiB", "Spare"), seconds=1)
+    lab.faults.requests.send(
         lab.faults.machine("HyperV-1"), op.AddVm("Web", f"LUN {SPARE}", op.size_of(large), dynamic_disk=True)
     )
     assert lab.send(op.AddVm("Shop", f"LUN {SPARE}", op.size_of(large), dynamic_disk=True), 10).ok
     assert lab.send(op.AddVm("Fixed", f"LUN {SPARE}", op.size_of(large))).code == "no-space"
     assert lab.world.array.images[SPARE].blocks == 1 + 2 * (1 + large)
     home = database_of(lab).groups["D1"].definition.lun
-    lab.do(FaultKind.MOVE_STORAGE, "Web", seconds=2, amount=home)
+    lab.submit(op.MoveStorage("Web", str(home)), seconds=2)
     lab.do(FaultKind.SAN_POWER_LOSS)
     lab.do(FaultKind.REPAIR, seconds=15)
     groups = database_of(lab).groups
@@ -159,7 +159,7 @@ def test_disk_that_grew_on_its_own_lun_is_refused_by_a_volume_that_it_would_fill
     if checkpoint:
         assert lab.send(op.TakeCheckpoint("D1")).ok
     else:
-        lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
+        lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     small = add_volume_with_room(lab, 128)
     wait(lab.world, 20)
     assert lab.send(op.MoveStorage("D1", f"LUN {small}", blocks=BLOCKS)).code == "no-space"
@@ -176,7 +176,7 @@ def test_migration_fails_if_records_that_were_not_reported_would_fill_the_volume
     small = add_volume_with_room(lab, 16)
     wait(lab.world, 2)
     if off:
-        lab.do(FaultKind.OFFLINE, "D1", seconds=20)
+        lab.submit(op.Offline("D1"), seconds=20)
     assert lab.send(op.MoveStorage("D1", f"LUN {small}", blocks=BLOCKS), 1).ok
     move = database_of(lab).disks.moves["D1"]
     assert (move.state, "0x80070070" in move.reason) == (StorageMoveState.FAILED, True)
@@ -187,7 +187,7 @@ def test_checkpoint_of_a_moving_disk_needs_room_on_the_target() -> None:
     lab = Operator()
     small = add_volume_with_room(lab, 16)
     lab.world.array.slow_us = 50 * US_PER_MS
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=0.05, amount=small)
+    lab.submit(op.MoveStorage("D1", str(small)), seconds=0.05)
     assert lab.send(op.TakeCheckpoint("D1"), 10).code == "no-space"
     lab.world.array.slow_us = 0
     wait(lab.world, 5)

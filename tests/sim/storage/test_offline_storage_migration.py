@@ -7,6 +7,7 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import LunId
 from model.history.facts import FactKind
+from model.scenario.actions import Action, Submit
 from model.scenario.faults import LEADER, OWNER_OF, Fault, FaultKind
 from model.storage import vhd
 from model.storage.location import StorageMoveState
@@ -20,13 +21,13 @@ OWN = LunId(2)
 
 def with_vm_off(volumes: int = 0) -> Operator:
     lab = Operator(volumes=volumes)
-    lab.do(FaultKind.OFFLINE, "D1", seconds=12)
+    lab.submit(op.Offline("D1"), seconds=12)
     assert database_of(lab).groups["D1"].is_off
     return lab
 
 
 def start_and_check(lab: Operator) -> None:
-    lab.do(FaultKind.ONLINE, "D1", seconds=12)
+    lab.submit(op.Online("D1"), seconds=12)
     assert_serves(lab)
 
 
@@ -36,7 +37,7 @@ def test_disk_moves_and_returns_while_the_vm_stays_off(volumes: int) -> None:
     lab = with_vm_off(volumes)
     own, starts = lab.world.definition.groups[0].lun, lab.count(FactKind.VM_STARTING)
     for lun in (SPARE, own):
-        lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=3, amount=lun)
+        lab.submit(op.MoveStorage("D1", str(lun)), seconds=3)
         group = database_of(lab).groups["D1"]
         assert (group.definition.lun, group.is_off) == (lun, True)
     assert lab.count(FactKind.VM_STARTING) == starts
@@ -48,14 +49,14 @@ def test_disk_moves_and_returns_while_the_vm_stays_off(volumes: int) -> None:
 def test_interruption_at_any_step_leaves_one_disk(event: str) -> None:
     """A kill, a start of the VM or a cancellation leaves the disk on the source or the target, and both occur."""
     outcomes = set()
-    faults = {
+    faults: dict[str, Action] = {
         "array": Fault(FaultKind.SAN_POWER_LOSS),
-        "start": Fault(FaultKind.ONLINE, "D1"),
-        "cancel": Fault(FaultKind.CANCEL_STORAGE_MOVE, "D1"),
+        "start": Submit(op.Online("D1")),
+        "cancel": Submit(op.CancelMoveStorage("D1")),
     }
     for delay_us in range(5_000, 66_000, amount(20_000, 1_500)):
         lab = with_vm_off()
-        lab.do(FaultKind.MOVE_STORAGE, "D1", amount=SPARE)
+        lab.submit(op.MoveStorage("D1", str(SPARE)))
         lab.world.run_for(delay_us)
         lab.faults.inject(faults.get(event) or Fault(FaultKind.KILL, event))
         wait(lab.world, 1)
@@ -70,12 +71,12 @@ def test_interruption_at_any_step_leaves_one_disk(event: str) -> None:
 def test_another_owner_ends_the_migration_of_a_dead_node() -> None:
     """The owner dies between the switch and its report. Requests are refused until the VM has another owner."""
     lab = with_vm_off()
-    lab.do(FaultKind.MOVE_STORAGE, "D1", amount=SPARE)
+    lab.submit(op.MoveStorage("D1", str(SPARE)))
     while not lab.count(FactKind.STORAGE_SWITCHED):
         lab.world.run_for(50)
     lab.do(FaultKind.KILL, "HyperV-1", seconds=15)
     assert "HyperV-1, is down" in lab.send(op.CancelMoveStorage("D1")).text
-    lab.do(FaultKind.MOVE, "D1", seconds=3)
+    lab.submit(op.Move("D1"), seconds=3)
     group = database_of(lab).groups["D1"]
     assert (group.definition.lun, group.is_off) == (SPARE, True)
     start_and_check(lab)
@@ -85,7 +86,7 @@ def test_another_owner_ends_the_migration_of_a_dead_node() -> None:
 def test_migration_fails_if_a_lun_is_missing(lun: LunId) -> None:
     """The VM stays off, keeps its disk, and does not count as failed."""
     lab = with_vm_off()
-    lab.do(FaultKind.ADD_DISK, seconds=1, amount=SPARE)
+    lab.submit(op.AddDisk(str(SPARE), "1 MiB"), seconds=1)
     lab.do(FaultKind.MASK_LUN, seconds=1, amount=lun)
     assert lab.send(op.MoveStorage("D1", f"LUN {SPARE}", blocks=BLOCKS)).ok
     database = database_of(lab)
@@ -98,7 +99,7 @@ def test_disk_of_a_vm_that_has_never_started_moves_without_old_data() -> None:
     lab = Operator()
     assert lab.send(op.RemoveVm("D1", force=True)).ok
     assert lab.send(op.AddVm("D1", f"LUN {OWN}", op.size_of(BLOCKS), start=False)).ok
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
+    lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     assert database_of(lab).groups["D1"].definition.lun == SPARE
     assert not lab.world.array.media[SPARE].used(range(BLOCKS - 1))
     start_and_check(lab)
@@ -109,7 +110,7 @@ def test_restored_disk_keeps_its_mark() -> None:
     lab = with_vm_off()
     media = lab.world.array.media
     media[OWN].write(BLOCKS - 1, vhd.mark_restored(media[OWN].read(BLOCKS - 1)))
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=2, amount=SPARE)
+    lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     assert vhd.is_restored(media[SPARE].read(BLOCKS - 1))
 
 
@@ -117,8 +118,8 @@ def test_cancellation_gives_the_remedy_while_the_owner_cannot_reach_the_array() 
     """The owner waits for a path indefinitely. Another owner ends the migration."""
     lab = with_vm_off()
     lab.do(FaultKind.CUT_ARRAY, "HyperV-1")
-    lab.do(FaultKind.MOVE_STORAGE, "D1", seconds=30, amount=SPARE)
+    lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=30)
     text = lab.send(op.CancelMoveStorage("D1")).text
     assert text == "the owner of D1, HyperV-1, has no path to the array; restore a path, or run `hvc move D1`"
-    lab.do(FaultKind.MOVE, "D1", seconds=5)
+    lab.submit(op.Move("D1"), seconds=5)
     assert database_of(lab).disks.moving("D1") is None

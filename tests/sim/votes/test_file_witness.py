@@ -8,6 +8,7 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
+from model.scenario.actions import Submit
 from model.scenario.faults import Fault, FaultKind
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
@@ -43,7 +44,7 @@ def test_file_is_written_on_vote_changes_but_not_for_every_entry() -> None:
     world, injector = running(share_plan())
     version, began = world.share.file.version, world.now
     for vm in ("D1", "D2", "D1", "D2"):
-        injector.inject(Fault(FaultKind.MOVE, vm))
+        injector.inject(Submit(op.Move(vm)))
         world.run_for(20 * US_PER_S)
     assert count(world, FactKind.GROUP_ASSIGNED, began) >= 4
     assert world.share.file.version == version

@@ -11,15 +11,15 @@ from model.scenario.faults import Fault, FaultKind
 from node.core.leader.planner import Planner
 from sim.faults.labs import Plan
 from sim.faults.run_seed import run_history
-from sim.faults.schedule import ScheduledFault
+from sim.faults.schedule import ScheduledAction
 
 PLAN = Plan(nodes=3, vms=3, minutes=3)
 
 
-def buses_and_nodes(seed: int) -> list[ScheduledFault]:
+def buses_and_nodes(seed: int) -> list[ScheduledAction]:
     """Return a schedule that every few seconds kills a bus or kills, freezes or cuts off a node, for up to 30 s."""
     rng = random.Random(seed)
-    schedule: list[ScheduledFault] = []
+    schedule: list[ScheduledAction] = []
     at_s = 20.0
     while (at_s := at_s + rng.expovariate(0.25)) < PLAN.minutes * 60:
         node = f"HyperV-{rng.randrange(1, 4)}"
@@ -27,7 +27,7 @@ def buses_and_nodes(seed: int) -> list[ScheduledFault]:
             Fault(FaultKind.BUS_KILL, "A"), Fault(FaultKind.BUS_KILL, "B"), Fault(FaultKind.KILL, node),
             Fault(FaultKind.FREEZE, node), Fault(FaultKind.CUT_BUSES, node),
         ])  # fmt: skip
-        schedule.append(ScheduledFault(int(at_s * US_PER_S), fault, int(rng.uniform(0.1, 30) * US_PER_S)))
+        schedule.append(ScheduledAction(int(at_s * US_PER_S), fault, int(rng.uniform(0.1, 30) * US_PER_S)))
     return schedule
 
 

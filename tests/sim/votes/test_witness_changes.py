@@ -8,8 +8,8 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind, WitnessResource
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId
 from model.history.facts import FactKind
+from model.scenario.actions import Submit
 from model.scenario.faults import Fault, FaultKind
-from model.scenario.injection import witness_of
 from sim.checkers.lab import Lab
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -38,12 +38,20 @@ def inject(world: Lab, kind: FaultKind, target: str = "", seconds: int = 20) -> 
     wait(world, seconds)
 
 
+def set_witness(world: Lab, target: str, seconds: int = 20) -> op.SetQuorum:
+    """Request a witness such as "disk:40" or "cloud:a", let the cluster handle it, and return the operation."""
+    kind, _, name = target.partition(":")
+    operation = op.SetQuorum.from_values({"witness": kind, "disk" if kind.startswith("disk") else "name": name})
+    FaultInjector(world).inject(Submit(operation))
+    wait(world, seconds)
+    return operation
+
+
 def replace_witness(world: Lab, target: str) -> None:
     """Replace the witness, and check that no VM and no node notices."""
-    began, before, found = world.now, owners(world), witness_of(target)
-    inject(world, FaultKind.SET_WITNESS, target)
-    assert found is not None
-    assert world.definition.witness == leader(world).core.witness_resource == found[0]
+    began, before = world.now, owners(world)
+    wanted = set_witness(world, target).resource(world.initial, world.initial)
+    assert world.definition.witness == leader(world).core.witness_resource == wanted
     assert owners(world) == before
     assert not since(world, began, FactKind.GROUP_ASSIGNED)
     assert not since(world, began, FactKind.QUORUM_LOST)
@@ -120,7 +128,7 @@ def test_evicted_leader_keeps_its_vote_until_a_successor_can_switch_to_disk_only
     (other,) = (machine for machine in world.machines.values() if machine is not first)
     inject(world, FaultKind.FREEZE, other.name, seconds=0)
     assert send_request(world, op.RemoveNode(first.name, force=True), seconds=1).ok
-    FaultInjector(world).inject(Fault(FaultKind.SET_WITNESS, "disk-only:40", via=first.name))
+    FaultInjector(world).inject(Submit(op.SetQuorum("disk-only", "40"), first.name))
     wait(world, 40)
     assert first.core.witness_resource == WitnessResource(LunId(40))
     inject(world, FaultKind.KILL, first.name)
@@ -134,11 +142,11 @@ def test_evicted_leader_keeps_its_vote_until_a_successor_can_switch_to_disk_only
 def test_leader_is_not_evicted_while_no_other_node_knows_the_only_vote() -> None:
     """The other node has stopped responding, but still counts as up."""
     world = started("disk")
-    inject(world, FaultKind.SET_WITNESS, "disk-only:40")
+    set_witness(world, "disk-only:40")
     first = leader(world)
     (other,) = (machine for machine in world.machines.values() if machine is not first)
     inject(world, FaultKind.FREEZE, other.name, seconds=4)
-    inject(world, FaultKind.SET_WITNESS, "disk-only:41", seconds=2)
+    set_witness(world, "disk-only:41", seconds=2)
     assert first.core.witness_resource == WitnessResource(LunId(41))
     reply = send_request(world, op.RemoveNode(first.name, force=True))
     assert (reply.ok, reply.code) == (False, "quorum")

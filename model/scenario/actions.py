@@ -1,0 +1,91 @@
+"""What a step of a scenario or of a campaign does: it injects a fault, or submits an operation."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, replace
+from typing import Any, Final, TypeAlias
+
+from model.operations import OPERATIONS, Operation, Ref
+
+from .faults import AMOUNTS, LEADER, OWNER_OF, ROLE_TARGETS, Direction, Fault, FaultKind
+
+
+@dataclass(frozen=True, slots=True)
+class Submit:
+    """An operation that an operator sends. Its node fields and `via` may hold roles, such as "leader".
+
+    Attributes:
+        via: The node that receives the request; see `receiver` for the default.
+        retry: Repeat the request at other nodes until its result is known, and wait for that result.
+    """
+
+    operation: Operation
+    via: str = ""
+    retry: bool = False
+
+    @property
+    def kind(self) -> type[Operation]:
+        return type(self.operation)
+
+    @property
+    def receiver(self) -> str:
+        """The node to send the request to: `via`, or else the node that executes the operation."""
+        field = self.operation.SPEC.receiver
+        return self.via or (field and getattr(self.operation, field)) or LEADER
+
+    def names(self, *refs: Ref) -> list[str]:
+        """Return the names in the fields that refer to one of `refs`."""
+        values = (getattr(self.operation, field.name) for field in self.operation.fields() if field.ref in refs)
+        return [name for value in values for name in (value if isinstance(value, tuple) else (value,)) if name]
+
+    def roles(self) -> list[str]:
+        """Return the roles in the operation's node fields."""
+        return [name for name in self.names(Ref.NODE) if is_role(name)]
+
+    def renamed(self, names: Mapping[str, str], *refs: Ref) -> Submit:
+        """Return the request with `names` replaced in the fields that refer to one of `refs`."""
+        changes: dict[str, Any] = {}
+        for field in (field for field in self.operation.fields() if field.ref in refs):
+            old = getattr(self.operation, field.name)
+            changes[field.name] = tuple(names.get(n, n) for n in old) if field.type is tuple else names.get(old, old)
+        return replace(self, operation=replace(self.operation, **changes))
+
+
+Action: TypeAlias = Fault | Submit
+ActionKind: TypeAlias = FaultKind | type[Operation]
+
+
+def name_of(kind: ActionKind) -> str:
+    """Return the value of `do` for a fault or operation, such as "move_storage"."""
+    return kind.name.lower() if isinstance(kind, FaultKind) else kind.NAME.replace("-", "_")
+
+
+KINDS: Final[dict[str, ActionKind]] = {name_of(kind): kind for kind in (*FaultKind, *OPERATIONS.values())}
+"""Every fault and operation, by `name_of`."""
+
+
+def is_role(name: str) -> bool:
+    """Return True if a name stands for whichever node has a role."""
+    return name in ROLE_TARGETS or name.startswith(OWNER_OF)
+
+
+def keys_of(action: Action) -> dict[str, Any]:
+    """Return the keys of a step in a scenario file, except those that have their default."""
+    if isinstance(action, Submit):
+        sending = {"via": action.via, "retry": action.retry}
+        return {"do": name_of(action.kind), **action.operation.values(), **{k: v for k, v in sending.items() if v}}
+    direction = "" if action.direction is Direction.BOTH else action.direction.name.lower()
+    keys = {"do": name_of(action.kind), "target": action.target, "direction": direction, "side": action.side}
+    amount = AMOUNTS.get(action.kind)
+    numbers = {"amount": action.amount} if amount is not None and (action.amount or not amount.optional) else {}
+    return {key: value for key, value in (keys | {"link": action.link}).items() if value} | numbers
+
+
+def describe_action(action: Action) -> str:
+    """Describe a fault or operation in the terms of a scenario file, such as "kill HyperV-1" or "move vm=D1"."""
+    words = []
+    for key, value in keys_of(action).items():
+        text = ",".join(value) if isinstance(value, tuple) else f"{value:g}" if isinstance(value, float) else str(value)
+        words.append(text if key in ("do", "target") else f"{key}={text}")
+    return " ".join(words)

@@ -1,0 +1,107 @@
+"""Sends the operations of a scenario to real nodes, and keeps the VMs' clients in step with them."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Awaitable
+from contextlib import suppress
+from itertools import count
+from typing import Final
+
+from model import operations as op
+from model.cluster.vocabulary import BLOCK_BYTES, NodeId
+from model.errors import Exit, Failure
+from model.operations.definition import UNKNOWN_OUTCOME
+from model.scenario.actions import Submit
+from model.scenario.injection import RETRIED_CODES
+from model.scenario.replies import NO_REPLY, RequestReply
+from model.scenario.scenario import OK
+from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
+from orchestrator.operate import checkpoints, faults, layout, luns
+from orchestrator.operate.quorum import provide_witness
+from orchestrator.operate.requests import UNANSWERED, Request
+from orchestrator.operate.vm_disk import find_vm
+
+from .lab import LUN_BYTES
+from .vm_clients import VmClients
+
+_CODES: Final = {Exit.USAGE: "invalid", Exit.NOT_FOUND: "unknown-name"}
+"""The codes for the failures that the lab finds before it sends an operation."""
+_MAY_HAVE_STARTED: Final = frozenset({OK, "failed", NO_REPLY, *UNKNOWN_OUTCOME})
+
+
+def _reply_for(error: Failure) -> RequestReply:
+    code = error.code or _CODES.get(error.status, NO_REPLY)
+    return RequestReply(NO_REPLY if code in ("restarted", UNANSWERED) else code, error.text)
+
+
+async def reply_to(request: Awaitable[str]) -> RequestReply:
+    """Return the result of a request that gives a text or raises Failure."""
+    try:
+        return RequestReply(OK, await request)
+    except Failure as error:
+        return _reply_for(error)
+
+
+class StepRequests:
+    """Sends the requests of a scenario's steps to one cluster."""
+
+    def __init__(self, observer: Observer, clients: VmClients) -> None:
+        self._observer = observer
+        self._clients = clients
+
+    async def prepared(self, submit: Submit, at: NodeId | None) -> Awaitable[RequestReply]:
+        """Do the lab's part of an operation, such as creating a LUN. Return the rest, which sends it to `at`."""
+        try:
+            submit.operation.check()
+            operation = await self._provide(submit.operation)
+        except Failure as error:
+            return asyncio.sleep(0, _reply_for(error))
+        if isinstance(operation, op.Stop | op.Shutdown):
+            return reply_to(self._stop(operation, at))
+        if isinstance(operation, op.RestoreCheckpoint):
+            with suppress(Failure):  # without that checkpoint, the leader refuses the request
+                records = (await checkpoints.lookup(self._observer, operation.vm, operation.name)).records
+                return self._restore(operation, records, at, retry=submit.retry)
+        return self._send(operation, at, retry=submit.retry)
+
+    async def _provide(self, operation: op.Operation) -> op.Operation:
+        observer = self._observer
+        if isinstance(operation, op.SetQuorum):
+            return (await provide_witness(observer, operation))[0]
+        if isinstance(operation, op.RemoveVm):
+            await self._clients.removing(operation.name, await layout.current(observer))
+        if not isinstance(operation, op.LunOperation):
+            return operation
+        snapshot = await layout.current(observer)
+        if isinstance(operation, op.AddVm):
+            self._clients.adding(operation.name, snapshot)
+        operation = op.measured(operation, snapshot.definition, luns.sizes(snapshot))
+        wanted = op.lun_wanted(operation, snapshot.definition)
+        if wanted is None or wanted[0] in luns.sizes(snapshot):
+            return operation
+        return op.on_lun(operation, await luns.create(observer, max(wanted[1], LUN_BYTES // BLOCK_BYTES), wanted[0]))
+
+    async def _send(self, operation: op.Operation, at: NodeId | None, *, retry: bool) -> RequestReply:
+        if not retry:
+            return await reply_to(Request(self._observer, operation, at).once())
+        loop, nodes = asyncio.get_running_loop(), self._observer.driver.definition.nodes
+        end, turns = loop.time() + REQUEST_S, count()
+        while True:
+            reply = await reply_to(Request(self._observer, operation, at).result())
+            if reply.code not in (*RETRIED_CODES, "no-leader", NO_REPLY) or loop.time() >= end:
+                return reply
+            at = nodes[next(turns) % len(nodes)].id
+            await asyncio.sleep(POLL_S)
+
+    async def _restore(
+        self, operation: op.RestoreCheckpoint, records: int, at: NodeId | None, *, retry: bool
+    ) -> RequestReply:
+        reply = await self._send(operation, at, retry=retry)
+        if reply.code in _MAY_HAVE_STARTED:
+            self._clients.restored(find_vm(self._observer, operation.vm).name, records)
+        return reply
+
+    async def _stop(self, operation: op.Stop | op.Shutdown, at: NodeId | None) -> str:
+        await faults.leave(self._observer, operation.name, at, shutdown=isinstance(operation, op.Shutdown))
+        return f"{operation.name} has stopped"

@@ -1,0 +1,109 @@
+"""Replays each committed entry on a database of its own, and checks that database and the requests in the log.
+
+- A request is decided at most once, and its record is in the same entry as its commands.
+- A refused request has no commands. Each command of an accepted one changes the database, so the check in a handler is
+  never weaker than the precondition of its command.
+- All replies to a request agree with each other and with its record, unless forced quorum has discarded entries.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass, field
+from typing import TYPE_CHECKING, Final
+
+from model.cluster.vocabulary import NodeId
+from model.operations.definition import UNKNOWN_OUTCOME
+from node.core.database.database import Database
+from node.core.interface.commands import Command, EvictMember, SetDesired, SetResource, parts
+from node.core.interface.effects import Reply
+from node.core.interface.messages import Entry
+from node.core.interface.requests import STARTED, Outcome, RecordRequest, Request
+from node.core.interface.saved_state import SavedState
+from node.core.requests.requests import BUSY, EXPIRED, NO_LEADER
+
+from .committed_log import CommittedLog
+from .database import problems
+
+if TYPE_CHECKING:
+    from sim.world.world import World
+
+_NOT_RESULTS: Final = frozenset({*UNKNOWN_OUTCOME, STARTED.code, NO_LEADER.code, BUSY.code, EXPIRED.code})
+_WANTED_STATES: Final = (SetDesired, SetResource, EvictMember)
+"""These commands may have no effect in a lasting operation, which then waits for what an earlier one has begun."""
+
+
+@dataclass(slots=True)
+class _Replay:
+    """The database of one force epoch, and the latest record of every request in its log."""
+
+    database: Database
+    records: dict[str, RecordRequest] = field(default_factory=dict)
+
+
+class RequestChecker:
+    """Follows the committed log of each force epoch, and the replies to the requests that were announced by `sent`."""
+
+    def __init__(self, world: World, counts: dict[str, int], log: CommittedLog) -> None:
+        self._violation = world.violation
+        self._counts = counts
+        self._replays = {log: _Replay(Database.created(world.definition))}
+        self._accepted = set(problems(self._replays[log].database, layout=True))
+        """The problems that the lab had from the start, such as two rules whose names differ only in case."""
+        self._tickets: dict[tuple[NodeId, int], Request] = {}
+        self._results: dict[str, Outcome] = {}
+
+    def forced(self, log: CommittedLog, saved: SavedState) -> None:
+        """Start a force epoch from the forced node's snapshot."""
+        assert saved.snapshot is not None, "a node without a database cannot force quorum"
+        database = Database.decode(saved.snapshot.database)
+        self._replays[log] = _Replay(database, dict(database.requests.records))
+
+    def sent(self, node: NodeId, ticket: int, request: Request) -> None:
+        """Note a request. One that the receiving node executes by itself has no record."""
+        if request.id and not request.operation.SPEC.receiver:
+            self._tickets[node, ticket] = request
+
+    def replied(self, node: NodeId, reply: Reply) -> None:
+        """Check a reply."""
+        request = self._tickets.pop((node, reply.ticket), None)
+        if request is not None and reply.code not in _NOT_RESULTS:
+            self._has_result(request.id, Outcome(reply.ok, reply.code, reply.text))
+
+    def _has_result(self, request: str, result: Outcome) -> None:
+        first = self._results.setdefault(request, result)
+        if first != result and len(self._replays) == 1:
+            raise self._violation(f"a request has two results: {request} got {first.text!r} and {result.text!r}")
+
+    def committed(self, log: CommittedLog, entry: Entry) -> None:
+        """Check the next entry of a log, and the database after it."""
+        replay, commands = self._replays[log], parts(entry.command)
+        database = replay.database
+        layout, rules = database.layout, database.rules
+        idle = [command for command in commands if not database.apply(command)]
+        if isinstance(record := commands[-1], RecordRequest):
+            self._recorded(replay, entry.index, record, commands[:-1], idle)
+        for problem in problems(database, layout=database.layout is not layout or database.rules is not rules):
+            if problem not in self._accepted:
+                raise self._violation(f"the database is inconsistent: {problem}, after entry {entry.index}")
+
+    def _recorded(
+        self, replay: _Replay, index: int, record: RecordRequest, commands: Sequence[Command], idle: Sequence[Command]
+    ) -> None:
+        before, result = replay.records.get(record.id), record.result
+        replay.records[record.id] = record
+        if before is None:
+            self._counts["requests"] = self._counts.get("requests", 0) + 1
+            if record.index != index:
+                raise self._violation(f"a request is recorded apart from its commands: {record} in entry {index}")
+        elif commands or before.index != record.index:
+            raise self._violation(f"a request was decided twice: {record.id}, in entries {before.index} and {index}")
+        elif isinstance(before.result, Outcome):
+            return  # the database keeps the first outcome
+        if isinstance(result, Outcome):
+            self._has_result(record.id, result)
+            if commands and not result.ok:
+                raise self._violation(f"a refused request has commands: {commands} with {result.text!r}")
+        for command in idle:
+            if isinstance(result, Outcome) or not isinstance(command, _WANTED_STATES):
+                raise self._violation(f"an accepted request has a command without effect: {command} with {result}")

@@ -1,0 +1,185 @@
+"""Draws any operation of `model.operations` from the types of its fields, with its own random stream.
+
+Operations come in bursts: several at one instant, at any node, and often about the same object. The pools of names are
+small, so that the operations collide. Some bursts are duplicated by the network, or lose their leader and are retried.
+
+A seed uses either all operations or a related few, which then meet more often (Groce and others, "Swarm Testing").
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Sequence
+from contextlib import suppress
+from itertools import chain
+from typing import Any, Final
+
+from model import operations as op
+from model.cluster.definition import ClusterDefinition, FileWitnessKind
+from model.cluster.hardware import LOCAL_ISO
+from model.cluster.identity import CORE_GROUP
+from model.cluster.properties import CHANGEABLE
+from model.cluster.vocabulary import US_PER_S
+from model.errors import Failure
+from model.formats.toml_groups import POLICY_KEYS
+from model.operations.definition import Field
+from model.scenario.actions import Action, Submit
+from model.scenario.faults import LEADER, Fault, FaultKind
+
+from .labs import Plan
+from .layout_changes import NEW_VMS, SPARE_LUNS
+
+OPERATING: Final = 0.5
+"""Fraction of histories with random operations."""
+MAX_BURSTS: Final = 20
+MAX_BURST: Final = 6
+INVALID: Final = 0.04
+"""The chance that a name is wrong, and also that an operation need not pass its own `check`."""
+MAX_DRAWS: Final = 50
+"""How often an operation is drawn again because its fields do not fit together."""
+COMMIT_US: Final = 6_000
+"""Roughly how long a request takes to be forwarded and committed."""
+NUMBERS: Final = (0, 0, 1, 1, 2, 3, 5, 3001, -1)
+TEXTS: Final = ("", "text", LOCAL_ISO)
+WRONG_NAMES: Final = ("", "Nothing", " ", "a/b", "999")
+_CHANGE_LAYOUT: Final = (op.AddVm, op.AddDisk, op.AddVolume, op.MoveStorage, op.RemoveVm, op.RemoveDisk)
+"""After these, a forced quorum on an old database may rightly leave a VM failed until an operator repairs it."""
+
+
+def operations(
+    seed: int, plan: Plan, cluster: ClusterDefinition, moments: Sequence[int], end: int, *, forced: bool
+) -> Iterator[tuple[int, Action, int | None]]:
+    """Yield (time, operation or fault, delay until it is undone or None) in microseconds.
+
+    Half of the bursts are close to one of `moments`. `forced` tells whether quorum is forced in this history.
+    """
+    chance = random.Random(f"{seed}/operations")
+    chosen = _swarm(chance) if plan.operations is None else plan.operations
+    kinds = [kind for kind in chosen if not (forced and kind in _CHANGE_LAYOUT)]
+    draw, nodes = _Draw(chance, cluster), [node.name for node in cluster.nodes]
+    for _ in range(1 + chance.randrange(MAX_BURSTS) if kinds else 0):
+        close = chance.choice(moments) + chance.randrange(-2 * US_PER_S, 2 * US_PER_S)
+        at, kind = max(2, min(close if chance.random() < 0.5 else chance.randrange(end), end - 1)), chance.choice(kinds)
+        draw.begin_burst()
+        for _ in range(1 + chance.randrange(MAX_BURST)):
+            kind = kind if chance.random() < 0.3 else chance.choice(kinds)
+            is_local = bool(kind.SPEC.receiver)
+            via = "" if is_local or chance.random() < 0.3 else chance.choice(nodes)
+            lasts = chance.randrange(1, 60 * US_PER_S) if is_local or chance.random() < 0.7 else None
+            yield at, Submit(draw.operation(kind), via, retry=not is_local and chance.random() < 0.5), lasts
+        trouble = chance.random()
+        if trouble < 0.3:
+            yield at - 1, Fault(FaultKind.DUPLICATION, amount=0.9), US_PER_S
+        elif trouble < 0.5:
+            loss = Fault(chance.choice((FaultKind.KILL, FaultKind.FREEZE, FaultKind.CUT_PEERS)), LEADER)
+            yield min(at + chance.randrange(COMMIT_US), end - 1), loss, chance.randrange(2, 30) * US_PER_S
+
+
+def _swarm(chance: random.Random) -> Sequence[type[op.Operation]]:
+    """Return no operations, all of them, or those that share a tag or a kind of name with a random one."""
+    every = [op.OPERATIONS[name] for name in sorted(op.OPERATIONS)]
+    if chance.random() >= OPERATING:
+        return ()
+    one = chance.choice(every)
+    ref = chance.choice(one.fields()).ref
+    by_tag = [kind for kind in every if kind.SPEC.tag == one.SPEC.tag]
+    return chance.choice((every, by_tag, [kind for kind in every if any(each.ref is ref for each in kind.fields())]))
+
+
+def _pools(cluster: ClusterDefinition) -> dict[op.Ref, Sequence[str]]:
+    """Return the names for each kind of field. For any other kind, see `_other_names`."""
+    vms = [group for group in cluster.groups if not group.resources][:3]
+    roles = [group for group in cluster.groups if group.resources][:1]
+    names = [*(vm.name for vm in vms), NEW_VMS[0]]
+    groups = [*names, *(role.name for role in roles)]
+    resources = [
+        *(each.name for role in roles for each in role.resources[:2]),
+        FileWitnessKind.FILE_SHARE.resource_name,
+    ]
+    volumes = [*(volume.name for volume in cluster.volumes[:2]), NEW_VMS[1]]
+    luns = (*SPARE_LUNS, *(vm.lun for vm in vms[:1]), cluster.witness_lun or SPARE_LUNS[0])
+    return {
+        op.Ref.NODE: [*(node.name for node in cluster.nodes), LEADER, "1"],
+        op.Ref.VM: names,
+        op.Ref.GROUP: groups,
+        op.Ref.ANY_GROUP: [*groups, CORE_GROUP],
+        op.Ref.RESOURCE: resources,
+        op.Ref.GROUP_OR_RESOURCE: [*groups, *resources],
+        op.Ref.VOLUME: volumes,
+        op.Ref.NETWORK: cluster.networks,
+        op.Ref.RULE: [*NEW_VMS, *(rule.name for rule in cluster.rules)],
+        op.Ref.GROUP_SET: [*NEW_VMS, *(each.name for each in cluster.sets)],
+        op.Ref.NEW: [*NEW_VMS, *NEW_VMS, *names[:1]],
+        op.Ref.CHECKPOINT: ["", "monday", "friday"],
+        op.Ref.DISK: [*map(str, luns), *volumes, op.NEW_LUN],
+        op.Ref.SIZE: ["1 MiB", "2 MiB", "16 MiB", "8 GiB"],
+    }
+
+
+class _Draw:
+    """Draws the operations of one history."""
+
+    def __init__(self, chance: random.Random, cluster: ClusterDefinition) -> None:
+        self._chance = chance
+        self._pools = _pools(cluster)
+        self._nodes = [node.name for node in cluster.nodes]
+        self._recent: list[str] = []
+
+    def begin_burst(self) -> None:
+        """Forget the names that the previous burst was about."""
+        self._recent = []
+
+    def operation(self, kind: type[op.Operation]) -> op.Operation:
+        """Return an operation with random fields. Most are valid in some cluster."""
+        is_checked = self._chance.random() >= INVALID
+        for _ in range(MAX_DRAWS):
+            given = (each for each in kind.fields() if each.required or (not each.measured and self._flip()))
+            operation = kind(**{field.name: self._value(field, kind.SPEC.example.get(field.name)) for field in given})
+            with suppress(Failure):
+                if is_checked:
+                    operation.check()
+                return operation
+        return kind.from_values(kind.SPEC.example)
+
+    def _flip(self) -> bool:
+        return self._chance.random() < 0.5
+
+    def _value(self, field: Field, example: Any) -> Any:
+        chance = self._chance
+        if field.choices:
+            return chance.choice(field.choices)
+        if field.type is dict:
+            return dict(self._setting(example or {}) for _ in range(1 + (chance.random() < 0.2)))
+        if field.type is tuple:
+            return tuple(self._name(field, None) for _ in range(chance.choice((1, 1, 2, 3))))
+        if field.type is str:
+            return self._name(field, example)
+        return self._flip() if field.type is bool else chance.choice(NUMBERS)
+
+    def _name(self, field: Field, example: str | None) -> str:
+        chance = self._chance
+        if field.ref is None:
+            return chance.choice((*TEXTS, example or ""))
+        pool = self._pools.get(field.ref) or self._other_names(field.ref)
+        if chance.random() < INVALID:
+            return chance.choice(WRONG_NAMES)
+        recent = [name for name in self._recent if name in pool]
+        name = chance.choice(recent if recent and field.type is str and self._flip() else pool)
+        self._recent.append(name)
+        return name.swapcase() if chance.random() < 0.1 else name
+
+    def _other_names(self, ref: op.Ref) -> list[str]:
+        """Return a few groups and resources, and the names of this kind in the examples of all operations."""
+        examples = (Submit(kind.from_values(kind.SPEC.example)) for kind in op.OPERATIONS.values())
+        known = self._pools[op.Ref.GROUP][:1], self._pools[op.Ref.RESOURCE][:1], *(each.names(ref) for each in examples)
+        return list(chain(*known))
+
+    def _setting(self, example: dict[str, Any]) -> tuple[str, Any]:
+        """Return a setting of the same family as those in the example."""
+        chance = self._chance
+        families = (CHANGEABLE, (*POLICY_KEYS, *op.OWNER_LISTS, *op.OWNER_LISTS))
+        key = chance.choice(next((keys for keys in families if example.keys() & {*keys}), tuple(example)))
+        if key in op.OWNER_LISTS:
+            return key, chance.sample(self._nodes, chance.randint(0, len(self._nodes)))
+        words = tuple(POLICY_KEYS[key].choices or (["a"], op.DEFAULT)) if key in POLICY_KEYS else ()
+        return key, chance.choice((*NUMBERS, True, False, *words, *words))
