@@ -11,7 +11,7 @@ from typing import Any, Final
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, FileWitnessKind
-from model.cluster.identity import AVAILABLE_STORAGE, CORE_GROUP
+from model.cluster.settings import AVAILABLE_STORAGE, CORE_GROUP
 from model.cluster.vocabulary import MAX_LUNS, US_PER_S, LunId, NodeState
 from model.errors import Failure
 from model.formats.suggestions import format_names, suggest

@@ -17,8 +17,8 @@ from typing import Any, Final
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, FileWitnessKind
 from model.cluster.hardware import LOCAL_ISO
-from model.cluster.identity import CORE_GROUP
 from model.cluster.properties import CHANGEABLE
+from model.cluster.settings import CORE_GROUP
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.formats.toml_groups import POLICY_KEYS
