@@ -64,7 +64,9 @@ def test_migrated_guest_node_keeps_running(how: op.MoveType) -> None:
     lab.wait(30)
     assert lab.hosts.machine(OWNER_OF + "G1").name != host
     assert lab.nested.counts["moved nodes"] == 1
-    assert (node.run_id == run_id) is (how == "live"), "only the long pause of a quick migration should restart the service"
+    assert (node.run_id == run_id) is (how == "live"), (
+        "only the long pause of a quick migration should restart the service"
+    )
     lab.assert_healthy_within(60)
 
 
