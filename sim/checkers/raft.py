@@ -18,6 +18,7 @@ from node.core.interface.effects import Save, Send
 from node.core.interface.messages import (
     AppendReply,
     Entry,
+    Forwarded,
     GroupReport,
     Heartbeat,
     Message,
@@ -168,6 +169,8 @@ class RaftChecker:
                 raise self._violation(
                     f"node {machine.node} claims a leadership transfer for term {message.term} that no leader requested"
                 )
+        elif isinstance(message, Forwarded):
+            self.requests.answered(machine, message)
         elif isinstance(message, GroupReport):
             if message.outcome in ("FAILED", "OFFLINE"):
                 self._disks.ended(message.group, message.fencing_token)

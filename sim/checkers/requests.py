@@ -3,6 +3,7 @@
 - A request is decided at most once, and its record is in the same entry as its commands.
 - A refused request has no commands. Each command of an accepted one changes the database, so the check in a handler is
   never weaker than the precondition of its command.
+- No result is sent before its record is committed.
 - All replies to a request agree with each other and with its record, unless forced quorum has discarded entries.
 """
 
@@ -17,7 +18,7 @@ from model.operations.definition import UNKNOWN_OUTCOME
 from node.core.database.database import Database
 from node.core.interface.commands import Command, EvictMember, SetDesired, SetResource, parts
 from node.core.interface.effects import Reply
-from node.core.interface.messages import Entry
+from node.core.interface.messages import Entry, Forwarded
 from node.core.interface.requests import STARTED, Outcome, RecordRequest, Request
 from node.core.interface.saved_state import SavedState
 from node.core.requests.requests import BUSY, EXPIRED, NO_LEADER
@@ -26,6 +27,7 @@ from .committed_log import CommittedLog
 from .database import problems
 
 if TYPE_CHECKING:
+    from sim.world.interface import NodeProcess
     from sim.world.world import World
 
 _NOT_RESULTS: Final = frozenset({*UNKNOWN_OUTCOME, STARTED.code, NO_LEADER.code, BUSY.code, EXPIRED.code})
@@ -51,6 +53,7 @@ class RequestChecker:
         self._accepted = set(problems(self._replays[log].database, layout=True))
         """The problems that the lab had from the start, such as two rules whose names differ only in case."""
         self._tickets: dict[tuple[NodeId, int], Request] = {}
+        self._requests: set[str] = set()
         self._results: dict[str, Outcome] = {}
 
     def forced(self, log: CommittedLog, saved: SavedState) -> None:
@@ -63,6 +66,13 @@ class RequestChecker:
         """Note a request. One that the receiving node executes by itself has no record."""
         if request.id and not request.operation.SPEC.receiver:
             self._tickets[node, ticket] = request
+            self._requests.add(request.id)
+
+    def answered(self, leader: NodeProcess, message: Forwarded) -> None:
+        """Check that a leader sends a result only once it has applied the request's record."""
+        is_result = message.request in self._requests and message.outcome.code not in _NOT_RESULTS
+        if is_result and message.request not in leader.core.replica.database.requests.records:
+            raise self._violation(f"a result was sent without a record: {message.request}, {message.outcome.text!r}")
 
     def replied(self, node: NodeId, reply: Reply) -> None:
         """Check a reply."""

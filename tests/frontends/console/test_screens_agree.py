@@ -47,7 +47,7 @@ vm = [
   { name = "OnC", lun = 3, owner = "C", boot_delay_ms = 1000 },
 ]
 """
-CASES = {
+CASES: dict[str, tuple[Action, int]] = {
     "healthy": (Fault(FaultKind.HEAL), 1),
     "isolated host": (Fault(FaultKind.KILL, "A"), 30),
     "failed over": (Fault(FaultKind.KILL, "A"), 270),
