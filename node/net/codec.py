@@ -6,6 +6,7 @@ An envelope names the sender, its identity and the receiver. Received bytes are 
 
 from __future__ import annotations
 
+import zlib
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from enum import Enum
@@ -230,6 +231,7 @@ MAX_ENVELOPE_BYTES: Final = channels.MAX_MESSAGE_BYTES - 64 * 1024
 """The gRPC message size limit, minus space for framing."""
 MAX_ENTRIES: Final = 8_192
 """Limit on entries per AppendEntries. The smallest entry takes about 30 bytes encoded and 300 in memory."""
+MAX_SNAPSHOT_BYTES: Final = 128 << 20
 MAX_NAME: Final = 256
 """Limit for group names, codes and outcomes. Windows allows 64 characters in a VM name, and JSON may escape them."""
 
@@ -505,6 +507,23 @@ def _append_from_proto(proto: consensus_pb2.AppendEntries) -> m.AppendEntries:
     )
 
 
+@lru_cache(maxsize=1)  # the same snapshot goes to every follower that needs it
+def _compressed(database: bytes) -> bytes:
+    """Compress a snapshot. Beyond about 3,000 VMs, it would not fit in a message otherwise."""
+    return zlib.compress(database, 1)
+
+
+def _decompressed(data: bytes) -> bytes:
+    reader = zlib.decompressobj()
+    try:
+        database = reader.decompress(data, MAX_SNAPSHOT_BYTES)
+    except zlib.error as error:
+        raise Rejected(Reason.MALFORMED, f"snapshot: {error}") from None
+    if not reader.eof:
+        raise Rejected(Reason.MALFORMED, f"the snapshot is incomplete, or has more than {MAX_SNAPSHOT_BYTES} bytes")
+    return database
+
+
 def _snapshot_to_proto(message: m.InstallSnapshot) -> consensus_pb2.InstallSnapshot:
     resource = message.configuration.resource
     voters = (consensus_pb2.Voter(node=v.node, store=v.store) for v in message.configuration.voters)
@@ -517,7 +536,7 @@ def _snapshot_to_proto(message: m.InstallSnapshot) -> consensus_pb2.InstallSnaps
             witness=message.configuration.witness,
             resource=b"" if resource is None else canonical_json.dump(resource),
         ),
-        database=message.database,
+        database=_compressed(message.database),
         probe=message.probe,
     )
 
@@ -534,7 +553,7 @@ def _snapshot_from_proto(proto: consensus_pb2.InstallSnapshot) -> m.InstallSnaps
         number(proto.last_index),
         number(proto.last_term),
         configuration,
-        proto.database,
+        _decompressed(proto.database),
         number(proto.probe),
     )
 

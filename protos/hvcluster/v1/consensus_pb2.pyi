@@ -461,6 +461,7 @@ class InstallSnapshot(_message.Message):
     last_index: _builtins.int
     last_term: _builtins.int
     database: _builtins.bytes
+    """compressed with zlib"""
     probe: _builtins.int
     @_builtins.property
     def configuration(self) -> Global___Configuration: ...

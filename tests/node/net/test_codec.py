@@ -8,13 +8,16 @@ from hypothesis import strategies as st
 
 from hvcluster.v1 import consensus_pb2, heartbeat_pb2
 from model import operations as op
+from model.cluster.definition import MAX_VMS
 from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
+from node.core.database.database import Database
 from node.core.interface import messages as m
 from node.core.interface.commands import AssignGroup, Command, Configure, Noop, PauseNode
 from node.core.interface.requests import DiskReading, Outcome, Request
 from node.net import codec
 from node.net.codec import Delivery, Membership, Reason, Rejected
+from sim.faults.labs import Plan
 
 US = Membership("lab-1", NodeId(1), frozenset(map(NodeId, (1, 2, 3))))
 PEER = Membership("lab-1", NodeId(2), US.nodes)
@@ -202,3 +205,13 @@ def test_long_outgoing_reason_is_truncated() -> None:
     assert isinstance(item, Delivery)
     assert isinstance(item.message, m.VoteReply)
     assert len(item.message.reason) == codec.MAX_TEXT
+
+
+def test_snapshot_of_the_largest_cluster_fits_in_a_message(monkeypatch: pytest.MonkeyPatch) -> None:
+    database = Database.created(Plan(nodes=3, vms=MAX_VMS, volumes=3, on_volumes=MAX_VMS).definition()).encode()
+    message = m.InstallSnapshot(1, 1, 1, Configuration((Voter(NodeId(1), StoreId(1)),), False), database, 0)
+    payload = codec.join([sent(message)])
+    assert len(database) > codec.MAX_ENVELOPE_BYTES
+    assert only(payload) == Delivery(NodeId(2), StoreId(5), Incarnation(6), message)
+    monkeypatch.setattr(codec, "MAX_SNAPSHOT_BYTES", len(database) - 1)
+    assert reason(only(payload)) is Reason.MALFORMED
