@@ -21,7 +21,7 @@ import click
 from tools.bench.harness import ROOT, SKIPPED, option, table
 
 OUTPUT: Final = ROOT / "build" / "nightly"
-PARTS: Final = ("tests", "campaign", "nested", "mutants", "model-check", "exhaust", "soak", "docker-chaos")
+PARTS: Final = ("tests", "campaign", "nested", "mutants", "model-check", "exhaust", "operators", "soak", "docker-chaos")
 _JUNIT: Final = "tests.xml"
 
 
@@ -35,6 +35,7 @@ def commands(first: int, seeds: int) -> dict[str, list[str]]:
         "mutants": ["-m", "tools.bench", "mutants", "--again"],
         "model-check": ["-m", "tools.bench", "model-check"],
         "exhaust": ["-m", "tools.exhaust"],
+        "operators": ["-m", "tools.bench", "operators"],
         "soak": ["-m", "tools.bench", "soak"],
         "docker-chaos": ["-m", "tools.bench", "docker-chaos", f"--logs={OUTPUT / 'containers'}"],
     }

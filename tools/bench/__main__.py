@@ -9,10 +9,10 @@ from pathlib import Path
 from typing import Final
 
 ENTRIES: Final = {
-    "Benchmarks": "failover guest migration storage-migration scale secure iscsi limit costs assess explain console "
-    "powershell",
-    "Checks": "mutants histories model-check agreement soak docker-chaos iscsi-conformance iscsi-kills iscsi-fuzz "
-    "screenshots",
+    "Benchmarks": "failover requests guest migration storage-migration scale secure iscsi limit costs assess explain "
+    "console powershell",
+    "Checks": "mutants histories model-check agreement operators soak docker-chaos iscsi-conformance iscsi-kills "
+    "iscsi-fuzz screenshots",
 }
 NAMES: Final = " ".join(ENTRIES.values()).split()
 
