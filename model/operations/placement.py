@@ -10,6 +10,9 @@ from .definition import Cli, Operation, Ref, Spec
 RuleKindName: TypeAlias = Literal["same-node", "different-node", "same-fault-domain", "different-fault-domain"]
 _Groups: TypeAlias = Annotated[tuple[str, ...], Ref.GROUP]
 _Sets: TypeAlias = Annotated[tuple[str, ...], Ref.GROUP_SET]
+_New: TypeAlias = Annotated[
+    bool | None, Cli("--new/--existing"), "Whether the name must be new, or must exist already. Default: either."
+]
 
 
 @dataclass(frozen=True)
@@ -19,8 +22,8 @@ class SetAffinityRule(Operation):
     The rule applies to future placements; it does not move any group.
 
     Raises:
-        NOT_FOUND: A group does not exist, or the rule is new and has no `kind`.
-        REFUSED: The rule contradicts another one, or the cluster has no quorum.
+        NOT_FOUND: A group does not exist, or the rule does not and `kind` is missing or `new` is false.
+        REFUSED: The rule contradicts another one or is not `new` as required, or the cluster has no quorum.
     """
 
     name: Annotated[str, Ref.NEW, "The name of the rule (case-insensitive)."]
@@ -29,6 +32,7 @@ class SetAffinityRule(Operation):
     add: Annotated[_Groups, "Groups to add to the rule."] = ()
     drop: Annotated[_Groups, "Groups to remove from the rule."] = ()
     soft: Annotated[bool | None, Cli("--soft/--hard"), "Allow a violation if no node satisfies the rule."] = None
+    new: _New = None
 
     SPEC = Spec("cluster", "set affinityrule", {"name": "apart", "kind": "different-node", "add": ["D1", "Web"]})
 
@@ -54,8 +58,9 @@ class SetGroupSet(Operation):
     The change applies the next time that the set's groups start.
 
     Raises:
-        NOT_FOUND: A group or set to add does not exist, or one to drop is not listed.
-        REFUSED: The sets would form a cycle, the delay is not between 0 and an hour, or the cluster has no quorum.
+        NOT_FOUND: A group or set to add does not exist, one to drop is not listed, or `new` is false for a new set.
+        REFUSED: The set is not `new` as required, the sets would form a cycle, the delay is not between 0 and an hour,
+            or the cluster has no quorum.
     """
 
     name: Annotated[str, Ref.NEW, "The name of the group set (case-insensitive)."]
@@ -69,6 +74,7 @@ class SetGroupSet(Operation):
         "Seconds that dependent sets wait after this set is online, before the lab's time scale is applied.",
     ] = None
     trigger: Annotated[Literal["delay", "online"] | None, "With `online`, dependent sets do not wait."] = None
+    new: _New = None
 
     SPEC = Spec(
         "cluster",

@@ -17,7 +17,7 @@ import grpc.aio
 from hvcluster.v1 import node_pb2, node_pb2_grpc, san_pb2, san_pb2_grpc
 from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of
-from model.cluster.vocabulary import GroupState, NodeId
+from model.cluster.vocabulary import NO_NODE, GroupState, NodeId
 from model.errors import Exit, Failure
 from model.formats import packed_layout
 from model.formats.version import FORMAT, KEEP_DISKS
@@ -82,6 +82,7 @@ class Observer:
         self._channels: dict[tuple[object, ...], grpc.aio.Channel] = {}
         self._reading = asyncio.Semaphore(MAX_PARALLEL_READS)
         self._has_run = False
+        self._leader = NO_NODE
 
     async def __aenter__(self) -> Observer:
         if self.driver.known_layout.file is None:
@@ -169,8 +170,17 @@ class Observer:
             del replies[node]
             replies |= await self._query_nodes({node: targets[node]}, BUSY_TIMEOUT_S, brief=False)
         await self._refresh_layout(replies, targets)
-        definition = self.driver.definition
+        definition, self._leader = self.driver.definition, NO_NODE if best is None else best.leader
         return Snapshot(definition, _without_unknown(replies, definition), members, luns)
+
+    async def poll_leader(self) -> ClusterView:
+        """Query only the last known leader, for a view without other nodes' groups. Unless it still leads, `poll`."""
+        address = (await self.driver.addresses()).nodes.get(self._leader)
+        if address is not None:
+            replies = await self._query_nodes({self._leader: address}, STATUS_TIMEOUT_S, brief=True)
+            if (view := ClusterView(self.driver.definition, replies)).has_leader:
+                return view
+        return await self.poll()
 
     async def _refresh_layout(self, replies: Mapping[NodeId, View], addresses: Mapping[NodeId, Address]) -> None:
         """Fetch the groups, volumes and witness if a node has applied a change that the driver does not know yet."""

@@ -64,22 +64,13 @@ async def provided(observer: Observer, snapshot: Snapshot, lun: LunId | None, bl
     """Yield the LUN that `ensure` returns, for a request to the cluster.
 
     If the cluster definitely refuses the request, a new LUN is deleted, unless another operator has also asked for it.
+    The code "failed" is no refusal: the LUN has a new VM, which did not start.
     """
     lun = await ensure(observer, snapshot, lun, blocks)
     try:
         yield lun
     except Failure as error:
-        if await _is_unused(observer, lun, error):
+        if error.status is not Exit.TIMEOUT and error.code not in ("", "failed"):
             admin = observer.san_stub(await observer.san_address())
             await channels.unary(admin.DeleteLun, san_pb2.LunDeleteRequest(lun=lun, undo=True), TIMEOUT_S)
         raise
-
-
-async def _is_unused(observer: Observer, lun: LunId, error: Failure) -> bool:
-    """Return True if a failed request has certainly not given a LUN to the cluster. It may fail after doing so."""
-    if error.status is Exit.TIMEOUT or not error.code:
-        return False
-    snapshot = await observer.poll_all()
-    cluster = snapshot.definition
-    used = {*cluster.available_disks, *(each.lun for each in cluster.groups), *(each.lun for each in cluster.volumes)}
-    return lun not in used and (snapshot.has_leader or error.code == "no-leader")

@@ -96,11 +96,13 @@ class Request:
                 raise Failure(Exit.TIMEOUT, text, "see `hvc status`", code="timeout") from None
 
     async def _attempt(self, timeout_s: float, at: NodeId | None) -> node_pb2.OperatorReply:
-        snapshot = await self._observer.poll()
+        snapshot = await (self._observer.poll_leader() if self._via is None else self._observer.poll())
         best = snapshot.best
         if best is None and at is None:
             if not self._may_have_taken_effect:
-                raise Failure(Exit.UNREACHABLE, "no node is responding", "start one with `hvc start NODE`")
+                raise Failure(
+                    Exit.UNREACHABLE, "no node is responding", "start one with `hvc start NODE`", code=UNANSWERED
+                )
             return node_pb2.OperatorReply(code=UNANSWERED, text="no node is responding")
         if best is not None and not self._may_have_taken_effect:
             self._message.since = best.commit

@@ -61,12 +61,13 @@ def _outcome(snapshot: Snapshot, vm: str) -> Done:
     if state.active and is_off(row) and row.owner not in snapshot.replies:
         owner = snapshot.node_name(row.owner)
         text = f"the storage migration of {vm} was interrupted because its owner, {owner}, is not responding"
-        raise Failure(
-            Exit.REFUSED, text, f"it ends when {owner} returns; to end it now, run `hvc move {shlex.quote(vm)}`"
-        )
+        remedy = f"it ends when {owner} returns; to end it now, run `hvc move {shlex.quote(vm)}`"
+        raise Failure(Exit.REFUSED, text, remedy, code="interrupted")
     if state.active:
         text = f"the storage migration of {vm} was interrupted; it ends when {vm} next starts"
         end = f"end it now with `hvc storage cancel {shlex.quote(vm)}`"
-        raise Failure(Exit.REFUSED, text, end if is_off(row) else f"see `hvc why {shlex.quote(vm)}`")
+        raise Failure(
+            Exit.REFUSED, text, end if is_off(row) else f"see `hvc why {shlex.quote(vm)}`", code="interrupted"
+        )
     text = f"the storage migration did not complete: {move.reason}; the disk of {vm} stays on {where}"
     raise Failure(Exit.REFUSED, text, code="cancelled" if state is StorageMoveState.CANCELLED else "io-error")

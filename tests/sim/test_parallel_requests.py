@@ -98,6 +98,26 @@ def test_parallel_edits_of_one_object_all_take_effect(world: Lab) -> None:
     assert (vm.policy.priority.name, vm.policy.restart_threshold, vm.preferred) == ("HIGH", 3, (2,))
 
 
+def test_rule_or_set_is_created_once_and_not_again_by_a_late_change(world: Lab) -> None:
+    rules = (op.SetAffinityRule(name, "same-node", new=True) for name in "Rr")
+    sets = (op.SetGroupSet(name, new=True) for name in "Ss")
+    assert codes(together(world, *rules, *sets)) == ["ok", "exists", "ok", "exists"]
+    replies = together(
+        world, op.SetGroupSet("s", ("D1",), new=False), op.RemoveGroupSet("S"), op.SetGroupSet("S", ("D2",), new=False),
+        op.RemoveAffinityRule("R"), op.SetAffinityRule("R", "different-node", new=False),
+    )  # fmt: skip
+    assert codes(replies) == ["ok", "ok", "unknown-set", "ok", "unknown-rule"]
+    assert (stored(world).rules, stored(world).sets) == ((), ())
+
+
+def test_vm_that_is_created_but_cannot_start_is_not_reported_as_refused(world: Lab) -> None:
+    """The lab deletes the new LUN of a refused request."""
+    assert codes(together(world, *map(op.Pause, NODES))) == ["ok"] * 3
+    reply = send_request(world, op.AddVm("New", "Volume1", "1 MiB", node=NODES[0]), seconds=10)
+    assert (reply.code, "cannot be brought online" in reply.text) == ("failed", True)
+    assert "New" in stored(world).groups
+
+
 def test_leader_chooses_different_names_and_places(world: Lab) -> None:
     for lun in (20, 21):
         world.array.create_lun(LunId(lun), op.blocks_of("1 GiB"))

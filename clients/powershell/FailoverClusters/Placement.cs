@@ -49,10 +49,8 @@ partial class NewClusterAffinityRuleCommand
 {
     protected override void Run() => Act(Name, "while creating", () =>
     {
-        List<MSCluster_AffinityRule> Found() => Values<MSCluster_AffinityRule>("affinity-rules").FindAll(rule => rule.Equals(Name));
-        if (Found().Count > 0) throw new LabException("The object already exists.", null, ErrorCategory.ResourceExists);
-        Post("set-affinity-rule", "name", Name, "kind", Spelled(RuleType) ?? "same-fault-domain");
-        WriteInstances(Found());
+        Post("set-affinity-rule", "name", Name, "new", true, "kind", Spelled(RuleType) ?? "same-fault-domain");
+        WriteInstances(Values<MSCluster_AffinityRule>("affinity-rules").FindAll(rule => rule.Equals(Name)));
     });
 }
 
@@ -61,7 +59,7 @@ partial class SetClusterAffinityRuleCommand
     protected override void Change(string name)
     {
         if (Enabled == 0) throw LabException.NotEmulated("A disabled rule", "remove the rule instead");
-        Post("set-affinity-rule", "name", name, "kind", Spelled(RuleType), "soft", SoftAntiAffinity == null ? null : SoftAntiAffinity != 0);
+        Post("set-affinity-rule", "name", name, "new", false, "kind", Spelled(RuleType), "soft", SoftAntiAffinity == null ? null : SoftAntiAffinity != 0);
     }
 }
 
@@ -75,12 +73,12 @@ partial class RemoveClusterAffinityRuleCommand
 
 partial class AddClusterGroupToAffinityRuleCommand
 {
-    protected override void Change(string name) => Post("set-affinity-rule", "name", name, "add", GroupNames(Groups));
+    protected override void Change(string name) => Post("set-affinity-rule", "name", name, "new", false, "add", GroupNames(Groups));
 }
 
 partial class RemoveClusterGroupFromAffinityRuleCommand
 {
-    protected override void Change(string name) => Post("set-affinity-rule", "name", name, "drop", GroupNames(Groups));
+    protected override void Change(string name) => Post("set-affinity-rule", "name", name, "new", false, "drop", GroupNames(Groups));
 }
 
 partial class GetClusterGroupSetCommand
@@ -105,10 +103,8 @@ partial class NewClusterGroupSetCommand
 {
     protected override void Run() => Act(Name, "while creating", () =>
     {
-        List<MSCluster_GroupSet> Found() => Values<MSCluster_GroupSet>("group-sets").FindAll(set => set.Equals(Name));
-        if (Found().Count > 0) throw new LabException("The object already exists.", null, ErrorCategory.ResourceExists);
-        Post("set-group-set", "name", Name, "add", Group, "add_providers", Providers);
-        WriteInstances(Found());
+        Post("set-group-set", "name", Name, "new", true, "add", Group, "add_providers", Providers);
+        WriteInstances(Values<MSCluster_GroupSet>("group-sets").FindAll(set => set.Equals(Name)));
     });
 }
 
@@ -118,7 +114,7 @@ partial class SetClusterGroupSetCommand
     {
         if (IsGlobal) throw LabException.NotEmulated("A global set");
         if (StartupCount is not (null or uint.MaxValue)) throw LabException.NotEmulated("-StartupCount", "all groups of a set must be online");
-        Post("set-group-set", "name", name, "trigger", Spelled(StartupDelayTrigger), "startup_delay_s", StartupDelay);
+        Post("set-group-set", "name", name, "new", false, "trigger", Spelled(StartupDelayTrigger), "startup_delay_s", StartupDelay);
     }
 }
 
@@ -132,20 +128,20 @@ partial class RemoveClusterGroupSetCommand
 
 partial class AddClusterGroupToSetCommand
 {
-    protected override void Change(string name) => Post("set-group-set", "name", name, "add", GroupNames(Group));
+    protected override void Change(string name) => Post("set-group-set", "name", name, "new", false, "add", GroupNames(Group));
 }
 
 partial class RemoveClusterGroupFromSetCommand
 {
-    protected override void Change(string name) => Post("set-group-set", "name", name, "drop", GroupNames(Group));
+    protected override void Change(string name) => Post("set-group-set", "name", name, "new", false, "drop", GroupNames(Group));
 }
 
 partial class AddClusterGroupSetDependencyCommand
 {
-    protected override void Change(string name) => Post("set-group-set", "name", name, "add_providers", new[] { Provider });
+    protected override void Change(string name) => Post("set-group-set", "name", name, "new", false, "add_providers", new[] { Provider });
 }
 
 partial class RemoveClusterGroupSetDependencyCommand
 {
-    protected override void Change(string name) => Post("set-group-set", "name", name, "drop_providers", new[] { Provider });
+    protected override void Change(string name) => Post("set-group-set", "name", name, "new", false, "drop_providers", new[] { Provider });
 }

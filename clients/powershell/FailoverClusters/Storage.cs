@@ -39,9 +39,8 @@ partial class AddClusterSharedVolumeCommand
         foreach (string disk in Name ?? new[] { (Input as ClusterDiskInfo)?.Name ?? throw Invalid("Specify -Name or -InputObject.") })
             Act(disk, "adding to Cluster Shared Volumes the disk", () =>
             {
-                var before = Values<ClusterSharedVolume>("shared-volumes").Select(each => each.Name).ToHashSet();
-                Post("add-volume", "disk", disk);
-                WriteAll(Values<ClusterSharedVolume>("shared-volumes").Where(each => !before.Contains(each.Name)));
+                string result = Post("add-volume", "disk", disk).GetProperty("message").GetString();
+                WriteAll(Values<ClusterSharedVolume>("shared-volumes").Where(each => result.Contains($" volume {each.Name} (")));
             });
     }
 }

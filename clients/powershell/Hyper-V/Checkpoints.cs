@@ -49,9 +49,8 @@ partial class CheckpointVM
         foreach (var machine in Find((object)VM ?? Name ?? throw Invalid("Specify -Name or -VM.")).Where(each => ShouldProcess(each.Name)))
             Try(machine, () =>
             {
-                var before = Of(machine).Select(each => each.Id).ToHashSet();
-                Post("take-checkpoint", "vm", machine.Name, "name", SnapshotName);
-                if (Passthru) WriteObject(Of(machine).Where(each => !before.Contains(each.Id)), true);
+                string result = Post("take-checkpoint", "vm", machine.Name, "name", SnapshotName).GetProperty("message").GetString();
+                if (Passthru) WriteObject(Of(machine).Where(each => each.Name == SnapshotName || result.Contains($" checkpoint '{each.Name}' with ")), true);
             });
     }
 }

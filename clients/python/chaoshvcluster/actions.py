@@ -1042,6 +1042,7 @@ def set_affinity_rule(
     add: Sequence[str] = (),
     drop: Sequence[str] = (),
     soft: bool | None = None,
+    new: bool | None = None,
     configuration: Configuration = None,
 ) -> dict[str, Any]:
     """Create or change an affinity rule.
@@ -1053,6 +1054,7 @@ def set_affinity_rule(
         add: Groups to add to the rule.
         drop: Groups to remove from the rule.
         soft: Allow a violation if no node satisfies the rule.
+        new: Whether the name must be new, or must exist already. Default: either.
 
     Returns:
         The fields of `ActionResult`.
@@ -1066,7 +1068,7 @@ def set_affinity_rule(
         arguments: {"name": "together", "kind": "same-node", "add": ["D1", "Web"]}
     """
     return asdict(
-        lab(configuration).set_affinity_rule(name=name, kind=kind, level=level, add=add, drop=drop, soft=soft)
+        lab(configuration).set_affinity_rule(name=name, kind=kind, level=level, add=add, drop=drop, soft=soft, new=new)
     )
 
 
@@ -1099,6 +1101,7 @@ def set_group_set(
     drop_providers: Sequence[str] = (),
     startup_delay_s: int | None = None,
     trigger: Literal["delay", "online"] | None = None,
+    new: bool | None = None,
     configuration: Configuration = None,
 ) -> dict[str, Any]:
     """Create or change a group set, which defines the start order.
@@ -1112,6 +1115,7 @@ def set_group_set(
         startup_delay_s: Seconds that dependent sets wait after this set is online, before the lab's time scale is
             applied.
         trigger: With `online`, dependent sets do not wait.
+        new: Whether the name must be new, or must exist already. Default: either.
 
     Returns:
         The fields of `ActionResult`.
@@ -1133,6 +1137,7 @@ def set_group_set(
             drop_providers=drop_providers,
             startup_delay_s=startup_delay_s,
             trigger=trigger,
+            new=new,
         )
     )
 

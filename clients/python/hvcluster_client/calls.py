@@ -1507,6 +1507,7 @@ class Calls(ABC):
         add: Sequence[str] = (),
         drop: Sequence[str] = (),
         soft: bool | None = None,
+        new: bool | None = None,
     ) -> ActionResult:
         """Create or change an affinity rule.
 
@@ -1519,13 +1520,14 @@ class Calls(ABC):
             add: Groups to add to the rule.
             drop: Groups to remove from the rule.
             soft: Allow a violation if no node satisfies the rule.
+            new: Whether the name must be new, or must exist already. Default: either.
 
         Returns:
             What happened, and a suggested next step.
 
         Raises:
-            NotFoundError: A group does not exist, or the rule is new and has no `kind`.
-            RefusedError: The rule contradicts another one, or the cluster has no quorum.
+            NotFoundError: A group does not exist, or the rule does not and `kind` is missing or `new` is false.
+            RefusedError: The rule contradicts another one or is not `new` as required, or the cluster has no quorum.
             LabTimeoutError: The result did not arrive in time.
             UnreachableError: The API, or a process that it needs, does not respond.
 
@@ -1539,7 +1541,7 @@ class Calls(ABC):
             ActionResult,
             "POST",
             "/set-affinity-rule",
-            body={"name": name, "kind": kind, "level": level, "add": add, "drop": drop, "soft": soft},
+            body={"name": name, "kind": kind, "level": level, "add": add, "drop": drop, "soft": soft, "new": new},
         )
 
     def remove_affinity_rule(self, name: str) -> ActionResult:
@@ -1575,6 +1577,7 @@ class Calls(ABC):
         drop_providers: Sequence[str] = (),
         startup_delay_s: int | None = None,
         trigger: Literal["delay", "online"] | None = None,
+        new: bool | None = None,
     ) -> ActionResult:
         """Create or change a group set, which defines the start order.
 
@@ -1589,14 +1592,16 @@ class Calls(ABC):
             startup_delay_s: Seconds that dependent sets wait after this set is online, before the lab's time scale
                 is applied.
             trigger: With `online`, dependent sets do not wait.
+            new: Whether the name must be new, or must exist already. Default: either.
 
         Returns:
             What happened, and a suggested next step.
 
         Raises:
-            NotFoundError: A group or set to add does not exist, or one to drop is not listed.
-            RefusedError: The sets would form a cycle, the delay is not between 0 and an hour, or the cluster has no
-                quorum.
+            NotFoundError: A group or set to add does not exist, one to drop is not listed, or `new` is false for a
+                new set.
+            RefusedError: The set is not `new` as required, the sets would form a cycle, the delay is not between 0
+                and an hour, or the cluster has no quorum.
             LabTimeoutError: The result did not arrive in time.
             UnreachableError: The API, or a process that it needs, does not respond.
 
@@ -1618,6 +1623,7 @@ class Calls(ABC):
                 "drop_providers": drop_providers,
                 "startup_delay_s": startup_delay_s,
                 "trigger": trigger,
+                "new": new,
             },
         )
 
@@ -2410,13 +2416,14 @@ class AsyncCalls(ABC):
         add: Sequence[str] = (),
         drop: Sequence[str] = (),
         soft: bool | None = None,
+        new: bool | None = None,
     ) -> ActionResult:
         """See `Lab.set_affinity_rule`."""
         return await self._send(
             ActionResult,
             "POST",
             "/set-affinity-rule",
-            body={"name": name, "kind": kind, "level": level, "add": add, "drop": drop, "soft": soft},
+            body={"name": name, "kind": kind, "level": level, "add": add, "drop": drop, "soft": soft, "new": new},
         )
 
     async def remove_affinity_rule(self, name: str) -> ActionResult:
@@ -2433,6 +2440,7 @@ class AsyncCalls(ABC):
         drop_providers: Sequence[str] = (),
         startup_delay_s: int | None = None,
         trigger: Literal["delay", "online"] | None = None,
+        new: bool | None = None,
     ) -> ActionResult:
         """See `Lab.set_group_set`."""
         return await self._send(
@@ -2447,6 +2455,7 @@ class AsyncCalls(ABC):
                 "drop_providers": drop_providers,
                 "startup_delay_s": startup_delay_s,
                 "trigger": trigger,
+                "new": new,
             },
         )
 

@@ -147,7 +147,7 @@ def _operation(view: View, collection: str, target: Object, values: Mapping[str,
     if collection == "vms":
         return op.SetVm(name, **changes) if (changes := _convert_vm(target, values)) else None
     if collection == "group-sets":
-        return op.SetGroupSet(name, **_convert(target, values, _GROUP_SET))
+        return op.SetGroupSet(name, new=False, **_convert(target, values, _GROUP_SET))
     _convert(target, values, {})
     return None
 

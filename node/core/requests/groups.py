@@ -7,7 +7,6 @@ Stop-ClusterResource and Test-ClusterResourceFailure.
 from __future__ import annotations
 
 import shlex
-from dataclasses import replace
 from typing import Final
 
 from model import operations as op
@@ -84,7 +83,7 @@ def _group_result(wait: GroupSettles, cluster: Cluster) -> Outcome | None:
     result = _state_result(wait, cluster)
     if result is None or not wait.preface:
         return result
-    return replace(result, text=f"{wait.preface}; it is online" if result.ok else f"{wait.preface}, but {result.text}")
+    return succeeded(f"{wait.preface}; it is online") if result.ok else failed(f"{wait.preface}, but {result.text}")
 
 
 def _state_result(wait: GroupSettles, cluster: Cluster) -> Outcome | None:

@@ -8,10 +8,11 @@ from typing import Final, TypeVar
 
 from model import operations as op
 from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, RuleKind, placement_problems
-from model.errors import find
+from model.errors import Exit, Failure, find
 from node.core.interface.commands import DropRule, PutRule, PutSet
 
 from .decision import Cluster, Decision, decide, done, ensured, refused
+from .names import resolve
 
 MAX_RULES: Final = 1000  # far more than an operator can manage
 MAX_SETS: Final = 1000
@@ -26,11 +27,20 @@ def _named(name: str, known: Iterable[T]) -> T | None:
     return min(found, key=lambda each: each.name != name, default=None)
 
 
+def _require(new: bool | None, ref: op.Ref, name: str, before: T | None, cluster: Cluster) -> None:
+    """Raise Failure if a rule or set exists although it must be `new`, or the reverse."""
+    if new and before is not None:
+        raise Failure(Exit.REFUSED, f"{before.name} already exists", "choose another name", code="exists")
+    if new is False:
+        resolve(ref, name, cluster.database)
+
+
 @decide.register
 def _set_rule(operation: op.SetAffinityRule, cluster: Cluster) -> Decision:
     before = _named(operation.name, cluster.database.rules)
     if not operation.name.strip():
         return refused("refused", "a rule must have a name")
+    _require(operation.new, op.Ref.RULE, operation.name, before, cluster)
     if before is None and operation.kind is None:
         return refused("unknown-rule", f"there is no affinity rule {operation.name!r}; create it with --kind")
     rule = before or AffinityRule(operation.name, RuleKind(operation.kind), ())
@@ -60,6 +70,7 @@ def _set_group_set(operation: op.SetGroupSet, cluster: Cluster) -> Decision:
     before, delay_s = _named(operation.name, cluster.database.sets), operation.startup_delay_s
     if not operation.name.strip():
         return refused("refused", "a group set must have a name")
+    _require(operation.new, op.Ref.GROUP_SET, operation.name, before, cluster)
     if delay_s is not None and not 0 <= delay_s <= MAX_DELAY_S:
         return refused("refused", f"the startup delay must be between 0 and {MAX_DELAY_S} s")
     old = before or GroupSet(operation.name, ())

@@ -1196,6 +1196,7 @@ class SetAffinityRule(_message.Message):
     ADD_FIELD_NUMBER: _builtins.int
     DROP_FIELD_NUMBER: _builtins.int
     SOFT_FIELD_NUMBER: _builtins.int
+    NEW_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of the rule (case-insensitive)."""
     kind: _builtins.str
@@ -1206,6 +1207,8 @@ class SetAffinityRule(_message.Message):
     """The fault domain level. Default: site. One of: site, rack, chassis."""
     soft: _builtins.bool
     """Allow a violation if no node satisfies the rule."""
+    new: _builtins.bool
+    """Whether the name must be new, or must exist already. Default: either."""
     @_builtins.property
     def add(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Groups to add to the rule."""
@@ -1223,10 +1226,11 @@ class SetAffinityRule(_message.Message):
         add: _abc.Iterable[_builtins.str] | None = ...,
         drop: _abc.Iterable[_builtins.str] | None = ...,
         soft: _builtins.bool | None = ...,
+        new: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_kind", b"_kind", "_level", b"_level", "_name", b"_name", "_soft", b"_soft", "kind", b"kind", "level", b"level", "name", b"name", "soft", b"soft"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_kind", b"_kind", "_level", b"_level", "_name", b"_name", "_new", b"_new", "_soft", b"_soft", "kind", b"kind", "level", b"level", "name", b"name", "new", b"new", "soft", b"soft"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_kind", b"_kind", "_level", b"_level", "_name", b"_name", "_soft", b"_soft", "add", b"add", "drop", b"drop", "kind", b"kind", "level", b"level", "name", b"name", "soft", b"soft"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_kind", b"_kind", "_level", b"_level", "_name", b"_name", "_new", b"_new", "_soft", b"_soft", "add", b"add", "drop", b"drop", "kind", b"kind", "level", b"level", "name", b"name", "new", b"new", "soft", b"soft"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__kind: _TypeAlias = _typing.Literal["kind"]  # noqa: Y015
     _WhichOneofArgType__kind: _TypeAlias = _typing.Literal["_kind", b"_kind"]  # noqa: Y015
@@ -1234,6 +1238,8 @@ class SetAffinityRule(_message.Message):
     _WhichOneofArgType__level: _TypeAlias = _typing.Literal["_level", b"_level"]  # noqa: Y015
     _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
     _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
+    _WhichOneofReturnType__new: _TypeAlias = _typing.Literal["new"]  # noqa: Y015
+    _WhichOneofArgType__new: _TypeAlias = _typing.Literal["_new", b"_new"]  # noqa: Y015
     _WhichOneofReturnType__soft: _TypeAlias = _typing.Literal["soft"]  # noqa: Y015
     _WhichOneofArgType__soft: _TypeAlias = _typing.Literal["_soft", b"_soft"]  # noqa: Y015
     @_typing.overload
@@ -1242,6 +1248,8 @@ class SetAffinityRule(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__level) -> _WhichOneofReturnType__level | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__new) -> _WhichOneofReturnType__new | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__soft) -> _WhichOneofReturnType__soft | None: ...
 
@@ -1371,12 +1379,15 @@ class SetGroupSet(_message.Message):
     DROP_PROVIDERS_FIELD_NUMBER: _builtins.int
     STARTUP_DELAY_S_FIELD_NUMBER: _builtins.int
     TRIGGER_FIELD_NUMBER: _builtins.int
+    NEW_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of the group set (case-insensitive)."""
     startup_delay_s: _builtins.int
     """Seconds that dependent sets wait after this set is online, before the lab's time scale is applied."""
     trigger: _builtins.str
     """With `online`, dependent sets do not wait. One of: delay, online."""
+    new: _builtins.bool
+    """Whether the name must be new, or must exist already. Default: either."""
     @_builtins.property
     def add(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """Groups to add to the set."""
@@ -1403,19 +1414,24 @@ class SetGroupSet(_message.Message):
         drop_providers: _abc.Iterable[_builtins.str] | None = ...,
         startup_delay_s: _builtins.int | None = ...,
         trigger: _builtins.str | None = ...,
+        new: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_startup_delay_s", b"_startup_delay_s", "_trigger", b"_trigger", "name", b"name", "startup_delay_s", b"startup_delay_s", "trigger", b"trigger"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_new", b"_new", "_startup_delay_s", b"_startup_delay_s", "_trigger", b"_trigger", "name", b"name", "new", b"new", "startup_delay_s", b"startup_delay_s", "trigger", b"trigger"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_startup_delay_s", b"_startup_delay_s", "_trigger", b"_trigger", "add", b"add", "add_providers", b"add_providers", "drop", b"drop", "drop_providers", b"drop_providers", "name", b"name", "startup_delay_s", b"startup_delay_s", "trigger", b"trigger"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_new", b"_new", "_startup_delay_s", b"_startup_delay_s", "_trigger", b"_trigger", "add", b"add", "add_providers", b"add_providers", "drop", b"drop", "drop_providers", b"drop_providers", "name", b"name", "new", b"new", "startup_delay_s", b"startup_delay_s", "trigger", b"trigger"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
     _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
+    _WhichOneofReturnType__new: _TypeAlias = _typing.Literal["new"]  # noqa: Y015
+    _WhichOneofArgType__new: _TypeAlias = _typing.Literal["_new", b"_new"]  # noqa: Y015
     _WhichOneofReturnType__startup_delay_s: _TypeAlias = _typing.Literal["startup_delay_s"]  # noqa: Y015
     _WhichOneofArgType__startup_delay_s: _TypeAlias = _typing.Literal["_startup_delay_s", b"_startup_delay_s"]  # noqa: Y015
     _WhichOneofReturnType__trigger: _TypeAlias = _typing.Literal["trigger"]  # noqa: Y015
     _WhichOneofArgType__trigger: _TypeAlias = _typing.Literal["_trigger", b"_trigger"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__new) -> _WhichOneofReturnType__new | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__startup_delay_s) -> _WhichOneofReturnType__startup_delay_s | None: ...
     @_typing.overload
