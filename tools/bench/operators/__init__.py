@@ -49,11 +49,7 @@ def _lab() -> Lab:
 
 def _is_whole(snapshot: Snapshot) -> bool:
     """Return True if every node is a member in its current incarnation."""
-    members = (
-        {row.id: row.incarnation for row in snapshot.best.nodes if row.state in ("UP", "PAUSED")}
-        if snapshot.best
-        else {}
-    )
+    members = {row.id: row.incarnation for row in snapshot.nodes if row.active}
     started = {node: reply.incarnation for node, reply in snapshot.replies.items()}
     return snapshot.has_leader and len(members) == len(NODES) and members == started
 

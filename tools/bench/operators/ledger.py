@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Hashable, Iterable
+from collections.abc import Iterable
 from dataclasses import dataclass
 from enum import Enum
 from typing import Final, TypeAlias
@@ -10,6 +10,7 @@ from typing import Final, TypeAlias
 from model import operations as op
 from model.errors import Exit, Failure
 
+Value: TypeAlias = int | str
 _ENDED_OTHERWISE: Final = ("failed", "stayed", "drain-failed", "io-error")
 
 
@@ -38,7 +39,7 @@ class Result(Enum):
 class Set:
     """The effect that replaces a value."""
 
-    value: Hashable
+    value: Value
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,18 +50,18 @@ class Add:
 
 
 Effect: TypeAlias = Set | Add
-_State: TypeAlias = tuple[Hashable, tuple[Effect, ...]]
+_State: TypeAlias = tuple[Value, tuple[Effect, ...]]
 """A value, and the effects of unknown outcome that it does not include."""
 
 
 class Ledger:
     """The possible states of one value, which one operator changes with one operation at a time."""
 
-    def __init__(self, value: Hashable) -> None:
+    def __init__(self, value: Value) -> None:
         self._states: set[_State] = {(value, ())}
 
     @property
-    def possible(self) -> set[Hashable]:
+    def possible(self) -> set[Value]:
         """The values that the results allow."""
         return {value for value, _ in self._states}
 
@@ -70,12 +71,14 @@ class Ledger:
         match result:
             case Result.SUCCEEDED:
                 self._become(applied)
+            case Result.REFUSED:
+                pass
             case Result.FAILED:
                 self._become(self._states | applied)
             case Result.UNKNOWN:
                 self._become((value, (*unknown, effect)) for value, unknown in self._states)
 
-    def observe(self, value: Hashable) -> bool:
+    def observe(self, value: Value) -> bool:
         """Return whether the results allow `value`. Either way, continue from that value."""
         matching = {state for state in self._states if state[0] == value}
         self._become(matching or {(value, unknown) for _, unknown in self._states})
@@ -91,7 +94,7 @@ class Ledger:
                 ahead += [(_after(value, each), unknown[:at] + unknown[at + 1 :]) for at, each in enumerate(unknown)]
 
 
-def _after(value: Hashable, effect: Effect) -> Hashable:
+def _after(value: Value, effect: Effect) -> Value:
     if isinstance(effect, Set):
         return effect.value
     assert isinstance(value, int), "only a count is added to"

@@ -5,25 +5,22 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import Counter
-from collections.abc import Hashable
 from typing import Final, TypeAlias
 
-from hvcluster.v1 import node_pb2
 from model import operations as op
-from model.cluster.policy import Policy
-from model.cluster.vocabulary import BLOCK_BYTES
+from model.cluster.vocabulary import BLOCK_BYTES, GroupState, NodeState
 from model.errors import Exit, Failure
-from model.formats import canonical_json
 from model.formats.toml_groups import policy_values
+from model.status.view import GroupView
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.operations import perform
 from tools.bench.harness import progress
 from tools.bench.labs import DEADLINE_S
 
-from .ledger import Add, Effect, Ledger, Result, Set
+from .ledger import Add, Effect, Ledger, Result, Set, Value
 
-SETTINGS: Final[dict[str, tuple[Hashable, ...]]] = {
+SETTINGS: Final[dict[str, tuple[Value, ...]]] = {
     "priority": ("low", "high"),
     "restart_threshold": tuple(range(2, 100)),
     "restart_period_ms": tuple(range(1000, 1100)),
@@ -70,8 +67,8 @@ class Operator:
         self._setting = list(SETTINGS)[number]
         self._size = f"{disk_bytes(number)} B"
         self._ledgers: dict[str, Ledger] = {}
-        self._seen: dict[str, Hashable] = {}
-        self._calm_nodes: dict[Hashable, tuple[int, int]] = {}
+        self._seen: dict[str, Value] = {}
+        self._calm_nodes: dict[Value, tuple[int, int]] = {}
         self._latest = "the start"
         self.results = Counter[tuple[str, Result]]()
         self.problems: list[str] = []
@@ -79,7 +76,7 @@ class Operator:
     async def step(self, elapsed: float) -> None:
         """Perform and check one operation. `elapsed` is the share of the run that is over. Raises Failure."""
         await asyncio.sleep(self._chance.uniform(0, MAX_THINK_S))
-        operation, effects = self._draw(may_add_lun=self._seen["LUNs"] in range(3 + int(elapsed * (MAX_LUNS - 3))))
+        operation, effects = self._draw(may_add_lun=int(self._seen["LUNs"]) < 3 + elapsed * (MAX_LUNS - 3))
         try:
             async with asyncio.timeout(RESULT_S):
                 result, text = Result.SUCCEEDED, (await perform(self._observer, operation)).text
@@ -115,12 +112,12 @@ class Operator:
         known_layout = self._observer.driver.known_layout.layout
         return best.commit == best.last_index and best.layout_version <= known_layout.version
 
-    def _values(self, snapshot: Snapshot) -> dict[str, Hashable]:
+    def _values(self, snapshot: Snapshot) -> dict[str, Value]:
         """Return the values that only this operator changes."""
         best, vm, spare = snapshot.best, _row(snapshot, self._vm), snapshot.group(self._spare_vm)
         assert best is not None, "the snapshot is current"
         volumes = {row.lun: row.name for row in best.volumes}
-        values: dict[str, Hashable] = {
+        values: dict[str, Value] = {
             "owner": vm.owner,
             "checkpoints": len(vm.checkpoints),
             "storage": volumes.get(vm.lun, op.NEW_LUN),
@@ -131,12 +128,11 @@ class Operator:
         values |= {f"in {rule.name}": self._vm in rule.groups for rule in best.rules}
         values |= {f"in {each.name}": self._vm in each.groups for each in snapshot.definition.sets}
         for name in SHARED_VMS:
-            policy = canonical_json.load(Policy, _row(snapshot, name).policy.encode())
-            values[f"setting of {name}"] = policy_values(policy).get(self._setting, op.DEFAULT)
+            values[f"setting of {name}"] = policy_values(_row(snapshot, name).policy).get(self._setting, op.DEFAULT)
         for node in (row for row in best.nodes if row.id == self._number + 1):
             values["vote"] = node.weight
-            if node.id == PAUSED_NODE and node.state in ("UP", "PAUSED"):  # a node that is down does not show it
-                values["paused"] = node.state == "PAUSED"
+            if node.id == PAUSED_NODE and node.active:  # a node that is down does not show it
+                values["paused"] = node.state is NodeState.PAUSED
         return values
 
     def _draw(self, *, may_add_lun: bool) -> Drawn:
@@ -205,19 +201,19 @@ class Operator:
         return op.Pause(node, drain=self._chance.random() < 0.3), {"paused": Set(True)}
 
 
-def _row(snapshot: Snapshot, vm: str) -> node_pb2.GroupRow:
+def _row(snapshot: Snapshot, vm: str) -> GroupView:
     row = snapshot.group(vm)
     if row is None:
         raise Failure(Exit.FAILED, f"{vm} is gone, although nobody removed it")
     return row
 
 
-def _calm_nodes(snapshot: Snapshot, vm: str) -> dict[Hashable, tuple[int, int]]:
+def _calm_nodes(snapshot: Snapshot, vm: str) -> dict[Value, tuple[int, int]]:
     """Return the incarnation and the number of drains of each node that is up, or nothing if the VM is on its way.
 
     While a node's entry stays the same, neither a failover nor a drain takes the VM away from it.
     """
     row = _row(snapshot, vm)
-    if snapshot.best is None or row.state != "ONLINE" or row.moving_to:
+    if snapshot.best is None or row.state is not GroupState.ONLINE or row.moving_to:
         return {}
-    return {node.id: (node.incarnation, node.drains) for node in snapshot.best.nodes if node.state == "UP"}
+    return {node.id: (node.incarnation, node.drains) for node in snapshot.best.nodes if node.state is NodeState.UP}
