@@ -61,16 +61,20 @@ async def ensure(observer: Observer, snapshot: Snapshot, lun: LunId | None, bloc
 
 @contextlib.asynccontextmanager
 async def provided(observer: Observer, snapshot: Snapshot, lun: LunId | None, blocks: int) -> AsyncIterator[LunId]:
-    """Yield the LUN that `ensure` returns, for a request to the cluster.
-
-    If the cluster definitely refuses the request, a new LUN is deleted, unless another operator has also asked for it.
-    The code "failed" is no refusal: the LUN has a new VM, which did not start.
-    """
+    """Yield the LUN that `ensure` returns, for a request to the cluster. See `undo` for a refusal."""
     lun = await ensure(observer, snapshot, lun, blocks)
     try:
         yield lun
     except Failure as error:
-        if error.status is not Exit.TIMEOUT and error.code not in ("", "failed"):
-            admin = observer.san_stub(await observer.san_address())
-            await channels.unary(admin.DeleteLun, san_pb2.LunDeleteRequest(lun=lun, undo=True), TIMEOUT_S)
+        await undo(observer, lun, error)
         raise
+
+
+async def undo(observer: Observer, lun: LunId, error: Failure) -> None:
+    """Delete a new LUN if the cluster has definitely refused its request, unless another operator has asked for it.
+
+    The code "failed" is no refusal: the LUN has a new VM, which did not start.
+    """
+    if error.status is not Exit.TIMEOUT and error.code not in ("", "failed"):
+        admin = observer.san_stub(await observer.san_address())
+        await channels.unary(admin.DeleteLun, san_pb2.LunDeleteRequest(lun=lun, undo=True), TIMEOUT_S)

@@ -35,7 +35,12 @@ async def _set_quorum(operation: op.SetQuorum, caller: Caller) -> Done:
     """Provide a new witness, and wait until it is in use."""
     observer = caller.observer
     operation, witness, created = await provide_witness(observer, operation)
-    text = await send(observer, operation)
+    try:
+        text = await send(observer, operation)
+    except Failure as error:
+        if created and witness is not None and witness.lun is not None:
+            await luns.undo(observer, witness.lun, error)
+        raise
     if witness is not None:
         await observer.until(lambda now: _is_in_use(now, witness), f"{witness} to come online", SWITCH_TIMEOUT_S)
     return Done(f"{created}; {text}" if created else text)
