@@ -30,7 +30,7 @@ from model.cluster.properties import defaults
 from model.cluster.vocabulary import US_PER_S, LunId, NodeId
 from model.errors import Failure
 from model.lab.lab_document import lab_of
-from model.scenario.actions import Action, Submit
+from model.scenario.actions import Action, Submit, name_of
 from model.scenario.fault_domains import RACK, domains
 from model.scenario.faults import Fault, FaultKind
 from model.status.health import Health, verdict
