@@ -67,7 +67,7 @@ def essentials(scene: Scene) -> list[object]:
     ]
 
 
-@pytest.mark.parametrize("faults", FAULT_SETS, ids=lambda faults: faults[0].kind.name)
+@pytest.mark.parametrize("faults", FAULT_SETS, ids=lambda faults: name_of(faults[0].kind))
 def test_simulator_recreates_a_degraded_lab_from_its_scene(faults: tuple[Action, ...]) -> None:
     original = recording_of(Trial(LAB), *faults)
     lab, start = recorded_lab(original.definition, original.scene)
