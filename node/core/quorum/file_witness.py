@@ -22,7 +22,7 @@ from model.cluster.vocabulary import Incarnation, Instant
 from model.cluster.votes import Configuration, VoterTest, has_quorum
 from model.history.facts import FactKind
 from node.core.interface.outbox import Outbox
-from node.core.interface.procedure import Procedures, ShareSteps, Wait
+from node.core.interface.procedure import Procedures
 from node.core.membership.heartbeats import NEVER
 from node.core.raft.election import Election
 from node.core.raft.replication import Replication
@@ -86,16 +86,9 @@ class FileWitness(Witness):
     def _begin(self, now: Instant) -> None:
         self.hold = HoldState.ARBITRATING
         self._tried = now
-        self._procedures.start(now, "witness-hold", self._acquire(now), self._held)
-
-    def _acquire(self, began: Instant) -> ShareSteps[tuple[ArbitrationResult, VersionedRecord | None, Instant]]:
-        """Arbitrate. A leader gives a silent witness the challenge time to respond, as it does once it holds it."""
-        attempt = partial(hold, self._out, self._me, self.challenge, self._may_form, partial(self._needed, began))
-        outcome = yield from attempt()
-        while outcome[0] is ArbitrationResult.NO_PATH and self.wanted and self._out.now < began + self.challenge:
-            yield Wait(self._interval // RETRIES_PER_INTERVAL)
-            outcome = yield from attempt()
-        return outcome
+        needed = partial(self._needed, now)
+        steps = hold(self._out, self._me, self.challenge, self._may_form, needed)
+        self._procedures.start(now, "witness-hold", steps, self._held)
 
     def _verify_ownership(self, now: Instant) -> None:
         self._procedures.start(now, "witness-hold", defend(self._out, self._me), self._held)

@@ -100,21 +100,6 @@ def test_brief_share_outage_does_not_fail_witness() -> None:
     assert leader.core.state.log.configuration.witness
 
 
-@pytest.mark.parametrize(("outage_s", "held"), [(3, True), (10, False)])
-def test_new_leader_waits_the_challenge_time_for_a_silent_witness(outage_s: int, held: bool) -> None:
-    """One lost reply must not keep the witness offline for WitnessRestartInterval."""
-    world = Lab(share_plan(nodes=3).definition(), 1)
-    world.start()
-    injector = FaultInjector(world)
-    injector.inject(Fault(FaultKind.WITNESS_KILL))
-    while injector.leader() is None:
-        world.run_for(US_PER_S // 10)
-    world.run_for(outage_s * US_PER_S)
-    injector.inject(Fault(FaultKind.WITNESS_START))
-    world.run_for(60 * US_PER_S)
-    assert (count(world, FactKind.WITNESS_HELD), count(world, FactKind.WITNESS_NOT_ONLINE)) == (held, not held)
-
-
 def test_failed_witness_is_retried_after_restart_interval() -> None:
     """WitnessRestartInterval is 15 minutes. Until then the witness has no vote."""
     world, injector = running(share_plan())
