@@ -43,7 +43,7 @@ CAUSES: Final[dict[ActionKind, frozenset[str]]] = {
     FaultKind.HANG_MONITOR: frozenset({"deadlock"}),
 }
 """The cause names that match each fault. Other fault kinds are repairs or harmless on their own."""
-NO_TRACE: Final = frozenset({"flapping-cable", "leader-cannot-call"})
+NO_TRACE: Final = frozenset({"flapping-cable", "leader-cannot-call", "dynamic-disk-returns-to-its-volume"})
 """Scenarios whose fault ends before any node notices it, or has no effect."""
 
 
