@@ -65,7 +65,7 @@ def test_answered_is_not_met_while_a_request_is_in_progress() -> None:
         ('do = "move", vm = "D1", reply = []', "reply is empty"),
         ('do = "move", vm = "D1", reply = ["any", "ok"]', "combines 'any'"),
         ('expect = { within_s = 1, healthy = true, migration = "live" }', "applies to the VMs in `online`"),
-        ('expect = { within_s = 1, witness = "disk" }', "a target of set_witness"),
+        ('expect = { within_s = 1, witness = "disk" }', "disk-only:LUN"),
         ("expect = { within_s = 1, answered = false }", "there is nothing to check"),
     ],
 )
