@@ -10,6 +10,7 @@ The addresses are from the documentation ranges of RFC 5737: nothing listens on 
 from __future__ import annotations
 
 import hashlib
+import ntpath
 import re
 from collections.abc import Iterable
 from typing import Final
@@ -55,7 +56,7 @@ def disk_path(definition: ClusterDefinition, lun: int) -> str:
 
 def volume_at(volumes: Iterable[VolumeDefinition], path: str) -> VolumeDefinition | None:
     """Return the volume whose folder in C:\\ClusterStorage is or contains `path`, or None if there is none."""
-    match = VOLUME_PATH.fullmatch(path)
+    match = VOLUME_PATH.fullmatch(ntpath.normpath(path))
     return next((each for each in volumes if match and each.folder.lower() == match[1].lower()), None)
 
 

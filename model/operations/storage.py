@@ -169,6 +169,8 @@ class AddVolume(Operation):
 
     def _check_combination(self) -> None:
         blocks_of(self.size)
+        if self.name.lower() == NEW_LUN or _LUN.fullmatch(self.name):
+            raise usage(f"a volume cannot be named {self.name!r}, because that means a LUN", "choose another name")
 
 
 @dataclass(frozen=True)

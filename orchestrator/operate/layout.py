@@ -33,7 +33,9 @@ async def current(observer: Observer) -> Snapshot:
     return await observer.poll_all()
 
 
-async def start_on_lun(observer: Observer, operation: op.LunOperation) -> tuple[Request, str | None, int]:
+async def start_on_lun(
+    observer: Observer, operation: op.LunOperation, wait_s: float | None = None
+) -> tuple[Request, str | None, int]:
     """Provide the LUN for an operation, and start it.
 
     Return the request, its result if it has one already, and the blocks of the LUN. Raises Failure.
@@ -43,10 +45,10 @@ async def start_on_lun(observer: Observer, operation: op.LunOperation) -> tuple[
     wanted = op.lun_wanted(operation, snapshot.definition)
     if wanted is None:
         request = Request(observer, operation)
-        return request, await request.started(), 0
+        return request, await request.started(wait_s), 0
     async with luns.provided(observer, snapshot, *wanted) as lun:
         request = Request(observer, operation if wanted[0] is not None else op.on_lun(operation, lun))
-        return request, await request.started(), luns.sizes(snapshot).get(lun, wanted[1])
+        return request, await request.started(wait_s), luns.sizes(snapshot).get(lun, wanted[1])
 
 
 @run.register

@@ -7,6 +7,7 @@ stops waiting.
 from __future__ import annotations
 
 import asyncio
+import math
 import uuid
 from typing import Final
 
@@ -20,6 +21,8 @@ from runtime.rpc import channels, operation_codec
 
 ELECTION_S: Final = 5.0
 """How long to wait for a leader if nothing was sent yet. With lab timing, this covers detection and an election."""
+START_S: Final = 15.0
+"""The least time for an operation to start: enough to detect a dead leader with Windows' timing, and to replace it."""
 STARTED: Final = "started"
 UNANSWERED: Final = "unanswered"
 """The code for an attempt that the receiving node did not answer."""
@@ -46,9 +49,12 @@ class Request:
         """Return the text of the result. Raises Failure; its status is TIMEOUT if the outcome is unknown."""
         return (await self._repeat(timeout_s, early=False)).text
 
-    async def started(self) -> str | None:
-        """Return None once a lasting operation has started, or the text of the result if it has one by then."""
-        reply = await self._repeat(REQUEST_S, early=True)
+    async def started(self, wait_s: float | None = None) -> str | None:
+        """Return None once a lasting operation has started, or the text of the result if it has one by then.
+
+        A caller's `wait_s` shortens the time limit, but not below START_S.
+        """
+        reply = await self._repeat(REQUEST_S if wait_s is None else max(wait_s, START_S), early=True)
         return None if reply.code == STARTED else reply.text
 
     async def within(self, wait_s: float | None, timeout_s: float = REQUEST_S) -> str | None:
@@ -56,7 +62,7 @@ class Request:
         if wait_s is None:
             return await self.result(timeout_s)
         end = asyncio.get_running_loop().time() + wait_s
-        text = await self.started()
+        text = await self.started(wait_s)
         if text is None and (left_s := end - asyncio.get_running_loop().time()) > 0:
             try:
                 return await self.result(left_s)
@@ -87,8 +93,8 @@ class Request:
                 if loop.time() >= end or (is_unknown and reply.code == "expired"):
                     raise Failure(Exit.TIMEOUT, reply.text)
                 await asyncio.sleep(POLL_S)
-                patience_s = REQUEST_S if self._may_have_taken_effect else ELECTION_S
-                await self._observer.until(lambda now: now.has_leader, "a leader", min(end - loop.time(), patience_s))
+                patience_s = min(end - loop.time(), REQUEST_S if self._may_have_taken_effect else ELECTION_S)
+                await self._observer.until(lambda now: now.has_leader, "a leader", math.ceil(patience_s))
             except Failure as error:
                 if not is_unknown:
                     return _raise_if_refused(reply)

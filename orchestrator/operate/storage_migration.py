@@ -29,7 +29,7 @@ async def _move_storage(operation: op.MoveStorage, caller: Caller) -> Done:
     observer, wait_s, snapshot = caller.observer, caller.wait_s, await current(caller.observer)
     name = find_vm(observer, operation.vm).name
     before = 0 if (earlier := snapshot.storage_move(name)) is None else earlier.token
-    request, text, _ = await start_on_lun(observer, operation)
+    request, text, _ = await start_on_lun(observer, operation, wait_s)
     text = text or await request.result()
     if wait_s == 0:
         return Done(text, "see its progress", f"hvc get vm {shlex.quote(name)} -o wide")

@@ -129,6 +129,8 @@ def test_options_become_fields(line: str, expected: op.Operation, performed: lis
         (op.SetGroup, {"name": "D1", "settings": {"priority": object()}}, "only text, numbers"),
         (op.SetCluster, {"settings": {"SameSubnetDelay": 1}}, "cannot be changed while the cluster is running"),
         (op.AddVm, {"name": "A", "size": "1 KiB"}, "not a valid size"),
+        (op.AddVolume, {"name": "7"}, "means a LUN"),
+        (op.AddVolume, {"name": "New"}, "means a LUN"),
         (op.Pause, {"name": "A", "force": True}, "requires a drain"),
     ],
 )

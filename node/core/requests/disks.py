@@ -184,7 +184,8 @@ def _refuse_move(cluster: Cluster, group: Group) -> Decision | None:
     if cluster.initial.properties.profile == "ws2008r2":
         return refused("refused", "storage migration requires Windows Server 2012 or later")
     if not group.is_off and (group.state is not GroupState.ONLINE or group.leaves):
-        state = "moving or stopping" if group.state is GroupState.ONLINE else state_of(group)
+        changing = {GroupState.ONLINE: "moving or stopping", GroupState.OFFLINE: "waiting to start"}
+        state = "failed" if group.cannot_start else changing.get(group.state, state_of(group))
         return refused("refused", f"{name} is {state}: {INVALID_STATE}; its disk can be moved while it runs or is off")
     if database.disks.moving(name) is not None:
         return refused("busy", f"the disk of {name} is already being moved; wait, or cancel that migration")

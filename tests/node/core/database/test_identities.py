@@ -65,6 +65,7 @@ def test_volume_keeps_its_folder_when_an_earlier_one_is_removed() -> None:
     assert folders == {"Archive": "Volume1", "Volume2": "Volume2", "Volume3": "Volume3"}
     for volume in now.volumes:
         assert identity.volume_at(now.volumes, identity.vhd_path(now, "Web", volume.lun).lower()) == volume
+        assert identity.volume_at(now.volumes, rf"C:\ClusterStorage\Volume9\..\{volume.folder}\x") == volume
     assert identity.volume_at(now.volumes, r"C:\ClusterStorage\Archive") is None
 
 
