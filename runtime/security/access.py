@@ -13,6 +13,8 @@ import re
 from dataclasses import dataclass
 from typing import Final
 
+from model.operations import OPERATIONS
+
 
 class AccessRole(enum.Enum):
     """The kind of caller. A server's certificate also has its role as a DNS name, which clients verify."""
@@ -126,16 +128,11 @@ HTTP_RULES: Final = (
     HttpRule(
         "POST",
         "/api/v1/",
-        """windows/cim
-        add-disk add-node add-vm add-volume break-vm cancel-move cancel-move-storage clean-volume
-        clear-disk-reservation clear-node clear-quarantine cut fail-resource fill-volume freeze grow-volume heal
-        hold-disk release-disk
-        kill move move-csv move-storage offline online pause remove-affinity-rule remove-checkpoint remove-disk
-        remove-group-set remove-node remove-vm reset restart restore-checkpoint resume resume-vm
-        set-affinity-rule set-cluster set-group set-group-set set-hardware set-node set-quorum set-switch
-        shutdown start start-cluster stop stop-cluster take-checkpoint thaw update validate wait wipe""",
+        """windows/cim break-vm clear-node cut freeze heal kill reset restart resume-vm start start-cluster
+        stop-cluster thaw update validate wait wipe""",
         OWNER,
     ),
+    HttpRule("POST", "/api/v1/", " ".join(sorted(OPERATIONS)), OWNER),
 )
 HTTP_ROUTES: Final = {
     f"{method} {rule.prefix}{path}": rule.callers
