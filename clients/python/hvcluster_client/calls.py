@@ -832,7 +832,7 @@ class Calls(ABC):
             UnreachableError: The API, or a process that it needs, does not respond.
 
         Example:
-            >>> held = cluster.hold_disk("D1", "export", purpose="backup")
+            >>> held = cluster.hold_disk("D1", holder="export", purpose="backup")
             >>> released = cluster.release_disk("D1")
         """
         return self._send(ActionResult, "POST", "/release-disk", body={"vm": vm, "holder": holder})
@@ -1081,8 +1081,9 @@ class Calls(ABC):
             UnreachableError: The API, or a process that it needs, does not respond.
 
         Example:
-            >>> cluster.move_csv("Volume1", to="HyperV-2").message
-            'Volume1 is coordinated by HyperV-2'
+            >>> result = cluster.move_csv("Volume1", to="HyperV-2")
+            >>> cluster.get_object("sharedvolume", name="Volume1")["Node"]
+            'HyperV-2'
         """
         return self._send(ActionResult, "POST", "/move-csv", body={"volume": volume, "to": to})
 
