@@ -28,7 +28,7 @@ from . import python_child
 
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _REQUEST_BYTES: Final = 64 * 1024
-_MAX_FDS: Final = 8
+_MAX_FDS: Final = 9
 _TITLE_BYTES: Final = 4_096
 """Space reserved for a forked program's command line, which replaces the server's in `ps`."""
 _REPLY_TIMEOUT_S: Final = 5.0
@@ -106,10 +106,14 @@ class ForkServer:
         request = json.dumps({"package": package, "arguments": arguments, "fds": [1, *keep_fds]}).encode()
         self._socket.settimeout(_REPLY_TIMEOUT_S)
         _adopt_orphans(True)
+        adopted, adopting = os.pipe()
         try:
-            socket.send_fds(self._socket, [request], [log, *keep_fds])
-            reply = self._reply()
+            socket.send_fds(self._socket, [request], [adopted, log, *keep_fds])
+            if reply := self._reply():
+                os.write(adopting, b"!")  # the server cannot do this: it may be closed as soon as it has replied
         finally:
+            os.close(adopted)
+            os.close(adopting)
             _adopt_orphans(False)  # otherwise the children of killed programs would become this process's zombies
         if not reply:
             raise OSError(f"the fork server has exited, or did not reply within {_REPLY_TIMEOUT_S:g} s")
@@ -178,15 +182,14 @@ def _serve(launcher: socket.socket) -> dict[str, Any] | None:
             return None
         request: dict[str, Any] = json.loads(data)
         reading, writing = os.pipe()
-        adopted, adopting = os.pipe()
+        adopted = fds.pop(0)
         intermediate = os.fork()
         if not intermediate:
             pid = os.fork()
             if pid:
                 os.write(writing, str(pid).encode())
                 os._exit(0)
-            os.close(adopting)
-            if not os.read(adopted, 1):  # the server was killed before it could report this process
+            if not os.read(adopted, 1):  # the launcher never learned of this process
                 os._exit(1)
             for fd in (reading, writing, adopted, launcher.detach()):  # free these numbers for the program
                 os.close(fd)
@@ -194,8 +197,7 @@ def _serve(launcher: socket.socket) -> dict[str, Any] | None:
             return request
         os.waitpid(intermediate, 0)  # the launcher adopts the grandchild at this point
         launcher.send(os.read(reading, _REQUEST_BYTES))
-        os.write(adopting, b"!")
-        for fd in (reading, writing, adopted, adopting, *fds):
+        for fd in (reading, writing, adopted, *fds):
             os.close(fd)
 
 
