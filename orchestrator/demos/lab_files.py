@@ -147,6 +147,10 @@ name = "HyperV-3"
 
 [witness]
 kind = "file-share"
+
+[properties]
+arbitration_delay_ms = 20000    # so that a slow reply on a busy machine does not fail the witness
+witness_restart_interval_ms = 300000  # retry a failed witness after 5 minutes, instead of 15
 """
     + _vm("D1", 1, "HyperV-1")
 )

@@ -42,7 +42,10 @@ def run_step(page: Page, title: str) -> str:
     """Run the waiting step and return its report."""
     expect(page.get_by_role("heading", name=title, exact=True)).to_be_visible()
     page.locator(".do").click()
-    expect(page.locator(".steps button[aria-current=step]")).to_contain_text("✓", timeout=STEP_MS)
+    step, lesson = page.locator(".steps button[aria-current=step]"), page.get_by_role("region", name="Lesson")
+    ended = step.filter(has_text=re.compile("[✓✗]")).or_(page.get_by_text("The lesson cannot continue"))
+    expect(ended).to_be_visible(timeout=STEP_MS)
+    assert "✓" in step.inner_text(), lesson.inner_text()
     return page.get_by_role("log").inner_text()
 
 
