@@ -373,7 +373,7 @@ class GroupPlanner:
         """Assign a moving group to its target after the previous owner has taken it offline."""
         definition, nodes = group.definition, self._candidates
         # `_free_memory` has reserved the group's memory, and the assignment counts it again
-        self._reserve_memory(group.moving_to, -definition.memory_mb)
+        self._release_memory(group.moving_to, definition.memory_mb)
         if obstacle(definition, group.moving_to, nodes, TO_BOOT) is None:
             able = tuple(sorted(nodes.groups))
             return self._command(group, Choice(group.moving_to, able, f"planned move: {group.cause}"), group.cause)
@@ -406,7 +406,7 @@ class GroupPlanner:
             if made is not None:
                 self._unplaced[group.name] = _awaits_memory(group, cause)
                 self._preempted.extend(made.preempted)
-                self._reserve_memory(made.node, definition.memory_mb)
+                self._plan.reserve(group, made.node)
                 return None
         choice = self._plan.displace(group, why, leave=leave)
         if choice is not None:
@@ -450,12 +450,11 @@ class GroupPlanner:
         kinds = (FactKind.GROUP_NOT_ONLINE,) if group.preempted else START_FAILURE_FACTS
         return Unplaced(kinds, reason, f"; {details.replace(f' ({OUT_OF_MEMORY})', '')}", lasting=True)
 
-    def _reserve_memory(self, node: NodeId, memory_mb: int) -> None:
-        """Reserve memory that is being freed, so that groups planned later do not take it."""
+    def _release_memory(self, node: NodeId, memory_mb: int) -> None:
         room = self._candidates.room
         assert isinstance(room, dict), "built by _build_candidates"
         if node in room:
-            room[node] -= memory_mb
+            room[node] += memory_mb
 
     def _command(self, group: Group, choice: Choice, cause: str) -> AssignGroup:
         counts = self._failures.counts(group)

@@ -77,6 +77,14 @@ class Arrangement:
             self._placed[group.name] = self._last_choice
         self._planned.add(group.name)
 
+    def reserve(self, group: Group, node: NodeId) -> None:
+        """Hold a place for a group until the groups that it preempts have left.
+
+        Rules treat the group as if it ran there. Otherwise a preempted group could restart where a rule forces the
+        waiting group to preempt it again.
+        """
+        self._count(group.definition, node)
+
     def has_placed(self, group: Group) -> bool:
         """Return True if this plan has a node for a group, even if that node must be vacated first."""
         return group.name in self._planned

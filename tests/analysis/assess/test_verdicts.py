@@ -15,7 +15,7 @@ from analysis.assess.requirements import unmet
 from analysis.assess.result import FailureCase, FailureKind, PairOrder, Verdict
 from analysis.assess.verdicts import NO_GOOD_ORDER, TOO_CLOSE
 from model.lab.lab_file import parse
-from tests.analysis.assess.brute_force import Tiny, Vm, endings, first_placements, random_tiny, without_owners
+from tests.analysis.assess.brute_force import Rule, Tiny, Vm, endings, first_placements, random_tiny, without_owners
 from tests.analysis.assess.designs import case, design_text, result_of
 from tests.conftest import amount, nightly
 
@@ -120,6 +120,14 @@ def test_vm_may_take_the_only_gap_for_a_preempted_vm_while_that_one_is_saved() -
     (run, *_) = assessor.runs(case("host H1"))
     assert run.outcome.vms_down == ("V3",)
     assert not search.always_fits(assessor.placement, run.losses)
+
+
+def test_vm_is_not_preempted_forever_by_its_own_partner() -> None:
+    """V3 waits for memory in site A. If V2 could start in site B meanwhile, V3 would have to preempt it there."""
+    vms = (Vm(3, 0, 1), Vm(1, 1, 0), Vm(2, 2, 0), Vm(1, 1, 2))
+    tiny = Tiny((3, 3, 2), ("B", "A", "B"), vms, (Rule((1, 2), together=True, by_site=True, soft=False),))
+    (run, *_) = Assessor(tiny.lab(HOSTS[:3], VMS[:4])).runs(case("host H1"))
+    assert {vm.name: vm.host for vm in run.outcome.vms} == {"V1": "", "V2": "H2", "V3": "H2"}
 
 
 def test_higher_priority_for_the_large_vm_settles_the_order() -> None:

@@ -184,6 +184,26 @@ def test_waiting_vm_keeps_its_place_on_its_node() -> None:
     assert "D2 must leave HyperV-2 first because of affinity rule 'apart'" in waited
 
 
+def test_partner_follows_a_vm_that_waits_for_preempted_memory() -> None:
+    """If D2 took the free memory in site B while D3 is saved, D1 would have to follow, and to preempt D2 there."""
+    plan = Plan(nodes=3, vms=4).definition()
+    hosts = (("B", 3072), ("A", 3072), ("B", 2048))
+    vms = ((ONE, 2048, Priority.HIGH), (ONE, 1024, Priority.MEDIUM), (TWO, 3072, Priority.LOW))
+    nodes = tuple(replace(node, site=site, memory_mb=mb) for node, (site, mb) in zip(plan.nodes, hosts, strict=True))
+    groups = tuple(
+        replace(group, owner=owner, memory_mb=mb, policy=Policy(priority))
+        for group, (owner, mb, priority) in zip(plan.groups, (*vms, (THREE, 1024, Priority.MEDIUM)), strict=True)
+    )
+    world = Lab(replace(plan, nodes=nodes, groups=groups, rules=(replace(PAIR, kind=RuleKind.SAME_FAULT_DOMAIN),)), 1)
+    world.start()
+    wait(world, 60)
+    began = world.now
+    world.machines[ONE].kill()
+    wait(world, 90)
+    assert [fact.get("group") for fact in since(world, began, FactKind.GROUP_PREEMPTED)] == ["D3"]
+    assert owners(world) == {"D1": TWO, "D2": TWO, "D4": THREE}
+
+
 @pytest.mark.conforms("affinity-rules")
 def test_refused_move_drain_and_stop_name_the_rule() -> None:
     """Only node 1 may own both VMs."""
