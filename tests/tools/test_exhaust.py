@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 import pickle
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import pytest
 from click.testing import CliRunner
@@ -22,7 +22,7 @@ from tests.conftest import amount, nightly
 from tools.exhaust import steps
 from tools.exhaust.__main__ import main
 from tools.exhaust.bounds import BOUNDS, Bound, start
-from tools.exhaust.fingerprint import digests, fingerprint
+from tools.exhaust.fingerprint import digests, fingerprint, plain
 from tools.exhaust.search import Limits, Search, SearchReport
 
 BY_NAME = {bound.name: bound for bound in BOUNDS}
@@ -141,6 +141,13 @@ def test_state_fingerprint_is_reproducible(bound: Bound) -> None:
         whole = digests(again, {}, ())
         assert parts == whole, f"{choice} changed more than it declared"
         assert fingerprint(kept, parts) == fingerprint(again, whole)
+
+
+def test_local_variables_of_a_procedure_distinguish_states() -> None:
+    def procedure(attempts: int) -> Iterator[int]:
+        yield attempts
+
+    assert plain(procedure(1), {}) == plain(procedure(1), {}) != plain(procedure(2), {})
 
 
 def test_message_order_distinguishes_states_only_within_one_link() -> None:

@@ -200,7 +200,8 @@ def _generator(steps: Any, memo: dict[int, int]) -> Plain:
     if frame is None:
         return steps.__qualname__, None
     inner = steps.gi_yieldfrom
-    return steps.__qualname__, frame.f_lasti, plain(frame.f_locals, memo), plain(inner, memo)
+    variables = dict(frame.f_locals)  # from Python 3.13, this is a proxy without attributes
+    return steps.__qualname__, frame.f_lasti, plain(variables, memo), plain(inner, memo)
 
 
 def _function(function: Any, memo: dict[int, int]) -> Plain:
