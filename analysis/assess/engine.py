@@ -28,7 +28,7 @@ from .real_cluster import with_failed_parts
 from .result import Assessment, CaseResult, FailureCase, Verdict
 from .simulation import Progress, Simulator, assessment_of
 from .start_state import StartState
-from .verdicts import NO_OWNERS, Run, result_of
+from .verdicts import NO_OWNERS, Run, failed_starts, result_of
 
 INTERIM_GROWTH: Final = 1.1
 """An interim result is reported when the number of cases has grown by this factor, which bounds their cost."""
@@ -62,10 +62,12 @@ class Assessor:
         with suppress(NeedsSimulation):
             self._failovers = None if lab.guests else Failovers(lab, start)
         started = self._failovers or self._simulator
-        self.own_placement, self.already_down = started.placement, started.already_down
         assumed = {vm.name for vm in lab.vms if vm.owner_assumed}
-        self.placement = self.own_placement if is_running else with_known_hosts(self.own_placement, assumed)
+        self.placement = started.placement if is_running else with_known_hosts(started.placement, assumed)
         floating = {vm.name for alike in self.placement.floating for vm in alike}
+        if self._failovers is not None and not self.placement.agrees_with(started.placement):
+            started = self._failovers = Failovers(lab, start, last=floating)
+        self.own_placement, self.already_down = started.placement, started.already_down
         self._guests_float = any(node.name in floating for guests in lab.guests[:1] for node in guests.nodes)
 
     @cached_property
@@ -90,7 +92,13 @@ class Assessor:
         if self._failovers is not None and not may_lack_facts(self._lab):
             catalogue = catalogue_of_case(self._lab, self._catalogue, case)
             losses = self._failovers.only_loses_hosts(stages_of(self._cluster, catalogue, case, ()))
-        return (losses is not None and never_short(self.placement, losses)) or self.result(case).survives
+        if (
+            losses is not None
+            and never_short(self.placement, losses)
+            and not any(failed_starts(self.placement, losses))
+        ):
+            return True
+        return self.result(case).survives
 
     def result(self, case: FailureCase) -> CaseResult:
         """Return the result of a case. Raises ValueError if the lab lacks a part of the case."""
@@ -109,7 +117,8 @@ class Assessor:
 
     def _from_any_placement(self, run: Run) -> Run:
         nodes = replace(self.placement.nodes, groups=run.placement.nodes.groups)
-        return replace(run, placement=replace(self.placement, nodes=nodes))
+        misplaced = not run.outcome.survives and not self.placement.agrees_with(run.placement)
+        return replace(run, placement=replace(self.placement, nodes=nodes), misplaced=misplaced)
 
 
 @infrequent_gc()

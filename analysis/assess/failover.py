@@ -48,10 +48,11 @@ def _may_stay_down(vm: GroupDefinition, lab: Lab) -> bool:
 class Failovers:
     """A lab that has started, from which any number of cases can be computed.
 
+    The VMs in `last` start after all others, so that they do not take their memory.
     Raises NeedsSimulation if `start` has a fault that only the full simulation covers, and NoQuorum.
     """
 
-    def __init__(self, lab: Lab, start: StartState | None) -> None:
+    def __init__(self, lab: Lab, start: StartState | None, last: Collection[str] = ()) -> None:
         lab = at_windows_timings(lab)
         self._cluster, self._timing = lab.definition(""), lab.definition("").timing()
         self._ids = {node.name: node.id for node in lab.nodes}
@@ -67,7 +68,7 @@ class Failovers:
         self._memberships = Memberships(lab, start, database.first_configuration())
         self._first, damage = self._memberships.first, self._memberships.damage_at_start()
         leader = Leader(self._cluster, database, self._restart_mb)
-        stopped = self._start(leader, start or StartState((), ""), damage)
+        stopped = self._start(leader, start or StartState((), ""), damage, last)
         unserved, nodes = self._unserved(self._first, damage), leader.planner.candidates()
         self._sources = {g.name: g.owner for g in database.groups.values() if g.runs and g.name not in unserved}
         self._serving = tuple(sorted(self._sources))
@@ -82,9 +83,9 @@ class Failovers:
         }
         self.already_down = tuple(VmResult(name, VmFate.DOWN, "", "", None, *why) for name, why in reasons.items())
 
-    def _start(self, leader: Leader, start: StartState, damage: Damage) -> set[str]:
+    def _start(self, leader: Leader, start: StartState, damage: Damage, last: Collection[str]) -> set[str]:
         """Bring the cluster into its first state, and return the groups that were stopped because they have no disk."""
-        self._request(leader, start.requests)
+        self._request(leader, (*start.requests, *(Submit(op.Offline(name, "group")) for name in last)))
         leader.run()
         late = [each for each in start.faults if isinstance(each, Submit) and isinstance(each.operation, op.Online)]
         self._request(leader, (each for each in start.faults if each not in late))
@@ -92,7 +93,7 @@ class Failovers:
         self._lose(leader, joined - self._first.members, self._first)
         stopped = self._stop_without_disk(leader, damage)
         leader.run()
-        self._request(leader, late)
+        self._request(leader, (*late, *(Submit(op.Online(name, "group")) for name in last)))
         stopped |= self._stop_without_disk(leader, damage)
         leader.run()
         return stopped

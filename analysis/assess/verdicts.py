@@ -38,13 +38,15 @@ _BEYOND_PLACEMENT: Final = frozenset(
 class Run:
     """The `outcome` of a case in one condition, with hvcluster's own placement, and what others start from.
 
-    `omitted` has sentences that say what the outcome leaves out.
+    `omitted` has sentences that say what the outcome leaves out. `misplaced` is set if the outcome began with a VM on
+    another host than in `placement`, so that a loss in it proves nothing.
     """
 
     outcome: CaseOutcome
     placement: Placement
     losses: Sequence[HostLoss]
     omitted: tuple[str, ...] = ()
+    misplaced: bool = False
 
 
 def result_of(case: FailureCase, runs: Sequence[Run]) -> CaseResult:
@@ -83,7 +85,8 @@ def _result_of_run(case: FailureCase, run: Run) -> CaseResult:
     except TooManyOrders:
         return replace(CaseResult.of(case, outcomes), not_assessed=unknown or (TOO_CLOSE,))
     if bad is None:
-        return replace(CaseResult.of(case, outcomes), not_assessed=tuple(_failed_starts(run)))
+        found = CaseResult.of(case, outcomes[-1:] if run.misplaced else outcomes)
+        return replace(found, not_assessed=tuple(failed_starts(run.placement, run.losses)))
     wrong = _outcome_of(run, bad)
     try:
         if own.survives and good_order(run.placement, run.losses) is None and run.placement.floating:
@@ -104,12 +107,12 @@ def _may_be_held_by_processor(run: Run) -> bool:
     )
 
 
-def _failed_starts(run: Run) -> Iterator[str]:
+def failed_starts(placement: Placement, losses: Sequence[HostLoss]) -> Iterator[str]:
     """Yield a sentence for each VM that may use up its failovers on hosts that lack its switch or ISO file."""
-    placement, lost = run.placement, {host for loss in run.losses for host in loss.hosts}
+    lost = {host for loss in losses for host in loss.hosts}
     hosts = [placement.nodes.hosts[host] for host in placement.nodes.groups if host not in lost]
     threshold = placement.properties.failover_threshold
-    failed = [host for loss in run.losses for host in loss.failed]
+    failed = [host for loss in losses for host in loss.failed]
     floating = (vm for vm, *_ in placement.floating if any(map(vm.may_run_on, failed)))
     for vm in (*(vm for host in failed for vm in placement.running[host]), *floating):
         if vm.network or vm.iso_hosts:

@@ -61,7 +61,7 @@ def endangered(moves: Moves, state: State) -> Waiting | None:
     vms = pending(moves, state)
     if state.stage < len(moves.losses):
         vms = _after_last_loss(moves, vms)
-    ranked = sorted(vms, key=lambda vm: moves.ranks[vm.kind], reverse=True)
+    ranked = sorted(vms, key=moves.rank, reverse=True)
     ranked.sort(key=lambda vm: moves.vms[vm.kind].policy.priority)
     names = {moves.vms[vm.kind].name: vm for vm in vms}
     # A VM that had no host before may stay without one, but it must not preempt.

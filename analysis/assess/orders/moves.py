@@ -17,7 +17,7 @@ from __future__ import annotations
 
 from bisect import insort
 from collections import Counter
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Hashable, Iterator, Mapping, Sequence
 from dataclasses import replace
 from enum import IntEnum
 from functools import cached_property
@@ -25,6 +25,7 @@ from typing import NamedTuple, TypeAlias
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.hardware import processors_differ
+from model.cluster.policy import FaultDomain
 from model.cluster.properties import resiliency_us, supports_priorities
 from model.cluster.vocabulary import NO_NODE, NodeId
 from model.values import value
@@ -41,6 +42,7 @@ from node.core.placement.placement import (
     may_preempt,
 )
 
+from .numbering import Edge, Label, canonical_numbers
 from .placement import HostLoss, Placement
 
 Kind: TypeAlias = int
@@ -113,21 +115,25 @@ class Moves:
         self._kinds: dict[object, Kind] = {}
         self.vms: list[GroupDefinition] = []
         """One VM of each kind."""
-        self.ranks: list[tuple[object, ...]] = []
-        """A sort key for each kind, by priority and then by size. It does not depend on names."""
+        self._kind_traits: list[Label] = []
+        self._numbers: Mapping[Hashable, int] = {}  # of hosts and of `_constraints`, set by `break_ties`
         self._limits: dict[tuple[Waiting, int], Candidates] = {}
 
     def kind_of(self, vm: GroupDefinition) -> Kind:
         """Return the kind of a VM."""
         traits = self._traits(vm)
-        key = traits, vm.possible, vm.preferred, vm.iso_hosts, vm.name in self._nodes.bonds and vm.name
+        key = traits, self._constraints(vm)
         if key not in self._kinds:
             self._kinds[key] = len(self.vms)
             self.vms.append(vm)
-            self.ranks.append(traits)
+            self._kind_traits.append(traits)
         return self._kinds[key]
 
-    def _traits(self, vm: GroupDefinition) -> tuple[object, ...]:
+    def _constraints(self, vm: GroupDefinition) -> Hashable:
+        """Return what links a VM to certain hosts or to other VMs."""
+        return vm.possible, vm.preferred, vm.iso_hosts, vm.name in self._nodes.bonds and vm.name
+
+    def _traits(self, vm: GroupDefinition) -> Label:
         """Return what placement knows of a VM, apart from the names of VMs and hosts. The result can be sorted."""
         bonds = sorted((b.soft, b.together, str(b.level), len(b.others)) for b in self._nodes.bonds.get(vm.name, ()))
         return (
@@ -313,7 +319,7 @@ class Moves:
             taken: list[Kind] = []
             for priority in sorted({self.vms[kind].policy.priority for kind in lower}):
                 level = [kind for kind in lower if self.vms[kind].policy.priority is priority]
-                level.sort(key=self.ranks.__getitem__, reverse=True)
+                level.sort(key=self._kind_rank, reverse=True)
                 kinds = [kind for kind in level for _ in range(lower[kind])]
                 level_mb = sum(self.vms[kind].memory_mb for kind in kinds)
                 if level_mb >= short_mb:
@@ -355,14 +361,49 @@ class Moves:
         """Return a value that is equal for hosts that are interchangeable in this state."""
         return self._host_labels[host], state.nodes.room.get(host), state.residents[host]
 
-    def contents(self, state: State, host: NodeId) -> list[tuple[object, ...]]:
-        """Return a sort key for a host's residents that does not depend on names."""
-        return sorted(self.ranks[kind] for kind in state.residents[host])
-
     def key(self, state: State) -> object:
         """Return a value that is equal for states that differ only by interchangeable hosts."""
         hosts = Counter(self.host_key(state, host) for host in state.nodes.groups)
         return state.stage, frozenset(state.waiting.items()), frozenset(hosts.items())
+
+    # Sort keys
+
+    def rank(self, vm: Waiting) -> Label:
+        """Return a sort key for a waiting VM, by priority and then by size."""
+        return *self._kind_rank(vm.kind), vm.need, self.host_rank(vm.source)
+
+    def _kind_rank(self, kind: Kind) -> Label:
+        return self._kind_traits[kind], self._numbers.get(self._constraints(self.vms[kind]), 0)
+
+    def host_rank(self, host: NodeId) -> int:
+        """Return a sort key for a host."""
+        return self._numbers.get(host, 0)
+
+    def break_ties(self, first: State) -> None:
+        """Make the sort keys distinct. A search may stop early, so its order must not follow the lab file."""
+        nodes, by_id = first.nodes, any(vm.preferred for vm in self.vms)
+        constraints = [self._constraints(vm) for vm in self.vms]
+        colours: dict[Hashable, Label] = {NO_NODE: ("no host",)}
+        edges: list[Edge] = []
+        for host, each in nodes.hosts.items():
+            losses = [(host in loss.failed, host in loss.drained) for loss in self.losses]
+            devices = repr((each.processor_vendor, each.processor_generation, each.missing_switches))
+            colours[host] = "host", host * by_id, host in nodes.groups, losses, nodes.room.get(host, -1), devices
+            for level in (level for level in FaultDomain if level.of(each.place)):
+                colours[level, level.of(each.place)] = "domain", level.value
+                edges.append((host, ("is in",), (level, level.of(each.place))))
+        for host, kinds in first.residents.items():
+            edges += ((host, ("runs", self._kind_traits[k], n), constraints[k]) for k, n in Counter(kinds).items())
+        for (kind, need, source), count in first.waiting.items():
+            edges.append((source, ("waits", self._kind_traits[kind], need, count), constraints[kind]))
+        for vertex, vm in dict(zip(constraints, self.vms, strict=True)).items():
+            colours[vertex] = "constraints", vm.preferred
+            edges += ((vertex, ("may run on",), host) for host in vm.possible)
+            edges += ((vertex, ("has its ISO file on",), host) for host in vm.iso_hosts)
+            for bond in nodes.bonds.get(vm.name, ()):
+                colours[bond.name] = "rule", bond.soft, bond.together, str(bond.level)
+                edges.append((vertex, ("obeys",), bond.name))
+        self._numbers = canonical_numbers(colours, edges)
 
 
 def _with_room(nodes: Candidates, host: NodeId, freed_mb: int) -> Mapping[NodeId, int]:

@@ -36,6 +36,11 @@ class Placement:
     position: Mapping[str, int] = field(default_factory=dict)
     floating: tuple[tuple[GroupDefinition, ...], ...] = ()
 
+    def agrees_with(self, other: Placement) -> bool:
+        """Return True if every VM that has a host here runs on the same host in `other`."""
+        hosts = {vm.name: host for host, vms in other.running.items() for vm in vms}
+        return all(hosts.get(vm.name) == host for host, vms in self.running.items() for vm in vms)
+
     def with_vm(self, vm: GroupDefinition, host: NodeId) -> Placement:
         """Return a copy in which `vm` also runs on `host`. Check `obstacle(vm, host, self.nodes)` first."""
         where = {**self.nodes.where, vm.name: host}

@@ -92,6 +92,7 @@ def _search(moves: Moves, ranked: _Ranked, *, placed_all: bool, max_states: int 
     if sum(map(len, moves.placement.floating)) > MAX_FLOATING:
         raise TooManyOrders
     first = moves.first_state()
+    moves.break_ties(first)
     extra = MAX_EFFORT // len(first.residents) if max_states is None else max_states
     limit = extra + 2 * pending(moves, first).total()
     seen: set[object] = set()
@@ -126,9 +127,10 @@ def _successors(moves: Moves, state: State, first: Move, others: Iterator[Move])
 
 
 def _distinct_hosts(moves: Moves, state: State, choices: dict[Waiting, tuple[NodeId, ...]]) -> list[NodeId]:
-    """Return one of each set of interchangeable hosts, in an order that depends only on their contents."""
-    hosts = {moves.host_key(state, host): host for each in choices.values() for host in each}
-    return sorted(hosts.values(), key=lambda host: (state.nodes.room.get(host, inf), moves.contents(state, host)))
+    """Return one of each set of interchangeable hosts, the fullest first."""
+    hosts = sorted({host for each in choices.values() for host in each}, key=moves.host_rank)
+    distinct = {moves.host_key(state, host): host for host in hosts}
+    return sorted(distinct.values(), key=lambda host: state.nodes.room.get(host, inf))
 
 
 def _wasteful_first(moves: Moves, state: State) -> Iterator[Move] | None:
@@ -139,7 +141,7 @@ def _wasteful_first(moves: Moves, state: State) -> Iterator[Move] | None:
     choices, need_mb = moves.choices(state), moves.vms[target.kind].memory_mb
     open_to_target = set(moves.able(state, target))
     hosts = sorted(_distinct_hosts(moves, state, choices), key=lambda host: host not in open_to_target)
-    vms = sorted(choices, key=lambda vm: moves.ranks[vm.kind])
+    vms = sorted(choices, key=moves.rank)
     vms.sort(key=lambda vm: moves.vms[vm.kind].memory_mb)
     smallest_mb = moves.vms[vms[0].kind].memory_mb if vms else 0
     last = [target] if target in choices and state.waiting[target] == 1 else []
@@ -161,7 +163,7 @@ def _tightest_first(moves: Moves, state: State) -> Iterator[Move] | None:
     choices = moves.choices(state)
     if state.stage == len(moves.losses) and any(moves.is_hopeless(state, vm) for vm in state.homeless):
         return None
-    vms = sorted(choices, key=lambda vm: moves.ranks[vm.kind], reverse=True)
+    vms = sorted(choices, key=moves.rank, reverse=True)
     vms.sort(key=lambda vm: (vm.need is Need.UNPLACED, len(choices[vm]) > 1, -moves.vms[vm.kind].memory_mb))
     hosts = sorted(_distinct_hosts(moves, state, choices), key=lambda host: host in moves.lost)
     return _moves_of(moves, state, choices, product(vms, hosts))

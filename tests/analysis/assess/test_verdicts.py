@@ -14,6 +14,7 @@ from analysis.assess.orders import search
 from analysis.assess.requirements import unmet
 from analysis.assess.result import FailureCase, FailureKind, PairOrder, Verdict
 from analysis.assess.verdicts import NO_GOOD_ORDER, TOO_CLOSE
+from model.cluster.vocabulary import NodeId
 from model.lab.lab_file import parse
 from tests.analysis.assess.brute_force import Rule, Tiny, Vm, endings, first_placements, random_tiny, without_owners
 from tests.analysis.assess.designs import case, design_text, result_of
@@ -22,6 +23,7 @@ from tests.conftest import amount, nightly
 HOSTS = [f"H{number}" for number in range(1, 6)]
 VMS = [f"V{number}" for number in range(1, 9)]
 BATCHES = (0, *nightly(*range(1, 10)))
+ONCE_FLIPPED = (197, 580, 1049, 1851, 2075, 2830, 3021, 4767, 4773)
 LARGE_AND_SMALL = Tiny((96, 68, 36), ("", "", ""), (Vm(64, 1, 0), Vm(32, 1, 0)))
 
 
@@ -87,12 +89,28 @@ def test_order_of_vms_without_an_owner_changes_no_verdict(volume_site: str) -> N
     assert verdicts == {(Verdict.SURVIVES, Verdict.DEPENDS, Verdict.DEPENDS)}
 
 
+def test_vm_without_an_owner_does_not_take_the_memory_of_one_that_has() -> None:
+    """V1 has the highest priority, and would start on the host that has just enough memory for V2."""
+    tiny = Tiny((4, 6, 6), ("", "", ""), (Vm(1, 2, 0, owner_known=False), Vm(4, 0, 0)))
+    assessor = Assessor(tiny.lab(HOSTS[:3], VMS[:2]))
+    assert [vm.name for vm in assessor.own_placement.running[NodeId(1)]] == ["V2"]
+
+
+def test_simulated_start_that_ignores_an_owner_changes_no_verdict(monkeypatch: pytest.MonkeyPatch) -> None:
+    """The full simulation starts V2 on H2, so that V8 starts on H1 instead, and finds no host after H1 has failed."""
+    monkeypatch.setattr(Assessor, "_computed", lambda _self, _case: [])
+    tiny = without_owners(random_tiny(3810), random.Random(3810), 3)
+    assessor = Assessor(tiny.lab(HOSTS[:3], VMS))
+    assert assessor.runs(case("host H1"))[0].outcome.vms_down == ("V8",)
+    assert assessor.result(case("host H1")).verdict is Verdict.SURVIVES
+
+
 @pytest.mark.parametrize("batch", BATCHES)
 @pytest.mark.parametrize("limit", [search.MAX_EFFORT, 0])
 def test_renaming_and_reordering_change_no_verdict(batch: int, limit: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """With a limit of 0, most searches end without an answer, as they can in a large cluster."""
     monkeypatch.setattr(search, "MAX_EFFORT", limit)
-    for seed in seeds(batch):
+    for seed in (*seeds(batch), *(ONCE_FLIPPED if batch == 0 else ())):
         tiny, draw, verdicts = random_tiny(seed), random.Random(seed), set()
         tiny = without_owners(tiny, draw, len(tiny.vms)) if seed % 2 else tiny
         for _ in range(2):
