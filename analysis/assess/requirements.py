@@ -17,11 +17,15 @@ def kind_named(name: str) -> FailureKind:
 
 
 def select(
-    cases: Sequence[FailureCase], patterns: Collection[str], required: Collection[FailureKind] = ()
+    cases: Sequence[FailureCase],
+    patterns: Collection[str],
+    required: Collection[FailureKind] = (),
+    failed: Collection[SingleFailure] = (),
 ) -> list[FailureCase]:
     """Return the cases whose failures all match a pattern, KIND or KIND:NAME.
 
-    Raises Failure for an unknown name, or if the patterns leave out every failure of a `required` kind.
+    Raises Failure for an unknown name, for a part that has already `failed`, or if the patterns leave out every failure
+    of a `required` kind.
     """
     known = [case.first for case in cases if case.second is None]
     wanted: set[SingleFailure] = set()
@@ -29,6 +33,10 @@ def select(
         kind_name, _, target = pattern.partition(":")
         kind = kind_named(kind_name)
         targets = [failure.target for failure in known if failure.kind is kind]
+        for part in (part for part in failed if part.kind is (FailureKind.HOST if kind is FailureKind.DRAIN else kind)):
+            if part.target.lower() == target.lower() or not (target or targets):
+                remedy = "to assess it, delete its `failed` key in the lab file"
+                raise Failure(Exit.REFUSED, f"{part} has already failed, and every other case includes that", remedy)
         wanted.update(SingleFailure(kind, name) for name in ([find(kind, target, targets)] if target else targets))
     omitted = {failure.kind for failure in known} - {failure.kind for failure in wanted}
     for kind in required:

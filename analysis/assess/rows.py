@@ -172,7 +172,8 @@ def _groups(results: Iterable[CaseResult]) -> Iterator[list[CaseResult]]:
         case, worst = result.case, result.worst
         outcome = None if result.not_assessed else worst.quorum
         key = tuple(part.kind for part in case.parts), case.order, result.verdict, unavoidable(result), outcome
-        losses = None if result.bad_order else worst.losses  # those of a bad order are only an example
+        reasons = tuple(vm.reason for vm in worst.vms if vm.reason)
+        losses = None if result.bad_order else (worst.losses, reasons)  # those of a bad order are only an example
         detail = result.not_assessed or (losses, result.assumptions, result.depends)
         alike.setdefault(key, {}).setdefault(detail, []).append(result)
     for similar in alike.values():
@@ -226,12 +227,18 @@ def already_down(assessment: Assessment) -> str:
 
 def problems_of(row: Row, limit: int) -> Iterator[str]:
     """Yield sentences about what is missing or goes wrong in a row's worst case. Lists are cut to `limit` items."""
-    result, worst = row.result, row.result.worst
     if row.missing:
         yield from row.missing
         return
-    if any(other.worst.losses != worst.losses for other in row.results):
-        yield f"Shown for {result.case}; none of the others is worse."
+    shown, losses = [*_problems(row.result, limit)], row.result.worst.losses
+    if any(other.worst.losses != losses or [*_problems(other, limit)] != shown for other in row.results):
+        others = "the other is no worse" if len(row.results) == 2 else "none of the others is worse"
+        yield f"Shown for {row.result.case}; {others}."
+    yield from shown
+
+
+def _problems(result: CaseResult, limit: int) -> Iterator[str]:
+    worst = result.worst
     if result.bad_order:
         yield f"An order that goes wrong: {_order(result.bad_order, min(limit, MAX_STEPS))}."
     if not worst.quorum:

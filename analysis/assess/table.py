@@ -71,7 +71,8 @@ def _details(row: Row, rows: Rows) -> Iterator[str]:
     if row.result.survives:
         yield from times_of(row)
     if row.assumptions:
-        yield "* Assumes " + ", ".join(f"[{rows.footnotes[text]}]" for text in row.assumptions)
+        numbers = sorted(rows.footnotes[text] for text in row.assumptions)
+        yield "* Assumes " + ", ".join(f"[{number}]" for number in numbers)
 
 
 def _wrapped(texts: Iterable[str], width: int, first: str = "", rest: str = "") -> list[str]:

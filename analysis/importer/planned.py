@@ -149,7 +149,7 @@ def _write_vm(draft: Draft, volumes: Volumes, name: str, vm: ListedVm, owner: st
     if vm.is_off:
         draft.remark(remarks.OFF, name)
         return
-    draft.remark(remarks.DATASTORES if vm.volumes else remarks.ONE_VOLUME)
+    draft.remark(remarks.VOLUMES if vm.volumes else remarks.ONE_VOLUME)
     if not vm.memory_mb:
         draft.remark(remarks.VM_MEMORY, name)
     if vm.priority == "disabled":

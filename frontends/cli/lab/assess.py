@@ -7,7 +7,7 @@ import json
 import shutil
 import sys
 import time
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
 from pathlib import Path
@@ -26,7 +26,7 @@ from .lab_files import read_lab
 if TYPE_CHECKING:
     from analysis.assess.advice import Advice
     from analysis.assess.rates import Rates
-    from analysis.assess.result import Assessment, CaseResult, FailureKind
+    from analysis.assess.result import Assessment, CaseResult, FailureCase, FailureKind
     from analysis.assess.simulation import Progress
     from analysis.assess.start_state import StartState
     from model.lab.lab import Lab
@@ -107,6 +107,7 @@ def assess(
     from analysis.assess.availability_text import as_document
     from analysis.assess.cases import cases_of
     from analysis.assess.headroom import headroom_of
+    from analysis.assess.real_cluster import failed_parts
     from analysis.assess.trial import NoQuorum
 
     if html is not None and not html.parent.is_dir():
@@ -116,7 +117,9 @@ def assess(
     rates = _read_rates(rates_file, only)
     required = [] if require is None else [requirements.kind_named(name) for name in require.split(",")]
     lab, start = (read_lab(file, trusted=True), None) if file is not None else _running_lab(selector)  # nothing is run
-    cases = requirements.select(cases_of(lab, depth), only, required) if only else cases_of(lab, depth)
+    cases: Sequence[FailureCase] = cases_of(lab, depth)
+    if only:
+        cases = requirements.select(cases, only, required, failed_parts(lab))
     if not cases:
         raise Failure(Exit.NOT_FOUND, f"{lab.name} has no failure of that kind", "remove --only to assess all failures")
     with _progress() as report:

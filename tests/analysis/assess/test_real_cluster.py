@@ -53,6 +53,17 @@ def test_two_hosts_with_a_failed_witness_may_lose_quorum_with_either(witness: st
     assert verdicts(design(["", ""], [ON_H1], f"{witness}\nfailed = true"), "host H1", "host H2") == [FAILS] * 2
 
 
+@pytest.mark.parametrize(
+    ("only", "part"), [("host:h3", "host H3"), ("drain:H3", "host H3"), ("witness", "witness File Share Witness")]
+)
+def test_only_says_that_a_part_has_already_failed(
+    only: str, part: str, tmp_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    (tmp_path / "lab.toml").write_text(design_text(["", "", "failed = true"], [ON_H1], f"{SHARE}\nfailed = true"))
+    assert run(["assess", str(tmp_path / "lab.toml"), "--only", only]) == Exit.REFUSED
+    assert f"{part} has already failed" in capsys.readouterr().err
+
+
 @pytest.mark.parametrize("state", ["failed", "paused"])
 def test_failed_or_paused_host_takes_no_vms(state: str) -> None:
     hosts, vms = ["memory_mb = 1024"] * 3, [ON_H1, ON_H2]

@@ -19,7 +19,7 @@ from analysis.assess.result import (
     VmFate,
     VmResult,
 )
-from analysis.assess.rows import MAX_ROWS, format_duration, rows_of
+from analysis.assess.rows import MAX_ROWS, format_duration, problems_of, rows_of
 from analysis.assess.table import format_table
 from tests.analysis.assess.designs import case
 
@@ -90,6 +90,24 @@ def test_merged_row_keeps_an_assumption_that_only_one_of_its_cases_has() -> None
     results[0] = replace(results[0], assumptions=("H0 is like the others.",))
     (row,) = rows_of(Assessment("SMALL", "ws2022", 8, 20, tuple(results))).shown
     assert (row.label, row.assumptions) == ("Any one host (8)", ("H0 is like the others.",))
+
+
+def test_row_of_two_hosts_says_which_one_it_explains() -> None:
+    """The same VM is down in all three cases: twice for lack of memory, on different hosts, and once preempted."""
+    whys = ((DownReason.MEMORY, "H2 is full"), (DownReason.MEMORY, "H1 is full"), (DownReason.PREEMPTED, ""))
+    outcomes = (
+        CaseOutcome(True, (VmResult("DB", VmFate.DOWN, "H1", "", None, *why),), Condition("H1")) for why in whys
+    )
+    results = tuple(CaseResult(case(f"host H{n}"), (outcome,)) for n, outcome in enumerate(outcomes, 1))
+    both, third = rows_of(Assessment("SMALL", "ws2022", 3, 1, results)).shown
+    assert (both.label, third.label) == ("Host H1 or H2", "Host H3")
+    assert next(problems_of(both, 6)).startswith("Shown for host H1;")
+
+
+def test_assumptions_of_a_row_are_listed_by_number() -> None:
+    first = replace(result("host H1", down=range(1)), assumptions=("One.",))
+    second = replace(result("host H2"), assumptions=("Two.", "One."))
+    assert "* Assumes [1], [2]" in format_table(Assessment("SMALL", "ws2022", 2, 1, (first, second)))
 
 
 def test_survived_hosts_are_called_the_others() -> None:

@@ -133,6 +133,7 @@ def test_csv_gives_hosts_volumes_and_startup_memory(tmp_path: Path, capsys: pyte
     rows = 'name,memory GB,startup memory GB,host,volumes\nA,40,50,H1,"V1, V2"\nB,30,,H1,V2\nC,,,H2,\nD,70,,H2,V1\n'
     lab = imported(tmp_path, "in.csv", rows.encode(), "--host-memory", "64GB")
     assert [vm.owner for vm in lab.vms] == [1, 2, 2, None]
+    assert not any(word in (tmp_path / "lab.toml").read_text(encoding="utf-8") for word in ("datastore", "VM-host"))
     assert (lab.vms[0].startup_memory_mb, lab.vms[0].other_luns) == (50 << 10, (lab.vms[1].lun,))
     assert [(each.affects, "unknown: C." in each.text) for each in lab.unknowns] == [(("placement",), True)]
     assert "static memory: D." in " ".join(capsys.readouterr().out.split())
