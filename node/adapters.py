@@ -120,7 +120,7 @@ class Adapters:
         disks = DiskExporter(node, self.initiator, addresses.target, log)
         self.vms = VmHost(
             placement, self._submit, self._vm_started, self._vm_stopped, timing.guest_disk, timing.storage_resiliency,
-            self._vm_frozen, self._vm_paused, programs, disks.export,
+            self._vm_frozen, self._vm_paused, programs,
         )  # fmt: skip
         self.vms.on_damage = self._vm_damaged
         self.vms.unplugged = UnpluggedVms(lambda: self.definition, self.unplugged)

@@ -27,6 +27,9 @@ VOLUME_BLOCKS: Final = 8 << 20
 MAX_VMS: Final = 8000
 """The maximum number of VMs in a cluster, from "Plan for Hyper-V scalability in Windows Server" (Microsoft Learn)."""
 
+MAX_GUEST_PORTS: Final = 32
+"""The maximum number of ports of a real VM."""
+
 OBJECT_NAME: Final = re.compile(r"[A-Za-z0-9](?:[A-Za-z0-9 ._()\[\]-]{0,62}[A-Za-z0-9._()\[\]-])?")
 """A valid name for a VM, role or volume. It is a safe file name and MQTT topic level, and cannot look like an option.
 
@@ -148,7 +151,9 @@ class GroupDefinition:
     - `network`: the network that the VM is connected to, or "". Its virtual switch has the same name.
     - `iso`, `iso_hosts`: the file in the DVD drive, and the hosts that have it; empty means all hosts.
     - `dynamic_disk`: the VHD on a volume is dynamically expanding: it takes only the space that the VM has written.
-    - `processors`: the number of virtual processors, which only scripts read.
+    - `processors`: the number of virtual processors. Unless the VM is real, only scripts read it.
+    - `image`: the name of the file that a real VM's disk was created from, or "". No node opens the file.
+    - `ports`: the TCP ports of a real VM's guest that clients can reach.
     - `id`: the fencing token with which the database created the group.
     """
 
@@ -175,6 +180,13 @@ class GroupDefinition:
     id: ObjectId = INITIAL_ID
     processors: int = 1
     settings: GroupSettings = field(default_factory=GroupSettings)
+    image: str = ""
+    ports: tuple[int, ...] = ()
+
+    @property
+    def is_real(self) -> bool:
+        """Whether the VM runs a real operating system under QEMU."""
+        return bool(self.image)
 
     def may_run_on(self, node: NodeId) -> bool:
         """Return True if `node` is a possible owner."""

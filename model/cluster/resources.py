@@ -20,9 +20,7 @@ from .vocabulary import LunId
 PHYSICAL_DISK: Final = "Physical Disk"
 VIRTUAL_MACHINE: Final = "Virtual Machine"
 SERVICES: Final = ("Database", "File Server", "Print Spooler", "Web Server")
-"""Resource types that serve clients over HTTP and store acknowledged data on their group's disk."""
-ON_DISK: Final = (*SERVICES, VIRTUAL_MACHINE)
-"""Resource types that use their group's disk. A group can have at most one."""
+"""Resource types that serve HTTP clients and store acknowledged data on their group's disk. A group has at most one."""
 
 
 class EntryPoint(Enum):
@@ -96,7 +94,7 @@ def resource_problems(lun: LunId, resources: Sequence[ResourceDefinition]) -> li
             if name not in known:
                 text = f"{each.name!r} depends on {name!r}, which is not in its group; use a resource of the same group"
                 found.append((at, "depends", f"{text} ({', '.join(known)})"))
-    users = [at for at, each in enumerate(resources) if each.type in ON_DISK]
+    users = [at for at, each in enumerate(resources) if each.type in SERVICES]
     for at in users[1:]:
         text = f"{resources[users[0]].name!r} already uses the disk; move {resources[at].name!r} to its own group"
         found.append((at, "type", text))

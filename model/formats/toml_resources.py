@@ -7,7 +7,6 @@ from typing import Any, Final
 
 from model.cluster.resources import (
     SERVICES,
-    VIRTUAL_MACHINE,
     ResourceDefinition,
     ResourcePolicy,
     disk_name,
@@ -29,7 +28,6 @@ RESOURCE_TYPES: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
     "Generic Service": (("command_line",), ("current_directory",)),
     SCRIPT: (("script_file",), ()),
     **dict.fromkeys(SERVICES, ((), ("address", "port"))),
-    VIRTUAL_MACHINE: ((), ("image", "memory_mb", "serial_file")),
 }
 """The required and the optional properties of each resource type."""
 
@@ -115,7 +113,7 @@ def _read_properties(table: Table, kind: str) -> tuple[tuple[str, str], ...]:
         if kind not in ("", SCRIPT) and key not in (*required, *optional):
             valid = ", ".join((*required, *optional))
             table.error("properties", f"{kind} has no property {key!r}", f"valid properties: {valid}")
-        elif kind != SCRIPT and key in ("port", "memory_mb") and not str(value).isdigit():
+        elif kind != SCRIPT and key == "port" and not str(value).isdigit():
             table.error("properties", f"property {key} is not an integer", "use an integer")
         elif not isinstance(value, str | int) or len(str(value)) > MAX_VALUE:
             remedy = f"use an integer, or a string of at most {MAX_VALUE} characters"

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from model.cluster.definition import MAX_VMS, GroupDefinition, resource_group
+from model.cluster.definition import MAX_GUEST_PORTS, MAX_VMS, GroupDefinition, resource_group
 from model.cluster.hardware import is_local
 from model.cluster.vocabulary import LunId, NodeId
 from model.formats.suggestions import suggest
@@ -15,7 +15,7 @@ from model.formats.toml_reader import Table
 from model.formats.toml_resources import read_resources
 
 from .lab import LabNode, LabVm
-from .storage import NO_LUN, check_lun_exists, check_unique, vm_noun
+from .storage import NO_LUN, check_lun_exists, check_unique, read_path, vm_noun
 
 
 def read_vms(top: Table, nodes: Sequence[LabNode]) -> list[LabVm]:
@@ -34,8 +34,23 @@ def read_vms(top: Table, nodes: Sequence[LabNode]) -> list[LabVm]:
         settings["iso_hosts"] = _read_iso_hosts(table, nodes, owners[2])
         if not settings["adapter_connected"] and not settings["network"]:
             table.error("adapter_connected", "a VM without a network has no adapter", "set network")
-        vms.append(LabVm(name, NO_LUN if lun is None else lun, *owners, policy=table_policy(table), **settings))
+        vm = LabVm(name, NO_LUN if lun is None else lun, *owners, policy=table_policy(table), **settings)
+        vms.append(_read_image(table, vm) if "image" in table.keys else vm)
     return vms
+
+
+def _read_image(table: Table, vm: LabVm) -> LabVm:
+    """Return the VM with the keys that make it run a real operating system."""
+    if "image" not in table and "ports" not in table:
+        return vm
+    image, ports = read_path(table, "image"), table.get("ports")
+    if image is None or not image.name:
+        table.error("image" if "image" in table else "ports", "the VM has no image", "set image to a bootable disk")
+    if len(ports) > MAX_GUEST_PORTS:
+        table.error("ports", f"the VM has {len(ports)} ports", f"list at most {MAX_GUEST_PORTS}")
+    if table.get("dynamic_disk"):
+        table.error("dynamic_disk", "the disk of a VM with an image is fixed", "remove dynamic_disk")
+    return replace(vm, image=image, ports=ports, size_given="size" in table)
 
 
 def read_roles(

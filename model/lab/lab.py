@@ -6,7 +6,7 @@
 from __future__ import annotations
 
 import re
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from pathlib import Path
 from typing import Final, Literal
@@ -173,6 +173,12 @@ class LabVm:
     """The startup memory of a VM with Dynamic Memory, or 0. `memory_mb` is then the memory that is assigned to it."""
     owner_assumed: bool = field(default=False, compare=False)
     """True if the lab file names no owner, and `owner` was chosen in the preferred site of the VM's volume."""
+    image: Path | None = None
+    """The disk image that a real VM's disk is created from. It need not exist until the lab starts."""
+    ports: tuple[int, ...] = ()
+    """The TCP ports of a real VM's guest that clients can reach."""
+    size_given: bool = field(default=False, compare=False)
+    """Whether the lab file sets the size of a VM's disk on a volume."""
 
     @property
     def restart_memory_mb(self) -> int:
@@ -288,8 +294,23 @@ class Lab:
         """True if any host or guest node has an iSCSI path."""
         return any(Transport.ISCSI in node.transports for lab in (self, *self.guests) for node in lab.nodes)
 
+    @property
+    def real_vms(self) -> tuple[LabVm, ...]:
+        """The VMs that run a real operating system."""
+        return tuple(vm for vm in self.vms if vm.image is not None)
+
+    def running_definition(self, cluster_id: str) -> ClusterDefinition:
+        """Return the cluster definition that is passed to every node of a running lab."""
+        definition, real = self.definition(cluster_id), {vm.name: vm for vm in self.real_vms}
+
+        def with_image(group: GroupDefinition) -> GroupDefinition:
+            vm = real.get(group.name)
+            return group if vm is None or vm.image is None else replace(group, image=vm.image.name, ports=vm.ports)
+
+        return replace(definition, groups=tuple(map(with_image, definition.groups)))
+
     def definition(self, cluster_id: str) -> ClusterDefinition:
-        """Return the cluster definition that is passed to every node."""
+        """Return the cluster for the simulator and for analyses, in which a VM with an image is an ordinary VM."""
         return ClusterDefinition(
             name=self.name,
             id=cluster_id,

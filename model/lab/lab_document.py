@@ -52,7 +52,7 @@ def lab_of(definition: ClusterDefinition) -> Lab:
     return Lab(
         **_shared_fields(definition, Lab) | {"nodes": tuple(map(_lab_node, definition.nodes))} | _share(definition),
         luns=tuple(LabLun(lun, size) for lun, size in sorted(sizes.items())),
-        vms=tuple(LabVm(**_shared_fields(group, LabVm)) for group in definition.groups if not group.resources),
+        vms=tuple(_lab_vm(group) for group in definition.groups if not group.resources),
         roles=tuple(group for group in definition.groups if group.resources),
         san_ports=(0,) * len(definition.paths),
     )
@@ -70,6 +70,11 @@ def _share(definition: ClusterDefinition) -> dict[str, str]:
 def _lab_node(node: NodeDefinition) -> LabNode:
     installed = {"memory_mb": node.memory_mb + node.memory_reserve_mb}
     return LabNode(**_shared_fields(node, LabNode) | installed, transports=(Transport.FC,))
+
+
+def _lab_vm(group: GroupDefinition) -> LabVm:
+    """Return a VM without its image, because a definition does not say where that file is."""
+    return LabVm(**_shared_fields(group, LabVm) | {"image": None, "ports": ()})
 
 
 def _shared_fields(source: object, kind: type) -> dict[str, Any]:
@@ -138,6 +143,10 @@ def _vm(vm: LabVm, lab: Lab, names: Mapping[NodeId, str]) -> Document:
         volume = next(each.name for each in lab.volumes if each.lun == vm.lun)
         disk = {"volume": volume, "size": format_size(vm.extent.disk_blocks * BLOCK_BYTES)}
         disk |= {"dynamic_disk": True} if vm.dynamic_disk else {}
+    if vm.image is not None:
+        disk |= _without_empty({"image": str(vm.image), "ports": list(vm.ports)})
+        if not vm.size_given:
+            disk.pop("size", None)
     keys = ("processors", "resiliency_period_ms", "startup_memory_mb", *VM_SETTING_KEYS)
     settings = _changed(vm, LabVm(vm.name, vm.lun), *keys)
     settings |= _without_empty({"other_volumes": [each.name for each in lab.volumes if each.lun in vm.other_luns]})

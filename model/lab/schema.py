@@ -9,7 +9,7 @@ import json
 from dataclasses import replace
 from typing import Any, Final
 
-from model.cluster.definition import DEFAULT_DOMAIN, MAX_VMS, FileWitnessKind
+from model.cluster.definition import DEFAULT_DOMAIN, MAX_GUEST_PORTS, MAX_VMS, FileWitnessKind
 from model.cluster.hardware import VENDORS
 from model.cluster.vocabulary import MAX_LUNS, MAX_NODES
 from model.formats.json_schema import json_schema
@@ -275,9 +275,7 @@ _VM_KEYS: Final[Schema] = {
         (0, 86_400_000),
         default_text="`resiliency_default_period_ms`",
     ),
-    "processors": Key(
-        int, 1, "The number of virtual processors that scripts see. It does not affect placement.", (1, MAX_PROCESSORS)
-    ),
+    "processors": Key(int, 1, "The number of virtual processors. It does not affect placement.", (1, MAX_PROCESSORS)),
     **VM_KEYS,
     "iso_hosts": Key(
         str,
@@ -290,6 +288,23 @@ _VM_KEYS: Final[Schema] = {
 }
 _HOST_VM_KEYS: Final[Schema] = {
     **_VM_KEYS,
+    "image": Key(
+        str,
+        "",
+        (
+            "A bootable VHD, VHDX, qcow2 or raw file, relative to the lab file. It is copied to the VM's disk once, "
+            "and the VM then runs it under QEMU with `memory_mb` of real memory. The simulator and `hvc assess` "
+            "ignore it."
+        ),
+    ),
+    "ports": Key(
+        int,
+        (),
+        f"For a VM with an `image`, up to {MAX_GUEST_PORTS} TCP ports of the guest that clients can reach.",
+        (1, 65535),
+        many=True,
+        unique=True,
+    ),
     "other_volumes": _assessed(
         str, (), "The volumes that hold the VM's other disks. The VM needs all of them.", many=True, unique=True
     ),
@@ -462,7 +477,7 @@ GUEST_CLUSTER_KEYS: Final[Schema] = {
         "A guest node, which is a VM on the hosts. Its disk must be at least 16 MiB.",
         many=True,
         keys={
-            **_HOST_VM_KEYS,
+            **{name: key for name, key in _HOST_VM_KEYS.items() if name not in ("image", "ports")},
             "name": NODE_KEYS["name"],
             "size": replace(_VM_KEYS["size"], default="16 MiB"),
             **GUEST_MEMBER_KEYS,

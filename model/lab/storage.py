@@ -8,7 +8,7 @@ from pathlib import Path
 from typing import Final
 
 from model.cluster.definition import Extent, GroupDefinition, VolumeDefinition, free_folder
-from model.cluster.resources import ON_DISK
+from model.cluster.resources import SERVICES
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, LunId
 from model.formats.counts import count
 from model.formats.sizes import parse_size
@@ -167,7 +167,7 @@ def check_transports(top: Table, nodes: list[LabNode], paths: int, roles: Sequen
             table.error("transport", text, "give one transport for all paths, or one per path")
     without_iscsi = [node for node in nodes if Transport.ISCSI not in node.transports]
     for role, table in zip(roles, top.tables("group"), strict=True):
-        user = next((each for each in role.resources if each.type in ON_DISK), None)
+        user = next((each for each in role.resources if each.type in SERVICES), None)
         owner = next((node for node in without_iscsi if role.may_run_on(node.id)), None)
         if user is not None and owner is not None:
             text = f"{user.name!r} reaches its disk over iSCSI, but {owner.name} has no iSCSI path"

@@ -8,8 +8,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Container, Coroutine, Mapping
-from functools import partial
-from typing import Final, TypeAlias
+from typing import Final
 
 from model.cluster.definition import Extent
 from model.cluster.vocabulary import FencingToken, LunId, PathName
@@ -42,8 +41,6 @@ from .vm import VirtualMachine
 MAX_VMS: Final = 256
 """Limit on concurrent VMs per node, equal to the maximum number of LUNs."""
 
-ExportDisk: TypeAlias = Callable[[str, FencingToken, LunId], str]
-
 
 class VmHost:
     """The VMs of one node. Each VM instance is identified by its group and fencing token."""
@@ -59,13 +56,11 @@ class VmHost:
         on_frozen: OnFrozen = lambda _group, _fencing_token, _reason: None,
         on_paused: OnPaused = ignore_pause,
         programs: Mapping[str, ProgramFile] | None = None,
-        export: ExportDisk = lambda _group, _fencing_token, _lun: "",
     ) -> None:
         """Create the host. For `disk_timeout_us` and `freeze_us`, see Guest.
 
-        `programs` maps VM names to the programs that run in them. `export` returns a URL of a VM's LUN for its program.
+        `programs` maps VM names to the programs that run in them.
         """
-        self._export = export
         self._programs = dict(programs or {})
         self.on_paused = on_paused
         self._placement = placement
@@ -123,9 +118,8 @@ class VmHost:
             revert,
             identity,
         )
-        export = partial(self._export, group, fencing_token, lun) if extent is None else str
         previous = 0 if image is None else image.tail.fencing_token
-        machine = VirtualMachine(self, group, guest, self._placement, self._programs.get(group), export, previous)
+        machine = VirtualMachine(self, group, guest, self._placement, self._programs.get(group), previous)
         self._machines[key] = machine
         machine.feed(Boot())
 

@@ -8,7 +8,6 @@ The program's environment contains:
 
 - HVC_VM and HVC_FENCING_TOKEN: the VM's name and fencing token.
 - HVC_DISK: the URL of the VM's journal service.
-- HVC_LUN: the `iscsi://` URL of its LUN, or "" on a shared volume.
 - HVC_READY_FD: the descriptor for its ready line (`runtime/process/ready.py`). Clients use the first port listed.
 
 A guest node survives a live migration because it runs under a `worker` process, which the host controls through
@@ -38,7 +37,7 @@ from runtime.process import local_peer, parent, python_child, ready
 from runtime.process.child import Child
 
 READY_TIMEOUT_S: Final = 60.0
-"""Startup timeout. A guest node needs a second; a real operating system under software emulation needs far longer."""
+"""Startup timeout. A guest node needs a second, and far longer on a busy machine."""
 KILL_TIMEOUT_S: Final = 5.0
 """Time to wait after SIGKILL. A process normally exits in milliseconds, unless it is in an uninterruptible call."""
 SHUTDOWN_TIMEOUT_S: Final = 30.0
@@ -46,7 +45,7 @@ SHUTDOWN_TIMEOUT_S: Final = 30.0
 MARKER_VARIABLE: Final = "HVC_LIFE"
 OFFER: Final = b"\n"
 """A worker sends this to the next host once the program has been released. That host then identifies itself."""
-DRIVERS: Final = ("node", "process", "qemu")
+DRIVERS: Final = ("node", "process")
 
 
 class BadProgram(Exception):
@@ -61,7 +60,6 @@ class ProgramFile:
 
     - "node": a guest node, with the arguments of `hvc --module node`.
     - "process": any command line.
-    - "qemu": a QEMU guest, with the arguments of `hvc --module node.rhs.services.qemu_program`.
     """
 
     driver: str
@@ -73,8 +71,6 @@ class ProgramFile:
         own = [*parent.arguments(), "--ready-fd", str(ready_fd)]
         if self.driver == "node":
             return list(python_child.command("node", *self.arguments, *own))
-        if self.driver == "qemu":
-            return list(python_child.command("node.rhs.services.qemu_program", *self.arguments, *own))
         return parent.tied(self.arguments)
 
 
@@ -121,17 +117,17 @@ class Program:
         """True if the program has been started and this host has not stopped it."""
         return self._process is not None and not self._stopped
 
-    async def run(self, disk: str, lun: str, previous: int = 0) -> None:
+    async def run(self, disk: str, previous: int = 0) -> None:
         """Start the program, and report when it is ready and when it exits.
 
-        `disk` and `lun` become HVC_DISK and HVC_LUN. `previous` is the fencing token of the instance that the VM
+        `disk` becomes HVC_DISK. `previous` is the fencing token of the instance that the VM
         resumes from; this class ignores it and always starts a new process.
         """
         if self._stopped:
             return
         with ready.Announcement() as announcement:
             try:
-                process = self._start(disk, lun, announcement.fd)
+                process = self._start(disk, announcement.fd)
             except OSError as error:
                 self._report_exit(f"its program could not be started: {error.strerror}")
                 return
@@ -186,11 +182,11 @@ class Program:
         while signal_all(self._mark, signal.SIGKILL) and time.monotonic() < deadline:
             time.sleep(0.001)  # give the kernel time to end them
 
-    def _environment(self, lun: str) -> dict[str, str]:
-        return {"HVC_VM": self._vm, "HVC_FENCING_TOKEN": str(self._fencing_token), "HVC_LUN": lun}
+    def _environment(self) -> dict[str, str]:
+        return {"HVC_VM": self._vm, "HVC_FENCING_TOKEN": str(self._fencing_token)}
 
-    def _start(self, disk: str, lun: str, ready_fd: int) -> subprocess.Popen[bytes]:
-        env = {**self._environment(lun), "HVC_DISK": disk, "HVC_READY_FD": str(ready_fd), MARKER_VARIABLE: self._mark}
+    def _start(self, disk: str, ready_fd: int) -> subprocess.Popen[bytes]:
+        env = {**self._environment(), "HVC_DISK": disk, "HVC_READY_FD": str(ready_fd), MARKER_VARIABLE: self._mark}
         with open(self._file.log or os.devnull, "ab", buffering=0) as log:
             self._process = subprocess.Popen(
                 self._file.command(ready_fd),
@@ -246,14 +242,14 @@ class MigratableProgram(Program):
     def running(self) -> bool:
         return self._writer is not None and not self._stopped
 
-    async def run(self, disk: str, lun: str, previous: int = 0) -> None:
+    async def run(self, disk: str, previous: int = 0) -> None:
         """Adopt the program of the instance with fencing token `previous`, or start a new one. See `Program.run`."""
         self._exited = asyncio.Event()
         reason = ""
         if previous:
             reason = await self._own(await self._connect_previous(previous), disk)
         if not reason and not self._stopped:
-            reason = await self._own(self._start_worker(lun), disk) or "its worker process exited"
+            reason = await self._own(self._start_worker(), disk) or "its worker process exited"
         self._exited.set()
         self._report_exit(reason)
 
@@ -309,9 +305,9 @@ class MigratableProgram(Program):
         sock.close()
         return None
 
-    def _start_worker(self, lun: str) -> socket.socket:
+    def _start_worker(self) -> socket.socket:
         ours, theirs = socket.socketpair()
-        env = {**self._environment(lun), MARKER_VARIABLE: self._mark}
+        env = {**self._environment(), MARKER_VARIABLE: self._mark}
         command = python_child.command("node.guest.worker", str(theirs.fileno()))
         with theirs, open(self._file.log or os.devnull, "ab", buffering=0) as log:
             subprocess.Popen(

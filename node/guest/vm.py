@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 from collections import deque
-from collections.abc import Callable
 from typing import assert_never
 
 from model.cluster.vocabulary import US_PER_S
@@ -56,16 +55,13 @@ class VirtualMachine:
         guest: Guest,
         placement: Placement,
         program: ProgramFile | None = None,
-        export: Callable[[], str] = str,
         previous: int = 0,
     ) -> None:
         """Create the VM, powered off.
 
-        `export` returns the URL of the VM's LUN for its program, or "". `previous` is the fencing token of the instance
-        whose memory the VM resumes from, or 0.
+        `previous` is the fencing token of the instance whose memory the VM resumes from, or 0.
         """
         self._previous = previous
-        self._export = export
         self._host = host
         self._group = group
         self._guest = guest
@@ -190,7 +186,6 @@ class VirtualMachine:
     def _online(self) -> None:
         try:
             port = self._service.bind(self._placement.bind_host)
-            lun = "" if self._program is None else self._export()
         except OSError as error:
             self._failure = f"the guest's service cannot listen on {self._placement.bind_host}: {error.strerror}"
             self._inbox.append(PowerOff(self._failure))
@@ -201,9 +196,7 @@ class VirtualMachine:
         else:
             self._disk_port = port
             disk = f"http://{_host_port(self._placement.bind_host, port)}"
-            self._host.spawn(
-                self._program.run(disk, lun, self._previous if self.resumed else 0), f"{self._group}: program"
-            )
+            self._host.spawn(self._program.run(disk, self._previous if self.resumed else 0), f"{self._group}: program")
 
     def _announce(self, port: int) -> None:
         self.address = _host_port(self._placement.advertise_host or self._placement.bind_host, port)

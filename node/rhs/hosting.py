@@ -39,7 +39,6 @@ TYPES: Final[dict[str, Callable[[Mapping[str, str]], Resource]]] = {
     "Database": _lazy("services.database", "Database"),
     "File Server": _lazy("services.file_server", "FileServer"),
     "Print Spooler": _lazy("services.print_spooler", "PrintSpooler"),
-    "Virtual Machine": _lazy("services.virtual_machine", "VirtualMachine"),
     "Web Server": _lazy("services.web_server", "WebServer"),
 }
 

@@ -9,7 +9,7 @@ import asyncio
 from collections.abc import Callable
 from typing import TypeAlias
 
-from model.cluster.resources import ON_DISK, EntryPoint
+from model.cluster.resources import SERVICES, EntryPoint
 from model.cluster.vocabulary import FencingToken, LunId
 from node.array.disk_export import DiskExporter
 from node.core.interface.effects import CallResource
@@ -42,16 +42,14 @@ class Roles:
     def call(self, effect: CallResource, lun_of: Callable[[str], LunId]) -> None:
         """Send a call to the monitor, adding the disk's URL for a resource that stores data."""
         extra: tuple[tuple[str, str], ...] = ()
-        if effect.entry is EntryPoint.ONLINE and effect.resource.type in ON_DISK:
+        if effect.entry is EntryPoint.ONLINE and effect.resource.type in SERVICES:
             try:
                 disk = self._disks.export(effect.group, effect.fencing_token, lun_of(effect.group))
             except OSError as error:
                 reason = f"its disk could not be exported: {error.strerror}"
                 asyncio.get_running_loop().call_soon(self._reply_callback, effect.token, False, reason)
                 return
-            extra = (
-                ("address", self._placement.bind_host), ("disk", disk), ("fencing_token", str(effect.fencing_token)),
-            )  # fmt: skip
+            extra = (("address", self._placement.bind_host), ("disk", disk))
             self._pending[effect.token] = effect.group, effect.fencing_token
         self.monitor.call(effect, extra)
 

@@ -70,7 +70,7 @@ def definition_of(lab: Lab) -> ClusterDefinition:
         raise Failure(
             Exit.REFUSED, "guest clusters are not supported in a compose project", "start this lab with `hvc up`"
         )
-    return lab.definition(hashlib.sha256(f"compose/{lab.name}".encode()).hexdigest()[:12])
+    return lab.running_definition(hashlib.sha256(f"compose/{lab.name}".encode()).hexdigest()[:12])
 
 
 def service_of(name: str, role: Role) -> str:

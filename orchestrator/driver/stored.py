@@ -120,7 +120,7 @@ def check(lab: Lab, directory: LabDir) -> None:
         for lun in lab.luns
         if sizes.get(lun.id, lun.size_bytes) != lun.size_bytes
     ]
-    changes += _differences("", known, lab.definition(known.id))
+    changes += _differences("", known, lab.running_definition(known.id))
     if changes:
         more = [f"and {len(changes) - MAX_DIFFERENCES} more"] if len(changes) > MAX_DIFFERENCES else []
         head = f"the lab file has changed since lab {directory.title!r} wrote its data:"

@@ -170,7 +170,7 @@ def runtime_of(lab: Lab, directory: LabDir, chaos: bool, tied_to: int, tied_star
     PortsBusy or NoMosquitto.
     """
     assigned = _choose_ports(lab, ports_of_other_labs(directory), len(directory.added_witnesses()))
-    definition = lab.definition(_cluster_id(directory, lab.name))
+    definition = lab.running_definition(_cluster_id(directory, lab.name))
     stored.save_cluster(directory, definition)
     guests = _guests(lab, directory, assigned, chaos)
     _issue_credentials(lab, directory, definition)

@@ -3,9 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-import itertools
 import json
-import shutil
 import subprocess
 import time
 from collections.abc import Callable, Iterator
@@ -17,7 +15,6 @@ import pytest
 from model.errors import Exit
 from orchestrator.clients.role_probe import RoleProbe
 from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc, until_gone
-from tests.node.rhs.boot_image import boot_image
 
 pytestmark = pytest.mark.system
 
@@ -55,19 +52,8 @@ class Shop:
     def __init__(self, hvc: Hvc) -> None:
         self.hvc = hvc
         self.folder = hvc.folder / "state" / "hvcluster" / "SHOP"
-        self.serial = hvc.folder / "serial"
-        image = hvc.folder / "boot.raw"
-        image.write_bytes(boot_image(keep_counting=True))
-        guest = f'image = "{image}", memory_mb = 16, serial_file = "{self.serial}"'
-        roles = [("Orders", "Database", ""), *([("Counter", "Virtual Machine", guest)] if QEMU else [])]
-        (hvc.folder / "lab.toml").write_text(
-            HEAD
-            + "".join(NODE.format(name=name) for name in NODES)
-            + "".join(
-                ROLE.format(name=name, type=kind, properties=properties, lun=lun)
-                for lun, (name, kind, properties) in enumerate(roles, 2)
-            )
-        )
+        role = ROLE.format(name="Orders", type="Database", properties="", lun=2)
+        (hvc.folder / "lab.toml").write_text(HEAD + "".join(NODE.format(name=name) for name in NODES) + role)
 
     def ok(self, *arguments: str) -> str:
         """Run a command, assert that it succeeds, and return its output."""
@@ -79,15 +65,6 @@ class Shop:
         """Return the rows of `hvc get group` by name."""
         return {row["Name"]: row for row in json.loads(self.ok("get", "group", "-o", "json"))}
 
-    def counted(self) -> list[int]:
-        """Return the counter values that the guest has printed, across all of its runs."""
-        files = sorted(self.hvc.folder.glob("serial.*"), key=lambda file: int(file.suffix[1:]))
-        return [int(line.split()[1]) for file in files for line in file.read_text().split("\n")[:-1]]
-
-    def has_counted(self, times: int) -> bool:
-        """Return True if the guest has printed at least `times` values."""
-        return len(self.counted()) >= times
-
     def until(self, holds: Callable[[], bool]) -> None:
         """Poll until `holds` returns True."""
         end = time.monotonic() + TIMEOUT_S
@@ -98,9 +75,6 @@ class Shop:
     def away_from(self, node: str) -> bool:
         """Return True if all roles are online on nodes other than `node`."""
         return all(row["State"] == "Online" and row["OwnerNode"] != node for row in self.groups().values())
-
-
-QEMU = shutil.which("qemu-system-x86_64") is not None
 
 
 @pytest.fixture
@@ -123,9 +97,6 @@ async def test_role_loses_no_write_when_owners_are_frozen_and_killed(shop: Shop)
             await asyncio.to_thread(shop.ok, break_it, owner)
             await asyncio.to_thread(shop.until, partial(shop.away_from, owner))
             assert await probe.until_acknowledged(10, TIMEOUT_S)
-            if QEMU:
-                more = len(shop.counted()) + 10
-                await asyncio.to_thread(shop.until, partial(shop.has_counted, more))
             if break_it == "freeze":
                 await asyncio.to_thread(shop.ok, "thaw", owner)
                 # If the frozen node held the witness, only two votes count until the witness is won or the node votes
@@ -135,9 +106,6 @@ async def test_role_loses_no_write_when_owners_are_frozen_and_killed(shop: Shop)
         verdict = await probe.verify()
         assert verdict.problems == ()
         assert verdict.acknowledged >= 30
-    assert all(0 < after - before <= 2 for before, after in itertools.pairwise(shop.counted())), (
-        "a failover may skip at most one value"
-    )
 
 
 def test_a_role_whose_owner_has_no_iscsi_path_is_refused_before_anything_starts(tmp_path: Path) -> None:

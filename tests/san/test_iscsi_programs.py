@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from orchestrator.disks import vhd_file
-from tests.node.rhs.boot_image import boot_image
+from tests.boot_image import boot_image
 from tools.bench.iscsi_conformance import BLOCKS, TARGET, UNITS, array, parse_output, suite
 
 pytestmark = pytest.mark.system

@@ -18,14 +18,12 @@ from model.lab import blob_account
 from model.lab.lab import Lab
 from runtime.process.ports import is_loopback
 
-_HARMLESS_PROPERTIES: Final = frozenset({"memory_mb", "name", "port"})
+_HARMLESS_PROPERTIES: Final = frozenset({"name", "port"})
 """Resource properties that are safe without `--trust`. Any other property, including a new one, requires it."""
 _ACTIONS: Final = {
     "command_line": "runs the command",
     "script_file": "runs the script",
     "current_directory": "works in the folder",
-    "image": "reads the file",
-    "serial_file": "writes the file",
     "address": "listens at the address",
 }
 
@@ -49,6 +47,7 @@ def host_access(lab: Lab, lab_file: Path | None = None) -> list[HostAccess]:
     """
     found = [] if lab_file is None else [HostAccess("`lab`", "reads the file", str(lab_file))]
     found += [] if is_loopback(lab.bind) else [HostAccess("[network]", "listens at the address", lab.bind)]
+    found += [HostAccess(f"VM {vm.name}", "boots the image", str(vm.image)) for vm in lab.real_vms]
     for cluster in (lab, *lab.guests):
         found += _of_storage(cluster)
         for role in cluster.roles:

@@ -113,6 +113,15 @@ class ProbePeer:
 
 
 @value
+class RealMachine:
+    """The hardware of a VM that runs a real operating system. `ports` are the guest's TCP ports for clients."""
+
+    memory_mb: int
+    processors: int
+    ports: tuple[int, ...]
+
+
+@value
 class StartVm:
     """Boot a group's VM from the VHD on its LUN. Completes with VmStarted or VmStopped.
 
@@ -125,6 +134,7 @@ class StartVm:
         extent: The VM's blocks, if the LUN is a Cluster Shared Volume.
         revert: The latest restore of a checkpoint. The guest executes it unless the disk shows that it is done.
         identity: Identifies the VM's disk. With `format_blank`, an earlier user's disk is erased first.
+        real: The hardware for QEMU, if the VM runs a real operating system.
     """
 
     group: str
@@ -138,6 +148,7 @@ class StartVm:
     extent: Extent | None = None
     revert: Revert | None = None
     identity: DiskIdentity | None = None
+    real: RealMachine | None = None
 
 
 @value

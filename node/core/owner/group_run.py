@@ -11,6 +11,7 @@ from model.storage.checkpoints import Revert
 from model.storage.location import DiskIdentity
 from node.core.database.database import Group
 from node.core.fencing.disk_online import describe_holder
+from node.core.interface.effects import RealMachine
 from node.core.interface.messages import GuestImage
 
 
@@ -87,6 +88,12 @@ class Run:
     def identity(self) -> DiskIdentity:
         """What the database knew about the VM's disk at the time of the assignment."""
         return DiskIdentity(self.created, self.known_move)
+
+    @property
+    def real(self) -> RealMachine | None:
+        """The VM's hardware if it runs a real operating system, or else None."""
+        vm = self.assigned.definition
+        return RealMachine(vm.memory_mb, vm.processors, vm.ports) if vm.is_real else None
 
     @property
     def has_resources(self) -> bool:

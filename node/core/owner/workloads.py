@@ -69,6 +69,7 @@ class Workloads:
                     run.extent,
                     run.revert,
                     run.identity,
+                    run.real,
                 )
             )
             return

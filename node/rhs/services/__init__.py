@@ -1,1 +1,1 @@
-"""Role services: database, file server, print spooler, web server and QEMU VM. None is cluster-aware."""
+"""Role services: database, file server, print spooler and web server. None is cluster-aware."""

@@ -73,7 +73,7 @@ wait_s = 1
     [
         (ROLE.format("Generic Application", 'command_line = "true", current_directory = "/srv"'), ["true", "/srv"]),
         (ROLE.format("Generic Script", 'script_file = "/s.py", name = "x"'), ["name=x", "/s.py"]),
-        (ROLE.format("Virtual Machine", 'image = "/i", serial_file = "/o", memory_mb = 16'), ["/i", "/o"]),
+        ('[[lun]]\nid = 9\nsize = "1 MiB"\n[[vm]]\nname = "DB"\nlun = 9\nimage = "db.vhdx"', ["HERE/db.vhdx"]),
         (ROLE.format("Database", 'address = "0.0.0.0"'), ["0.0.0.0"]),
         (ROLE.format("IP Address", 'address = "", port = 80'), [""]),
         (ROLE.format("IP Address", 'address = "127.0.0.2", port = 80'), []),

@@ -4,11 +4,10 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import errno
 import os
 import socket
 import sys
-from collections.abc import AsyncIterator, Callable
+from collections.abc import AsyncIterator
 from dataclasses import replace
 from pathlib import Path
 
@@ -170,7 +169,7 @@ async def test_guest_node_with_restored_disk_joins_empty(tmp_path: Path) -> None
 
 
 @contextlib.asynccontextmanager
-async def with_program(program: ProgramFile, export: Callable[..., str] = lambda *_: "") -> AsyncIterator[Lab]:
+async def with_program(program: ProgramFile) -> AsyncIterator[Lab]:
     """Run a VM host that has this program in VM G1."""
     made: Lab
 
@@ -184,7 +183,7 @@ async def with_program(program: ProgramFile, export: Callable[..., str] = lambda
 
     san = San()
     placement = Placement(NodeId(1), "HyperV-1")
-    host = VmHost(placement, san.submit_of("a"), started, stopped, 60_000_000, programs={"G1": program}, export=export)
+    host = VmHost(placement, san.submit_of("a"), started, stopped, 60_000_000, programs={"G1": program})
     made = Lab(san, host)
     try:
         yield made
@@ -226,7 +225,7 @@ async def test_program_survives_live_migration_with_its_port_and_disk(tmp_path: 
         first = MigratableProgram(file, "G1", FIRST, ports.put_nowait, ends.put_nowait)
         second = MigratableProgram(file, "G1", FencingToken(2), ports.put_nowait, ends.put_nowait)
         async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-            tasks.create_task(first.run(await one.online("G1"), ""))
+            tasks.create_task(first.run(await one.online("G1")))
             assert await ports.get() == 4711
             disk, child = log.read_text().split()[2:]
             assert await fencing_token_of(disk) == 1
@@ -234,7 +233,7 @@ async def test_program_survives_live_migration_with_its_port_and_disk(tmp_path: 
             first.release()
             san.take_over("b")
             two.host.start("G1", FencingToken(2), LUN, 0, (A, B))
-            tasks.create_task(second.run(await two.online("G1", FencingToken(2)), "", previous=1))
+            tasks.create_task(second.run(await two.online("G1", FencingToken(2)), previous=1))
             assert await ports.get() == 4711
             assert await fencing_token_of(disk) == 2
             assert log.read_text().split()[3:] == [child], "the program must not restart"
@@ -259,7 +258,7 @@ async def test_another_user_can_neither_adopt_a_program_nor_offer_one(tmp_path: 
             listener.bind(f"\0{program._socket_name(1)}")
             listener.listen()
         async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-            tasks.create_task(program.run(disk, "", previous=1))
+            tasks.create_task(program.run(disk, previous=1))
             try:
                 with (await loop.sock_accept(listener))[0] as accepted:
                     accepted.send(OFFER)
@@ -282,25 +281,13 @@ async def test_program_restarts_if_source_host_does_not_release_it(
     ports: asyncio.Queue[int] = asyncio.Queue()
     first, second = (MigratableProgram(file, "G1", FencingToken(n), ports.put_nowait, pytest.fail) for n in (1, 2))
     async with asyncio.timeout(60), asyncio.TaskGroup() as tasks:
-        tasks.create_task(first.run("http://127.0.0.1:1", ""))
+        tasks.create_task(first.run("http://127.0.0.1:1"))
         assert await ports.get() == 4711
-        tasks.create_task(second.run("http://127.0.0.1:2", "", previous=1))
+        tasks.create_task(second.run("http://127.0.0.1:2", previous=1))
         assert await ports.get() == 4711
         assert [output.split()[:2] for output in log.read_text().splitlines()] == [["G1", "1"], ["G1", "2"]]
         first.end()
         second.end()
-
-
-async def test_vm_crashes_if_its_disk_cannot_be_exported() -> None:
-
-    def export(*_: object) -> str:
-        raise OSError(errno.EMFILE, "Too many open files")
-
-    async with with_program(ProgramFile("process", ("sleep", "600"), ""), export) as node:
-        node.host.start("G1", FIRST, LUN, 0, (A, B), True)
-        await node.until(lambda: bool(node.stopped))
-        assert node.stopped[0][2] == "crashed"
-        assert "Too many open files" in node.stopped[0][3]
 
 
 @pytest.mark.system

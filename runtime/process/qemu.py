@@ -1,0 +1,52 @@
+"""Finds QEMU and the fastest accelerator that works on this machine."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import tempfile
+from pathlib import Path
+from typing import Final
+
+from model.errors import Exit, Failure
+
+PROGRAM: Final = "qemu-system-x86_64"
+INSTALL: Final = "install it with `apt install qemu-system-x86 qemu-utils` or `conda install -c conda-forge qemu`"
+KVM_TIMEOUT_S: Final = 3.0
+"""Time for the test guest. With a working KVM it needs a tenth of a second."""
+
+_EXIT_SECTOR: Final = bytes.fromhex("B0 2A E6 F4").ljust(510, b"\0") + b"\x55\xaa"  # mov al, 42; out 0xF4, al
+_EXIT_STATUS: Final = 42 << 1 | 1  # how the isa-debug-exit device reports the value
+
+
+def require(user: str) -> None:
+    """Raise Failure (REFUSED) with the install command unless QEMU is installed. `user` names what needs it."""
+    if shutil.which(PROGRAM) is None:
+        raise Failure(Exit.REFUSED, f"{user} needs QEMU, but {PROGRAM} is not installed", INSTALL)
+
+
+def accelerator() -> str:
+    """Return "kvm" if KVM boots a test guest, or else "tcg", which is software emulation.
+
+    Opening /dev/kvm proves nothing: inside some virtual machines it opens, but no guest ever runs.
+    """
+    with tempfile.TemporaryDirectory(prefix="hvc-") as folder:
+        disk = Path(folder, "disk")
+        disk.write_bytes(_EXIT_SECTOR.ljust(1 << 20, b"\0"))
+        command = [
+            *(PROGRAM, "-machine", "pc", "-accel", "kvm", "-cpu", "host", "-m", "32", "-nodefaults"),
+            *("-display", "none", "-device", "isa-debug-exit,iobase=0xf4"),
+            *("-drive", f"file={option(disk)},format=raw,if=virtio"),
+        ]
+        try:
+            done = subprocess.run(
+                command, stdin=subprocess.DEVNULL, capture_output=True, timeout=KVM_TIMEOUT_S, check=False
+            )
+        except (OSError, subprocess.TimeoutExpired):
+            return "tcg"
+    return "kvm" if done.returncode == _EXIT_STATUS else "tcg"
+
+
+def option(value: object) -> str:
+    """Escape a value for one of QEMU's comma-separated options."""
+    return str(value).replace(",", ",,")

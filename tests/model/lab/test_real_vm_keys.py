@@ -1,0 +1,53 @@
+"""The keys `image` and `ports` of a VM."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Final
+
+import pytest
+
+from model.formats.toml_reader import Report
+from model.lab import lab_file
+from model.lab.lab_document import document_of
+
+LAB: Final = """cluster = { name = "LAB" }
+node = [{ name = "A" }]
+lun = [{ id = 1, size = "64 MiB" }]
+volume = [{ name = "Volume1", lun = 1 }]
+[[vm]]
+name = "DB"
+volume = "Volume1"
+"""
+REAL: Final = LAB + 'image = "db.vhdx"\nports = [5432, 22]\nmemory = "512 MiB"\n'
+
+
+def test_image_is_relative_to_the_lab_file_and_reaches_the_nodes(tmp_path: Path) -> None:
+    lab = lab_file.parse(REAL, str(tmp_path / "lab.toml"))
+    (vm,) = lab.running_definition("id").groups
+    assert lab.real_vms[0].image == tmp_path / "db.vhdx"
+    assert (vm.is_real, vm.image, vm.ports, vm.memory_mb) == (True, "db.vhdx", (5432, 22), 512)
+
+
+def test_simulator_and_assessment_see_an_ordinary_vm() -> None:
+    assert lab_file.parse(REAL).definition("id") == lab_file.parse(LAB + "memory_mb = 512").definition("id")
+
+
+def test_written_lab_keeps_image_and_ports() -> None:
+    lab = lab_file.parse(REAL)
+    assert lab_file.read(Report("lab.toml", ""), document_of(lab)).real_vms == lab.real_vms
+
+
+@pytest.mark.parametrize(
+    ("keys", "problem"),
+    [
+        ("ports = [80]", "has no image"),
+        ('image = ""', "has no image"),
+        ('image = "a"\nports = [0]', "65535"),
+        (f'image = "a"\nports = {[*range(1, 34)]}', "33 ports"),
+        ('image = "a"\ndynamic_disk = true', "is fixed"),
+    ],
+)
+def test_invalid_keys_are_reported(keys: str, problem: str) -> None:
+    with pytest.raises(lab_file.LabInvalid, match=problem):
+        lab_file.parse(LAB + keys)
