@@ -13,10 +13,10 @@ from model.cluster.definition import ClusterDefinition, FileWitnessKind
 from model.cluster.vocabulary import MAX_NODES, NodeId, PathName
 from model.formats import canonical_json
 from model.lab import blob_account
+from model.storage.isid import MAX_PATH_NAME, is_encodable
 from model.storage.scsi import Transport
 from runtime.iscsi import chap_secrets
 from runtime.iscsi.chap import Credentials
-from runtime.iscsi.isid import MAX_PATH_NAME, is_encodable
 from runtime.process import logs, loop, parent, ports, ready, termination
 from runtime.security.credentials import add_argument as add_credentials
 

@@ -177,6 +177,16 @@ class PersistentReserveIn:
 
 
 @value
+class ResetNexus:
+    """RESET NEXUS, a vendor-specific command: end the sessions of the sender's own `path`, except the one in use.
+
+    After GOOD, no command that was sent earlier on those sessions can execute. Registrations are not affected.
+    """
+
+    path: PathName
+
+
+@value
 class OrWrite:
     """ORWRITE: atomically OR `data` into the blocks on the medium."""
 
@@ -287,6 +297,7 @@ Command: TypeAlias = (
     | PersistentReserveIn
     | GetLbaStatus
     | Unmap
+    | ResetNexus
 )
 """The commands that nodes send, which are also those that the array accepts over gRPC."""
 DeviceCommand: TypeAlias = (

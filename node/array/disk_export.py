@@ -22,13 +22,13 @@ from dataclasses import dataclass
 from typing import Final, Protocol, TypeVar
 
 from model.cluster.vocabulary import US_PER_S, FencingToken, LunId, NodeId, PathName, ReservationKey
+from model.storage.isid import path_of
 from model.storage.scsi import Transport
 from node.core.fencing.disk_online import join_path
 from node.core.fencing.reservation import register_on_path
 from node.core.interface.procedure import ScsiBatch, ScsiResults, Steps
 from node.iscsi.login import Authentication, LoginOptions
 from node.iscsi.login_proxy import FORBIDDEN, UNAVAILABLE, RewrittenLogin, refusal, rewrite_login, text_bytes
-from runtime.iscsi.isid import path_of
 from runtime.iscsi.pdu import BHS, Pdu
 from runtime.process import local_peer
 from runtime.process.logs import Logger, OncePerSender

@@ -14,9 +14,9 @@ import grpc.aio
 
 from hvcluster.v1 import san_pb2, san_pb2_grpc
 from model.cluster.vocabulary import LunId, PathName
+from model.storage.isid import port_name
 from model.storage.scsi import Command, CompareAndWrite, Write
 from node.core.owner.redirected_io import is_redirected
-from runtime.iscsi.isid import port_name
 from runtime.rpc import channels, scsi_codec
 from runtime.security import credentials, storage
 from runtime.security.access import AccessRole

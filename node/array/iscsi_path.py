@@ -14,10 +14,10 @@ from collections.abc import Callable
 from typing import cast
 
 from model.cluster.vocabulary import LunId, PathName
+from model.storage.isid import isid_of
 from model.storage.scsi import Command
 from node.iscsi.connection import Connection
 from node.iscsi.login import LoginOptions
-from runtime.iscsi.isid import isid_of
 from runtime.process import logs
 
 from .path import Path, PathConfig, PathDirection, Timeouts

@@ -15,8 +15,8 @@ from enum import Enum
 from typing import Final
 
 from model.cluster.vocabulary import LunId, PathName
+from model.storage import isid
 from model.storage.scsi import UNKNOWN, Command, FullStatus, Nexus, Registration, Result, Status, Transport
-from runtime.iscsi import isid
 from runtime.iscsi.chap import Credentials
 from runtime.process import logs
 

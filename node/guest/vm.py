@@ -36,12 +36,14 @@ from node.core.guest.interface import (
     Stopped,
     Suspend,
     Thawed,
+    Transferred,
 )
 from node.core.interface.effects import CancelTimer, SetTimer, SubmitScsi
 from node.core.interface.events import ScsiCompleted, TimerFired
 
 from .http import GuestReply, GuestService
 from .interface import MachineHost, Placement, now_us
+from .nbd import NbdServer
 from .program import MigratableProgram, Program, ProgramFile
 
 
@@ -75,6 +77,7 @@ class VirtualMachine:
         self._timers: dict[str, asyncio.TimerHandle] = {}
         self._pending: dict[int, asyncio.Future[GuestReply]] = {}
         self._next_ticket = 1
+        self._nbd: NbdServer | None = None
         self._program: Program | None = None
         if program is not None:
             kind = MigratableProgram if program.driver == "node" else Program
@@ -114,6 +117,11 @@ class VirtualMachine:
         finally:
             self._draining = False
 
+    def attach_disk(self, server: NbdServer) -> None:
+        """Serve a real VM's image through `server` until the VM stops, then close it. The guest must be online."""
+        self._nbd = server
+        server.attach(self.feed)
+
     def shut_down(self, event: ShutDown) -> None:
         """Shut down the VM, stopping its program first so that the program's last writes reach the disk."""
         if self._program is None or not self._program.running or self._suspended:
@@ -144,6 +152,9 @@ class VirtualMachine:
                 self._host.submit(path, lun, command, lambda result: self._scsi_completed(token, result))
             case Acknowledge() | Fetched() | Refuse():
                 self._reply(effect)
+            case Transferred():
+                assert self._nbd is not None, "only the server sends requests for the image"
+                self._nbd.complete(effect)
             case SetTimer(name, at):
                 self._cancel(name)
                 delay_s = max(0, at - now_us()) / US_PER_S
@@ -214,6 +225,8 @@ class VirtualMachine:
         self.address = None
         if self._program is not None:
             (self._program.release if cause == "moved" else self._program.end)()
+        if self._nbd is not None:
+            self._nbd.close()
         for name in list(self._timers):
             self._cancel(name)
         if cause == "moved":

@@ -32,6 +32,7 @@ from model.storage.scsi import (
     ReservationType,
     ReserveIn,
     ReserveOut,
+    ResetNexus,
     Result,
     Sense,
     SenseKey,
@@ -224,6 +225,9 @@ def encode_command(command: Command) -> Request:
             extents = b"".join(struct.pack(">QI4x", *extent) for extent in command.extents)
             data = struct.pack(">HH4x", len(extents) + 6, len(extents)) + extents
             return Request(struct.pack(">B6xH7x", 0x42, len(data)), data)
+        case ResetNexus():
+            data = command.path.encode("ascii")
+            return Request(struct.pack(">B6xH7x", 0xD0, len(data)), data)
         case CompareAndWrite():
             blocks, rest = divmod(len(command.data), BLOCK_BYTES)
             assert not rest, "write data must be whole blocks"

@@ -10,9 +10,9 @@ from model.cluster.vocabulary import NodeId, PathName, ReservationKey
 from model.lab.lab import BUS_NAMES
 from model.status import health
 from model.status.cluster_view import ClusterView
+from model.storage.isid import path_of_port
 from orchestrator.driver.driver import Member
 from orchestrator.driver.state import ProcessState
-from runtime.iscsi.isid import path_of_port
 
 
 @dataclass(frozen=True)

@@ -32,6 +32,7 @@ from model.storage.scsi import (
     ReservationType,
     ReserveIn,
     ReserveOut,
+    ResetNexus,
     Result,
     Sense,
     SenseKey,
@@ -124,6 +125,8 @@ def command_to_wire(tag: int, lun: LunId, command: Command) -> san_pb2.ScsiComma
         case Unmap():
             extents = [san_pb2.ScsiUnmap.Extent(lba=lba, blocks=blocks) for lba, blocks in command.extents]
             return san_pb2.ScsiCommand(tag=tag, lun=lun, unmap=san_pb2.ScsiUnmap(extents=extents))
+        case ResetNexus():
+            return san_pb2.ScsiCommand(tag=tag, lun=lun, reset_nexus=san_pb2.ScsiResetNexus(path=command.path))
 
 
 def _reserve_out_to_wire(command: PersistentReserveOut) -> san_pb2.ScsiPersistentReserveOut:
@@ -170,6 +173,8 @@ def command_from_wire(wire: san_pb2.ScsiCommand) -> Command | Result:
             return GetLbaStatus(wire.get_lba_status.lba)
         case "unmap":
             return Unmap(tuple((extent.lba, extent.blocks) for extent in wire.unmap.extents))
+        case "reset_nexus":
+            return ResetNexus(PathName(wire.reset_nexus.path))
         case None:
             return INVALID_OPCODE
 

@@ -12,6 +12,7 @@ from __future__ import annotations
 from typing import Final, assert_never
 
 from model.cluster.vocabulary import MAX_LUN_BLOCKS, Instant, LunId
+from model.storage.isid import parse_port
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
@@ -29,6 +30,7 @@ from model.storage.scsi import (
     ReadCapacity,
     ReleaseUnit,
     ReserveUnit,
+    ResetNexus,
     Result,
     Sense,
     SetCapacity,
@@ -179,6 +181,18 @@ class Array:
                 lun.on_nexus_loss(session.nexus)
         return ()
 
+    def _reset_nexus(self, session: Session, command: ResetNexus) -> Effects:
+        """End the sender's other sessions on a path. Instances of a guest node share a name, but not their paths."""
+        port = command.path, parse_port(session.nexus.port)[1]
+        ended = [
+            other.number
+            for nexus, other in self._by_nexus.items()
+            if other is not session and nexus.initiator == session.nexus.initiator and parse_port(nexus.port) == port
+        ]
+        for number in ended:
+            self._logout(Logout(number))
+        return tuple(EndSession(number) for number in ended)
+
     def _reset(self, event: ResetUnit) -> Effects:
         """Handle LOGICAL UNIT RESET or TARGET RESET. No commands are in progress, so none need to be aborted."""
         session = self._sessions.get(event.session)
@@ -242,6 +256,9 @@ class Array:
                 return FlushBlocks(lun.id), Respond(event.session, event.tag, GOOD)
             case PersistentReserveOut():
                 return self._reserve_out(now, session, lun, event, command, key)
+            case ResetNexus():
+                entry = journal(now, session, event, key, GOOD)
+                return *self._reset_nexus(session, command), entry, Respond(event.session, event.tag, GOOD)
             case WriteSame() | Unmap():
                 return self._medium.fill(now, session, lun, event, command, key)
             case GetLbaStatus():

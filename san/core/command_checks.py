@@ -21,6 +21,7 @@ from model.storage.scsi import (
     ReleaseUnit,
     ReserveOut,
     ReserveUnit,
+    ResetNexus,
     Result,
     SetCapacity,
     StartStop,
@@ -59,6 +60,7 @@ _NAMES: Final[dict[type[DeviceCommand], str]] = {
     PreventRemoval: "PREVENT ALLOW MEDIUM REMOVAL",
     ReserveUnit: "RESERVE (6)",
     ReleaseUnit: "RELEASE (6)",
+    ResetNexus: "RESET NEXUS",
 }
 NEEDS_MEDIUM: Final = frozenset(
     {

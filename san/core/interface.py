@@ -263,7 +263,7 @@ class LoginReply:
 
 @value
 class EndSession:
-    """Close a session that was replaced by a newer login of the same nexus. No further responses are sent on it."""
+    """Close a session after a newer login of the same nexus, or RESET NEXUS. No further responses are sent on it."""
 
     session: int
 

@@ -17,9 +17,9 @@ from dataclasses import dataclass, replace
 from typing import Final, cast
 
 from model.cluster.vocabulary import LunId
+from model.storage.isid import path_of, path_of_port
 from model.storage.scsi import Describe, DeviceCommand, Nexus, Result, Topic, Unit
 from runtime.iscsi.chap import Secrets
-from runtime.iscsi.isid import path_of, path_of_port
 from runtime.process import ports
 from runtime.process.connections import ConnectionLimit, enable_keepalive, raise_open_file_limit
 from runtime.process.logs import OncePerSender

@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from model.cluster.vocabulary import BLOCK_BYTES, PathName
+from model.storage.isid import is_encodable, isid_of, parse_port
 from model.storage.scsi import (
     MAX_INITIATOR_NAME,
     CompareAndWrite,
@@ -31,6 +32,7 @@ from model.storage.scsi import (
     ReserveIn,
     ReserveOut,
     ReserveUnit,
+    ResetNexus,
     Result,
     SetCapacity,
     StartStop,
@@ -42,7 +44,6 @@ from model.storage.scsi import (
     Write,
     WriteSame,
 )
-from runtime.iscsi.isid import is_encodable, isid_of, parse_port
 from san.core import sense
 from san.core.command_checks import MAX_WRITE_SAME_BLOCKS
 
@@ -180,6 +181,7 @@ DATA_OUT_LENGTH: Final[dict[int, Callable[[bytes], int]]] = {
     0xAA: _of_blocks(_BLOCKS32_12),
     0xAE: _of_blocks(_BLOCKS32_12),
     0xAF: _of_verify(_BLOCKS32_12),
+    0xD0: lambda cdb: int.from_bytes(cdb[7:9], "big"),
 }
 """Maps an opcode to a function that returns the CDB's Data-Out length in bytes. Opcodes without data are omitted."""
 
@@ -391,6 +393,12 @@ def _mode_select(cdb: bytes, data: bytes | memoryview) -> DeviceCommand:
     return Describe(Topic.MODE_SELECT)
 
 
+def _reset_nexus(_cdb: bytes, data: Data) -> Decoded:
+    """Decode RESET NEXUS, whose parameter list is the name of a path in ASCII."""
+    name = bytes(data)
+    return ResetNexus(PathName(name.decode())) if name.isascii() else sense.INVALID_PARAMETER
+
+
 def _prefetch(unpack: struct.Struct) -> Decode:
     return lambda cdb, _data: Prefetch(*unpack.unpack_from(cdb))
 
@@ -536,6 +544,7 @@ _TABLE: Final = (
         _fixed(Describe(Topic.DEFECTS)),
         (6, 4),
     ),
+    Operation(0xD0, None, "RESET NEXUS", _bits("d0 00 00 00 00 00 00 ff ff 00"), _reset_nexus),
 )
 
 OPERATIONS: Final[dict[int, Operation | dict[int, Operation]]] = {}

@@ -368,7 +368,7 @@ class Target:
                 self._after_commit.append(lambda: self._complete_request(effect))
 
     def _reinstated(self, number: int) -> None:
-        reason = "replaced by a newer login of the same nexus"
+        reason = "replaced by a newer login of the same nexus, or reset through another path"
         session, ended = self._sessions.get(number), self._ended.pop(number, None)
         if session is not None or ended is not None:
             self.counts["sessions_reinstated"] += 1

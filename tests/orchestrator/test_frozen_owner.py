@@ -12,6 +12,7 @@ from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import PathName
 from model.history.invariants import one_writer
 from model.lab.lab import Lab
+from model.storage.isid import isid_of
 from model.storage.scsi import Transport
 from orchestrator.clients.probe import Probe
 from orchestrator.clients.stale_clients import LateWriter
@@ -22,7 +23,6 @@ from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.array_status import accepted, conflicts, executed, writes
 from orchestrator.observe.observer import Observer
 from orchestrator.operate import faults
-from runtime.iscsi.isid import isid_of
 from san.scsi.operations import port_of
 
 pytestmark = pytest.mark.system

@@ -39,6 +39,7 @@ class SanProcess:
     initiators: Sequence[str] = ("a", "b")
     iscsi_port: int = 0
     """0 disables iSCSI."""
+    blocks: int = BLOCKS
     process: asyncio.subprocess.Process | None = None
     _channels: list[grpc.aio.Channel] = field(default_factory=list)
 
@@ -50,7 +51,7 @@ class SanProcess:
         """Return the command line, without the readiness options."""
         # A kill loses no data without fsync either, and fsync can take seconds on a busy disk.
         arguments = ["--no-power-loss-safe", "--data", str(self.data), "--port", str(self.port)]
-        arguments += ["--lun", f"{LUN}:{BLOCKS}"]
+        arguments += ["--lun", f"{LUN}:{self.blocks}"]
         for name in self.initiators:
             arguments += ["--unmask", f"{LUN}:{name}"]
         if self.iscsi_port:
@@ -113,10 +114,10 @@ class SanProcess:
 
 
 @contextlib.asynccontextmanager
-async def array(folder: Path, *options: str, iscsi: bool = False) -> AsyncIterator[SanProcess]:
+async def array(folder: Path, *options: str, iscsi: bool = False, blocks: int = BLOCKS) -> AsyncIterator[SanProcess]:
     """Run an array with LUN 2 unmasked for initiators a and b, optionally with an iSCSI portal."""
     grpc_port, iscsi_port = ports.free(2)
-    san = SanProcess(folder / "array", grpc_port, options, iscsi_port=iscsi_port if iscsi else 0)
+    san = SanProcess(folder / "array", grpc_port, options, iscsi_port=iscsi_port if iscsi else 0, blocks=blocks)
     try:
         await san.start()
         yield san

@@ -16,6 +16,7 @@ import pytest
 
 from hvcluster.v1 import san_pb2, san_pb2_grpc
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
+from model.storage.isid import isid_of
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
@@ -33,7 +34,6 @@ from model.storage.scsi import (
     Write,
 )
 from node.array.path import PathDirection
-from runtime.iscsi.isid import isid_of
 from runtime.rpc import scsi_codec
 from san.scsi.operations import port_of
 from tests.san.san_process import (

@@ -1,8 +1,11 @@
 """The guest's disk driver: sends one command at a time and retries it until it succeeds or fails permanently.
 
-A command with an UNKNOWN result is sent again, so commands must be idempotent. RESERVATION CONFLICT and permanent sense
-keys fail immediately. Other failures are retried on any available path until the guest's disk timeout, counted from the
-first failure, expires.
+RESERVATION CONFLICT and permanent sense keys fail immediately. Other failures are retried on any available path until
+the guest's disk timeout, counted from the first failure, expires.
+
+A command with an UNKNOWN result is sent again, although the first copy may still be on its way. That copy is harmless
+in the journal, whose records never change. In a real VM's image it could overwrite newer data, so there a write is sent
+again only after RESET NEXUS has ended the session that carried the first copy (decision 0046).
 
 A VM that has lost its disk may be frozen (Paused-Critical) instead of powered off; see `Freeze`. The command is then
 retried until the disk responds, and clients wait as they would for a slow disk.
@@ -23,6 +26,7 @@ from model.storage.scsi import (
     Payload,
     Read,
     ReadCapacity,
+    ResetNexus,
     Result,
     Sense,
     SenseKey,
@@ -56,9 +60,23 @@ class Channel:
     """One outstanding command and its retries. Uses the timers `retry.NAME` (backoff) and `disk.NAME` (timeout)."""
 
     def __init__(
-        self, name: str, lun: LunId, timeout_us: int, first_token: int, token_step: int, first_block: int = 0
+        self,
+        name: str,
+        lun: LunId,
+        timeout_us: int,
+        first_token: int,
+        token_step: int,
+        first_block: int = 0,
+        *,
+        overwrites: bool = False,
     ) -> None:
-        """Create a channel. Block addresses are relative to `first_block`, the start of the guest's disk on the LUN."""
+        """Create a channel. Block addresses are relative to `first_block`, the start of the guest's disk on the LUN.
+
+        Set `overwrites` if a block may be written again with different data.
+        """
+        self._overwrites = overwrites
+        self._path: PathName | None = None  # the path of the latest attempt
+        self._to_reset: PathName | None = None  # the path on which a copy of the current write may still be delayed
         self._first_block = first_block
         self.retry_timer: Final = f"retry.{name}"
         self.disk_timer: Final = f"disk.{name}"
@@ -119,6 +137,10 @@ class Channel:
     ) -> CommandState:
         """Handle the result of the outstanding command. After DONE the channel is free."""
         self._token = -1
+        if result.status is Status.GOOD and self._to_reset is not None:
+            self._to_reset = None
+            self._submit(now, paths, out)
+            return CommandState.WAITING
         if result.status is Status.GOOD and self._fits(result.payload):
             if self._failures:
                 out.append(CancelTimer(self.disk_timer))
@@ -133,6 +155,8 @@ class Channel:
             case Status.UNKNOWN:
                 self._turn += 1
                 self.in_doubt = True
+                if self._overwrites and isinstance(self._command, Write) and self._to_reset is None:
+                    self._to_reset = self._path
                 self._fail(now, "the array did not respond", out)
                 self._retry(now, self._failures == 1, paths, out)
             case Status.BUSY:
@@ -171,7 +195,10 @@ class Channel:
             return
         self._token = self._next_token
         self._next_token += self._token_step
-        out.append(SubmitScsi(self._token, paths[self._turn % len(paths)], self._lun, self._translate(self._command)))
+        # A path that is back resets itself, which spares its new session.
+        self._path = self._to_reset if self._to_reset in paths else paths[self._turn % len(paths)]
+        command = self._translate(self._command) if self._to_reset is None else ResetNexus(self._to_reset)
+        out.append(SubmitScsi(self._token, self._path, self._lun, command))
 
     def _translate(self, command: Command) -> Command:
         """Translate a command's block address from the guest's disk to the LUN."""

@@ -12,9 +12,10 @@ from collections import deque
 from typing import Final, assert_never
 
 from model.cluster.definition import Extent
-from model.cluster.vocabulary import FencingToken, Instant, LunId, NodeId, PathName
+from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, Instant, LunId, NodeId, PathName
 from model.storage.checkpoints import Revert
 from model.storage.damage import Damage, describe_damage, names
+from model.storage.image_range import CONTROL_BLOCKS, image_blocks
 from model.storage.journal import (
     MAX_GROUP,
     MAX_PAYLOAD_BYTES,
@@ -42,6 +43,7 @@ from node.core.interface.messages import GuestImage, matches_journal, tail_range
 from .disk import Channel, CommandState, Freeze
 from .erase import Erasure
 from .fetch import MAX_FETCHES, FetchQueue
+from .image_io import MAX_TRANSFERS, ImageIo
 from .interface import (
     Acknowledge,
     Append,
@@ -57,12 +59,14 @@ from .interface import (
     Pause,
     Paused,
     PowerOff,
+    ReadImage,
     Refuse,
     Relocate,
     Save,
     ShutDown,
     Stopped,
     Suspend,
+    WriteImage,
 )
 from .ownership import check_footer, check_journal, must_erase
 from .revert import Truncation
@@ -86,6 +90,15 @@ SAVE_RECORDS: Final = 2
 """The number of free records needed to save a VM: one for the saved state, and one for restoring it."""
 
 
+def _channels(lun: LunId, first: int, timeout_us: int, transfers: int) -> tuple[Channel, ...]:
+    """Return a channel to write the journal, one to read it, and `transfers` for the image. Their tokens interleave."""
+    names = ("main", "fetch", *(f"image{number}" for number in range(transfers)))
+    return tuple(
+        Channel(name, lun, timeout_us, token, len(names), first, overwrites=name.startswith("image"))
+        for token, name in enumerate(names)
+    )
+
+
 class Guest:
     """One instance of a VM. Only `handle` changes its state."""
 
@@ -105,6 +118,8 @@ class Guest:
         extent: Extent | None = None,
         revert: Revert | None = None,
         identity: DiskIdentity | None = None,
+        *,
+        real: bool = False,
     ) -> None:
         """Create a guest that is powered off.
 
@@ -116,6 +131,7 @@ class Guest:
         `extent`: the guest's part of the LUN, or None for the whole LUN.
         `revert`: the latest restore of a checkpoint, which is executed unless the disk shows that it is done.
         `identity`: identifies the VM's disk. With `format_blank`, an earlier user's disk is erased and formatted.
+        `real`: the disk holds the image of a real operating system, and the journal only its control range.
         """
         first = extent.disk_first if extent is not None else 0
         self._extent = extent
@@ -127,10 +143,13 @@ class Guest:
         self._vm = vm
         self._format_blank = fencing_token == FIRST_FENCING_TOKEN if format_blank is None else format_blank
         self._state = GuestState.OFF
-        self._disk = Channel("main", lun, disk_timeout_us, first_token=0, token_step=2, first_block=first)
-        self._reader = Channel("fetch", lun, disk_timeout_us, first_token=1, token_step=2, first_block=first)
+        self._real = real
+        self._channels = _channels(lun, first, disk_timeout_us, MAX_TRANSFERS if real else 0)
+        self._disk, self._reader, *transfers = self._channels
+        self._image_io = ImageIo(transfers)
         self._search: TailSearch | None = None
         self._lun_blocks = 0
+        self._capacity = 0  # the number of records that fit in the journal
         self._last_data = 0  # the highest sequence number available to a client's record
         self._unformatted = False
         self._delay_over = False
@@ -199,6 +218,11 @@ class Guest:
         """How many times the VM has booted, including this boot once it is online."""
         return self._tail.boots
 
+    @property
+    def image_bytes(self) -> int:
+        """The size of a real VM's image; 0 until the disk size is known."""
+        return self._image_io.blocks * BLOCK_BYTES
+
     def handle(self, now: Instant, event: GuestEvent) -> tuple[GuestEffect, ...]:
         """Handle one event and return the effects to perform, in order."""
         out: list[GuestEffect] = []
@@ -209,6 +233,8 @@ class Guest:
                 self._scsi_completed(now, token, result, out)
             case Fetch():
                 self._take_fetch(now, event, out)
+            case ReadImage() | WriteImage():
+                self._image_io.take(now, event, self._paths, out, online=self.serves)
             case TimerFired(name):
                 self._timer(now, name, out)
             case PathChanged(path, up):
@@ -274,7 +300,7 @@ class Guest:
         if self._state is GuestState.ONLINE:
             before, self._extent, self._paths = self._damage(), to.location.extent, tuple(sorted(to.paths))
             self._sized_as(to.blocks)
-            for channel in (self._disk, self._reader):
+            for channel in self._channels:
                 channel.relocate(now, to.location, self._paths, out)
             self._damaged(now, before, out)
             self._continue(now, out)
@@ -303,20 +329,20 @@ class Guest:
     def _scsi_completed(self, now: Instant, token: int, result: Result, out: list[GuestEffect]) -> None:
         if self._state is GuestState.STOPPED:
             return
-        if self._disk.awaits(token):
-            outcome = self._disk.complete(now, result, self._paths, out)
-            if outcome is CommandState.DONE:
-                self._freeze.recovered(self._disk, out)
-                self._done(now, result.payload, out)
-            else:
-                self._stop_on_error(self._disk, outcome, out)
-        elif self._reader.awaits(token):
-            outcome = self._reader.complete(now, result, self._paths, out)
-            if outcome is CommandState.DONE:
-                self._freeze.recovered(self._reader, out)
-                self._fetches.done(now, result.payload, self._tail.sequence, self._paths, out)
-            else:
-                self._stop_on_error(self._reader, outcome, out)
+        channel = self._channels[token % len(self._channels)]
+        if not channel.awaits(token):
+            return
+        outcome = channel.complete(now, result, self._paths, out)
+        if outcome is not CommandState.DONE:
+            self._stop_on_error(channel, outcome, out)
+            return
+        self._freeze.recovered(channel, out)
+        if channel is self._disk:
+            self._done(now, result.payload, out)
+        elif channel is self._reader:
+            self._fetches.done(now, result.payload, self._tail.sequence, self._paths, out)
+        else:
+            self._image_io.done(channel, result.payload, out)
 
     def _stop_on_error(self, channel: Channel, outcome: CommandState, out: list[GuestEffect]) -> None:
         match outcome:
@@ -341,7 +367,7 @@ class Guest:
         if name == VIRUS_TIMER:
             self._infect(now, out)
             return
-        for channel in (self._disk, self._reader):
+        for channel in self._channels:
             over = name == channel.disk_timer and channel.stalled and self._state is GuestState.ONLINE
             if over and self._freeze.extend_timeout(now, channel, out):
                 return
@@ -352,8 +378,8 @@ class Guest:
         others = tuple(p for p in self._paths if p != path)
         self._paths = tuple(sorted((*others, path))) if up else others
         if up and self._state is not GuestState.STOPPED:
-            self._disk.path_up(now, self._paths, out)
-            self._reader.path_up(now, self._paths, out)
+            for channel in self._channels:
+                channel.path_up(now, self._paths, out)
 
     # Booting
 
@@ -402,6 +428,8 @@ class Guest:
 
     def _sized(self, now: Instant, lun_blocks: int, out: list[GuestEffect]) -> None:
         problem = size_problem(lun_blocks)
+        if self._real and not image_blocks(lun_blocks):
+            problem = f"a disk of {lun_blocks} blocks has no room for an image after its control range"
         if problem is not None:
             self._stop("boot", problem, out)
             return
@@ -411,7 +439,9 @@ class Guest:
 
     def _sized_as(self, lun_blocks: int) -> None:
         self._lun_blocks = lun_blocks
-        self._last_data = client_capacity(lun_blocks)
+        self._image_io.blocks = image_blocks(lun_blocks) if self._real else 0
+        journal_blocks = CONTROL_BLOCKS if self._real else lun_blocks
+        self._capacity, self._last_data = capacity(journal_blocks), client_capacity(journal_blocks)
 
     def _footer_read(self, now: Instant, footer: bytes, out: list[GuestEffect]) -> None:
         self._footer = footer
@@ -431,7 +461,7 @@ class Guest:
         elif is_restored(footer):
             self._restored_footer = footer
         self._state = GuestState.SEARCHING
-        self._search = TailSearch(self._tail, capacity(self._lun_blocks))
+        self._search = TailSearch(self._tail, self._capacity)
         self._disk.begin(now, Read(*self._search.next_read()), self._paths, out)
 
     def _erase(self, now: Instant, payload: Payload, out: list[GuestEffect]) -> None:
@@ -459,7 +489,7 @@ class Guest:
                     return
                 if self._revert is not None and self._revert.is_due(tail) and not self._restored_footer:
                     self._state = GuestState.REVERTING
-                    self._truncation = Truncation(self._revert.checkpoint, tail, capacity(self._lun_blocks))
+                    self._truncation = Truncation(self._revert.checkpoint, tail, self._capacity)
                     self._disk.begin(now, self._truncation.first(), self._paths, out)
                     return
                 newer = superseded_reason(tail, self._fencing_token, self._node)
@@ -511,7 +541,7 @@ class Guest:
         self._write_first_record(now, RecordKind.RESTORED if self._restored else RecordKind.BOOT, out)
 
     def _write_first_record(self, now: Instant, kind: RecordKind, out: list[GuestEffect]) -> None:
-        if self._tail.sequence >= capacity(self._lun_blocks):
+        if self._tail.sequence >= self._capacity:
             self._stop("boot", "the journal is full: there is no space for a boot record", out)
             return
         self._state = GuestState.BOOTING
@@ -615,7 +645,7 @@ class Guest:
         if self._state is not GuestState.ONLINE or self._freeze.frozen:
             self._shut_down(event.reason, out, forced=False)
             return
-        if self._next_tail.sequence + SAVE_RECORDS > capacity(self._lun_blocks):
+        if self._next_tail.sequence + SAVE_RECORDS > self._capacity:
             self._shut_down(f"{event.reason}; the disk has no space for a saved state", out, forced=True)
             return
         self._state = GuestState.SAVING
@@ -656,7 +686,7 @@ class Guest:
     # rejects all its writes, including that record.
 
     def _break(self, now: Instant, damage: int, out: list[GuestEffect]) -> None:
-        room = self._next_tail.sequence + len(self._waiting) < capacity(self._lun_blocks)
+        room = self._next_tail.sequence + len(self._waiting) < self._capacity
         if self._state is GuestState.ONLINE and room:
             self._breaks |= damage & ~self._next_tail.damage
             if not self._disk.busy and not self.halted:

@@ -40,6 +40,24 @@ class Fetch:
 
 
 @value
+class ReadImage:
+    """A real VM reads `blocks` blocks from block `lba` of its image. The reply is Transferred, or else Stopped."""
+
+    ticket: int
+    lba: int
+    blocks: int
+
+
+@value
+class WriteImage:
+    """A real VM writes whole blocks at block `lba` of its image. The reply is Transferred, or else Stopped."""
+
+    ticket: int
+    lba: int
+    data: bytes
+
+
+@value
 class ShutDown:
     """Finish the accepted appends, refuse new ones, then stop with cause "shutdown".
 
@@ -105,6 +123,8 @@ GuestEvent: TypeAlias = (
     Boot
     | Append
     | Fetch
+    | ReadImage
+    | WriteImage
     | ShutDown
     | Save
     | PowerOff
@@ -165,6 +185,17 @@ class Fetched:
 
 
 @value
+class Transferred:
+    """The reply to ReadImage, with the blocks, or to WriteImage, with no data. A write is now durable and final.
+
+    `data` is None if the request was invalid. Trouble with the array is never reported here.
+    """
+
+    ticket: int
+    data: bytes | None
+
+
+@value
 class Refuse:
     """An Append or Fetch failed. `code` is one of:
 
@@ -219,6 +250,7 @@ GuestEffect: TypeAlias = (
     | Stopped
     | Acknowledge
     | Fetched
+    | Transferred
     | Refuse
     | Frozen
     | Thawed

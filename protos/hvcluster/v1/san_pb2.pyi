@@ -164,6 +164,7 @@ class ScsiCommand(_message.Message):
     GET_LBA_STATUS_FIELD_NUMBER: _builtins.int
     UNMAP_FIELD_NUMBER: _builtins.int
     SET_CAPACITY_FIELD_NUMBER: _builtins.int
+    RESET_NEXUS_FIELD_NUMBER: _builtins.int
     tag: _builtins.int
     """chosen by the initiator; unique among its outstanding commands"""
     lun: _builtins.int
@@ -190,6 +191,8 @@ class ScsiCommand(_message.Message):
     def unmap(self) -> Global___ScsiUnmap: ...
     @_builtins.property
     def set_capacity(self) -> Global___ScsiSetCapacity: ...
+    @_builtins.property
+    def reset_nexus(self) -> Global___ScsiResetNexus: ...
     def __init__(
         self,
         *,
@@ -206,12 +209,13 @@ class ScsiCommand(_message.Message):
         get_lba_status: Global___ScsiGetLbaStatus | None = ...,
         unmap: Global___ScsiUnmap | None = ...,
         set_capacity: Global___ScsiSetCapacity | None = ...,
+        reset_nexus: Global___ScsiResetNexus | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "get_lba_status", b"get_lba_status", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "set_capacity", b"set_capacity", "synchronize_cache", b"synchronize_cache", "test_unit_ready", b"test_unit_ready", "unmap", b"unmap", "write", b"write"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "get_lba_status", b"get_lba_status", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "reset_nexus", b"reset_nexus", "set_capacity", b"set_capacity", "synchronize_cache", b"synchronize_cache", "test_unit_ready", b"test_unit_ready", "unmap", b"unmap", "write", b"write"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "get_lba_status", b"get_lba_status", "lun", b"lun", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "set_capacity", b"set_capacity", "synchronize_cache", b"synchronize_cache", "tag", b"tag", "test_unit_ready", b"test_unit_ready", "unmap", b"unmap", "write", b"write"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["command", b"command", "compare_and_write", b"compare_and_write", "get_lba_status", b"get_lba_status", "lun", b"lun", "read", b"read", "read_capacity", b"read_capacity", "reserve_in", b"reserve_in", "reserve_out", b"reserve_out", "reset_nexus", b"reset_nexus", "set_capacity", b"set_capacity", "synchronize_cache", b"synchronize_cache", "tag", b"tag", "test_unit_ready", b"test_unit_ready", "unmap", b"unmap", "write", b"write"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["test_unit_ready", "read_capacity", "read", "write", "synchronize_cache", "compare_and_write", "reserve_out", "reserve_in", "get_lba_status", "unmap", "set_capacity"]  # noqa: Y015
+    _WhichOneofReturnType_command: _TypeAlias = _typing.Literal["test_unit_ready", "read_capacity", "read", "write", "synchronize_cache", "compare_and_write", "reserve_out", "reserve_in", "get_lba_status", "unmap", "set_capacity", "reset_nexus"]  # noqa: Y015
     _WhichOneofArgType_command: _TypeAlias = _typing.Literal["command", b"command"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_command) -> _WhichOneofReturnType_command | None: ...
 
@@ -266,6 +270,26 @@ class ScsiSetCapacity(_message.Message):
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 
 Global___ScsiSetCapacity: _TypeAlias = ScsiSetCapacity  # noqa: Y015
+
+@_typing.final
+class ScsiResetNexus(_message.Message):
+    DESCRIPTOR: _descriptor.Descriptor
+
+    PATH_FIELD_NUMBER: _builtins.int
+    path: _builtins.str
+    """one of the sender's own paths"""
+    def __init__(
+        self,
+        *,
+        path: _builtins.str = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["path", b"path"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___ScsiResetNexus: _TypeAlias = ScsiResetNexus  # noqa: Y015
 
 @_typing.final
 class ScsiRead(_message.Message):

@@ -24,6 +24,7 @@ from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
 from model.cluster.resources import EntryPoint, ResourceDefinition
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, LunId, NodeId, ReservationKey
+from model.storage.isid import isid_of
 from model.storage.scsi import (
     CONFLICT,
     GOOD,
@@ -45,7 +46,6 @@ from node.core.interface.effects import CallResource
 from node.guest.interface import Placement
 from node.iscsi.login import LoginOptions
 from node.rhs.roles import Roles
-from runtime.iscsi.isid import isid_of
 from runtime.process import ports
 from tests.runtime.process.other_user import as_other_user, needs_root
 from tests.san.san_process import BLOCKS, DEADLINE_S, LUN, PATH, TARGET, Host, SanProcess, host

@@ -10,6 +10,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, PathName
+from model.storage.isid import is_encodable, isid_of, parse_port, path_of, path_of_port, port_name
 from model.storage.scsi import (
     MAX_COMPARE_BLOCKS,
     UNKNOWN,
@@ -24,6 +25,7 @@ from model.storage.scsi import (
     ReservationType,
     ReserveIn,
     ReserveOut,
+    ResetNexus,
     Result,
     SetCapacity,
     Status,
@@ -35,7 +37,6 @@ from node.iscsi.commands import encode_command
 from node.iscsi.connection import Connection
 from node.iscsi.login import LoginOptions
 from runtime.iscsi.chap import Credentials, Secrets
-from runtime.iscsi.isid import is_encodable, isid_of, parse_port, path_of, path_of_port, port_name
 from runtime.iscsi.pdu import NO_TAG, Framer, Opcode, Pdu
 from san.iscsi import connection as target_side
 from san.iscsi.fast_path import WINDOW
@@ -82,6 +83,7 @@ def commands(last_lba: int, limit: int) -> st.SearchStrategy[Command]:
         st.just(ReadCapacity()),
         st.just(SynchronizeCache()),
         st.builds(SetCapacity, st.integers(1, last_lba)),
+        st.just(ResetNexus(PathName("via-2"))),
         st.builds(Read, lbas, st.integers(0, limit)),
         st.builds(Write, lbas, blocks(limit), st.booleans()),
         st.builds(lambda lba, pair: CompareAndWrite(lba, pair[1], pair[0]), lbas, swaps),

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.cluster.vocabulary import BLOCK_BYTES
+from model.cluster.vocabulary import BLOCK_BYTES, PathName
 from model.storage.scsi import (
     CONFLICT,
     Command,
@@ -17,6 +17,7 @@ from model.storage.scsi import (
     ReservationType,
     ReserveIn,
     ReserveOut,
+    ResetNexus,
     SetCapacity,
     SynchronizeCache,
     Write,
@@ -41,6 +42,7 @@ MEDIUM: list[tuple[Command, str]] = [
     (CompareAndWrite(0, BLOCK, BLOCK), "xx.xx"),
     (SynchronizeCache(), "xx.xx"),
     (SetCapacity(1 << 20), "xx.xx"),
+    (ResetNexus(PathName("B")), "xx.xx"),
 ]
 
 

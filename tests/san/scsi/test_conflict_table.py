@@ -73,6 +73,7 @@ TABLE: dict[str, str] = {
     "EXTENDED COPY": WRITES,
     "RECEIVE COPY STATUS": WRITES,
     "RECEIVE COPY OPERATING PARAMETERS": WRITES,
+    "RESET NEXUS": WRITES,  # vendor-specific
 }
 BY_A_FIELD: dict[str, dict[int, str]] = {
     "START STOP UNIT": {0x01: FREE, 0x00: WRITES},

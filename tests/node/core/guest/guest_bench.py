@@ -11,7 +11,7 @@ from dataclasses import dataclass, field
 
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, Instant, LunId, NodeId, PathName
 from model.storage.journal import JOURNAL_LBA, Chain, check, genesis
-from model.storage.scsi import GOOD, Capacity, Command, Read, ReadCapacity, Result, Status, Write
+from model.storage.scsi import GOOD, Capacity, Command, Read, ReadCapacity, ResetNexus, Result, Status, Write
 from node.core.guest.guest import Guest
 from node.core.guest.interface import Acknowledge, Append, Boot, GuestEffect, GuestEvent, Online, Refuse, Stopped
 from node.core.interface.effects import CancelTimer, SetTimer, SubmitScsi
@@ -45,6 +45,8 @@ class Lun:
                 part = data if kept is None else data[: kept * BLOCK_BYTES]
                 self.data[lba * BLOCK_BYTES : lba * BLOCK_BYTES + len(part)] = part
                 return GOOD
+            case ResetNexus():
+                return GOOD
             case _:
                 raise AssertionError(f"a guest has no use for {command}")
 
@@ -70,6 +72,7 @@ class Bench:
     freeze_us: int = 0
     image: GuestImage | None = None
     restore_us: int = 0
+    real: bool = False
 
     def __post_init__(self) -> None:
         self.guest = Guest(
@@ -84,6 +87,7 @@ class Bench:
             self.freeze_us,
             self.image,
             self.restore_us,
+            real=self.real,
         )
         self.now = 0
         self.timers: dict[str, int] = {}
