@@ -17,6 +17,7 @@ from model.cluster.votes import Configuration, Quorums
 from model.history.facts import Fact, FactKind
 from model.storage.scsi import Nexus, Status
 from node.core.database.database import Group
+from node.core.guest.interface import ReadImage, WriteImage
 from node.core.interface.effects import CallResource, Reply, Save, Send, StartVm
 from node.core.node import NodeCore
 from san.core.interface import JournalEntry
@@ -90,6 +91,9 @@ class ClusterChecker(Watcher):
 
     def acknowledged(self, group: str, sequence: int, payload: bytes) -> None:
         self._disks.acknowledged(group, sequence, payload)
+
+    def transferred(self, sim: Vm, request: ReadImage | WriteImage, data: bytes | None) -> None:
+        self._disks.images.transferred(sim, request, data)
 
     def vm_started(self, machine: NodeProcess, start: StartVm) -> None:
         self._disks.vm_started(machine, start)
@@ -284,6 +288,7 @@ class ClusterChecker(Watcher):
                 where = f"owner {group.owner}, fencing token {group.fencing_token}, runs on {nodes}"
                 found.append(f"{group.name}: {group.state.name}, {where}")
         found.extend(self._disks.locations.problems(leader.core.replica.database))
+        found.extend(self._disks.images.problems())
         inside = [m for m in self._world.machines.values() if m.alive and not members[m.node].outside]
         joining = (m for m in inside if not m.core.replica.member)
         found.extend(f"node {machine.node} has not joined" for machine in joining)

@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, LunId, NodeId, ReservationKey
 from model.history.facts import Fact
+from model.storage.image_range import CONTROL_BLOCKS
 from model.storage.journal import JOURNAL_LBA, decode, follow_problem, is_blank, tail_after
 from model.storage.location import Forwarding
 from model.storage.scsi import Status
@@ -22,6 +23,7 @@ from sim.world.medium import Medium
 from .checkpoints import CheckpointChecker
 from .disk_state import DiskState
 from .identities import IdentityChecker
+from .images import ImageChecker
 from .locations import Locations
 
 if TYPE_CHECKING:
@@ -51,6 +53,7 @@ class DiskChecker:
         self.locations = locations = Locations(world, counts, refused)
         self._by_group, self._disks, self._volumes = locations.by_group, locations.on_luns, locations.volumes
         self.checkpoints = CheckpointChecker(self._by_group, world.violation)
+        self.images = ImageChecker(world, counts)
         self._identities = IdentityChecker(world.violation)
         self._boots: dict[tuple[str, int], NodeId] = {}
         self._ended: set[tuple[str, int]] = set()
@@ -230,6 +233,9 @@ class DiskChecker:
         else:
             return
         disk.wrote = None
+        if self._world.overwrites and CONTROL_BLOCKS <= lba < blocks - 1:
+            self.images.written(disk, lba - CONTROL_BLOCKS, data)
+            return
         if lba + 1 == blocks and (moved := Forwarding.decode(data)) is not None:
             self.locations.forwarded(disk, lun, moved)
         elif disk.created and max(disk.fencing_tokens, default=0) <= disk.created:

@@ -13,6 +13,7 @@ from typing import Final, TypeAlias
 
 from model.cluster.definition import (
     ClusterDefinition,
+    Extent,
     FileWitnessKind,
     GroupDefinition,
     NodeDefinition,
@@ -27,6 +28,7 @@ from model.cluster.vocabulary import LunId, MoveKind, NodeId, OfflineAction, Pat
 from model.lab.embedded import at_time_scale
 from model.lab.lab import Lab
 from model.operations import Operation
+from sim.world.overwriter import DISK_BLOCKS
 
 from .hardware import with_differences
 
@@ -115,6 +117,8 @@ class Plan:
         hardware: Seed for the differences between hosts, which operators then change; 0 makes all hosts alike.
         operations: The operations that operators send at random; see `sim.faults.operations`. If it is None, the seed
             chooses them.
+        overwrites: Whether the VMs overwrite the blocks of an image, as real VMs do. The cluster treats them as other
+            VMs, so `operations` must leave out what it refuses for real VMs.
         lab: The lab file to use instead of a generated lab; see `with_lab`.
     """
 
@@ -141,6 +145,7 @@ class Plan:
     volume_kib: int = 0
     hardware: int = 0
     operations: tuple[type[Operation], ...] | None = None
+    overwrites: bool = False
 
     def with_lab(self, lab: Lab) -> Plan:
         """Return a plan that runs a lab file at Windows Server's own timing, with this plan's duration and faults."""
@@ -185,6 +190,8 @@ class Plan:
         groups = tuple(GroupDefinition(f"D{n}", LunId(n + 1)) for n in range(1, self.vms + 1))
         volumes = make_volumes(self.volumes, LunId(self.vms + 2))
         groups = tuple(on_volume(g, at, volumes) if at < self.on_volumes else g for at, g in enumerate(groups))
+        if self.overwrites:
+            groups = tuple(_with_image(group, at) for at, group in enumerate(groups))
         if self.volume_kib:
             groups = tuple(replace(group, dynamic_disk=group.extent is not None) for group in groups)
             blocks = 2 * self.volume_kib * max(1, -(-self.on_volumes // max(1, self.volumes)))
@@ -241,6 +248,8 @@ class Plan:
             parts.append("checkpoints")
         if self.layout_changes:
             parts.append("added, removed and moved disks")
+        if self.overwrites:
+            parts.append("VMs that overwrite blocks")
         if self.hardware:
             parts.append(f"hosts that differ ({self.hardware})")
         if not self.aptpl:
@@ -248,6 +257,12 @@ class Plan:
         if self.connection_loss_detection:
             parts.append("connection-loss detection")
         return ", ".join(parts)
+
+
+def _with_image(group: GroupDefinition, at: int) -> GroupDefinition:
+    """Give VM number `at` an extent with room for an image, if the VM is on a volume."""
+    blocks = 1 + DISK_BLOCKS
+    return group if group.extent is None else replace(group, extent=Extent(1 + at * blocks, blocks))
 
 
 def random_plan(seed: int, wanted: Plan) -> Plan:

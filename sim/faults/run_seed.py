@@ -23,6 +23,7 @@ from sim.checkers.lab import Lab, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
 from sim.checkers.space import SpaceChecker
 from sim.world.interface import InvariantViolation
+from sim.world.overwriter import DISK_BLOCKS
 
 from .injector import FaultInjector, NoSuchTarget
 from .labs import Plan
@@ -149,6 +150,8 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, k
     world = Lab(plan.definition(), seed, append_every_us=int(plan.requests_every_s * US_PER_S))
     if plan.lab is not None:
         world.lun_sizes = {lun.id: lun.blocks for lun in plan.lab.luns}
+    if plan.overwrites:
+        world.overwrites, world.lun_blocks = True, DISK_BLOCKS
     play = FaultPlayer(world, schedule)
     broken, healed = "", -1.0
     try:

@@ -14,7 +14,7 @@ from model.cluster.votes import Quorums
 from model.history.facts import Fact
 from model.storage.scsi import Result
 from node.core.guest.guest import Guest
-from node.core.guest.interface import GuestEvent
+from node.core.guest.interface import GuestEvent, ReadImage, WriteImage
 from node.core.interface.effects import CallResource, Reply, Save, Send, StartVm
 from node.core.interface.events import Event
 from node.core.interface.saved_state import SavedState
@@ -94,6 +94,9 @@ class Watcher:
 
     def acknowledged(self, group: str, sequence: int, payload: bytes) -> None:
         """Called when a record is acknowledged to a client."""
+
+    def transferred(self, sim: Vm, request: ReadImage | WriteImage, data: bytes | None) -> None:
+        """Called when a VM gets the reply to a request for its image."""
 
     def vm_started(self, machine: NodeProcess, start: StartVm) -> None:
         """Called when a VM boots."""

@@ -389,7 +389,8 @@ class Machine(SimulatedHost):
         sim.handle(gio.Boot())
 
     def _switch_on(self, effect: ef.StartVm) -> SimGuest:
-        return SimGuest(self._world, self, effect.group, effect.fencing_token, guest_of(self, effect))
+        guest = guest_of(self, effect, real=self._world.overwrites)
+        return SimGuest(self._world, self, effect.group, effect.fencing_token, guest)
 
     def _stop_vm(self, effect: ef.StopVm) -> None:
         sim = self.guests.get(effect.group)

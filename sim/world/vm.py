@@ -20,6 +20,7 @@ from node.core.interface import events as ev
 from .array import ArrayPath, SimArray
 from .interface import NodeProcess, Vm
 from .network import Network
+from .overwriter import BURST_EVERY_US, Overwriter
 from .simulation import Simulation
 from .witness_file import SimShare
 
@@ -83,7 +84,7 @@ class Datacenter(Simulation):
     hosts: Mapping[NodeId, SimulatedHost]
 
 
-def guest_of(machine: SimulatedHost, effect: ef.StartVm) -> Guest:
+def guest_of(machine: SimulatedHost, effect: ef.StartVm, *, real: bool = False) -> Guest:
     """Create the guest for a `StartVm` effect, with the paths whose sessions are still valid."""
     links = machine.links
     paths = tuple(path for path, login in effect.paths if path in links and links[path].session == login)
@@ -91,7 +92,7 @@ def guest_of(machine: SimulatedHost, effect: ef.StartVm) -> Guest:
     return Guest(
         effect.group, effect.lun, effect.fencing_token, machine.node, effect.boot_delay_us, timing.guest_disk, paths,
         effect.format_blank, timing.storage_resiliency, effect.image, effect.restore_us, effect.extent,
-        effect.revert, effect.identity,
+        effect.revert, effect.identity, real=real,
     )  # fmt: skip
 
 
@@ -113,12 +114,14 @@ class SimGuest(Vm):
         self.guest = guest
         self.injected = InjectedFaults()
         self.timers: dict[str, int] = {}
+        self.overwriter = Overwriter(fencing_token, machine.node, world.random) if world.overwrites else None
         self._performs: dict[type, Callable[[Any], None]] = {
             ef.SubmitScsi: self._submit,
             ef.SetTimer: self._set_timer,
             ef.CancelTimer: self._cancel_timer,
             gio.Acknowledge: self._acknowledge,
             gio.Refuse: self._refuse,
+            gio.Transferred: self._transferred,
             gio.Online: self._online,
             gio.Paused: self._paused,
             gio.Stopped: self._stopped,
@@ -162,7 +165,22 @@ class SimGuest(Vm):
     def _refuse(self, effect: gio.Refuse) -> None:
         self._world.clients.refused(self.group, effect.ticket, effect.code)
 
+    def _transferred(self, effect: gio.Transferred) -> None:
+        assert self.overwriter is not None, "nothing else sends requests for the image"
+        self._world.watcher.transferred(self, self.overwriter.finish(effect.ticket), effect.data)
+
+    def _overwrite(self, overwriter: Overwriter) -> None:
+        """Send a burst of requests for the image, unless the VM or its host is paused."""
+        if self._over:
+            return
+        self._world.after(BURST_EVERY_US, self._overwrite, overwriter)
+        if self.guest.serves and not self.guest.halted and not self._machine.frozen:
+            for request in overwriter.burst(self._world.now):
+                self.deliver(request)
+
     def _online(self, effect: gio.Online) -> None:
+        if self.overwriter is not None:
+            self._world.after(1, self._overwrite, self.overwriter)
         name, resumed, restored = self._machine.name, effect.resumed, effect.restored
         self._machine.deliver(ev.VmStarted(self.group, self.fencing_token, resumed, name, restored))
 

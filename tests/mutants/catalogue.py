@@ -9,6 +9,7 @@ from tests.mutants.in_checkpoints import CHECKPOINTS
 from tests.mutants.in_disks import DISKS
 from tests.mutants.in_file_witness import FILE_WITNESS
 from tests.mutants.in_forcing import FORCING
+from tests.mutants.in_images import IMAGES
 from tests.mutants.in_layout import LAYOUT
 from tests.mutants.in_migration import MIGRATION
 from tests.mutants.in_placement import PLACEMENT
@@ -29,6 +30,7 @@ MUTANTS: tuple[Mutant, ...] = (
     *CHECKPOINTS,
     *LAYOUT,
     *REQUESTS,
+    *IMAGES,
 )  # fmt: skip
 
 

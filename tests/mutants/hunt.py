@@ -76,6 +76,8 @@ the one after that, it adds, removes and moves disks.
 """
 OPERATIONS_EVERY: Final = 3
 """One seed in this many also runs random operations."""
+OVERWRITES_EVERY: Final = 5
+"""One seed in this many also runs VMs that overwrite blocks."""
 AFTER_S: Final = 40
 
 DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "explanation" / "mutants.md"
@@ -144,6 +146,12 @@ def with_operations(seed: int) -> Plan:
     return Plan(3, 2, minutes=1, volumes=1, on_volumes=1, operations=tuple(OPERATIONS.values()))
 
 
+def with_overwrites(seed: int) -> Plan:
+    """Return the lab of a short extra run, in which a VM on its own LUN and two on a volume overwrite blocks."""
+    plan = Plan(3, 3, paths=1 + seed % 3, minutes=2, fault_every_s=8, volumes=1, on_volumes=2, aptpl=seed % 7 > 0)
+    return replace(plan, properties=_RESILIENT, profile="ws2016", operations=(), overwrites=True)
+
+
 def known_seeds() -> dict[str, int]:
     """Return the seed that the mutants page records for each mutant. Code changes may have made it stale."""
     rows = re.findall(r"^\| `(\w+)`.* \| (\d+) \| ", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE)
@@ -165,6 +173,8 @@ def find_violation(mutant: Mutant | None, seed: int) -> str | None:
                 verdict = run_seed(with_layout_changes(seed), seed)
             if verdict.ok and seed % OPERATIONS_EVERY == 0:
                 verdict = run_seed(with_operations(seed), seed)
+            if verdict.ok and seed % OVERWRITES_EVERY == 0:
+                verdict = run_seed(with_overwrites(seed), seed)
         except CpuLimitExceeded:
             return f"seed {seed}: does not terminate within {MAX_CPU_S:g} s of CPU time"
         finally:
