@@ -6,6 +6,7 @@ Loads the saved state, connects the driver to the adapters, and serves until the
 from __future__ import annotations
 
 import asyncio
+import shutil
 import sys
 from collections.abc import Sequence
 from typing import Final
@@ -27,6 +28,7 @@ from .core.interface.saved_state import SavedState
 from .core.node import NodeCore
 from .core.quorum.force_quorum import Start, refusal
 from .driver import ClusterService
+from .guest.qemu import QemuFiles
 from .net import migration_stream, peers
 from .options import BadOptions, Options
 from .state.fact_log import FactLog
@@ -98,7 +100,9 @@ async def _run(opts: Options, initial: InitialState, log: Logger) -> int:
         termination.report(error)
         log.error("cannot open the fact log", error=str(error))
         return EXIT_DISK
-    adapters = Adapters(opts.definition, opts.node, opts.addresses, facts, log, opts.programs)
+    qemu_files = QemuFiles(opts.data, opts.accelerator_file)
+    shutil.rmtree(qemu_files.sockets, ignore_errors=True)
+    adapters = Adapters(opts.definition, opts.node, opts.addresses, facts, log, opts.programs, qemu_files)
 
     cores: list[NodeCore] = []  # holds only the current core
 

@@ -12,7 +12,17 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition, WitnessResource, initiator_name
 from model.cluster.properties import Timing, timeout_factor
-from model.cluster.vocabulary import US_PER_S, FencingToken, Incarnation, LunId, NodeId, PathName, StoreId
+from model.cluster.vocabulary import (
+    US_PER_S,
+    FencingToken,
+    GuestHeartbeat,
+    Incarnation,
+    LunId,
+    NodeId,
+    PathName,
+    StoreId,
+    VmHealth,
+)
 from model.history.facts import Fact, FactKind
 from model.storage.damage import CAUGHT
 from model.storage.scsi import UNKNOWN, Command, Result
@@ -34,6 +44,7 @@ from .guest.contagion import Contagion
 from .guest.host import VmHost
 from .guest.interface import Placement
 from .guest.program import ProgramFile
+from .guest.qemu import QemuFiles
 from .guest.unplugged import UnpluggedVms
 from .net import codec
 from .net.announcer import Announcer
@@ -74,7 +85,8 @@ class Adapters:
         addresses: Addresses,
         facts: FactLog,
         log: Logger,
-        programs: Mapping[str, ProgramFile] | None = None,
+        programs: Mapping[str, ProgramFile],
+        qemu_files: QemuFiles,
     ) -> None:
         timing = definition.timing()
         self._definition = definition
@@ -120,7 +132,7 @@ class Adapters:
         disks = DiskExporter(node, self.initiator, addresses.target, log)
         self.vms = VmHost(
             placement, self._submit, self._vm_started, self._vm_stopped, timing.guest_disk, timing.storage_resiliency,
-            self._vm_frozen, self._vm_paused, programs,
+            self._vm_frozen, self._vm_paused, programs, qemu_files,
         )  # fmt: skip
         self.vms.on_damage = self._vm_damaged
         self.vms.unplugged = UnpluggedVms(lambda: self.definition, self.unplugged)
@@ -233,7 +245,7 @@ class Adapters:
         paths = tuple(path for path, login in effect.paths if self._paths.get(path) == login)
         self.vms.start(
             effect.group, effect.fencing_token, effect.lun, effect.boot_delay_us, paths, effect.format_blank,
-            effect.image, effect.restore_us, effect.extent, effect.revert, effect.identity,
+            effect.image, effect.restore_us, effect.extent, effect.revert, effect.identity, effect.real,
         )  # fmt: skip
 
     def use_path(self, effect: fx.UsePath) -> None:
@@ -285,9 +297,9 @@ class Adapters:
         injected = self.vms.injected(effect.group, effect.fencing_token)
         if injected is not None:
             records = self.vms.records(effect.group, effect.fencing_token)
-            self.service.post(
-                ev.VmChecked(effect.group, effect.fencing_token, injected.health, injected.failed, records)
-            )
+            qemu = self.vms.qemu(effect.group, effect.fencing_token)
+            health = VmHealth.SILENT if qemu is not None and qemu.heartbeat is GuestHeartbeat.LOST else injected.health
+            self.service.post(ev.VmChecked(effect.group, effect.fencing_token, health, injected.failed, records))
 
     def break_vm(self, group: str, fault: str) -> bool:
         """Inject a fault into a VM or the resource monitor. Return False if the target is not running."""

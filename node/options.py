@@ -78,6 +78,7 @@ class Options:
     parent_fd: int | None
     programs: Mapping[str, ProgramFile]
     system_disk: str
+    accelerator_file: Path | None
 
 
 def build_parser() -> argparse.ArgumentParser:
@@ -116,6 +117,7 @@ def build_parser() -> argparse.ArgumentParser:
     add("--program", type=parse_program, action="append", default=[], metavar="VM=FILE", help=text)
     text = "run as a guest node and save its state to the VM's journal service at URL (default: $HVC_DISK)"
     add("--system-disk", nargs="?", const="", metavar="URL", help=text)
+    add("--accelerator-file", type=Path, metavar="FILE", help="real VMs use KVM if this file contains kvm")
     add("--allow-chaos", action="store_true", help="enable the fault injection service")
     add(
         "--stop-timeout",
@@ -309,6 +311,7 @@ def validate(arguments: argparse.Namespace) -> Options:
         parent_fd=arguments.parent_fd,
         programs=programs,
         system_disk=system_disk,
+        accelerator_file=arguments.accelerator_file,
     )  # fmt: skip
 
 

@@ -120,6 +120,18 @@ class ResourceState(IntEnum):
     OFFLINE_PENDING = 130
 
 
+GUEST_SHUTDOWN: Final = "guest-shutdown"
+"""The cause with which a real VM stops when its operating system shuts down by itself. That is not a failure."""
+
+
+class GuestHeartbeat(Enum):
+    """The heartbeat of a real VM's guest agent. The values are those of Hyper-V's heartbeat service."""
+
+    NO_CONTACT = "NoContact"
+    OK = "OkApplicationsUnknown"
+    LOST = "LostCommunication"
+
+
 class VmHealth(Enum):
     """A VM's health as its host sees it. The values are descriptions for users."""
 

@@ -30,12 +30,14 @@ from node.core.guest.interface import (
     ShutDown,
     Suspend,
 )
+from node.core.interface.effects import RealMachine
 from node.core.interface.events import PathChanged
 from node.core.interface.messages import GuestImage
 
 from .http import GuestService
 from .interface import OnFrozen, OnPaused, OnStarted, OnStopped, Placement, Submit, ignore_pause
 from .program import ProgramFile
+from .qemu import QemuFiles, QemuProgram
 from .vm import VirtualMachine
 
 MAX_VMS: Final = 256
@@ -56,11 +58,13 @@ class VmHost:
         on_frozen: OnFrozen = lambda _group, _fencing_token, _reason: None,
         on_paused: OnPaused = ignore_pause,
         programs: Mapping[str, ProgramFile] | None = None,
+        qemu_files: QemuFiles | None = None,
     ) -> None:
         """Create the host. For `disk_timeout_us` and `freeze_us`, see Guest.
 
-        `programs` maps VM names to the programs that run in them.
+        `programs` maps VM names to the programs that run in them. A host needs `qemu_files` to run real VMs.
         """
+        self.qemu_files = qemu_files
         self._programs = dict(programs or {})
         self.on_paused = on_paused
         self._placement = placement
@@ -92,6 +96,7 @@ class VmHost:
         extent: Extent | None = None,
         revert: Revert | None = None,
         identity: DiskIdentity | None = None,
+        real: RealMachine | None = None,
     ) -> None:
         """Power on a VM. For `paths` and the arguments after it, see Guest.
 
@@ -102,6 +107,14 @@ class VmHost:
         if len(self._machines) >= MAX_VMS:
             self._on_stopped(group, fencing_token, "crashed", f"this node already runs the maximum of {MAX_VMS} VMs")
             return
+        qemu = None
+        if real is not None:
+            assert self.qemu_files is not None, "every node passes its files"
+            try:
+                qemu = QemuProgram(group, real, self.qemu_files)
+            except OSError as error:
+                self._on_stopped(group, fencing_token, "crashed", f"QEMU's folder cannot be created: {error.strerror}")
+                return
         guest = Guest(
             group,
             lun,
@@ -117,9 +130,10 @@ class VmHost:
             extent,
             revert,
             identity,
+            real=real is not None,
         )
         previous = 0 if image is None else image.tail.fencing_token
-        machine = VirtualMachine(self, group, guest, self._placement, self._programs.get(group), previous)
+        machine = VirtualMachine(self, group, guest, self._placement, self._programs.get(group), previous, qemu)
         self._machines[key] = machine
         machine.feed(Boot())
 
@@ -200,6 +214,11 @@ class VmHost:
         """Return the faults injected into a VM, or None if it is off."""
         machine = self._machines.get((group, fencing_token))
         return machine.injected if machine is not None else None
+
+    def qemu(self, group: str, fencing_token: FencingToken) -> QemuProgram | None:
+        """Return the program of a real VM, or None if the VM is off or not real."""
+        machine = self._machines.get((group, fencing_token))
+        return machine.qemu if machine is not None else None
 
     def kill_all(self, reason: str) -> None:
         """Power off all VMs before returning. Each reports `on_stopped` with cause "terminated"."""

@@ -69,6 +69,11 @@ class NbdServer:
         self._task = self._loop.create_task(self._serve(listener), name=f"NBD server {path}")
         self._task.add_done_callback(lambda _: listener.close())
 
+    @property
+    def busy(self) -> bool:
+        """Whether a request is waiting for the array."""
+        return bool(self._outstanding)
+
     def attach(self, submit: Submit) -> None:
         """Pass requests to `submit` from now on. Each must be answered with `complete`."""
         self._submit.set_result(submit)

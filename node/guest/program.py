@@ -151,17 +151,18 @@ class Program:
         """Resume the program."""
         self._signal(signal.SIGCONT)
 
-    async def shut_down(self) -> None:
-        """Send SIGTERM and wait up to SHUTDOWN_TIMEOUT_S for the program to exit."""
+    async def shut_down(self) -> bool:
+        """Send SIGTERM and wait for the program to exit. Return False if it ignores that for SHUTDOWN_TIMEOUT_S."""
         process = self._process
         if process is None or self._stopped:
-            return
+            return True
         self._stopped = True  # from now on, an exit is not a crash
         with contextlib.suppress(ProcessLookupError):
             process.send_signal(signal.SIGTERM)
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
                 await Child(process).wait()
+        return process.returncode is not None
 
     def end(self) -> None:
         """Kill the program and all its descendants before returning, without calling `ended`."""
@@ -253,14 +254,15 @@ class MigratableProgram(Program):
         self._exited.set()
         self._report_exit(reason)
 
-    async def shut_down(self) -> None:
+    async def shut_down(self) -> bool:
         if not self.running or self._exited is None:
-            return
+            return True
         self._stopped = True
         self._send({"do": "leave"})
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(SHUTDOWN_TIMEOUT_S):
                 await self._exited.wait()
+        return self._exited.is_set()
 
     def release(self) -> None:
         """Release the program, so that the destination host can adopt it."""

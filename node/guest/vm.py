@@ -45,6 +45,7 @@ from .http import GuestReply, GuestService
 from .interface import MachineHost, Placement, now_us
 from .nbd import NbdServer
 from .program import MigratableProgram, Program, ProgramFile
+from .qemu import QemuProgram
 
 
 class VirtualMachine:
@@ -58,10 +59,12 @@ class VirtualMachine:
         placement: Placement,
         program: ProgramFile | None = None,
         previous: int = 0,
+        qemu: QemuProgram | None = None,
     ) -> None:
         """Create the VM, powered off.
 
-        `previous` is the fencing token of the instance whose memory the VM resumes from, or 0.
+        `previous` is the fencing token of the instance whose memory the VM resumes from, or 0. `qemu` is the program of
+        a real VM.
         """
         self._previous = previous
         self._host = host
@@ -78,8 +81,12 @@ class VirtualMachine:
         self._pending: dict[int, asyncio.Future[GuestReply]] = {}
         self._next_ticket = 1
         self._nbd: NbdServer | None = None
-        self._program: Program | None = None
-        if program is not None:
+        self.qemu = qemu
+        self._program: Program | QemuProgram | None = qemu
+        if qemu is not None:
+            qemu.started, qemu.ended = lambda: self._announce(self._disk_port), self._qemu_ended
+            qemu.log_console(guest.fencing_token)
+        elif program is not None:
             kind = MigratableProgram if program.driver == "node" else Program
             self._program = kind(program, group, guest.fencing_token, self._program_ready, self._program_ended)
         # A program's access to its own disk does not depend on the network.
@@ -129,8 +136,9 @@ class VirtualMachine:
         else:
             self._host.spawn(self._stop_program(self._program, event), f"{self._group}: program shutdown")
 
-    async def _stop_program(self, program: Program, event: ShutDown) -> None:
-        await program.shut_down()
+    async def _stop_program(self, program: Program | QemuProgram, event: ShutDown) -> None:
+        if not await program.shut_down():
+            event = ShutDown(f"{event.reason}; the guest did not shut down, so the VM was turned off", event.forced)
         if not self._off:
             self.feed(event)
 
@@ -202,12 +210,29 @@ class VirtualMachine:
             self._inbox.append(PowerOff(self._failure))
             return
         self._host.spawn(self._service.serve(), f"{self._group}: guest service")
+        self._disk_port = port
         if self._program is None:
             self._announce(port)
+        elif isinstance(self._program, QemuProgram):
+            self._start_machine(self._program)
         else:
-            self._disk_port = port
             disk = f"http://{_host_port(self._placement.bind_host, port)}"
             self._host.spawn(self._program.run(disk, self._previous if self.resumed else 0), f"{self._group}: program")
+
+    def _start_machine(self, qemu: QemuProgram) -> None:
+        """Boot a real VM's guest from its image."""
+        disk = qemu.folder / "disk"
+        try:
+            server = NbdServer(disk, self._guest.image_bytes)
+        except OSError as error:
+            self._qemu_ended("crashed", f"the VM's disk cannot be served to QEMU: {error.strerror}")
+            return
+        self.attach_disk(server)
+        qemu.disk_busy = lambda: server.busy
+        self._host.spawn(qemu.run(disk), f"{self._group}: QEMU")
+
+    def _qemu_ended(self, cause: str, reason: str) -> None:
+        self.feed(PowerOff(reason, cause))
 
     def _announce(self, port: int) -> None:
         self.address = _host_port(self._placement.advertise_host or self._placement.bind_host, port)

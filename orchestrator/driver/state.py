@@ -217,6 +217,11 @@ class LabDir:
         """The named pipe that the lab's owner keeps open for writing, so that others can tell when the owner exits."""
         return self.path / "tie"
 
+    @property
+    def accelerator(self) -> Path:
+        """The file that tells all nodes how QEMU runs real VMs. They must agree, or a VM could not migrate."""
+        return self.path / "accelerator"
+
     def data(self, name: str) -> Path:
         """Return the data directory of a process."""
         return self.path / "data" / name
@@ -334,6 +339,7 @@ class LabDir:
         for pattern in (
             RECORD,
             self.added_ports.name,
+            self.accelerator.name,
             "tie",
             "bus-?.conf",
             "*.program.json",

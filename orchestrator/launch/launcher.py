@@ -42,7 +42,7 @@ from runtime.process.child import Child
 from runtime.process.fork_server import ForkServer
 from runtime.witness import witness_file
 
-from . import plan
+from . import plan, real_vms
 
 Progress = Callable[[str], None]
 
@@ -103,8 +103,11 @@ async def _up(
     if not lab.secure and not ports.is_loopback(lab.bind):
         text = f"listening on {lab.bind} would expose the lab without encryption"
         raise Failure(Exit.REFUSED, text, "add --secure, or set `secure = true` in [network]")
+    real_vms.check({vm.name: vm.memory_mb for vm in lab.real_vms})
     with await directory.lock(create=True):
         runtime = _prepare(lab, directory, options)
+        if lab.real_vms:
+            await real_vms.choose_accelerator(directory)
         tie_fd = _open_tie(directory) if options.tied else -1
         try:
             forks = await _fork_server(directory, stack)

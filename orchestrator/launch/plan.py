@@ -348,6 +348,7 @@ def _nodes(lab: Lab, directory: LabDir, assigned: LabPorts, chaos: bool) -> list
             *pairs("--witness-directory", [str(lab.witness_directory)] if lab.witness_directory is not None else []),
             *("--witness-servers", str(directory.witness_servers)),
             *pairs("--program", programs),
+            *("--accelerator-file", str(directory.accelerator)),
             *_credentials(directory, authority.node_name(node.name)),
             *("--guest-bind", lab.bind, "--advertise", lab.bind),
             *(("--allow-chaos",) if chaos else ()),

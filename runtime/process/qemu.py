@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import contextlib
+import os
 import shutil
 import subprocess
 import tempfile
@@ -12,6 +14,7 @@ from model.errors import Exit, Failure
 
 PROGRAM: Final = "qemu-system-x86_64"
 INSTALL: Final = "install it with `apt install qemu-system-x86 qemu-utils` or `conda install -c conda-forge qemu`"
+EMULATE_VARIABLE: Final = "HVC_EMULATE"
 KVM_TIMEOUT_S: Final = 3.0
 """Time for the test guest. With a working KVM it needs a tenth of a second."""
 
@@ -25,17 +28,34 @@ def require(user: str) -> None:
         raise Failure(Exit.REFUSED, f"{user} needs QEMU, but {PROGRAM} is not installed", INSTALL)
 
 
+def machine(accelerator: str) -> list[str]:
+    """Return the start of the command line for a PC without display or devices. An emulated CPU is x86-64-v2."""
+    cpu = "host" if accelerator == "kvm" else "qemu64,+ssse3,+sse4.1,+sse4.2,+popcnt"
+    return [PROGRAM, "-machine", "pc", "-accel", accelerator, "-cpu", cpu, "-nodefaults", "-display", "none"]
+
+
+def read_accelerator(file: Path | None) -> str:
+    """Return the accelerator that a lab has stored in `file`, or "tcg" if it has stored none."""
+    with contextlib.suppress(OSError):
+        if file is not None and file.read_bytes() == b"kvm":
+            return "kvm"
+    return "tcg"
+
+
 def accelerator() -> str:
     """Return "kvm" if KVM boots a test guest, or else "tcg", which is software emulation.
 
-    Opening /dev/kvm proves nothing: inside some virtual machines it opens, but no guest ever runs.
+    Opening /dev/kvm proves nothing: inside some virtual machines it opens, but no guest ever runs. Setting
+    HVC_EMULATE=1 skips the test.
     """
+    if os.environ.get(EMULATE_VARIABLE) == "1":
+        return "tcg"
     with tempfile.TemporaryDirectory(prefix="hvc-") as folder:
         disk = Path(folder, "disk")
         disk.write_bytes(_EXIT_SECTOR.ljust(1 << 20, b"\0"))
         command = [
-            *(PROGRAM, "-machine", "pc", "-accel", "kvm", "-cpu", "host", "-m", "32", "-nodefaults"),
-            *("-display", "none", "-device", "isa-debug-exit,iobase=0xf4"),
+            *machine("kvm"),
+            *("-m", "32", "-device", "isa-debug-exit,iobase=0xf4"),
             *("-drive", f"file={option(disk)},format=raw,if=virtio"),
         ]
         try:

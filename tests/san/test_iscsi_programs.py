@@ -174,7 +174,7 @@ async def test_qemu_guest_boots_from_a_lun_and_keeps_its_data(tmp_path: Path) ->
     needs("qemu-img", "qemu-utils, qemu-block-extra")
     needs("qemu-system-x86_64", "qemu-system-x86")
     image = tmp_path / "boot.raw"
-    image.write_bytes(boot_image())
+    image.write_bytes(boot_image("reset"))
     for starts in ((1, 2), (3,)):
         async with array(tmp_path) as (one, two):
             if 1 in starts:

@@ -16,6 +16,7 @@ from model.cluster.policy import AffinityRule, Priority
 from model.cluster.properties import CHANGEABLE, Changes
 from model.cluster.settings import ClusterSettings, NodeSettings
 from model.cluster.vocabulary import (
+    GUEST_SHUTDOWN,
     NO_NODE,
     DrainStatus,
     Failback,
@@ -636,7 +637,8 @@ class Database:
                 # Ignore late reports about a group instance that has already ended.
                 if group.fencing_token != command.seen or not group.runs or not group.is_new_report(command):
                     return False
-                changed = group.reported(command)
+                # A shutdown from inside takes the group offline, as the default ShutdownAction of a VM resource does.
+                changed = (group.wanted(False) if command.cause == GUEST_SHUTDOWN else group).reported(command)
                 if changed.state is GroupState.ONLINE:
                     self.disks.verified(group.name)
         self.put(changed)

@@ -6,7 +6,7 @@ their own use `saved_after` to apply a Save.
 
 from __future__ import annotations
 
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 from model.cluster.definition import Extent, WitnessResource
 from model.cluster.resources import EntryPoint, ResourceDefinition
@@ -110,6 +110,12 @@ class ProbePeer:
     """Try to connect to a peer's port. Completes with PeerProbed."""
 
     node: NodeId
+
+
+REAL_START_S: Final = 60
+"""The real time that QEMU may need to start on a busy machine. The time scale does not shorten it."""
+REAL_SHUTDOWN_S: Final = 30
+"""The real time that a real VM's guest has to shut down before the VM is turned off."""
 
 
 @value

@@ -6,12 +6,12 @@ from __future__ import annotations
 
 from enum import Enum
 
-from model.cluster.vocabulary import NO_NODE, FencingToken, Instant, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import NO_NODE, US_PER_S, FencingToken, Instant, NodeId, PathName, ReservationKey
 from model.storage.checkpoints import Revert
 from model.storage.location import DiskIdentity
 from node.core.database.database import Group
 from node.core.fencing.disk_online import describe_holder
-from node.core.interface.effects import RealMachine
+from node.core.interface.effects import REAL_SHUTDOWN_S, REAL_START_S, RealMachine
 from node.core.interface.messages import GuestImage
 
 
@@ -36,7 +36,7 @@ class Run:
         self.lun = group.definition.lun
         self.extent = group.definition.extent
         self.key = ReservationKey(group.fencing_token, me)
-        self.boot_delay_us = boot_delay_us
+        self.boot_delay_us = 0 if group.definition.is_real else boot_delay_us  # a real guest takes its own time
         self.format_blank = not group.served
         self.boots = group.runs  # False if the VM stays off, and this instance only serves a storage migration
         self.phase = Phase.WAITING
@@ -80,6 +80,8 @@ class Run:
 
         Only the VM's disk knows whether it holds a saved state, so a starting VM gets the longer of the two times.
         """
+        if self.assigned.definition.is_real and self.phase in (Phase.BOOTING, Phase.STOPPING):
+            return (REAL_START_S if self.phase is Phase.BOOTING else REAL_SHUTDOWN_S) * US_PER_S
         if self.phase is Phase.BOOTING:
             return max(self.boot_delay_us, self.restore_us)
         return self.saving_us

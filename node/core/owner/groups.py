@@ -11,7 +11,16 @@ from functools import partial
 from model.cluster.definition import NodeDefinition
 from model.cluster.hardware import start_problem
 from model.cluster.properties import Properties, Timing, supports_vm_monitoring
-from model.cluster.vocabulary import NO_NODE, US_PER_MS, FencingToken, Incarnation, Instant, NodeId, PathName
+from model.cluster.vocabulary import (
+    GUEST_SHUTDOWN,
+    NO_NODE,
+    US_PER_MS,
+    FencingToken,
+    Incarnation,
+    Instant,
+    NodeId,
+    PathName,
+)
 from model.history.facts import START_FAILURE_FACTS, FactKind, Value
 from model.storage.damage import Damage, describe_damage
 from node.core.database.database import Database, Group
@@ -285,6 +294,8 @@ class Groups:
         self.storage_moves.abandon(run, reason)
         if run.planned:
             self._released(run)
+        elif cause == GUEST_SHUTDOWN and run.phase is Phase.RUNNING:
+            self._released(run, cause, reason)
         elif cause == "relocated" and run.phase is Phase.BOOTING:
             run.phase = Phase.ARBITRATING
             steps = self.storage_moves.find_moved_disk(run)
@@ -379,13 +390,13 @@ class Groups:
         self.runs.pop(run.group, None)
         self.needs_reconcile = True
 
-    def _released(self, run: Run) -> None:
+    def _released(self, run: Run, cause: str = "", why: str = "taken offline as planned") -> None:
         self._run_paths.leave(run)
         del self.runs[run.group]
         off = "the role is offline" if run.has_resources else "the VM is off"
         reason = f"{off}; the reservation remains until the next owner preempts it"
         self._out.fact(FactKind.DISK_OFFLINE, reason, group=run.group, lun=run.lun, fencing_token=run.fencing_token)
-        self._report(run.group, run.fencing_token, "OFFLINE", "", "taken offline as planned")
+        self._report(run.group, run.fencing_token, "OFFLINE", cause, why)
         self.needs_reconcile = True
 
     def _fail(self, now: Instant, run: Run, cause: str, reason: str) -> None:

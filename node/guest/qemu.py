@@ -1,0 +1,309 @@
+"""Runs a real VM's guest: one QEMU process, controlled over QMP.
+
+QEMU stays in the node's Unix session and dies with the node, so faults that hit the host also hit the guest. It always
+starts paused, and the guest runs only while nothing holds it. A restart from inside is invisible to the cluster.
+
+QEMU does not answer while it waits for a stalled disk, so that time never counts against QEMU or its guest.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import shutil
+import socket
+import subprocess
+import tempfile
+from collections.abc import Callable, Mapping, Sequence
+from dataclasses import dataclass
+from pathlib import Path
+from typing import IO, Any, Final, cast
+
+from qemu.qmp import EventListener, QMPClient, QMPError
+
+from model.cluster.vocabulary import GUEST_SHUTDOWN, FencingToken, GuestHeartbeat
+from node.core.interface.effects import REAL_SHUTDOWN_S, RealMachine
+from runtime.process import parent, qemu
+from runtime.process.child import Child
+from runtime.process.console_log import ConsoleLog
+
+from .guest_agent import MAX_MISSED, GuestAgent
+
+QMP_TIMEOUT_S: Final = 30.0
+"""Time to wait for the reply to a command, which normally takes a millisecond."""
+CHECK_S: Final = 1.0
+"""The interval of the health checks and of pressing the power button, in real time."""
+CONSOLE_BATCH_S: Final = 0.01
+"""A serial port delivers single bytes. Reading them in batches keeps a talkative guest from occupying the node."""
+
+_FROZEN: Final = "frozen"
+
+
+class QemuError(Exception):
+    """QEMU refused a command, did not reply in time, or has exited."""
+
+
+@dataclass(frozen=True, slots=True)
+class QemuFiles:
+    """The node's data directory, and the file that names the accelerator. Without that file, QEMU emulates."""
+
+    data: Path
+    accelerator: Path | None = None
+
+    @property
+    def sockets(self) -> Path:
+        """The parent of each QEMU's private folder. Whatever a killed node left there can be removed."""
+        return self.data / "qemu"
+
+
+class QemuProgram:
+    """The QEMU process of one VM instance. Call `end` in any case, even without `run`.
+
+    Attributes:
+        started: Called once QEMU accepts commands.
+        ended: Called with a cause ("crashed" or GUEST_SHUTDOWN) and a reason if the guest stops by itself.
+        disk_busy: Returns True while the guest waits for its disk.
+        folder: A private directory for Unix sockets.
+    """
+
+    def __init__(self, vm: str, machine: RealMachine, files: QemuFiles) -> None:
+        """Prepare the folder. Raises OSError."""
+        self.started: Callable[[], None] = lambda: None
+        self.ended: Callable[[str, str], None] = lambda _cause, _reason: None
+        self.disk_busy: Callable[[], bool] = lambda: False
+        self._vm = vm
+        self._machine = machine
+        self._files = files
+        self._qmp = QMPClient(vm)
+        self._process: subprocess.Popen[bytes] | None = None
+        self._agent: GuestAgent | None = None
+        self._log: ConsoleLog | None = None
+        self._holds: set[str] = set()
+        self._holds_changed = asyncio.Event()
+        self._unanswered = 0  # health checks since QEMU last replied
+        self._shutting_down = False
+        self._over = asyncio.Event()
+        self._cleanup = contextlib.ExitStack()
+        files.sockets.mkdir(exist_ok=True, mode=0o700)
+        folder = tempfile.mkdtemp(dir=files.sockets)
+        self._cleanup.callback(shutil.rmtree, folder, ignore_errors=True)
+        descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
+        self._cleanup.callback(os.close, descriptor)
+        self.folder = Path(f"/proc/{os.getpid()}/fd/{descriptor}")  # a socket's path has at most 107 bytes
+
+    @property
+    def running(self) -> bool:
+        """True if QEMU has been started and this host has not begun to stop it."""
+        return self._process is not None and not self._shutting_down and not self._over.is_set()
+
+    @property
+    def heartbeat(self) -> GuestHeartbeat:
+        """The state of the guest's heartbeat."""
+        return GuestHeartbeat.NO_CONTACT if self._agent is None else self._agent.heartbeat
+
+    def log_console(self, fencing_token: FencingToken) -> None:
+        """Record the serial console's output from now on, as that of the instance with this fencing token."""
+        self._log = ConsoleLog(self._files.data, self._vm, fencing_token)
+
+    def type(self, keys: bytes) -> int:
+        """Send input to the serial console. Return the number of bytes that fitted into its buffer."""
+        if self._process is None or self._process.stdin is None or self._over.is_set():
+            return 0
+        try:
+            return os.write(self._process.stdin.fileno(), keys)
+        except (BlockingIOError, BrokenPipeError):
+            return 0
+
+    async def run(self, disk: Path, arguments: Sequence[str] = (), pass_fds: Sequence[int] = ()) -> None:
+        """Run QEMU until it ends. `disk` is the NBD socket. QEMU also gets `arguments` and inherits `pass_fds`."""
+        if self._over.is_set():
+            return
+        with contextlib.ExitStack() as files:
+            try:
+                errors = files.enter_context(tempfile.TemporaryFile(dir=self.folder))
+                process, monitor = self._start(disk, arguments, pass_fds, errors, files)
+            except OSError as error:
+                self._stop("crashed", f"QEMU could not be started: {error.strerror}")
+                return
+            async with asyncio.TaskGroup() as tasks:
+                tasks.create_task(self._record_console(process))
+                helpers = [tasks.create_task(self._control(monitor)), tasks.create_task(self._check_health())]
+                status = await Child(process).wait()
+                output = os.pread(errors.fileno(), 400, max(0, os.fstat(errors.fileno()).st_size - 400))
+                text = " ".join(output.decode(errors="replace").split())
+                self._stop("crashed", f"QEMU exited with status {status}{text and ': '}{text}")
+                for task in helpers:
+                    task.cancel()
+            with contextlib.suppress(QMPError, EOFError, OSError):  # this reports how the connection ended
+                await self._qmp.disconnect()
+
+    async def execute(self, command: str, arguments: Mapping[str, object] | None = None) -> Any:
+        """Execute a QMP command and return its result. Raises QemuError."""
+        try:
+            async with asyncio.timeout(QMP_TIMEOUT_S):
+                return await self._qmp.execute(command, arguments)
+        except TimeoutError:
+            raise QemuError(f"QEMU did not reply to {command} within {QMP_TIMEOUT_S:g} s") from None
+        except QMPError as error:
+            raise QemuError(f"QEMU did not execute {command}: {error}") from None
+
+    def listen(self, *events: str) -> contextlib.AbstractContextManager[EventListener]:
+        """Return a context manager that collects the named QMP events."""
+        return self._qmp.listener(events)
+
+    def hold(self, reason: str) -> None:
+        """Pause the guest until `unhold` is called with the same reason, and with that of every other hold."""
+        if not self._holds:
+            self._holds_changed.set()
+        self._holds.add(reason)
+
+    def unhold(self, reason: str) -> None:
+        """Remove a hold, if it exists."""
+        if self._holds == {reason}:
+            self._holds_changed.set()
+        self._holds.discard(reason)
+
+    def freeze(self) -> None:
+        """Pause the guest along with its VM."""
+        self.hold(_FROZEN)
+
+    def thaw(self) -> None:
+        """Resume the guest."""
+        self.unhold(_FROZEN)
+
+    async def shut_down(self) -> bool:
+        """Press the power button, and end QEMU after at most REAL_SHUTDOWN_S. Return True if the guest shut down."""
+        self._shutting_down = True
+        with contextlib.suppress(TimeoutError, QemuError):
+            async with asyncio.timeout(REAL_SHUTDOWN_S):
+                while not self._holds and not self._over.is_set():
+                    await self.execute("system_powerdown")  # repeated, because a booting guest misses it
+                    await _wait(self._over, CHECK_S)
+        obeyed = self._over.is_set()
+        self.end()
+        return obeyed
+
+    def end(self) -> None:
+        """Kill QEMU and remove its folder, without calling `ended`."""
+        self._over.set()
+        if self._process is not None:
+            self._process.kill()
+        self._cleanup.close()
+
+    def release(self) -> None:
+        """Kill the QEMU of a migrated VM."""
+        self.end()
+
+    def _stop(self, cause: str, reason: str) -> None:
+        expected = self._shutting_down or self._over.is_set()
+        self.end()
+        if not expected:
+            self.ended(cause, reason)
+
+    def _start(
+        self,
+        disk: Path,
+        arguments: Sequence[str],
+        pass_fds: Sequence[int],
+        errors: IO[bytes],
+        files: contextlib.ExitStack,
+    ) -> tuple[subprocess.Popen[bytes], socket.socket]:
+        """Start the process and return it with its QMP socket. `files` closes this end of its sockets and pipes."""
+        monitor, their_monitor = map(files.enter_context, socket.socketpair())
+        agent, their_agent = map(files.enter_context, socket.socketpair())
+        with their_monitor, their_agent:
+            inherited = their_monitor.fileno(), their_agent.fileno()
+            process = subprocess.Popen(
+                parent.tied([*self._command(disk, *inherited), *arguments]),
+                stdin=subprocess.PIPE,
+                stdout=subprocess.PIPE,
+                stderr=errors,
+                process_group=0,
+                pass_fds=(*inherited, *pass_fds),
+            )
+        assert process.stdin is not None, "opened with PIPE"
+        os.set_blocking(files.enter_context(process.stdin).fileno(), False)
+        self._process, self._agent = process, GuestAgent(agent)
+        return process, monitor
+
+    def _command(self, disk: Path, monitor: int, agent: int) -> list[str]:
+        nbd = f"file.driver=nbd,file.server.type=unix,file.server.path={qemu.option(disk)}"
+        return [
+            *qemu.machine(qemu.read_accelerator(self._files.accelerator)),
+            *("-name", qemu.option(self._vm), "-S", "-no-shutdown"),
+            *("-m", str(self._machine.memory_mb), "-smp", str(self._machine.processors)),
+            *("-drive", f"if=none,id=disk,format=raw,werror=stop,rerror=stop,{nbd}"),
+            *("-device", "virtio-blk-pci,drive=disk,cyls=16383,heads=16,secs=63"),  # or QEMU would read block 0 now
+            *("-chardev", "stdio,id=console,signal=off", "-serial", "chardev:console"),
+            *("-chardev", f"socket,id=monitor,fd={monitor}", "-mon", "chardev=monitor,mode=control"),
+            *("-chardev", f"socket,id=agent,fd={agent}", "-device", "virtio-serial-pci"),
+            *("-device", "virtserialport,chardev=agent,id=agent,name=org.qemu.guest_agent.0"),
+            *("-device", "virtio-rng-pci"),
+        ]
+
+    async def _control(self, monitor: socket.socket) -> None:
+        """Connect to QMP, then keep the guest paused or running. No other code sends `stop` or `cont`."""
+        try:
+            await self._qmp.connect(monitor)
+        except QMPError:
+            return  # QEMU is exiting with its reason, or else `_check_health` ends it
+        if not self._over.is_set():
+            self.started()
+        self._holds_changed.set()
+        async with asyncio.TaskGroup() as tasks:
+            tasks.create_task(self._watch_events())
+            with contextlib.suppress(QMPError):  # as above
+                while True:
+                    command = "query-status"
+                    if await _wait(self._holds_changed, CHECK_S):
+                        self._holds_changed.clear()
+                        command = "stop" if self._holds else "cont"
+                    await self._qmp.execute(command)
+                    self._unanswered = 0
+
+    async def _watch_events(self) -> None:
+        assert self._agent is not None, "set when QEMU starts"
+        async for first in self._qmp.events:
+            for event in (first, *self._qmp.events.clear()):  # the listener would otherwise keep every event
+                match cast("object", dict(event)):
+                    case {"event": "RESET"} | {"event": "VSERPORT_CHANGE", "data": {"open": False}}:
+                        self._agent.disconnected()
+                    case {"event": "SHUTDOWN", "data": {"reason": "guest-shutdown"}}:
+                        self._stop(GUEST_SHUTDOWN, "the guest operating system shut down")
+                    case {"event": "BLOCK_IO_ERROR", "data": {"reason": reason}}:
+                        self._stop("crashed", f"QEMU could not use the VM's disk: {reason}")
+
+    async def _check_health(self) -> None:
+        assert self._agent is not None, "set when QEMU starts"
+        while self._unanswered < MAX_MISSED:
+            await asyncio.sleep(CHECK_S)
+            waits = self.disk_busy()
+            self._agent.ping(excused=waits or bool(self._holds))
+            self._unanswered += not waits
+        self._stop("crashed", f"QEMU has not responded for {MAX_MISSED * CHECK_S:g} s")
+
+    async def _record_console(self, process: subprocess.Popen[bytes]) -> None:
+        assert process.stdout is not None, "opened with PIPE"
+        loop, descriptor, readable = asyncio.get_running_loop(), process.stdout.fileno(), asyncio.Event()
+        with process.stdout:
+            while True:
+                readable.clear()
+                loop.add_reader(descriptor, readable.set)
+                try:
+                    await readable.wait()
+                finally:
+                    loop.remove_reader(descriptor)
+                if not (output := os.read(descriptor, 1 << 16)):
+                    return
+                if self._log is not None:
+                    self._log.write(output)
+                await asyncio.sleep(CONSOLE_BATCH_S)
+
+
+async def _wait(event: asyncio.Event, timeout_s: float) -> bool:
+    """Wait for an event, and return whether it is set."""
+    with contextlib.suppress(TimeoutError):
+        async with asyncio.timeout(timeout_s):
+            await event.wait()
+    return event.is_set()
