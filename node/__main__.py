@@ -29,7 +29,7 @@ from .core.node import NodeCore
 from .core.quorum.force_quorum import Start, refusal
 from .driver import ClusterService
 from .guest.qemu import QemuFiles
-from .net import migration_stream, peers
+from .net import migration_stream, peers, vm_network
 from .options import BadOptions, Options
 from .state.fact_log import FactLog
 from .state.initial_state import InitialState, Origin, load_initial_state
@@ -136,6 +136,7 @@ async def _serve(opts: Options, service: ClusterService, adapters: Adapters, fac
     def register(server: grpc.aio.Server) -> None:
         peers.add_to_server(server, adapters.membership, adapters, adapters.cuts, adapters.ignored)
         migration_stream.add_to_server(server, adapters.membership, adapters.cuts)
+        vm_network.add_to_server(server, adapters.vms.ethernet, adapters.vms.unplugged)
         relay = redirected_io.Relay(opts.definition, opts.node, adapters.initiator, adapters.cuts)
         redirected_io.add_to_server(server, relay)
         servicer = admin.Admin(
@@ -149,6 +150,7 @@ async def _serve(opts: Options, service: ClusterService, adapters: Adapters, fac
     names = [
         peers.SERVICE,
         migration_stream.SERVICE,
+        vm_network.SERVICE,
         redirected_io.SERVICE,
         admin.SERVICE,
         *([chaos.SERVICE] if opts.allow_chaos else []),

@@ -317,7 +317,8 @@ class Adapters:
         address = self.vms.address(group, fencing_token)
         if address is None:
             return
-        self._announcer.vm(group, fencing_token, address, self.vms.resumed(group, fencing_token))
+        resumed, ports = self.vms.resumed(group, fencing_token), self.vms.ports(group, fencing_token)
+        self._announcer.vm(group, fencing_token, address, resumed, ports)
 
     def paths(self) -> Mapping[PathName, int]:
         """Return each path's current login number, or 0 if the path is down."""

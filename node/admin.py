@@ -63,6 +63,8 @@ class Vms(Protocol):
 
     def resumed(self, group: str, fencing_token: FencingToken) -> bool: ...
 
+    def ports(self, group: str, fencing_token: FencingToken) -> tuple[int, ...]: ...
+
 
 class Admin(node_pb2_grpc.NodeAdminServicer):
     """The NodeAdmin service of one node."""
@@ -163,7 +165,11 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         return node_pb2.ServingReply(
             vms=[
                 node_pb2.Serving(
-                    vm=vm, fencing_token=fencing_token, address=address, resumed=self._vms.resumed(vm, fencing_token)
+                    vm=vm,
+                    fencing_token=fencing_token,
+                    address=address,
+                    resumed=self._vms.resumed(vm, fencing_token),
+                    ports=self._vms.ports(vm, fencing_token),
                 )
                 for vm, fencing_token in self._vms.running()
                 if (address := self._vms.address(vm, fencing_token)) is not None

@@ -23,8 +23,10 @@ class Announcer:
         self._buses = buses
         self._announced: tuple[str, Incarnation] | None = None
 
-    def vm(self, group: str, fencing_token: FencingToken, address: str, resumed: bool = False) -> None:
-        """Announce the address of a VM or role."""
+    def vm(
+        self, group: str, fencing_token: FencingToken, address: str, resumed: bool = False, ports: Sequence[int] = ()
+    ) -> None:
+        """Announce the address of a VM or role, and the ports of a real VM's guest."""
         payload = heartbeat_pb2.VmAnnouncement(
             cluster_id=self._definition.id,
             vm=group,
@@ -32,6 +34,7 @@ class Announcer:
             fencing_token=fencing_token,
             address=address,
             resumed=resumed,
+            ports=ports,
         ).SerializeToString()
         for bus in self._buses:
             bus.announce("vm", group, payload)

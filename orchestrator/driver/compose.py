@@ -183,14 +183,15 @@ class Compose:
             return None if host is None else Address(host, port, self.credentials, server)
 
         nodes = {node.id: of(node.name.lower(), NODE_PORT) for node in definition.nodes}
-        vms: dict[str, Address] = {}
+        clients = Addresses()
         if (switch := known.get(SWITCH_SERVICE)) is not None and (host := switch.address()) is not None:
             running = switch.state is ProcessState.RUNNING
-            vms = await self._switch_ports.addresses(host, self.initial_definition, definition, running=running)
+            clients = await self._switch_ports.addresses(host, self.initial_definition, definition, running=running)
         return Addresses(
             nodes={node: address for node, address in nodes.items() if address is not None},
             san=of(SAN_SERVICE, SAN_PORT, AccessRole.ARRAY),
-            vms=vms,
+            vms=clients.vms,
+            ports=clients.ports,
         )
 
     def data_directory(self, name: str) -> Path | None:

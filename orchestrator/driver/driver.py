@@ -50,18 +50,28 @@ class Address:
 class Addresses:
     """The addresses of the nodes' admin services, the array, and the client ports of VMs and roles.
 
-    An endpoint that currently has no address is omitted.
+    An endpoint that currently has no address is omitted. `ports` has the address for each port of each real VM's guest.
     """
 
     nodes: Mapping[NodeId, Address] = field(default_factory=dict)
     san: Address | None = None
     vms: Mapping[str, Address] = field(default_factory=dict)
     services: Mapping[str, Address] = field(default_factory=dict)
+    ports: Mapping[str, Mapping[int, Address]] = field(default_factory=dict)
 
     def of(self, group: str) -> str | None:
         """Return the HOST:PORT that clients of a group connect to, or None if there is none."""
         found = self.vms.get(group) or self.services.get(group)
         return None if found is None else str(found)
+
+    def ports_of(self, group: str) -> dict[str, str]:
+        """Return the HOST:PORT for each port of a real VM's guest, in the form of a JSON object."""
+        return {str(port): str(address) for port, address in self.ports.get(group, {}).items()}
+
+
+def describe_address(address: str | None, ports: Mapping[str, str]) -> str:
+    """Return what a user connects to: a real VM's ports, as `docker ps` shows them, or else the group's address."""
+    return ", ".join(f"{outside}->{port}" for port, outside in ports.items()) or address or ""
 
 
 class LinkKind(Enum):

@@ -86,10 +86,12 @@ class InContainer:
 
     async def addresses(self) -> Addresses:
         """Return the host names used on the project's networks."""
+        clients = await self._switch_ports.addresses(SWITCH_SERVICE, self.initial_definition, self.definition)
         return Addresses(
             nodes={node.id: node_address(node.name, self.credentials) for node in self.initial_definition.nodes},
             san=Address("array.storage", SAN_PORT, self.credentials, AccessRole.ARRAY),
-            vms=await self._switch_ports.addresses(SWITCH_SERVICE, self.initial_definition, self.definition),
+            vms=clients.vms,
+            ports=clients.ports,
         )
 
     def _refuse(self) -> NoReturn:

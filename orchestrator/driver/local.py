@@ -31,6 +31,7 @@ from .driver import Address, Addresses, Cut, LinkQuality, Member, StartMode
 from .known_layout import KnownLayout
 from .processes import NO_TIE, Tie
 from .state import LabDir, ProcessRecord, ProcessState, Role, Runtime, VmPort, process_state, remove_tree, start_time
+from .switch_ports import guest_ports
 
 WITNESS: Final = "witness"
 FIRST_WITNESS: Final = "first-witness"
@@ -117,6 +118,7 @@ class Local:
             san=self._address(san[0]) if san else None,
             vms={group.name: found[group.name] for group in groups if not group.resources},
             services={group.name: found[group.name] for group in groups if group.resources},
+            ports=guest_ports(self.definition, found),
         )
 
     def data_directory(self, name: str) -> Path | None:

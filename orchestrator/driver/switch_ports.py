@@ -1,23 +1,36 @@
-"""The client ports of the virtual switch in a lab in containers."""
+"""The client ports of the virtual switch: those of real VMs' guests, and all those of a lab in containers."""
 
 from __future__ import annotations
 
+from collections.abc import Mapping
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from orchestrator.switch import added_ports
+from orchestrator.switch.added_ports import guest_port_name
 
-from .driver import Address
+from .driver import Address, Addresses
 
 FIRST_VM_PORT: Final = 8081
 """The port of the first VM in the lab file. Further VMs use consecutive ports."""
 DIRECTORY_PORT: Final = 18080
-"""The port that lists the ports of added VMs. Those follow it, above the ports of the largest lab file."""
+"""The port that lists the ports of added VMs and of guests. Those follow it, above any lab file's ports."""
 
 
 def initial_ports(initial: ClusterDefinition) -> dict[str, int]:
     """Return the port of each group in the lab file."""
     return {group.name: FIRST_VM_PORT + at for at, group in enumerate(initial.groups)}
+
+
+def guest_ports(definition: ClusterDefinition, opened: Mapping[str, Address]) -> dict[str, dict[int, Address]]:
+    """Return the address for each port of each real VM's guest. `opened` has the switch's ports by name."""
+    return {
+        group.name: {
+            port: opened[name] for port in group.ports if (name := guest_port_name(group.name, port)) in opened
+        }
+        for group in definition.groups
+        if group.ports
+    }
 
 
 class SwitchPorts:
@@ -28,10 +41,11 @@ class SwitchPorts:
 
     async def addresses(
         self, host: str, initial: ClusterDefinition, current: ClusterDefinition, *, running: bool = True
-    ) -> dict[str, Address]:
-        """Return the address of each VM on the switch at `host`. An added VM has none until it first starts."""
+    ) -> Addresses:
+        """Return the addresses on the switch at `host`. An added VM or a guest has none until it first starts."""
         vms, fixed = [group.name for group in current.groups if not group.resources], initial_ports(initial)
-        if running and any(vm not in fixed and vm not in self._added for vm in vms):
+        guests = [guest_port_name(group.name, port) for group in current.groups for port in group.ports]
+        if running and any(name not in fixed and name not in self._added for name in (*vms, *guests)):
             self._added |= {vm: port for vm, _, port in (await added_ports.query(host, DIRECTORY_PORT)).ports}
-        ports = self._added | fixed
-        return {vm: Address(host, ports[vm]) for vm in vms if vm in ports}
+        opened = {name: Address(host, port) for name, port in (self._added | fixed).items()}
+        return Addresses(vms={vm: opened[vm] for vm in vms if vm in opened}, ports=guest_ports(current, opened))

@@ -155,6 +155,7 @@ def _groups(snapshot: Snapshot, addresses: Addresses) -> list[models.Group]:
             "migration": snapshot.migration(row).name,
             "queued": row.queued,
             "address": addresses.of(row.name),
+            "ports": addresses.ports_of(row.name),
             "reason": row.reason,
             "resources": [
                 {"name": r.name, "type": r.type, "state": r.state.name, "depends": r.depends} for r in row.resources

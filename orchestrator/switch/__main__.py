@@ -18,10 +18,11 @@ from pathlib import Path
 from typing import Final, TypeAlias
 
 import aiomqtt
+import grpc.aio
 from google.protobuf.message import DecodeError
 
 from hvcluster.v1 import heartbeat_pb2, node_pb2, node_pb2_grpc
-from model.cluster.definition import OBJECT_NAME
+from model.cluster.definition import MAX_GUEST_PORTS, OBJECT_NAME
 from runtime.broker.login import client_options
 from runtime.process import log_rotation, logs, loop, parent, ports, python_child, ready, termination
 from runtime.process.logs import Logger
@@ -30,8 +31,9 @@ from runtime.security import credentials
 from runtime.security.access import node_server_name
 
 from . import added_ports
+from .hub import Hub, HubPort
 from .relay import Port, connection_limit
-from .routes import RouteChange, Routes, split_address
+from .routes import Backend, RouteChange, Routes, split_address
 
 BUSY_EXIT_STATUS: Final = 3
 RECONNECT_S: Final = 0.25
@@ -48,8 +50,9 @@ MAX_PAYLOAD_BYTES: Final = 4096
 """The maximum size of an announcement, which contains only a few names and numbers."""
 
 MAX_ADDED_PORTS: Final = 1024
-"""The limit on ports for added VMs. A removed VM keeps its port until the switch restarts."""
+"""The limit on ports for added VMs and for guests. A removed VM keeps its ports until the switch restarts."""
 
+_Announcement: TypeAlias = heartbeat_pb2.VmAnnouncement | node_pb2.Serving
 _Caller: TypeAlias = "channels.Caller[node_pb2_grpc.NodeAdminAsyncStub]"
 
 
@@ -103,20 +106,23 @@ class Switch:
         self,
         cluster_id: str,
         vms: Sequence[NamedAddress],
-        node_count: int,
+        nodes: Sequence[NamedAddress],
         log: Logger,
         added: AddedVms | None = None,
     ) -> None:
         """Create the switch. Without `added`, it serves only `vms`."""
         self._added = added
         self._directory: asyncio.Server | None = None
-        self._new_vms: asyncio.Queue[str] = asyncio.Queue()
+        self._new_ports: asyncio.Queue[str] = asyncio.Queue()
+        self._nodes = {node.number: node for node in nodes}
+        self._hubs: dict[str, Hub] = {}
+        self._tasks = asyncio.TaskGroup()
         self._cluster_id = cluster_id
         self._vms = vms
         self._log = log
         self._bad = logs.OncePerSender(log)
         self.routes = Routes(vm.name for vm in vms)
-        self._limit = limit = connection_limit(len(vms), node_count)
+        self._limit = limit = connection_limit(len(vms), len(nodes))
         self._ports = {vm.name: Port(partial(self.routes.owner, vm.name), self._poll_soon, limit) for vm in vms}
         self._buses_down: set[str] = set()
         self._poll_requested = asyncio.Event()
@@ -133,16 +139,14 @@ class Switch:
             self._directory = await added_ports.serve(added.file, added.host, added.directory_port)
         return found
 
-    async def run(
-        self, buses: Sequence[NamedAddress], nodes: Sequence[NamedAddress], log_folders: Sequence[Path]
-    ) -> None:
+    async def run(self, buses: Sequence[NamedAddress], log_folders: Sequence[Path]) -> None:
         """Listen to the buses, query the nodes and rotate the logs, until cancelled."""
         self._buses_down = {bus.name for bus in buses}
         try:
-            async with asyncio.TaskGroup() as group:
+            async with self._tasks as group:
                 for bus in buses:
                     group.create_task(self._subscribe(bus), name=f"bus {bus.name}")
-                group.create_task(self._poll_nodes(nodes), name="poll the nodes")
+                group.create_task(self._poll_nodes(), name="poll the nodes")
                 if self._added is not None:
                     group.create_task(self._open_ports(self._added), name="ports of added VMs")
                 if (own := credentials.own()) is not None:
@@ -152,15 +156,17 @@ class Switch:
         finally:
             if self._directory is not None:
                 self._directory.close()
+            for hub in self._hubs.values():
+                hub.stop()
             for port in self._ports.values():
                 await port.close()
 
     async def _open_ports(self, added: AddedVms) -> None:
-        """Open and record a port for each added VM that announces itself."""
+        """Open and record a port for each added VM, and for each port of a guest, when it is first announced."""
         host, file = added.host, added.file
         numbers = {vm: port for vm, _, port in added_ports.load(file).ports}
         while True:
-            vm = await self._new_vms.get()
+            vm = await self._new_ports.get()
             try:
                 numbers[vm] = await self._ports[vm].listen(host, added.port_for(vm, numbers))
                 added_ports.save(file, added_ports.AddedPorts(tuple((name, host, at) for name, at in numbers.items())))
@@ -211,27 +217,29 @@ class Switch:
         if announcement.cluster_id != self._cluster_id or announcement.vm != vm:
             self._bad.report("announcement for another cluster or VM", f"{bus} {announcement.cluster_id[:40]}")
             return
-        self._update_route(
-            announcement.vm,
-            announcement.fencing_token,
-            announcement.node,
-            announcement.address,
-            f"bus {bus}",
-            resumed=announcement.resumed,
-        )
+        self._update_route(announcement, announcement.node, f"bus {bus}")
 
-    def _update_route(
-        self, vm: str, fencing_token: int, node: int, address: str, source: str, *, resumed: bool
-    ) -> None:
-        may_add = self._added is not None and len(self._ports) < len(self._vms) + MAX_ADDED_PORTS
-        if vm not in self._ports and may_add and OBJECT_NAME.fullmatch(vm):
+    def _may_add(self, name: str) -> bool:
+        room = len(self._ports) < len(self._vms) + MAX_ADDED_PORTS
+        return name not in self._ports and self._added is not None and room
+
+    def _add(self, name: str, port: Port) -> None:
+        self._ports[name] = port
+        self._new_ports.put_nowait(name)
+
+    def _update_route(self, announcement: _Announcement, node: int, source: str) -> None:
+        vm, fencing_token, address = announcement.vm, announcement.fencing_token, announcement.address
+        added = self._may_add(vm) and OBJECT_NAME.fullmatch(vm)
+        if added:
             self.routes.add(vm)
-            self._ports[vm] = Port(partial(self.routes.owner, vm), self._poll_soon, self._limit)
-            self._new_vms.put_nowait(vm)
         change = self.routes.update(vm, fencing_token, node, address)
+        if change is RouteChange.NEW and (owner := self.routes.owner(vm)) is not None:
+            self._connect_guest(announcement, owner, source)
+        if added:  # after the guest's ports, so that those are recorded once the VM responds
+            self._add(vm, Port(partial(self.routes.owner, vm), self._poll_soon, self._limit))
         if change is RouteChange.NEW:
             # After a live migration, the old host forwards pending requests and closes its connections itself.
-            dropped = 0 if resumed else self._ports[vm].drop_older(fencing_token)
+            dropped = 0 if announcement.resumed else self._ports[vm].drop_older(fencing_token)
             self._log.info(
                 "new owner",
                 vm=vm,
@@ -244,14 +252,36 @@ class Switch:
         elif change in (RouteChange.UNKNOWN_VM, RouteChange.BAD_ADDRESS):
             self._bad.report(change.value, source, vm[:64])
 
-    async def _poll_nodes(self, nodes: Sequence[NamedAddress]) -> None:
+    def _connect_guest(self, announcement: _Announcement, owner: Backend, source: str) -> None:
+        """Connect a real VM's hub to its new owner, and open the guest's ports if they are new."""
+        vm, guest_ports = announcement.vm, tuple(dict.fromkeys(announcement.ports))
+        if not guest_ports and vm not in self._hubs:
+            return
+        valid = len(guest_ports) <= MAX_GUEST_PORTS and all(0 < port < 65536 for port in guest_ports)
+        if not valid or owner.node not in self._nodes:
+            self._bad.report("announcement with invalid ports or from an unknown node", source, vm)
+            return
+        hub = self._hubs.setdefault(vm, Hub(vm, self._channel_to, self._log))
+        hub.follow(owner, guest_ports, self._tasks, resumed=announcement.resumed)
+        for guest_port in guest_ports:
+            name = added_ports.guest_port_name(vm, guest_port)
+            if self._may_add(name):
+                self._add(name, HubPort(partial(hub.backend, guest_port), self._poll_soon, self._limit))
+            elif name in self._ports and not announcement.resumed:
+                self._ports[name].drop_older(owner.fencing_token)
+
+    def _channel_to(self, number: int) -> grpc.aio.Channel:
+        node = self._nodes[number]
+        return channels.channel(node.host, node.port, node_server_name(self._cluster_id, number))
+
+    async def _poll_nodes(self) -> None:
         """Call NodeAdmin.Serving on all nodes periodically, and more often while a bus is down."""
         callers: dict[NamedAddress, _Caller]
         callers = {
             node: channels.Caller(
                 node.host, node.port, node_pb2_grpc.NodeAdminStub, node_server_name(self._cluster_id, node.number)
             )
-            for node in nodes
+            for node in self._nodes.values()
         }
         try:
             while True:
@@ -277,7 +307,7 @@ class Switch:
             return
         for vm in result.reply.vms:
             if split_address(vm.address) is not None:
-                self._update_route(vm.vm, vm.fencing_token, number, vm.address, f"node {node.name}", resumed=vm.resumed)
+                self._update_route(vm, number, f"node {node.name}")
 
 
 def _arguments(arguments: Sequence[str] | None) -> argparse.Namespace:
@@ -339,7 +369,7 @@ async def _serve(options: argparse.Namespace) -> int:
     stop = loop.install()
     host, file = options.added_ports or ("", "")
     added = AddedVms(host, Path(file), options.directory_port) if file else None
-    switch = Switch(options.cluster_id, options.port, len(options.node), log, added)
+    switch = Switch(options.cluster_id, options.port, options.node, log, added)
     try:
         found = await switch.listen()
     except OSError as error:
@@ -350,7 +380,7 @@ async def _serve(options: argparse.Namespace) -> int:
     ready.announce(options.ready_fd, options.ready_file, found)
     async with asyncio.TaskGroup() as tasks:
         renewal = tasks.create_task(_keep_renewing(options.renew, log), name="renew certificates")
-        await loop.until_stopped(stop, switch.run(options.bus, options.node, options.rotate_logs), "switch")
+        await loop.until_stopped(stop, switch.run(options.bus, options.rotate_logs), "switch")
         renewal.cancel()
     return 0
 

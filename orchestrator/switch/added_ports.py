@@ -1,4 +1,4 @@
-"""The ports that the switch has opened for VMs that were added to the running cluster.
+"""The ports that the switch has opened while running: for added VMs, and for the guests of real VMs.
 
 The switch records them in a file. Commands cannot read the files of a container, so a switch in a container also sends
 the record to every client of its *directory port*.
@@ -22,9 +22,14 @@ MAX_BYTES: Final = 1 << 20
 
 @dataclass(frozen=True, slots=True)
 class AddedPorts:
-    """The VM, host and port of each address."""
+    """The name, host and port of each address. The name is a VM's, or the result of `guest_port_name`."""
 
     ports: tuple[tuple[str, str, int], ...] = ()
+
+
+def guest_port_name(vm: str, guest_port: int) -> str:
+    """Return the name under which a port of a real VM's guest is recorded. No VM can have this name."""
+    return f"{vm}:{guest_port}"
 
 
 def load(file: Path) -> AddedPorts:

@@ -208,10 +208,14 @@ class Port:
         self._tasks.add(task)
         task.add_done_callback(self._tasks.discard)
 
+    async def open_far_side(self, protocol: asyncio.Protocol, owner: Backend) -> None:
+        """Connect `protocol` to the owner. Raises OSError."""
+        async with asyncio.timeout(CONNECT_S):
+            await asyncio.get_running_loop().create_connection(lambda: protocol, owner.host, owner.port)
+
     async def _connect(self, link: _Link, owner: Backend) -> None:
         try:
-            async with asyncio.timeout(CONNECT_S):
-                await asyncio.get_running_loop().create_connection(lambda: link.far, owner.host, owner.port)
+            await self.open_far_side(link.far, owner)
         except OSError:  # includes TimeoutError
             link.evict()
             self._failed()

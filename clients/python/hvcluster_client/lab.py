@@ -152,6 +152,27 @@ class Lab(Connection):
         """
         return _find("VM", name, self.groups())
 
+    def endpoint(self, name: str, port: int) -> tuple[str, int]:
+        """Look up the address at which clients reach a port of a real VM's guest. A failover does not change it.
+
+        A connection succeeds even before the guest listens, so wait for a reply in your application's protocol.
+
+        Args:
+            name: The VM's name (case-insensitive).
+            port: One of the VM's `ports` in the lab file.
+
+        Returns:
+            The host and the port to connect to.
+
+        Raises:
+            NotFoundError: The lab has no such VM, the VM has no such port, or the VM has never started.
+            UnreachableError: The API does not respond.
+
+        Example:
+            >>> host, port = cluster.endpoint("DB", 5432)  # doctest: +SKIP
+        """
+        return _endpoint(self.vm(name), port)
+
     def node(self, name: str) -> Node:
         """Look up a node.
 
@@ -419,6 +440,10 @@ class AsyncLab(AsyncConnection):
         """See `Lab.vm`."""
         return _find("VM", name, await self.groups())
 
+    async def endpoint(self, name: str, port: int) -> tuple[str, int]:
+        """See `Lab.endpoint`."""
+        return _endpoint(await self.vm(name), port)
+
     async def node(self, name: str) -> Node:
         """See `Lab.node`."""
         return _find("node", name, await self.nodes())
@@ -494,6 +519,14 @@ def _find(kind: str, name: str, items: Sequence[Named]) -> Named:
     names = ", ".join(item.name for item in items)
     remedy = f"the lab has {names}" if items else "the lab has none, or no node is running"
     raise NotFoundError(f"there is no {kind} '{name}'", remedy)
+
+
+def _endpoint(vm: Group, port: int) -> tuple[str, int]:
+    if str(port) not in vm.ports:
+        remedy = f"its ports are {', '.join(vm.ports)}" if vm.ports else "list it in the VM's `ports`, and start the VM"
+        raise NotFoundError(f"port {port} of {vm.name} has no address", remedy)
+    host, _, number = vm.ports[str(port)].rpartition(":")
+    return host.strip("[]"), int(number)
 
 
 def _is_online(name: str, not_on: str | None) -> tuple[Condition, str]:

@@ -119,6 +119,7 @@ class Group:
         migration: NO_MIGRATION, SETUP, DATA_TRANSFER, MOVE, CANCELED or FAILURE.
         queued: Whether its live migration is waiting for others to finish.
         address: The host:port for clients. It does not change on failover.
+        ports: The host:port for each port of a real VM's guest, once the VM has started.
         reason: The reason for the latest assignment.
         resources: Its resources.
     """
@@ -135,6 +136,7 @@ class Group:
     migration: str
     queued: bool
     address: str | None
+    ports: dict[str, str]
     reason: str
     resources: list[Resource]
 

@@ -17,7 +17,7 @@ from model.lab.lab import format_size
 from model.status import health
 from model.status.cluster_view import OnlineProblem
 from model.status.view import GroupView, NodeView
-from orchestrator.driver.driver import Addresses
+from orchestrator.driver.driver import Addresses, describe_address
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.json_views import group_state, lun_for, machine, node_state
 from orchestrator.observe.snapshot import Snapshot
@@ -180,7 +180,7 @@ def _groups(snapshot: Snapshot, addresses: Addresses, limit: int | None) -> list
             row.name,
             snapshot.node_name(row.owner),
             Text.assemble(_coloured(group_state(snapshot, row)), (paused, "yellow")),
-            addresses.of(row.name) or "-",
+            describe_address(addresses.of(row.name), addresses.ports_of(row.name)) or "-",
         )
     reasons = [Text(f"{row.name}: {row.reason}", "dim") for row in rows if row.reason and limit is None]
     return [table, *reasons, *_more(len(groups) - len(rows), "hvc get group")]

@@ -14,6 +14,7 @@ from frontends.api.live.scene import NodeView, Scene
 from frontends.console.state.items import STOPPED, group_state, link_titles, node_state, title, tone_of, whole_scene
 from model.formats.counts import count
 from model.lab.lab import BUS_NAMES, format_size
+from orchestrator.driver.driver import describe_address
 from orchestrator.observe import inventory
 
 Row: TypeAlias = dict[str, str | int]
@@ -37,7 +38,7 @@ def group_rows(lab: LiveLab) -> list[Row]:
         types |= dict.fromkeys(guest.scene["nodes"], f"VM, node of {guest.definition.name}")
         types |= dict.fromkeys(guest.scene["groups"], f"Role of {guest.definition.name}")
     addresses = {
-        group["name"]: group["address"] or ""
+        group["name"]: describe_address(group["address"], group["ports"])
         for level in (lab, *lab.guests.values())
         for group in (level.status["groups"] if level.status is not None else ())
     }

@@ -277,11 +277,16 @@ class Serving(_message.Message):
     FENCING_TOKEN_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
     RESUMED_FIELD_NUMBER: _builtins.int
+    PORTS_FIELD_NUMBER: _builtins.int
     vm: _builtins.str
     fencing_token: _builtins.int
     address: _builtins.str
     resumed: _builtins.bool
     """resumed rather than booted: requests still held by the previous owner are forwarded, not lost"""
+    @_builtins.property
+    def ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]:
+        """the TCP ports of a real VM's guest, which the switch reaches through VmNetwork"""
+
     def __init__(
         self,
         *,
@@ -289,10 +294,11 @@ class Serving(_message.Message):
         fencing_token: _builtins.int = ...,
         address: _builtins.str = ...,
         resumed: _builtins.bool = ...,
+        ports: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "fencing_token", b"fencing_token", "resumed", b"resumed", "vm", b"vm"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "fencing_token", b"fencing_token", "ports", b"ports", "resumed", b"resumed", "vm", b"vm"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

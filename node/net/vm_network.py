@@ -1,0 +1,55 @@
+"""The VmNetwork gRPC service, which connects the network adapters of real VMs to the virtual switch."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import AsyncIterator, Callable, Container
+from typing import Final, TypeAlias
+
+import grpc
+import grpc.aio
+
+from hvcluster.v1 import network_pb2, network_pb2_grpc
+from model.cluster.vocabulary import FencingToken
+from runtime.process.ethernet import EthernetSocket
+
+SERVICE: Final = network_pb2.DESCRIPTOR.services_by_name["VmNetwork"].full_name
+
+FindAdapter: TypeAlias = Callable[[str, FencingToken], EthernetSocket | None]
+
+
+class VmNetwork(network_pb2_grpc.VmNetworkServicer):
+    """Relays the frames of this node's VMs. Frames to and from the VMs in `unplugged` are dropped."""
+
+    def __init__(self, find_adapter: FindAdapter, unplugged: Container[str]) -> None:
+        self._find_adapter = find_adapter
+        self._unplugged = unplugged
+
+    async def Connect(
+        self,
+        request_iterator: AsyncIterator[network_pb2.Frames],
+        context: grpc.aio.ServicerContext[network_pb2.Frames, network_pb2.Frames],
+    ) -> AsyncIterator[network_pb2.Frames]:
+        """Exchange frames with one instance of a VM."""
+        requests = aiter(request_iterator)
+        first = await anext(requests, network_pb2.Frames())
+        adapter = self._find_adapter(first.vm, FencingToken(first.fencing_token))
+        if adapter is None:
+            await context.abort(grpc.StatusCode.NOT_FOUND, "the VM does not run here with this fencing token")
+        to_guest = asyncio.create_task(self._deliver(first.vm, requests, adapter), name=f"frames to {first.vm}")
+        try:
+            async for frames in adapter.receive():
+                if first.vm not in self._unplugged:
+                    yield network_pb2.Frames(frames=frames)
+        finally:
+            to_guest.cancel()
+
+    async def _deliver(self, vm: str, requests: AsyncIterator[network_pb2.Frames], adapter: EthernetSocket) -> None:
+        async for request in requests:
+            if vm not in self._unplugged:
+                adapter.send(request.frames)
+
+
+def add_to_server(server: grpc.aio.Server, find_adapter: FindAdapter, unplugged: Container[str]) -> None:
+    """Register the VmNetwork service."""
+    network_pb2_grpc.add_VmNetworkServicer_to_server(VmNetwork(find_adapter, unplugged), server)
