@@ -126,6 +126,7 @@ async def _run(opts: Options, initial: InitialState, log: Logger) -> int:
     finally:
         adapters.roles.end()
         await adapters.vms.close()
+        await adapters.arrivals.close()
         await served.stop(SERVER_GRACE_S)
         facts.close()
     log.info("stopped", reason=stop.reason or "the node has left the cluster", status=status)
@@ -135,7 +136,7 @@ async def _run(opts: Options, initial: InitialState, log: Logger) -> int:
 async def _serve(opts: Options, service: ClusterService, adapters: Adapters, facts: FactLog) -> servers.Served:
     def register(server: grpc.aio.Server) -> None:
         peers.add_to_server(server, adapters.membership, adapters, adapters.cuts, adapters.ignored)
-        migration_stream.add_to_server(server, adapters.membership, adapters.cuts)
+        migration_stream.add_to_server(server, adapters.membership, adapters.cuts, adapters.arrivals)
         vm_network.add_to_server(server, adapters.vms.ethernet, adapters.vms.unplugged)
         relay = redirected_io.Relay(opts.definition, opts.node, adapters.initiator, adapters.cuts)
         redirected_io.add_to_server(server, relay)

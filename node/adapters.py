@@ -45,6 +45,7 @@ from .guest.host import VmHost
 from .guest.interface import Placement
 from .guest.program import ProgramFile
 from .guest.qemu import QemuFiles
+from .guest.qemu_migration import Arrivals
 from .guest.unplugged import UnpluggedVms
 from .net import codec
 from .net.announcer import Announcer
@@ -134,6 +135,7 @@ class Adapters:
             placement, self._submit, self._vm_started, self._vm_stopped, timing.guest_disk, timing.storage_resiliency,
             self._vm_frozen, self._vm_paused, programs, qemu_files,
         )  # fmt: skip
+        self.arrivals = Arrivals(qemu_files, lambda vm, token, move: self.service.expects_memory(vm, token, move))
         self.vms.on_damage = self._vm_damaged
         self.vms.unplugged = UnpluggedVms(lambda: self.definition, self.unplugged)
         self.contagion = Contagion(addresses.peers, self.break_vm)
@@ -243,9 +245,10 @@ class Adapters:
 
     def start_vm(self, effect: fx.StartVm) -> None:
         paths = tuple(path for path, login in effect.paths if self._paths.get(path) == login)
+        arrival = self.arrivals.take(effect.group, 0 if effect.image is None else effect.image.tail.fencing_token)
         self.vms.start(
             effect.group, effect.fencing_token, effect.lun, effect.boot_delay_us, paths, effect.format_blank,
-            effect.image, effect.restore_us, effect.extent, effect.revert, effect.identity, effect.real,
+            effect.image, effect.restore_us, effect.extent, effect.revert, effect.identity, effect.real, arrival,
         )  # fmt: skip
 
     def use_path(self, effect: fx.UsePath) -> None:
@@ -287,7 +290,7 @@ class Adapters:
 
     def send_memory(self, effect: fx.SendMemory, callback: Callable[[bool, str], None]) -> None:
         """Send a VM's memory over the migration network."""
-        self.memory.send(effect, callback)
+        self.memory.send(effect, callback, self.vms.departure(effect.group, effect.fencing_token))
 
     def cancel_memory(self, token: int) -> None:
         self.memory.cancel(token)

@@ -67,6 +67,8 @@ class Core(Protocol):
 
     def view(self, now: Instant, *, brief: bool = False) -> View: ...
 
+    def expects_memory(self, group: str, fencing_token: FencingToken, move: int) -> bool: ...
+
 
 class StateStore(Protocol):
     """Storage for the saved state: `state.store.Store`, or `state.vm_disk_store.SystemDisk` for a guest node."""
@@ -189,6 +191,10 @@ class ClusterService:
     def view(self, *, brief: bool = False) -> View:
         """Return the core's current view. If `brief` is set, include only the groups that this node owns."""
         return self._core.view(monotonic_us(), brief=brief)
+
+    def expects_memory(self, group: str, fencing_token: FencingToken, move: int) -> bool:
+        """Return True if the core may still resume a VM from the memory of this live migration."""
+        return self._core.expects_memory(group, fencing_token, move)
 
     async def request(self, request: Request, deadline_s: float) -> Reply:
         """Send an operator request to the core and return the reply.

@@ -14,7 +14,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of, format_epoch
 from model.cluster.layout import Layout
 from model.cluster.properties import timeout_factor
-from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, Instant, NodeId, StoreId
 from model.errors import Exit, Failure
 from model.history.facts import FactKind
 from model.status.view import View
@@ -137,6 +137,13 @@ class NodeCore(Parts):
     def layout(self) -> Layout:
         """The groups, volumes and witness in this node's copy of the database."""
         return self.replica.database.layout
+
+    def expects_memory(self, group: str, fencing_token: FencingToken, move: int) -> bool:
+        """Return True if this node may still resume a VM from the memory that `move` of that instance sends."""
+        held, run = self.incoming.held.get(group), self.groups.runs.get(group)
+        if held is not None:
+            return (held.fencing_token, held.move) == (fencing_token, move)
+        return run is not None and run.image is not None and run.assigned.resumes == move
 
     def view(self, now: Instant, *, brief: bool = False) -> View:
         """Return a snapshot of this node's state. If `brief` is set, include only the groups that this node owns."""

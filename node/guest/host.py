@@ -33,11 +33,13 @@ from node.core.guest.interface import (
 from node.core.interface.effects import RealMachine
 from node.core.interface.events import PathChanged
 from node.core.interface.messages import GuestImage
+from runtime.process.ethernet import EthernetSocket
 
 from .http import GuestService
 from .interface import OnFrozen, OnPaused, OnStarted, OnStopped, Placement, Submit, ignore_pause
 from .program import ProgramFile
 from .qemu import QemuFiles, QemuProgram
+from .qemu_migration import Arrival, Departure
 from .vm import VirtualMachine
 
 MAX_VMS: Final = 256
@@ -97,18 +99,22 @@ class VmHost:
         revert: Revert | None = None,
         identity: DiskIdentity | None = None,
         real: RealMachine | None = None,
+        arrival: Arrival | None = None,
     ) -> None:
         """Power on a VM. For `paths` and the arguments after it, see Guest.
 
-        The VM must not have run here before with the same fencing token.
+        The VM must not have run here before with the same fencing token. A real VM resumes only from an `arrival`.
         """
         key = (group, fencing_token)
         assert key not in self._machines, f"{group} is already running with fencing token {fencing_token}"
+        qemu = None if arrival is None else arrival.qemu
         if len(self._machines) >= MAX_VMS:
+            if qemu is not None:
+                qemu.end()
             self._on_stopped(group, fencing_token, "crashed", f"this node already runs the maximum of {MAX_VMS} VMs")
             return
-        qemu = None
-        if real is not None:
+        if real is not None and qemu is None:
+            image = None
             assert self.qemu_files is not None, "every node passes its files"
             try:
                 qemu = QemuProgram(group, real, self.qemu_files)
@@ -133,7 +139,9 @@ class VmHost:
             real=real is not None,
         )
         previous = 0 if image is None else image.tail.fencing_token
-        machine = VirtualMachine(self, group, guest, self._placement, self._programs.get(group), previous, qemu)
+        machine = VirtualMachine(
+            self, group, guest, self._placement, self._programs.get(group), previous, qemu, arrival
+        )
         self._machines[key] = machine
         machine.feed(Boot())
 
@@ -219,6 +227,21 @@ class VmHost:
         """Return the program of a real VM, or None if the VM is off or not real."""
         machine = self._machines.get((group, fencing_token))
         return machine.qemu if machine is not None else None
+
+    def ports(self, group: str, fencing_token: FencingToken) -> tuple[int, ...]:
+        """Return the ports of a real VM's guest, or none if the VM is off or not real."""
+        qemu = self.qemu(group, fencing_token)
+        return qemu.machine.ports if qemu is not None else ()
+
+    def ethernet(self, group: str, fencing_token: FencingToken) -> EthernetSocket | None:
+        """Return the cable of a real VM's network adapter, or None if the VM is off or has no adapter."""
+        qemu = self.qemu(group, fencing_token)
+        return qemu.ethernet if qemu is not None else None
+
+    def departure(self, group: str, fencing_token: FencingToken) -> Departure | None:
+        """Return what sends a real VM to another node, or None if the VM is not online or not real."""
+        machine = self._machines.get((group, fencing_token))
+        return machine.departure if machine is not None else None
 
     def kill_all(self, reason: str) -> None:
         """Power off all VMs before returning. Each reports `on_stopped` with cause "terminated"."""

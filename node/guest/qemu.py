@@ -20,13 +20,14 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import IO, Any, Final, cast
 
-from qemu.qmp import EventListener, QMPClient, QMPError
+from qemu.qmp import QMPClient, QMPError
 
 from model.cluster.vocabulary import GUEST_SHUTDOWN, FencingToken, GuestHeartbeat
 from node.core.interface.effects import REAL_SHUTDOWN_S, RealMachine
 from runtime.process import parent, qemu
 from runtime.process.child import Child
 from runtime.process.console_log import ConsoleLog
+from runtime.process.ethernet import EthernetSocket
 
 from .guest_agent import MAX_MISSED, GuestAgent
 
@@ -38,6 +39,7 @@ CONSOLE_BATCH_S: Final = 0.01
 """A serial port delivers single bytes. Reading them in batches keeps a talkative guest from occupying the node."""
 
 _FROZEN: Final = "frozen"
+_ADAPTER: Final = "virtio-net-pci,netdev=net,romfile="  # without the ROM for booting from the network
 
 
 class QemuError(Exception):
@@ -65,6 +67,8 @@ class QemuProgram:
         ended: Called with a cause ("crashed" or GUEST_SHUTDOWN) and a reason if the guest stops by itself.
         disk_busy: Returns True while the guest waits for its disk.
         folder: A private directory for Unix sockets.
+        ethernet: The cable of the guest's network adapter. A VM without ports has no adapter.
+        migrating: True from the start of an outgoing live migration until it is abandoned.
     """
 
     def __init__(self, vm: str, machine: RealMachine, files: QemuFiles) -> None:
@@ -73,7 +77,8 @@ class QemuProgram:
         self.ended: Callable[[str, str], None] = lambda _cause, _reason: None
         self.disk_busy: Callable[[], bool] = lambda: False
         self._vm = vm
-        self._machine = machine
+        self.machine = machine
+        self.migrating = False
         self._files = files
         self._qmp = QMPClient(vm)
         self._process: subprocess.Popen[bytes] | None = None
@@ -91,6 +96,9 @@ class QemuProgram:
         descriptor = os.open(folder, os.O_RDONLY | os.O_DIRECTORY)
         self._cleanup.callback(os.close, descriptor)
         self.folder = Path(f"/proc/{os.getpid()}/fd/{descriptor}")  # a socket's path has at most 107 bytes
+        self.ethernet = EthernetSocket() if machine.ports else None
+        if self.ethernet is not None:
+            self.at_end(self.ethernet.close)
 
     @property
     def running(self) -> bool:
@@ -115,14 +123,18 @@ class QemuProgram:
         except (BlockingIOError, BrokenPipeError):
             return 0
 
-    async def run(self, disk: Path, arguments: Sequence[str] = (), pass_fds: Sequence[int] = ()) -> None:
-        """Run QEMU until it ends. `disk` is the NBD socket. QEMU also gets `arguments` and inherits `pass_fds`."""
+    def at_end(self, callback: Callable[[], None]) -> None:
+        """Call `callback` when QEMU ends, for whatever reason."""
+        self._cleanup.callback(callback)
+
+    async def run(self, disk: Path, arguments: Sequence[str] = ()) -> None:
+        """Run QEMU until it ends. `disk` is the NBD socket. QEMU also gets `arguments`."""
         if self._over.is_set():
             return
         with contextlib.ExitStack() as files:
             try:
                 errors = files.enter_context(tempfile.TemporaryFile(dir=self.folder))
-                process, monitor = self._start(disk, arguments, pass_fds, errors, files)
+                process, monitor = self._start(disk, arguments, errors, files)
             except OSError as error:
                 self._stop("crashed", f"QEMU could not be started: {error.strerror}")
                 return
@@ -148,9 +160,10 @@ class QemuProgram:
         except QMPError as error:
             raise QemuError(f"QEMU did not execute {command}: {error}") from None
 
-    def listen(self, *events: str) -> contextlib.AbstractContextManager[EventListener]:
-        """Return a context manager that collects the named QMP events."""
-        return self._qmp.listener(events)
+    def set_migrating(self, migrating: bool) -> None:
+        """While `migrating`, never resume the guest: QEMU may have paused it and sent its memory to another node."""
+        self.migrating = migrating
+        self._holds_changed.set()
 
     def hold(self, reason: str) -> None:
         """Pause the guest until `unhold` is called with the same reason, and with that of every other hold."""
@@ -202,12 +215,7 @@ class QemuProgram:
             self.ended(cause, reason)
 
     def _start(
-        self,
-        disk: Path,
-        arguments: Sequence[str],
-        pass_fds: Sequence[int],
-        errors: IO[bytes],
-        files: contextlib.ExitStack,
+        self, disk: Path, arguments: Sequence[str], errors: IO[bytes], files: contextlib.ExitStack
     ) -> tuple[subprocess.Popen[bytes], socket.socket]:
         """Start the process and return it with its QMP socket. `files` closes this end of its sockets and pipes."""
         monitor, their_monitor = map(files.enter_context, socket.socketpair())
@@ -220,7 +228,7 @@ class QemuProgram:
                 stdout=subprocess.PIPE,
                 stderr=errors,
                 process_group=0,
-                pass_fds=(*inherited, *pass_fds),
+                pass_fds=inherited if self.ethernet is None else (*inherited, self.ethernet.fd),
             )
         assert process.stdin is not None, "opened with PIPE"
         os.set_blocking(files.enter_context(process.stdin).fileno(), False)
@@ -232,7 +240,7 @@ class QemuProgram:
         return [
             *qemu.machine(qemu.read_accelerator(self._files.accelerator)),
             *("-name", qemu.option(self._vm), "-S", "-no-shutdown"),
-            *("-m", str(self._machine.memory_mb), "-smp", str(self._machine.processors)),
+            *("-m", str(self.machine.memory_mb), "-smp", str(self.machine.processors)),
             *("-drive", f"if=none,id=disk,format=raw,werror=stop,rerror=stop,{nbd}"),
             *("-device", "virtio-blk-pci,drive=disk,cyls=16383,heads=16,secs=63"),  # or QEMU would read block 0 now
             *("-chardev", "stdio,id=console,signal=off", "-serial", "chardev:console"),
@@ -240,10 +248,11 @@ class QemuProgram:
             *("-chardev", f"socket,id=agent,fd={agent}", "-device", "virtio-serial-pci"),
             *("-device", "virtserialport,chardev=agent,id=agent,name=org.qemu.guest_agent.0"),
             *("-device", "virtio-rng-pci"),
+            *(() if self.ethernet is None else (*self.ethernet.netdev("net"), "-device", _ADAPTER)),
         ]
 
     async def _control(self, monitor: socket.socket) -> None:
-        """Connect to QMP, then keep the guest paused or running. No other code sends `stop` or `cont`."""
+        """Connect to QMP, then keep the guest paused or running. No other code sends `cont`."""
         try:
             await self._qmp.connect(monitor)
         except QMPError:
@@ -258,7 +267,7 @@ class QemuProgram:
                     command = "query-status"
                     if await _wait(self._holds_changed, CHECK_S):
                         self._holds_changed.clear()
-                        command = "stop" if self._holds else "cont"
+                        command = "stop" if self._holds else command if self.migrating else "cont"
                     await self._qmp.execute(command)
                     self._unanswered = 0
 
@@ -279,7 +288,7 @@ class QemuProgram:
         while self._unanswered < MAX_MISSED:
             await asyncio.sleep(CHECK_S)
             waits = self.disk_busy()
-            self._agent.ping(excused=waits or bool(self._holds))
+            self._agent.ping(excused=waits or self.migrating or bool(self._holds))
             self._unanswered += not waits
         self._stop("crashed", f"QEMU has not responded for {MAX_MISSED * CHECK_S:g} s")
 

@@ -46,6 +46,7 @@ from .interface import MachineHost, Placement, now_us
 from .nbd import NbdServer
 from .program import MigratableProgram, Program, ProgramFile
 from .qemu import QemuProgram
+from .qemu_migration import Arrival, Departure
 
 
 class VirtualMachine:
@@ -60,11 +61,12 @@ class VirtualMachine:
         program: ProgramFile | None = None,
         previous: int = 0,
         qemu: QemuProgram | None = None,
+        arrival: Arrival | None = None,
     ) -> None:
         """Create the VM, powered off.
 
         `previous` is the fencing token of the instance whose memory the VM resumes from, or 0. `qemu` is the program of
-        a real VM.
+        a real VM, and `arrival` is set if that program has received the running guest from another node.
         """
         self._previous = previous
         self._host = host
@@ -82,6 +84,8 @@ class VirtualMachine:
         self._next_ticket = 1
         self._nbd: NbdServer | None = None
         self.qemu = qemu
+        self._arrival = arrival
+        self.departure: Departure | None = None  # set once a real VM is online
         self._program: Program | QemuProgram | None = qemu
         if qemu is not None:
             qemu.started, qemu.ended = lambda: self._announce(self._disk_port), self._qemu_ended
@@ -110,6 +114,8 @@ class VirtualMachine:
         elif isinstance(event, Suspend):
             self._suspended = event.suspended
             self._set_frozen(self._guest.paused)
+        if isinstance(event, Continue) and self.departure is not None:
+            self._host.spawn(self.departure.recall(), f"{self._group}: end of a migration")
         self._inbox.append(event)
         if self._draining:
             return
@@ -137,6 +143,9 @@ class VirtualMachine:
             self._host.spawn(self._stop_program(self._program, event), f"{self._group}: program shutdown")
 
     async def _stop_program(self, program: Program | QemuProgram, event: ShutDown) -> None:
+        if self.departure is not None and self.qemu is not None and self.qemu.migrating:
+            self.feed(Continue())  # a guest that was paused for a migration must run to shut down
+            await self.departure.recall()
         if not await program.shut_down():
             event = ShutDown(f"{event.reason}; the guest did not shut down, so the VM was turned off", event.forced)
         if not self._off:
@@ -220,16 +229,24 @@ class VirtualMachine:
             self._host.spawn(self._program.run(disk, self._previous if self.resumed else 0), f"{self._group}: program")
 
     def _start_machine(self, qemu: QemuProgram) -> None:
-        """Boot a real VM's guest from its image."""
-        disk = qemu.folder / "disk"
+        """Resume a real VM's guest if it has arrived from another node, or else boot it from its image."""
+        disk, arrival = qemu.folder / "disk", self._arrival
+        if arrival is not None and not self.resumed:
+            self._qemu_ended("crashed", "the VM's disk does not match the migrated memory")
+            return
         try:
-            server = NbdServer(disk, self._guest.image_bytes)
+            server = NbdServer(disk, self._guest.image_bytes) if arrival is None else arrival.disk
         except OSError as error:
             self._qemu_ended("crashed", f"the VM's disk cannot be served to QEMU: {error.strerror}")
             return
         self.attach_disk(server)
         qemu.disk_busy = lambda: server.busy
-        self._host.spawn(qemu.run(disk), f"{self._group}: QEMU")
+        self.departure = Departure(qemu, server.size_bytes)
+        if arrival is None:
+            self._host.spawn(qemu.run(disk), f"{self._group}: QEMU")
+        else:
+            arrival.resume()
+            self._announce(self._disk_port)
 
     def _qemu_ended(self, cause: str, reason: str) -> None:
         self.feed(PowerOff(reason, cause))

@@ -1,21 +1,24 @@
 """The live migration network: streams VM memory to peers in bounded chunks.
 
-The bytes are filler; only their complete arrival matters. Each stream serves one SendMemory effect and ends with a
-response, a timeout or a cancellation by the core.
+For a real VM, the bytes are QEMU's migration stream. For any other VM they are filler, and only their complete arrival
+matters. Each stream serves one SendMemory effect and ends with a response, a timeout or a cancellation by the core.
 """
 
 from __future__ import annotations
 
 import asyncio
+import contextlib
 from collections.abc import AsyncIterator, Callable, Mapping
-from typing import Final
+from typing import Any, Final, TypeAlias
 
 import grpc
 import grpc.aio
 
 from hvcluster.v1 import consensus_pb2, consensus_pb2_grpc
-from model.cluster.vocabulary import NodeId
-from node.core.interface.effects import SendMemory
+from model.cluster.vocabulary import FencingToken, NodeId
+from node.core.interface.effects import RealMachine, SendMemory
+from node.guest.qemu import QemuError
+from node.guest.qemu_migration import Arrivals, Departure
 from runtime.rpc import channels, guard
 from runtime.security.access import node_server_name
 
@@ -28,9 +31,13 @@ STALL_S: Final = 2.0
 """A peer that accepts no chunk for this long is considered unreachable."""
 MIN_BYTES_PER_S: Final = 4 << 20
 """The minimum transfer rate. On a slower network, a VM would dirty its memory again before a copy round finished."""
+QEMU_STALL_S: Final = 30.0
+"""A real VM's migration fails if it makes no progress for this long. The target's QEMU must also start in this time."""
 SERVICE: Final = consensus_pb2.DESCRIPTOR.services_by_name["Memory"].full_name
 
 _PAGES: Final = bytes(CHUNK_BYTES)
+
+_Context: TypeAlias = "grpc.aio.ServicerContext[consensus_pb2.MemoryChunk, consensus_pb2.MemoryCopied]"
 
 
 class _LinkCut(Exception):
@@ -46,9 +53,11 @@ class MemoryStreams:
         self._cuts = cuts
         self._tasks: dict[int, asyncio.Task[None]] = {}
 
-    def send(self, effect: SendMemory, callback: Callable[[bool, str], None]) -> None:
-        """Start a stream. `callback` is called exactly once, asynchronously."""
-        task = asyncio.get_running_loop().create_task(self._send(effect, callback), name=f"memory of {effect.group}")
+    def send(
+        self, effect: SendMemory, callback: Callable[[bool, str], None], departure: Departure | None = None
+    ) -> None:
+        """Start a stream, from `departure` if the VM is real. `callback` is called exactly once, asynchronously."""
+        task = asyncio.create_task(self._send(effect, callback, departure), name=f"memory of {effect.group}")
         self._tasks[effect.token] = task
 
         def on_done(_: asyncio.Task[None]) -> None:
@@ -69,14 +78,16 @@ class MemoryStreams:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
 
-    async def _send(self, effect: SendMemory, callback: Callable[[bool, str], None]) -> None:
+    async def _send(
+        self, effect: SendMemory, callback: Callable[[bool, str], None], departure: Departure | None
+    ) -> None:
         try:
-            callback(*await self._stream(effect))
+            callback(*await self._stream(effect, departure))
         except asyncio.CancelledError:
             callback(False, "the transfer was cancelled")
             raise
 
-    async def _stream(self, effect: SendMemory) -> tuple[bool, str]:
+    async def _stream(self, effect: SendMemory, departure: Departure | None) -> tuple[bool, str]:
         address = self._addresses.get(effect.to)
         if address is None:
             return False, f"no address is configured for node {effect.to}"
@@ -84,26 +95,59 @@ class MemoryStreams:
         channel = channels.channel(*address, node_server_name(self._membership.cluster_id, effect.to))
         try:
             stub = consensus_pb2_grpc.MemoryStub(channel)
+            if departure is not None:
+                return True, f"{await self._migrate(stub.Migrate(), effect, departure)} bytes arrived"
             copied = await stub.Copy(self._chunks(effect), timeout=deadline_s)
         except grpc.aio.AioRpcError as error:
             return False, error.details() or error.code().name
         except _LinkCut:
             return False, "the link is cut"
+        except TimeoutError:
+            return False, f"the transfer made no progress for {QEMU_STALL_S:g} s"
+        except (QemuError, OSError) as error:
+            return False, str(error)
         finally:
             await channel.close()
         return copied.bytes == effect.size, f"{copied.bytes} of {effect.size} bytes arrived"
 
-    async def _chunks(self, effect: SendMemory) -> AsyncIterator[consensus_pb2.MemoryChunk]:
-        left = effect.size
-        chunk = consensus_pb2.MemoryChunk(
+    async def _migrate(
+        self, call: grpc.aio.StreamStreamCall[Any, Any], effect: SendMemory, departure: Departure
+    ) -> int:
+        """Send a real VM, and return the number of bytes once the target has loaded it."""
+        first = self._first_chunk(effect)
+        first.fencing_token, first.move, first.disk_bytes = effect.fencing_token, effect.move, departure.disk_bytes
+        first.memory_mb, first.processors = departure.machine.memory_mb, departure.machine.processors
+        first.ports.extend(departure.machine.ports)
+        async with asyncio.timeout(QEMU_STALL_S) as stall, contextlib.aclosing(departure.stream()) as stream:
+            with contextlib.suppress(asyncio.InvalidStateError):  # the call has ended, and the next read says why
+                await call.write(first)
+                await call.read()  # the target's QEMU is ready
+                async for data in stream:
+                    self._check_link(effect.to)
+                    await call.write(consensus_pb2.MemoryChunk(data=data))
+                    stall.reschedule(asyncio.get_running_loop().time() + QEMU_STALL_S)
+                await call.done_writing()
+            loaded = await call.read()
+        if not isinstance(loaded, consensus_pb2.MemoryCopied):
+            raise QemuError("the target ended the transfer before it had loaded the VM")
+        return loaded.bytes
+
+    def _check_link(self, to: NodeId) -> None:
+        if self._cuts.loses(Link.PEER, str(to), Direction.OUT):
+            raise _LinkCut
+
+    def _first_chunk(self, effect: SendMemory) -> consensus_pb2.MemoryChunk:
+        return consensus_pb2.MemoryChunk(
             cluster_id=self._membership.cluster_id,
             sender=self._membership.node,
             receiver=effect.to,
             group=effect.group,
         )
+
+    async def _chunks(self, effect: SendMemory) -> AsyncIterator[consensus_pb2.MemoryChunk]:
+        left, chunk = effect.size, self._first_chunk(effect)
         while left > 0:
-            if self._cuts.loses(Link.PEER, str(effect.to), Direction.OUT):
-                raise _LinkCut
+            self._check_link(effect.to)
             size = min(left, CHUNK_BYTES)
             chunk.data = _PAGES if size == CHUNK_BYTES else _PAGES[:size]
             yield chunk
@@ -114,18 +158,50 @@ class MemoryStreams:
 class MemoryServer(consensus_pb2_grpc.MemoryServicer):
     """Receives the memory of VMs migrating to this node."""
 
-    def __init__(self, membership: Membership, cuts: Cuts) -> None:
+    def __init__(self, membership: Membership, cuts: Cuts, arrivals: Arrivals) -> None:
+        self._arrivals = arrivals
         self._membership = membership
         self._cuts = cuts
 
     async def Copy(
-        self,
-        request_iterator: AsyncIterator[consensus_pb2.MemoryChunk],
-        context: grpc.aio.ServicerContext[consensus_pb2.MemoryChunk, consensus_pb2.MemoryCopied],
+        self, request_iterator: AsyncIterator[consensus_pb2.MemoryChunk], context: _Context
     ) -> consensus_pb2.MemoryCopied:
         """Receive one copy round of a VM's memory."""
-        received, sender = 0, ""
-        async for chunk in request_iterator:
+        received = 0
+        async for chunk in self._checked(request_iterator, context):
+            received += len(chunk.data)
+        return consensus_pb2.MemoryCopied(bytes=received)
+
+    async def Migrate(
+        self, request_iterator: AsyncIterator[consensus_pb2.MemoryChunk], context: _Context
+    ) -> AsyncIterator[consensus_pb2.MemoryCopied]:
+        """Receive a real VM into a paused QEMU."""
+        chunks, copied = self._checked(request_iterator, context), consensus_pb2.MemoryCopied()
+
+        async def data() -> AsyncIterator[bytes]:
+            async for chunk in chunks:
+                copied.bytes += len(chunk.data)
+                yield chunk.data
+
+        first = await anext(chunks, consensus_pb2.MemoryChunk())
+        machine = RealMachine(first.memory_mb, first.processors, tuple(first.ports))
+        try:
+            arrival = self._arrivals.admit(
+                first.group, FencingToken(first.fencing_token), first.move, machine, first.disk_bytes
+            )
+            await arrival.ready()
+            yield copied
+            await arrival.load(data())
+        except (QemuError, OSError) as error:
+            await context.abort(grpc.StatusCode.ABORTED, str(error))
+        yield copied
+
+    async def _checked(
+        self, chunks: AsyncIterator[consensus_pb2.MemoryChunk], context: _Context
+    ) -> AsyncIterator[consensus_pb2.MemoryChunk]:
+        """Yield the chunks. Abort the call if it is not from a peer to this node, or if the link is cut."""
+        sender = ""
+        async for chunk in chunks:
             if not sender:
                 if guard.calling_node(self._membership.cluster_id) not in (None, chunk.sender):
                     await guard.refuse(context, f"a memory stream in the name of node {chunk.sender}")
@@ -135,8 +211,7 @@ class MemoryServer(consensus_pb2_grpc.MemoryServicer):
                 sender = str(chunk.sender)
             if self._cuts.loses(Link.PEER, sender, Direction.IN):
                 await context.abort(grpc.StatusCode.UNAVAILABLE, "the link is cut")
-            received += len(chunk.data)
-        return consensus_pb2.MemoryCopied(bytes=received)
+            yield chunk
 
     def _problem(self, chunk: consensus_pb2.MemoryChunk) -> str:
         try:
@@ -148,6 +223,6 @@ class MemoryServer(consensus_pb2_grpc.MemoryServicer):
         return ""
 
 
-def add_to_server(server: grpc.aio.Server, membership: Membership, cuts: Cuts) -> None:
+def add_to_server(server: grpc.aio.Server, membership: Membership, cuts: Cuts, arrivals: Arrivals) -> None:
     """Register the Memory service."""
-    consensus_pb2_grpc.add_MemoryServicer_to_server(MemoryServer(membership, cuts), server)
+    consensus_pb2_grpc.add_MemoryServicer_to_server(MemoryServer(membership, cuts, arrivals), server)

@@ -51,6 +51,9 @@ class Script:
     def layout(self) -> Layout:
         raise NotImplementedError
 
+    def expects_memory(self, group: str, fencing_token: FencingToken, move: int) -> bool:
+        raise NotImplementedError
+
     def view(self, now: Instant, *, brief: bool = False) -> View:
         raise AssertionError("view() is not used in these tests")
 

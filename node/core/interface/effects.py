@@ -235,12 +235,18 @@ class RedirectVm:
 
 @value
 class SendMemory:
-    """Copy part of a running VM's memory to a peer. Completes with MemorySent."""
+    """Copy part of a running VM's memory to a peer. Completes with MemorySent.
+
+    A real VM is copied completely, regardless of `size`. From then on, whether the copy succeeds or not, its guest may
+    be paused until ContinueVm.
+    """
 
     token: int
     to: NodeId
     group: str
     size: int  # bytes
+    fencing_token: FencingToken
+    move: int
 
 
 @value

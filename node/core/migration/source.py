@@ -68,8 +68,10 @@ class Outgoing:
         self.fencing_token = group.fencing_token
         self.move = group.moves
         self.target = group.moving_to
-        self.memory_mb = min(group.definition.active_mb, group.definition.memory_mb)
+        definition = group.definition
+        self.memory_mb = definition.memory_mb if definition.is_real else min(definition.active_mb, definition.memory_mb)
         self.dirty_per_s = group.definition.dirty_mb_per_s * MIB
+        self.is_real = group.definition.is_real  # QEMU copies all the memory in what counts as a single round
         self.step = MigrationStage.OFFERING
         self.since = now
         self.size = self.memory_mb * MIB  # bytes in the current round
@@ -193,7 +195,7 @@ class Migrations:
             move.rounds += 1
             memory = move.memory_mb * MIB
             move.size = min(memory, move.dirty_per_s * (now - move.since) // US_PER_S)
-            if move.size > SMALL and move.rounds < MAX_ROUNDS:
+            if not move.is_real and move.size > SMALL and move.rounds < MAX_ROUNDS:
                 move.since = now
                 self._copy(move, move.size)
             else:
@@ -210,6 +212,11 @@ class Migrations:
         ):
             return
         move.image = event.image
+        if move.is_real:
+            self._fact(FactKind.MIGRATION_PAUSED, "QEMU has copied the memory and the state of the devices", move)
+            self._enter(now, move, MigrationStage.GIVING)
+            self._send_final(move)
+            return
         self._enter(now, move, MigrationStage.FINISHING)
         reason = f"{describe_size(move.size)} remain to be copied after {count(move.rounds, 'round')}"
         self._fact(FactKind.MIGRATION_PAUSED, reason, move)
@@ -264,7 +271,7 @@ class Migrations:
         move.token = self._tokens
         if self._settings.now.virtual_machine_migration_performance_option:
             size = max(1, size // COMPRESSED)
-        self._out.add(SendMemory(move.token, move.target, move.group, size))
+        self._out.add(SendMemory(move.token, move.target, move.group, size, move.fencing_token, move.move))
 
     def _fail(self, move: Outgoing, reason: str) -> None:
         """Abort a migration before the handover: resume the VM and report the failure to the leader."""
@@ -278,6 +285,8 @@ class Migrations:
             self._out.add(CancelMemory(move.token))
         if move.paused():
             self._fact(FactKind.MIGRATION_RESUMED, reason, move)
+            self._out.add(ContinueVm(move.group, move.fencing_token))
+        elif move.is_real and move.step is MigrationStage.COPYING:  # QEMU pauses the guest by itself
             self._out.add(ContinueVm(move.group, move.fencing_token))
 
     def _report(self, move: Outgoing, handed: bool, reason: str) -> None:
