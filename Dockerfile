@@ -3,6 +3,7 @@
 #
 # To use a package mirror, pass --build-arg PIP_INDEX_URL=... (`make docker-build` takes it from the environment).
 # Behind a proxy with a private certificate authority, pass --build-arg PYTHON_IMAGE=... with an image that trusts it.
+# Real VMs need QEMU, which is left out unless you pass --build-arg WITH_QEMU=1 (compose/real-vm.yaml does).
 ARG PYTHON_IMAGE=python:3.13-slim
 
 FROM ${PYTHON_IMAGE} AS libraries
@@ -30,6 +31,9 @@ RUN rm -rf python3*/site-packages/pip python3*/site-packages/pip-* python3*/site
  && find . -type f \( -name '*.pyx' -o -name '*.pxd' -o -name '*.pyi' -o -name '*.c' -o -name '*.h' \) -delete
 
 FROM ${PYTHON_IMAGE}
+ARG WITH_QEMU=
+RUN [ -z "$WITH_QEMU" ] || { apt-get update \
+ && apt-get install -y --no-install-recommends qemu-system-x86 qemu-utils && rm -rf /var/lib/apt/lists/*; }
 # Fixed ids keep volume ownership stable across builds. A new volume inherits the owner of its mount point.
 RUN groupadd --gid 10001 hvcluster \
  && useradd --uid 10001 --gid 10001 --home-dir /var/lib/hvcluster --create-home hvcluster \

@@ -114,7 +114,11 @@ class VmHost:
             self._on_stopped(group, fencing_token, "crashed", f"this node already runs the maximum of {MAX_VMS} VMs")
             return
         if real is not None and qemu is None:
-            image = None
+            if image is not None:
+                self._on_stopped(
+                    group, fencing_token, "crashed", "the QEMU that received the migrated guest has exited"
+                )
+                return
             assert self.qemu_files is not None, "every node passes its files"
             try:
                 qemu = QemuProgram(group, real, self.qemu_files)

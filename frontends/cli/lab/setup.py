@@ -207,6 +207,8 @@ def print_progress(text: str) -> None:
 
 def _print_summary(lab: Lab, snapshot: Snapshot, addresses: Addresses) -> None:
     """Print what runs now, which includes the VMs that were added since the lab was created."""
+    from orchestrator.driver.driver import describe_address
+
     running = {name for node in snapshot.replies for name in snapshot.running(node)}
     groups = [group for group in snapshot.definition.groups if group.name in running]
     off = len(snapshot.definition.groups) - len(groups)
@@ -219,6 +221,8 @@ def _print_summary(lab: Lab, snapshot: Snapshot, addresses: Addresses) -> None:
         group, address = snapshot.group(vm), addresses.of(vm)
         owner = snapshot.node_name(group.owner) if group is not None else "-"
         serving = ", a guest node" if vm in guests else f", serving http://{address}/" if address else ""
+        if guest_ports := addresses.ports_of(vm):
+            serving = f", at {describe_address(address, guest_ports)}"
         click.echo(f"  {vm} on {owner}{serving}")
     if len(vms) > 8:
         click.echo(f"  ... and {len(vms) - 8} more: hvc status")

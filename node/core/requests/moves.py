@@ -157,7 +157,10 @@ def _ended(cluster: Cluster, ref: GroupRef, target: NodeId) -> Outcome | None:
             return None
         how = "was cancelled" if now.migration is MigrationState.CANCELED else "failed"
         return failed(f"the live migration {how}; {now.name} stays on {owner}", "stayed")
-    if now.state is GroupState.ONLINE and now.migration is MigrationState.FAILURE:
+    lost_on_arrival = (
+        now.definition.is_real and now.move_kind is MoveKind.LIVE and now.fencing_token > ref.fencing_token + 1
+    )
+    if now.state is GroupState.ONLINE and (now.migration is MigrationState.FAILURE or lost_on_arrival):
         return failed(f"the live migration failed; {now.name} was restarted on {owner}")
     if now.state is GroupState.ONLINE and now.owner == target:
         return succeeded(f"{now.name} is online on {owner}, fencing token {now.fencing_token}")

@@ -1,0 +1,75 @@
+"""compose/real-vm.yaml: a real VM in containers, through a live migration and `docker kill`."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from model import operations as op
+from orchestrator.driver.compose import Compose, remove
+from orchestrator.observe.observer import Observer
+from orchestrator.operate import faults
+from orchestrator.operate.operations import perform
+from tests.docker import engine
+from tests.echo_guest import ECHO_IMAGE
+
+PROJECT = f"{engine.PREFIX}-real"
+FILES = ("-f", "compose.yaml", "-f", "compose/real-vm.yaml")
+WAIT_S = 120.0
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture
+def project(docker_engine: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+    """Run the project with the echo guest, from an image of its own, and with a detection time of 6 s."""
+    image, lab, override = tmp_path / "echo.raw", tmp_path / "lab.toml", tmp_path / "override.yaml"
+    image.write_bytes(ECHO_IMAGE)
+    original = (engine.ROOT / "compose" / "lab.toml").read_text()
+    lab.write_text(original.replace("[properties]\n", "[properties]\nsame_subnet_threshold = 60\n"))
+    override.write_text(f"services: {{definition: {{volumes: ['{lab}:/lab.toml:ro']}}}}")
+    for file in (image, lab):
+        file.chmod(0o644)
+    variables = {"HVC_IMAGE": "hvcluster:qemu", "HVC_VM_IMAGE": image, "HVC_GUEST_PORT": 7, "HVC_VM_MEMORY": "32MiB"}
+    for name, value in variables.items():
+        monkeypatch.setenv(name, str(value))
+    engine.compose(PROJECT, *FILES, "build", "definition")
+    try:
+        engine.compose(PROJECT, *FILES, "-f", str(override), "up", "-d", "--no-build", "--wait")
+        yield
+    finally:
+        asyncio.run(remove(PROJECT, *FILES))
+
+
+async def echo(connection: tuple[asyncio.StreamReader, asyncio.StreamWriter], data: bytes) -> bytes:
+    connection[1].write(data)
+    return await asyncio.wait_for(connection[0].readexactly(len(data)), WAIT_S)
+
+
+async def test_real_vm_keeps_its_connection_in_a_move_and_its_address_after_a_kill(project: None) -> None:
+    driver = Compose(PROJECT)
+    published = int(engine.compose(PROJECT, *FILES, "port", "switch", "18081").rpartition(":")[2])
+    async with Observer(driver) as observer:
+        snapshot = await observer.until_healthy(WAIT_S)
+        vm = snapshot.group("DB")
+        assert vm is not None
+        assert (await driver.addresses()).ports["DB"][7].port == 18081
+        target = next(node.name for node in driver.definition.nodes if node.id != vm.owner)
+
+        connection = await asyncio.open_connection("127.0.0.1", published)
+        with contextlib.closing(connection[1]):
+            assert await echo(connection, b"before") == b"before"
+            await perform(observer, op.Move("DB", target))
+            assert await echo(connection, b"moved") == b"moved"
+
+            await faults.kill(driver, target)
+            with contextlib.suppress(ConnectionResetError):  # Docker's proxy may turn the reset into an end of file
+                assert await asyncio.wait_for(connection[0].read(), WAIT_S) == b""
+
+        connection = await asyncio.open_connection("127.0.0.1", published)
+        with contextlib.closing(connection[1]):
+            assert await echo(connection, b"booted") == b"booted"

@@ -1,0 +1,278 @@
+"""A real VM's address and running guest through live migrations, failovers and faults, on real processes."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import shutil
+import signal
+import socket
+import time
+from collections.abc import Callable, Iterator
+from concurrent.futures import Future, ThreadPoolExecutor
+from pathlib import Path
+from subprocess import CompletedProcess
+from typing import cast
+
+import pytest
+
+from model.errors import Exit
+from orchestrator.driver.state import marked
+from orchestrator.observe.json_models import Status
+from runtime.process import qemu
+from tests.echo_guest import ECHO_IMAGE
+from tests.frontends.cli.test_cli import Hvc
+from tests.orchestrator.test_lab_end_to_end import Lab
+
+pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
+
+WAIT_S = 120.0
+NODES = ("HV-1", "HV-2", "HV-3")
+LAB = """
+cluster = { name = "MOVES", timing = "lab" }
+properties = { same_subnet_threshold = 60 }
+node = [{ name = "HV-1" }, { name = "HV-2" }, { name = "HV-3" }]
+lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }]
+witness = { lun = 1 }
+volume = [{ name = "Volume1", lun = 2 }]
+[[vm]]
+name = "Echo"
+volume = "Volume1"
+image = "echo.raw"
+ports = [7]
+memory = "32 MiB"
+offline_action = "turn-off"
+failover_threshold = 100
+"""
+
+
+def until(holds: Callable[[], object]) -> None:
+    end = time.monotonic() + WAIT_S
+    while not holds():
+        assert time.monotonic() < end
+        time.sleep(0.05)
+
+
+def echo(connection: socket.socket, data: bytes) -> bytes:
+    connection.sendall(data)
+    return connection.recv(len(data))
+
+
+class EchoLab(Lab):
+    """A lab whose first VM is the echo guest."""
+
+    def status(self) -> Status:
+        return cast("Status", json.loads(self.run("status", "--json").stdout))
+
+    def owner(self) -> str:
+        return str(self.healthy()["owner"])
+
+    def address(self, vm: str = "Echo") -> str:
+        return next(group["ports"]["7"] for group in self.status()["groups"] if group["name"] == vm)
+
+    def connect(self, vm: str = "Echo") -> socket.socket:
+        """Return a connection on which the guest has replied."""
+        host, _, port = self.address(vm).rpartition(":")
+        connection = socket.create_connection((host, int(port)), WAIT_S)
+        assert echo(connection, b"hello") == b"hello"
+        return connection
+
+    def console(self) -> str:
+        """Return what all instances of the guest have printed: B for each boot, and X for each lost write."""
+        return "".join(file.read_text() for file in self.folder.glob("data/*/console/Echo/*"))
+
+    def copies(self) -> list[int]:
+        """Return the process id of each QEMU that holds a copy of the guest."""
+        found = []
+        for pid in marked(self.folder):
+            with contextlib.suppress(OSError):
+                arguments = Path(f"/proc/{pid}/cmdline").read_text().split("\0")
+                found += [pid] * (arguments[0] == qemu.PROGRAM and "Echo" in arguments)
+        return found
+
+    def handovers(self) -> int:
+        return sum(file.read_text().count("MIGRATION_HANDED") for file in self.folder.glob("data/*/facts.jsonl"))
+
+    def pid(self, node: str) -> int:
+        return next(each["pid"] or 0 for each in self.status()["processes"] if each["name"] == node)
+
+    def roles(self) -> tuple[str, str, str]:
+        """Move the VM off the leader, and return the leader, the VM's owner and the third node."""
+        self.healthy()
+        leader = json.loads(self.ok("get", "quorum", "--json"))[0]["Leader"]
+        if self.owner() == leader:
+            self.ok("move", "Echo", next(node for node in NODES if node != leader))
+        source = self.owner()
+        return leader, source, next(node for node in NODES if node not in (leader, source))
+
+    @contextlib.contextmanager
+    def stalled_move(self, target: str) -> Iterator[Future[CompletedProcess[str]]]:
+        """Start a live migration, and keep the source's QEMU stopped once the target's has started."""
+        until(lambda: len(self.copies()) == 1)
+        (source,) = self.copies()
+        os.kill(source, signal.SIGSTOP)
+        pool = ThreadPoolExecutor(1)
+        try:
+            move = pool.submit(Hvc(self.hvc.folder, cold=True), "move", "Echo", target, "--lab", self.name)
+            until(lambda: len(self.copies()) == 2)
+            yield move
+        finally:
+            pool.shutdown(wait=False)
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(source, signal.SIGCONT)
+
+    @contextlib.contextmanager
+    def undecided_move(self, target: str, leader: str) -> Iterator[Future[CompletedProcess[str]]]:
+        """Start a live migration, and keep the leader stopped once the target has all of the paused guest."""
+        handovers, pid = self.handovers(), self.pid(leader)
+        try:
+            with self.stalled_move(target) as move:
+                os.kill(pid, signal.SIGSTOP)
+            until(lambda: self.handovers() > handovers)
+            yield move
+        finally:
+            os.kill(pid, signal.SIGCONT)
+
+    def settle(self) -> None:
+        """Wait until the lab is healthy and one copy of the guest is left, and check that this copy replies."""
+        self.healthy()
+        until(lambda: len(self.copies()) == 1)
+        self.connect().close()
+        assert "X" not in self.console()
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EchoLab]:
+    made = EchoLab(Hvc(tmp_path_factory.mktemp("moves")), "MOVES")
+    (made.hvc.folder / "MOVES.toml").write_text(LAB)
+    (made.hvc.folder / "echo.raw").write_bytes(ECHO_IMAGE)
+    try:
+        done = made.hvc("up", "--trust", "MOVES.toml")
+        assert done.returncode == Exit.OK, done.stderr
+        assert f"{made.address()}->7" in done.stdout
+        yield made
+    finally:
+        made.run("down", "--purge")
+    until(lambda: not marked(made.folder))
+
+
+def test_live_move_drain_and_update_keep_the_guest_and_its_connection(lab: EchoLab) -> None:
+    with lab.connect() as connection:
+        printed, source = lab.console(), lab.owner()
+        target = next(node for node in NODES if node != source)
+        lab.ok("move", "Echo", target, "--type", "live")
+        assert (lab.owner(), echo(connection, b"moved")) == (target, b"moved")
+
+        lab.ok("pause", target, "--drain")
+        assert lab.d1()["owner"] != target
+        assert echo(connection, b"drained") == b"drained"
+        lab.ok("resume", target)
+
+        fencing_token = lab.healthy()["fencing_token"]
+        lab.ok("update")
+        assert lab.healthy()["fencing_token"] > fencing_token
+        assert echo(connection, b"updated") == b"updated"
+    lab.settle()
+    assert lab.console() == printed
+
+
+def test_address_stays_after_a_failover_and_a_thawed_copy_does_not_take_it(lab: EchoLab) -> None:
+    address, boots, frozen = lab.address(), lab.console().count("B"), lab.owner()
+    with lab.connect() as before:
+        lab.ok("freeze", frozen)
+        with pytest.raises(ConnectionResetError):
+            before.recv(1)
+    with lab.connect() as after:
+        lab.ok("thaw", frozen)
+        lab.settle()
+        assert echo(after, b"thawed") == b"thawed"
+    assert (lab.address(), lab.console().count("B")) == (address, boots + 1)
+
+
+def test_address_stays_after_a_restart_of_the_switch(lab: EchoLab) -> None:
+    address = lab.address()
+    lab.ok("kill", "switch")
+    lab.ok("start", "switch")
+    lab.settle()
+    assert lab.address() == address
+    assert f"{address}->7" in lab.ok("status")
+    assert json.loads(lab.ok("get", "vm", "Echo", "--json"))[0]["Ports"] == [f"{address}->7"]
+
+
+@pytest.mark.parametrize("fault", ["kill", "cut", "cancel"])
+def test_guest_continues_on_the_source_if_the_copy_is_interrupted(lab: EchoLab, fault: str) -> None:
+    _, source, target = lab.roles()
+    commands = {
+        "kill": (("kill", target), ("start", target)),
+        "cut": (("cut", source, "peers"), ("heal", source)),
+        "cancel": (("move", "Echo", "--cancel"), ("status",)),
+    }
+    with lab.connect() as connection:
+        printed = lab.console()
+        with lab.stalled_move(target) as move:
+            lab.ok(*commands[fault][0])
+        assert f"stays on {source}" in move.result().stderr
+        assert echo(connection, b"stayed") == b"stayed"
+        lab.ok(*commands[fault][1])
+        lab.settle()
+        lab.ok("move", "Echo", target)
+        assert echo(connection, b"moved") == b"moved"
+    assert lab.console() == printed
+
+
+def test_guest_boots_once_if_the_source_dies_during_the_copy(lab: EchoLab) -> None:
+    _, source, target = lab.roles()
+    boots = lab.console().count("B")
+    with lab.stalled_move(target) as move:
+        lab.ok("kill", source)
+    assert move.result().returncode != Exit.OK
+    lab.ok("start", source)
+    lab.settle()
+    assert lab.console().count("B") == boots + 1
+
+
+@pytest.mark.parametrize("victim", ["source", "target"])
+def test_one_copy_is_left_if_a_node_dies_before_the_handover_is_decided(lab: EchoLab, victim: str) -> None:
+    """The leader may or may not have received the handover, so the guest either continues or boots once."""
+    leader, source, target = lab.roles()
+    name = source if victim == "source" else target
+    boots, pid = lab.console().count("B"), lab.pid(name)
+    with lab.undecided_move(target, leader) as move:
+        os.kill(pid, signal.SIGKILL)
+    succeeded = move.result().returncode == Exit.OK
+    lab.ok("start", name)
+    lab.settle()
+    assert lab.console().count("B") - boots in ((0,) if succeeded else (0, 1))
+
+
+def test_neither_copy_runs_until_the_handover_is_decided(lab: EchoLab) -> None:
+    leader, _, target = lab.roles()
+    with lab.connect() as connection:
+        with lab.undecided_move(target, leader) as move:
+            connection.settimeout(0.5)
+            with pytest.raises(TimeoutError):
+                echo(connection, b"held")
+        connection.settimeout(WAIT_S)
+        assert connection.recv(4) == b"held"
+    assert move.result().returncode == Exit.OK
+    lab.settle()
+
+
+def test_move_reports_the_restart_if_the_copy_on_the_target_is_lost(lab: EchoLab) -> None:
+    leader, _, target = lab.roles()
+    lab.settle()
+    boots, source_copy = lab.console().count("B"), lab.copies()
+    with lab.undecided_move(target, leader) as move:
+        (arrived,) = set(lab.copies()) - set(source_copy)
+        os.kill(arrived, signal.SIGKILL)
+    assert move.result().returncode != Exit.OK
+    lab.settle()
+    assert lab.console().count("B") == boots + 1
+
+
+def test_added_vm_gets_an_address_for_its_port(lab: EchoLab) -> None:
+    lab.ok("add", "vm", "Web", "--image", "echo.raw", "--memory", "32MiB", "--port", "7")
+    lab.healthy()
+    lab.connect("Web").close()
+    assert lab.address("Web") != lab.address()
