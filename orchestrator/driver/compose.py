@@ -61,7 +61,7 @@ NODE_ALIAS: Final = "cluster"
 
 
 def definition_of(lab: Lab) -> ClusterDefinition:
-    """Return the project's cluster definition. Raises Failure if the lab has guest clusters.
+    """Return the project's cluster definition. Raises Failure if the lab has guest clusters or real VMs.
 
     The cluster id is derived from the lab's name, so that every command computes the same id.
     """
@@ -70,7 +70,10 @@ def definition_of(lab: Lab) -> ClusterDefinition:
         raise Failure(
             Exit.REFUSED, "guest clusters are not supported in a compose project", "start this lab with `hvc up`"
         )
-    return lab.running_definition(hashlib.sha256(f"compose/{lab.name}".encode()).hexdigest()[:12])
+    if lab.real_vms:
+        text = f"a compose project does not read the image of {lab.real_vms[0].name} from its lab file"
+        raise Failure(Exit.REFUSED, text, "remove that VM from the file, and add it as compose/real-vm.yaml does")
+    return lab.definition(hashlib.sha256(f"compose/{lab.name}".encode()).hexdigest()[:12])
 
 
 def service_of(name: str, role: Role) -> str:
