@@ -29,6 +29,12 @@ class MemoryChunk(_message.Message):
     RECEIVER_FIELD_NUMBER: _builtins.int
     GROUP_FIELD_NUMBER: _builtins.int
     DATA_FIELD_NUMBER: _builtins.int
+    FENCING_TOKEN_FIELD_NUMBER: _builtins.int
+    MOVE_FIELD_NUMBER: _builtins.int
+    DISK_BYTES_FIELD_NUMBER: _builtins.int
+    MEMORY_MB_FIELD_NUMBER: _builtins.int
+    PROCESSORS_FIELD_NUMBER: _builtins.int
+    PORTS_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     """fields 1 to 4 are set only in the first chunk"""
     sender: _builtins.int
@@ -36,6 +42,16 @@ class MemoryChunk(_message.Message):
     group: _builtins.str
     data: _builtins.bytes
     """at most 1 MiB"""
+    fencing_token: _builtins.int
+    """fields 6 to 11 are set only in the first chunk of Migrate"""
+    move: _builtins.int
+    disk_bytes: _builtins.int
+    """the size of the guest's disk, which the receiver may not read yet"""
+    memory_mb: _builtins.int
+    """the running machine's, which a changed setting does not affect"""
+    processors: _builtins.int
+    @_builtins.property
+    def ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
         self,
         *,
@@ -44,10 +60,16 @@ class MemoryChunk(_message.Message):
         receiver: _builtins.int = ...,
         group: _builtins.str = ...,
         data: _builtins.bytes = ...,
+        fencing_token: _builtins.int = ...,
+        move: _builtins.int = ...,
+        disk_bytes: _builtins.int = ...,
+        memory_mb: _builtins.int = ...,
+        processors: _builtins.int = ...,
+        ports: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "data", b"data", "group", b"group", "receiver", b"receiver", "sender", b"sender"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "data", b"data", "disk_bytes", b"disk_bytes", "fencing_token", b"fencing_token", "group", b"group", "memory_mb", b"memory_mb", "move", b"move", "ports", b"ports", "processors", b"processors", "receiver", b"receiver", "sender", b"sender"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -99,7 +99,7 @@ class Consensus:
 
 
 class MemoryStub:
-    """Transfers the memory of a live-migrating VM between nodes in bounded chunks. The content is ignored.
+    """Transfers the memory of a live-migrating VM between nodes in bounded chunks.
     """
 
     def __init__(self, channel):
@@ -113,14 +113,28 @@ class MemoryStub:
                 request_serializer=hvcluster_dot_v1_dot_consensus__pb2.MemoryChunk.SerializeToString,
                 response_deserializer=hvcluster_dot_v1_dot_consensus__pb2.MemoryCopied.FromString,
                 _registered_method=True)
+        self.Migrate = channel.stream_stream(
+                '/hvcluster.v1.Memory/Migrate',
+                request_serializer=hvcluster_dot_v1_dot_consensus__pb2.MemoryChunk.SerializeToString,
+                response_deserializer=hvcluster_dot_v1_dot_consensus__pb2.MemoryCopied.FromString,
+                _registered_method=True)
 
 
 class MemoryServicer:
-    """Transfers the memory of a live-migrating VM between nodes in bounded chunks. The content is ignored.
+    """Transfers the memory of a live-migrating VM between nodes in bounded chunks.
     """
 
     def Copy(self, request_iterator, context):
-        """Copy one round, and reply when all of it has arrived. The first chunk identifies the cluster, sender and VM.
+        """Copy one round, and reply when all of it has arrived. The first chunk identifies the cluster, sender and VM. The
+        content is ignored.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
+    def Migrate(self, request_iterator, context):
+        """Copy a real VM as QEMU's migration stream. The first chunk has no data. There are two replies: when the receiver's
+        QEMU is ready for the data, and when it has loaded all of it.
         """
         context.set_code(grpc.StatusCode.UNIMPLEMENTED)
         context.set_details('Method not implemented!')
@@ -134,6 +148,11 @@ def add_MemoryServicer_to_server(servicer, server):
                     request_deserializer=hvcluster_dot_v1_dot_consensus__pb2.MemoryChunk.FromString,
                     response_serializer=hvcluster_dot_v1_dot_consensus__pb2.MemoryCopied.SerializeToString,
             ),
+            'Migrate': grpc.stream_stream_rpc_method_handler(
+                    servicer.Migrate,
+                    request_deserializer=hvcluster_dot_v1_dot_consensus__pb2.MemoryChunk.FromString,
+                    response_serializer=hvcluster_dot_v1_dot_consensus__pb2.MemoryCopied.SerializeToString,
+            ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
             'hvcluster.v1.Memory', rpc_method_handlers)
@@ -143,7 +162,7 @@ def add_MemoryServicer_to_server(servicer, server):
 
  # This class is part of an EXPERIMENTAL API.
 class Memory:
-    """Transfers the memory of a live-migrating VM between nodes in bounded chunks. The content is ignored.
+    """Transfers the memory of a live-migrating VM between nodes in bounded chunks.
     """
 
     @staticmethod
@@ -161,6 +180,33 @@ class Memory:
             request_iterator,
             target,
             '/hvcluster.v1.Memory/Copy',
+            hvcluster_dot_v1_dot_consensus__pb2.MemoryChunk.SerializeToString,
+            hvcluster_dot_v1_dot_consensus__pb2.MemoryCopied.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Migrate(request_iterator,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.stream_stream(
+            request_iterator,
+            target,
+            '/hvcluster.v1.Memory/Migrate',
             hvcluster_dot_v1_dot_consensus__pb2.MemoryChunk.SerializeToString,
             hvcluster_dot_v1_dot_consensus__pb2.MemoryCopied.FromString,
             options,

@@ -52,25 +52,37 @@ class ConsensusServicer(metaclass=_abc_1.ABCMeta):
 def add_ConsensusServicer_to_server(servicer: ConsensusServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
 
 class MemoryStub:
-    """Transfers the memory of a live-migrating VM between nodes in bounded chunks. The content is ignored."""
+    """Transfers the memory of a live-migrating VM between nodes in bounded chunks."""
 
     @_typing.overload
     def __new__(cls, channel: _grpc.Channel) -> _Self: ...
     @_typing.overload
     def __new__(cls, channel: _aio.Channel) -> MemoryAsyncStub: ...
     Copy: _grpc.StreamUnaryMultiCallable[_consensus_pb2.MemoryChunk, _consensus_pb2.MemoryCopied]
-    """Copy one round, and reply when all of it has arrived. The first chunk identifies the cluster, sender and VM."""
+    """Copy one round, and reply when all of it has arrived. The first chunk identifies the cluster, sender and VM. The
+    content is ignored.
+    """
+    Migrate: _grpc.StreamStreamMultiCallable[_consensus_pb2.MemoryChunk, _consensus_pb2.MemoryCopied]
+    """Copy a real VM as QEMU's migration stream. The first chunk has no data. There are two replies: when the receiver's
+    QEMU is ready for the data, and when it has loaded all of it.
+    """
 
 @_typing.type_check_only
 class MemoryAsyncStub(MemoryStub):
-    """Transfers the memory of a live-migrating VM between nodes in bounded chunks. The content is ignored."""
+    """Transfers the memory of a live-migrating VM between nodes in bounded chunks."""
 
     def __init__(self, channel: _aio.Channel) -> None: ...
     Copy: _aio.StreamUnaryMultiCallable[_consensus_pb2.MemoryChunk, _consensus_pb2.MemoryCopied]  # type: ignore[assignment]
-    """Copy one round, and reply when all of it has arrived. The first chunk identifies the cluster, sender and VM."""
+    """Copy one round, and reply when all of it has arrived. The first chunk identifies the cluster, sender and VM. The
+    content is ignored.
+    """
+    Migrate: _aio.StreamStreamMultiCallable[_consensus_pb2.MemoryChunk, _consensus_pb2.MemoryCopied]  # type: ignore[assignment]
+    """Copy a real VM as QEMU's migration stream. The first chunk has no data. There are two replies: when the receiver's
+    QEMU is ready for the data, and when it has loaded all of it.
+    """
 
 class MemoryServicer(metaclass=_abc_1.ABCMeta):
-    """Transfers the memory of a live-migrating VM between nodes in bounded chunks. The content is ignored."""
+    """Transfers the memory of a live-migrating VM between nodes in bounded chunks."""
 
     @_abc_1.abstractmethod
     def Copy(
@@ -78,6 +90,18 @@ class MemoryServicer(metaclass=_abc_1.ABCMeta):
         request_iterator: _MaybeAsyncIterator[_consensus_pb2.MemoryChunk],
         context: _ServicerContext,
     ) -> _typing.Union[_consensus_pb2.MemoryCopied, _abc.Awaitable[_consensus_pb2.MemoryCopied]]:
-        """Copy one round, and reply when all of it has arrived. The first chunk identifies the cluster, sender and VM."""
+        """Copy one round, and reply when all of it has arrived. The first chunk identifies the cluster, sender and VM. The
+        content is ignored.
+        """
+
+    @_abc_1.abstractmethod
+    def Migrate(
+        self,
+        request_iterator: _MaybeAsyncIterator[_consensus_pb2.MemoryChunk],
+        context: _ServicerContext,
+    ) -> _typing.Union[_abc.Iterator[_consensus_pb2.MemoryCopied], _abc.AsyncIterator[_consensus_pb2.MemoryCopied]]:
+        """Copy a real VM as QEMU's migration stream. The first chunk has no data. There are two replies: when the receiver's
+        QEMU is ready for the data, and when it has loaded all of it.
+        """
 
 def add_MemoryServicer_to_server(servicer: MemoryServicer, server: _typing.Union[_grpc.Server, _aio.Server]) -> None: ...
