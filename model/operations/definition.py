@@ -71,7 +71,7 @@ class Cli:
 
 
 MEASURED: Final = object()
-"""Marks a field that the lab reads from the array. It is not offered to users."""
+"""Marks a field that the lab fills in from the array or from a file. It is not offered to users."""
 
 
 @dataclass(frozen=True, slots=True)

@@ -11,7 +11,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import Annotated, Any, Final, TypeAlias
 
-from model.cluster.definition import ClusterDefinition
+from model.cluster.definition import MAX_GUEST_PORTS, ClusterDefinition
 from model.cluster.holds import Purpose
 from model.cluster.identity import volume_at
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, MAX_LUNS, LunId
@@ -23,6 +23,7 @@ from .definition import MEASURED, Cli, GroupName, Operation, Ref, Spec, VmName, 
 
 NEW_LUN: Final = "new"
 MIN_DISK_BYTES: Final = 1 << 20
+_PORT: Final = re.compile(r"[1-9][0-9]{0,4}")
 _LUN: Final = re.compile(r"\s*(?:cluster disk|lun)?\s*([0-9]+)\s*", re.IGNORECASE)
 
 _NewDisk: TypeAlias = Annotated[
@@ -98,17 +99,30 @@ class AddVm(Operation):
         bool, Cli("--no-start", help="Leave the VM offline."), "Bring the VM online, and wait until it runs."
     ] = True
     dynamic_disk: Annotated[bool, "On a volume, take only the space that the VM has written."] = False
+    image: Annotated[str, MEASURED, "The name of the file that the lab writes to the disk of a real VM."] = ""
+    ports: Annotated[tuple[str, ...], MEASURED, "The TCP ports of a real VM's guest."] = ()
 
     SPEC = Spec(
         "group",
         "add vm",
         {"name": "App"},
-        ("hvc add vm App", "hvc add vm App --storage Volume1 --size 1GiB --memory 2GiB"),
+        (
+            "hvc add vm App",
+            "hvc add vm App --storage Volume1 --size 1GiB --memory 2GiB",
+            "hvc add vm DB --image postgres.vhdx --port 5432 --memory 512MiB",
+        ),
     )
 
     def _check_combination(self) -> None:
         blocks_of(self.size)
         blocks_of(self.memory)
+        if self.ports and not self.image:
+            raise usage("only a VM with an image has ports", "add --image")
+        if self.image and self.dynamic_disk:
+            raise usage("the disk of a VM with an image is fixed", "leave out --dynamic-disk")
+        valid = {port for port in self.ports if _PORT.fullmatch(port) and int(port) <= 65535}
+        if len(valid) != len(self.ports) or len(valid) > MAX_GUEST_PORTS:
+            raise usage(f"ports must be at most {MAX_GUEST_PORTS} different numbers from 1 to 65535")
 
 
 @dataclass(frozen=True)

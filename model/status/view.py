@@ -120,6 +120,7 @@ class GroupView:
     disk_blocks: int = 0  # the space that its dynamically expanding disk takes; 0 for a fixed disk
     created: int = 0  # the creation token of a VM that was added at run time
     storage_move: StorageMoveView | None = None
+    served: bool = True  # it has been online at least once
 
     @property
     def move_type(self) -> str:

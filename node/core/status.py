@@ -238,6 +238,7 @@ def _group(
         disk_blocks=volume_space(0, [(group.definition, history)]).disks if is_dynamic else 0,
         created=created,
         storage_move=storage_move,
+        served=group.served,
     )
 
 

@@ -21,6 +21,7 @@ from model.lab import guest_clusters
 from model.lab.lab import Lab
 from orchestrator.clients.journal_check import JournalVerdict
 from orchestrator.clients.probe import Gap, Probe
+from orchestrator.disks import images
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.launch.launcher import StartOptions
@@ -193,6 +194,7 @@ async def open_stage(home: Path, lab: Lab, narrator: Narrator) -> AsyncIterator[
     async with contextlib.AsyncExitStack() as stack:
         driver = await stack.enter_async_context(launcher.tied(lab, directory, StartOptions(tied=True), narrator.note))
         hosts = await stack.enter_async_context(Observer(driver))
+        await images.install(hosts, lab, narrator.note)
         await hosts.until_healthy(HEALTHY_S)
         guests = None
         clients = dict((await driver.addresses()).vms)

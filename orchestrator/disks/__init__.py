@@ -1,1 +1,1 @@
-"""VM disks as files: VHD import and export, and checkpoints."""
+"""The disks of a running lab: import, export and checkpoints."""

@@ -24,6 +24,7 @@ from model.storage.checkpoints import Checkpoint
 from model.storage.damage import Damage, describe_damage
 from model.storage.journal import JournalBroken
 from orchestrator.clients.probe import Probe
+from orchestrator.images.vhd_file import Image, new
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.checkpoints import lookup, require_no_checkpoints
 from orchestrator.operate.guest_quorum import require_quorum_without
@@ -33,7 +34,6 @@ from orchestrator.operate.vm_disk import VmDisk, find_vm
 
 from . import vhd_copy
 from .holds import holding
-from .vhd_file import Image, new
 
 FIRST_REPLY_S: Final = 1.0
 """How long to wait for the VM's first reply. If there is none, no downtime is measured."""

@@ -1,7 +1,8 @@
 """Copy a VM's virtual disk between its LUN and a VHD file.
 
 The VM must be offline, unless the copy ends at a checkpoint. Only allocated blocks are copied and files are sparse, so
-the copy time depends on the amount of data and not on the size of the disk.
+the copy time depends on the amount of data and not on the size of the disk. The file of a real VM holds only the
+blocks that its guest sees.
 
 Every copy holds the disk (see `holds`). An import writes under the key of its hold, and fences the disk's earlier
 writers as a new owner would: a host that appears to be down may merely be frozen, with the VM still in memory. The
@@ -46,6 +47,7 @@ from model.storage.scsi import (
 )
 from model.storage.space import DISK_FULL, remedy, whole_clusters
 from orchestrator.driver.initiator import ArraySession
+from orchestrator.images.vhd_file import Image, new, opened
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import luns
@@ -54,7 +56,6 @@ from orchestrator.operate.vm_disk import CHUNK_BLOCKS, VmDisk, find_vm, session
 from orchestrator.waiting import waiting_for
 
 from .holds import HeldDisk, confirm, holding
-from .vhd_file import Image, new, opened
 
 _OUT_OF_RANGE: Final = Sense(SenseKey.ILLEGAL_REQUEST, 0x21, 0x00)
 
@@ -78,7 +79,7 @@ async def fill(
     The VM may keep running if only the records `until` a checkpoint are exported. The disk size is rounded up to a
     whole MiB, as cloud providers require.
     """
-    if (disk.blocks - 1) * BLOCK_BYTES > vhd.MAX_VHD_BYTES:
+    if disk.data_blocks * BLOCK_BYTES > vhd.MAX_VHD_BYTES:
         text = f"the disk of {disk.vm} is too large for a VHD file"
         raise Failure(Exit.REFUSED, text, f"give the VM at most {vhd.MAX_VHD_BYTES >> 30} GiB in a new lab")
     async with session(observer, disk.lun) as opened:
@@ -93,7 +94,7 @@ async def fill(
             raise Failure(Exit.REFUSED, text, "see `hvc get checkpoint`, then try again")
     if footer is None:
         raise Failure(Exit.REFUSED, f"{disk.vm} has no VHD yet", "start it once with `hvc online`")
-    size = -(-(disk.blocks - 1) * BLOCK_BYTES // MIB) * MIB
+    size = -(-disk.data_blocks * BLOCK_BYTES // MIB) * MIB
     os.ftruncate(descriptor, size)
     os.pwrite(descriptor, vhd.make_footer(size // BLOCK_BYTES, footer.unique_id, footer.created_s), size)
     os.fsync(descriptor)
@@ -105,12 +106,12 @@ async def _copy(
 ) -> bytes:
     """Copy the allocated blocks, leaving holes for zeros, and return the last block (the footer). Raises Failure."""
     progress = _Progress(disk.blocks, report)
-    async for at, count in _mapped(session, disk, 0, disk.blocks - 1, CHUNK_BLOCKS):
+    async for at, count in _mapped(session, disk, disk.data_first, disk.blocks - 1, CHUNK_BLOCKS):
         data = await read(session, disk, at, count)
         if until is not None:
             data = _without_records(data, lba_of(until.records + 1) - at)
         if not is_blank(data):
-            os.pwrite(descriptor, data, at * BLOCK_BYTES)
+            os.pwrite(descriptor, data, (at - disk.data_first) * BLOCK_BYTES)
         progress.reached(at + count)
     footer = await read(session, disk, disk.blocks - 1, 1)
     progress.reached(disk.blocks)
@@ -204,15 +205,15 @@ async def overwrite(observer: Observer, held: HeldDisk, image: Image, file: Path
     async with session(observer, disk.lun) as path, registered(path, held):
         await fence(observer, path, held)
         await write(path, disk, image, report)
-    return (disk.blocks - 1) * BLOCK_BYTES
+    return disk.data_blocks * BLOCK_BYTES
 
 
 def fit(disk: VmDisk, image: Image, file: Path) -> None:
     """Raise Failure if `image` does not fit on `disk`. An excess of up to 1 MiB is allowed if it is all zeros."""
-    room = disk.blocks - 1
+    room = disk.data_blocks
     more = image.blocks - room
     if more > MIB // BLOCK_BYTES or (more > 0 and image.read(room, more).strip(b"\0")):
-        need = -(-(image.blocks + 1) * BLOCK_BYTES // MIB)
+        need = -(-(disk.data_first + image.blocks + 1) * BLOCK_BYTES // MIB)
         has, fits = image.blocks * BLOCK_BYTES, room * BLOCK_BYTES
         text = f"the disk in {file} is {has} bytes, but the disk of {disk.vm} holds only {fits}"
         raise Failure(Exit.REFUSED, text, f"use a lab in which the disk has {need} MiB, or import a smaller disk")
@@ -316,13 +317,13 @@ async def write(session: ArraySession, disk: VmDisk, image: Image, report: Calla
     await _do(session, disk, Write(disk.first + end, stamped(vhd.UNFINISHED.ljust(BLOCK_BYTES, b"\0"), disk.created)))
     async for at, count in _mapped(session, disk, 0, end, UNMAP_BLOCKS):
         await _do(session, disk, Unmap(((disk.first + at, count),)))
-    for first, stop in image.allocated(min(end, image.blocks)):
+    for first, stop in image.allocated(min(disk.data_blocks, image.blocks)):
         for at in range(first, stop, CHUNK_BLOCKS):
             data = image.read(at, min(CHUNK_BLOCKS, stop - at))
             if is_blank(data):
                 await asyncio.sleep(0)  # stay interruptible: a non-sparse file can hold gigabytes of zeros
             else:
-                await _do(session, disk, Write(disk.first + at, data, fua=False))
+                await _do(session, disk, Write(disk.first + disk.data_first + at, data, fua=False))
             progress.reached(at)
     progress.reached(disk.blocks)
     await _do(session, disk, SynchronizeCache())

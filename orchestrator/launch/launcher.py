@@ -36,6 +36,7 @@ from orchestrator.driver.state import (
     process_state,
     start_time,
 )
+from orchestrator.images.disk_sizes import with_image_disks
 from runtime.broker import launch
 from runtime.process import ports, termination
 from runtime.process.child import Child
@@ -157,6 +158,7 @@ def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
         with contextlib.suppress(OSError):
             directory.path.rmdir()  # taking the lock created the directory; this removes it only if it is empty
         raise
+    lab = with_image_disks(lab, None if options.fresh or not directory.has_data else stored.cluster(directory))
     if options.fresh:
         directory.reset()
     levels = [(lab, directory), *((guest, directory.guest(guest.name)) for guest in lab.guests)]

@@ -15,6 +15,7 @@ from hvcluster.v1 import san_pb2
 from model.cluster.definition import GroupDefinition
 from model.cluster.vocabulary import LunId
 from model.errors import Exit, Failure, find
+from model.storage.image_range import CONTROL_BLOCKS, image_blocks
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.observe.observer import Observer
 from runtime.rpc import channels
@@ -29,7 +30,8 @@ TIMEOUT_S: Final = 5.0
 class VmDisk:
     """The location of a VM's VHD on a LUN: its first block, and its length in blocks including the footer.
 
-    `created` is the creation token that the footer must have (see `model.storage.location`).
+    `created` is the creation token that the footer must have (see `model.storage.location`). `is_real` is set
+    if the disk holds the image of a real VM (see `model.storage.image_range`).
     """
 
     vm: str
@@ -37,6 +39,17 @@ class VmDisk:
     first: int
     blocks: int
     created: int = 0
+    is_real: bool = False
+
+    @property
+    def data_first(self) -> int:
+        """The block of the disk at which the data of an imported or exported file starts."""
+        return CONTROL_BLOCKS if self.is_real else 0
+
+    @property
+    def data_blocks(self) -> int:
+        """The number of blocks that an imported or exported file covers."""
+        return image_blocks(self.blocks) if self.is_real else self.blocks - 1
 
 
 def find_vm(observer: Observer, vm: str) -> GroupDefinition:
@@ -52,8 +65,8 @@ async def locate_disk(observer: Observer, group: GroupDefinition) -> VmDisk:
     if lun is None:
         raise Failure(Exit.UNREACHABLE, f"the array did not report the size of LUN {group.lun}", "see `hvc status`")
     if group.extent is None:
-        return VmDisk(group.name, group.lun, 0, lun.blocks, group.id)
-    return VmDisk(group.name, group.lun, group.extent.disk_first, group.extent.disk_blocks, group.id)
+        return VmDisk(group.name, group.lun, 0, lun.blocks, group.id, group.is_real)
+    return VmDisk(group.name, group.lun, group.extent.disk_first, group.extent.disk_blocks, group.id, group.is_real)
 
 
 @contextlib.asynccontextmanager

@@ -28,6 +28,7 @@ from model.scenario.scenario import Expectation, Observation, ScenarioStep, unme
 from model.status import health
 from model.storage.scsi import Transport
 from orchestrator.clients.probe import INTERVAL_S, Probe
+from orchestrator.disks import images
 from orchestrator.driver.driver import Address, Driver
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import compose_project, launcher
@@ -107,6 +108,7 @@ async def run(
     async with contextlib.AsyncExitStack() as stack:
         lab = await stack.enter_async_context(_start_lab(scenario, config, home, progress, image))
         hosts = await stack.enter_async_context(Observer(lab.driver))
+        await images.install(hosts, config, progress)
         levels = [ClusterUnderTest(lab.driver, hosts, progress, lab.orchestrator)]
         if lab.guests is not None:
             levels.append(ClusterUnderTest(lab.guests, await stack.enter_async_context(Observer(lab.guests)), progress))

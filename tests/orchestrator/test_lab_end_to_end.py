@@ -14,8 +14,8 @@ from typing import TypedDict, cast
 import pytest
 
 from model.errors import Exit
-from orchestrator.disks import vhd_file
 from orchestrator.driver.state import marked
+from orchestrator.images import vhd_file
 from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc, Seen
 
 pytestmark = pytest.mark.system

@@ -19,7 +19,8 @@ from model.lab import lab_file
 from model.lab.template import render
 from model.storage.journal import client_capacity
 from orchestrator.clients.probe import INTERVAL_S
-from orchestrator.disks import vhd_copy, vhd_file
+from orchestrator.disks import vhd_copy
+from orchestrator.images import vhd_file
 from orchestrator.observe.observer import Observer
 from orchestrator.operate import rolling_update
 from orchestrator.operate.operations import perform

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from orchestrator.disks import vhd_file
+from orchestrator.images import vhd_file
 from tests.boot_image import boot_image
 from tools.bench.iscsi_conformance import BLOCKS, TARGET, UNITS, array, parse_output, suite
 

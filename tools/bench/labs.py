@@ -16,6 +16,7 @@ from model.cluster.vocabulary import LunId, NodeId
 from model.history.recorded import RecordedFact
 from model.lab.lab import Lab, LabLun, LabNode, LabVm
 from model.status.view import View
+from orchestrator.disks import images
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
@@ -44,6 +45,7 @@ async def running(lab: Lab, home: Path, deadline_s: float = DEADLINE_S) -> Async
     """Run a lab in a new directory of `home` for the duration of the block. Raises Failure unless it gets healthy."""
     async with launcher.tied(lab, LabDir(Path(tempfile.mkdtemp(dir=home), lab.name))) as driver:
         async with Observer(driver) as observer:
+            await images.install(observer, lab)
             await observer.until_healthy(deadline_s)
         yield driver
 

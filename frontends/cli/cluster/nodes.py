@@ -2,16 +2,21 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
+from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
+from click.core import ParameterSource
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.operations import add_commands, command, perform
-from frontends.cli.terminal.options import WAIT, LabSelector, lab_options, operate
+from frontends.cli.terminal.options import WAIT, LabSelector, lab_options, operate, progress
 from model import operations as op
 from orchestrator.operate.done import Done
+
+from .vhd import FILE, until_stopped
 
 if TYPE_CHECKING:
     from orchestrator.observe.observer import Observer
@@ -94,6 +99,31 @@ def remove() -> None:
     """Remove a node, VM, disk, affinity rule, group set or foreign reservation."""
 
 
+def _add_vm(
+    selector: LabSelector, operation: op.AddVm, wait_s: float | None, file: Path | None, ports: tuple[int, ...]
+) -> None:
+    """Add a VM. Only the command line offers an image, because it is a file of the user who runs the command."""
+    operation = replace(operation, image=file.name if file else "", ports=tuple(map(str, ports)))
+    if file is None:
+        perform(selector, operation, wait_s)
+        return
+    operation.check()
+    from orchestrator.disks import images
+
+    sized = click.get_current_context().get_parameter_source("size") is not ParameterSource.DEFAULT
+    operate(selector, lambda observer: until_stopped(images.add_vm(observer, operation, file, progress, sized=sized)))
+
+
+_IMAGE = click.option(
+    "--image",
+    "file",
+    type=FILE,
+    help="Run this bootable VHD, VHDX, qcow2 or raw file under QEMU. By default, the disk has its size.",
+)
+_PORTS = click.option(
+    "--port", "ports", type=int, multiple=True, help="With --image, a TCP port of the guest for clients. Repeatable."
+)
+add.add_command(command(op.AddVm, _IMAGE, _PORTS, run=_add_vm))
 add_commands(add)
 add_commands(remove)
 

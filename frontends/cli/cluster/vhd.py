@@ -12,10 +12,10 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
-from frontends.cli.terminal.options import LabSelector, lab_options
+from frontends.cli.terminal.options import LabSelector, lab_options, progress
 from frontends.cli.terminal.output import FORMS, render
 from model.errors import Exit, Failure
-from model.formats.sizes import parse_size
+from model.formats.sizes import describe_size, parse_size
 from orchestrator import safe_output
 from runtime.process import loop
 
@@ -25,13 +25,20 @@ FILE = click.Path(path_type=Path, dir_okay=False)
 
 @click.group("vhd", cls=SuggestingGroup)
 def vhd() -> None:
-    """Export, import, create and check virtual disks."""
+    """Build, export, import, create and check virtual disks."""
 
 
 def show_percent(percent: int) -> None:
     """Show the percentage done, if standard error is a terminal."""
     if sys.stderr.isatty():
         click.echo(f"\r{percent} %", nl=percent == 100, file=safe_output.unfiltered(sys.stderr))
+
+
+def _bytes(size: str) -> int:
+    count = parse_size(size)
+    if count is None:
+        raise Failure(Exit.USAGE, f"{size!r} is not a valid size", 'write a number and a unit, such as "64 MiB"')
+    return count
 
 
 async def until_stopped(work: Coroutine[Any, Any, T]) -> T:
@@ -55,7 +62,8 @@ async def until_stopped(work: Coroutine[Any, Any, T]) -> T:
 def export(vm: str, file: Path, selector: LabSelector) -> None:
     """Export an offline VM's disk as a fixed VHD.
 
-    The disk's size is a whole number of MiB, so Hyper-V, cloud services and QEMU accept the file.
+    The disk's size is a whole number of MiB, so Hyper-V, cloud services and QEMU accept the file. For a VM with an
+    image, the file is the disk that the guest sees, and boots in plain QEMU.
 
     \b
     hvc offline D1
@@ -83,9 +91,9 @@ def load(vm: str, file: Path, selector: LabSelector) -> None:
 
     FILE is a fixed or dynamic VHD. If qemu-img is installed, it may also be VHDX, VMDK, VDI, QCOW2 or raw.
 
-    The VM can boot only from a blank disk or from one written by an emulated VM. In the second case, it appends to the
-    existing journal. If the VM is a guest cluster node, it rejoins as a new member, so the other guest nodes must have
-    quorum without it.
+    A VM with an image boots the operating system in FILE. Any other VM can boot only from a blank disk or from one
+    written by such a VM, whose journal it then continues. If the VM is a guest cluster node, it rejoins as a new
+    member, so the other guest nodes must have quorum without it.
 
     \b
     hvc offline D1
@@ -102,7 +110,7 @@ def load(vm: str, file: Path, selector: LabSelector) -> None:
 
     size = asyncio.run(until_stopped(work()))
     click.echo(f"imported {file} into {vm}: {size} bytes")
-    from orchestrator.disks import vhd_file
+    from orchestrator.images import vhd_file
 
     if vhd_file.COPIED in vhd_file.problems(file, minor=True):
         click.echo(f"  not imported: {vhd_file.COPIED}", err=True)
@@ -117,13 +125,45 @@ def create(file: Path, size: str) -> None:
     \b
     hvc vhd create blank.vhd "64 MiB"
     """
-    from orchestrator.disks import vhd_file
+    from orchestrator.images import vhd_file
 
-    count = parse_size(size)
-    if count is None:
-        raise Failure(Exit.USAGE, f"{size!r} is not a valid size", 'write a number and a unit, such as "64 MiB"')
+    count = _bytes(size)
     vhd_file.create(file, count)
     click.echo(f"{file}: a fixed VHD for a disk of {count} bytes")
+
+
+@vhd.command("build")
+@click.argument("source")
+@click.argument("file", type=FILE)
+@click.argument("command", nargs=-1, metavar="[-- COMMAND...]")
+@click.option("-e", "--env", "environment", multiple=True, metavar="NAME=VALUE", help="Set a variable. Repeatable.")
+@click.option("--user", default="", metavar="USER[:GROUP]", help="Run as this user. Default: the container's, or root.")
+@click.option("--size", metavar="SIZE", help="The size of the disk. Default: whole GiB, with at least 512 MiB free.")
+def build(
+    source: str, file: Path, command: tuple[str, ...], environment: tuple[str, ...], user: str, size: str | None
+) -> None:
+    """Build a bootable image that runs an application.
+
+    SOURCE is a Dockerfile or its folder, the name of a container image, or a root file system as a folder or tar file.
+    The name of FILE ends with .vhdx, .vhd, .qcow2 or .raw. The VM runs the container's command with its environment and
+    user, and starts it again if it ends. COMMAND replaces that command; a root file system needs one.
+
+    The command does not need root. It downloads Debian's kernel once, to ~/.cache/hvcluster.
+
+    \b
+    hvc vhd build . app.vhdx
+    hvc vhd build redis:7 redis.vhdx -- redis-server --appendonly yes
+    hvc vhd build root.tar app.qcow2 --user app -- /usr/bin/server
+    """
+    from orchestrator.images import build as builder
+    from orchestrator.images.application import Application
+
+    for each in environment:
+        if each.find("=") < 1:
+            raise Failure(Exit.USAGE, f"invalid variable {each!r}", "write NAME=VALUE")
+    wanted = None if size is None else _bytes(size)
+    built = builder.build(source, file, Application(command, environment, user), wanted, progress)
+    click.echo(f'{file}: a bootable disk of {describe_size(built)}; use it in a [[vm]] with image = "{file}"')
 
 
 @vhd.command("inspect")
@@ -135,7 +175,7 @@ def inspect(file: Path, form: str) -> None:
     For a VHD, the output includes the size that QEMU would report. For other formats and differencing disks, it
     includes the command that converts the file to a fixed VHD.
     """
-    from orchestrator.disks import vhd_file
+    from orchestrator.images import vhd_file
 
     found = vhd_file.row(file)
     click.echo(render([found], ("Path", "VhdType", "Size"), ("FileSize", "Creator", "QemuSize"), form))
@@ -149,8 +189,8 @@ def check(file: Path) -> None:
     This checks the footer and sizes, and a dynamic disk's header and block table. The parent of a differencing disk is
     not checked. Exits with status 1 if the file is damaged.
     """
-    from orchestrator.disks import vhd_file
-    from orchestrator.disks.formats import DIFFERENCING
+    from orchestrator.images import vhd_file
+    from orchestrator.images.formats import DIFFERENCING
 
     found = vhd_file.format_of(file)
     if found.name != "VHD":

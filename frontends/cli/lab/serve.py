@@ -54,6 +54,7 @@ def serve(file: Path, port: int, timeout: float, trust: bool) -> int:
 
 
 async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
+    from orchestrator.disks import images
     from orchestrator.launch import launcher
     from orchestrator.observe.observer import Observer
 
@@ -66,6 +67,7 @@ async def _serve(lab: Lab, home: Path, port: int, timeout_s: float) -> int:
         async with launcher.tied(lab, directory, progress=print_progress) as driver:
             with reporting(print_progress):
                 async with Observer(driver) as observer:
+                    await images.install(observer, lab, print_progress, timeout_s)
                     await observer.until_healthy(timeout_s)
             await loading
             from frontends.api import service

@@ -178,6 +178,7 @@ async def _settle(lab: Lab, driver: Local, timeout_s: float) -> tuple[Snapshot, 
 
     Return the lab's snapshot, and the obstacles of each cluster that has any. Raises Failure as `Observer.until` does.
     """
+    from orchestrator.disks import images
     from orchestrator.observe.observer import Observer
     from orchestrator.observe.obstacles import Blocked, remaining
     from orchestrator.operate.guest_lab import GuestLab
@@ -187,6 +188,8 @@ async def _settle(lab: Lab, driver: Local, timeout_s: float) -> tuple[Snapshot, 
     for cluster in clusters:
         try:
             async with Observer(cluster) as observer:
+                if cluster is driver:
+                    await images.install(observer, lab, print_progress, timeout_s)
                 snapshots.append(await observer.until_healthy(timeout_s, obstacles=remaining))
         except Blocked as error:
             snapshots.append(error.snapshot)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import tomllib
+from collections.abc import Callable
 from typing import Any, Final
 
 import click
@@ -48,8 +49,8 @@ def add_commands(group: click.Group) -> None:
             group.add_command(command(kind))
 
 
-def command(kind: type[op.Operation]) -> click.Command:
-    """Return the command for an operation."""
+def command(kind: type[op.Operation], *options: Any, run: Callable[..., None] = perform) -> click.Command:
+    """Return the command for an operation. `run` is called like `perform`, plus the values of further `options`."""
 
     def callback(selector: LabSelector, wait_s: float | None = None, **values: Any) -> None:
         for field in _offered(kind):
@@ -57,12 +58,13 @@ def command(kind: type[op.Operation]) -> click.Command:
                 values[field.name] = dict(map(_setting, values[field.name]))
             elif field.default is True:
                 values[field.name] = not values[field.name]
-        perform(selector, kind(**values), wait_s)
+        fields = {field.name: values.pop(field.name) for field in _offered(kind)}
+        run(selector, kind(**fields), wait_s, **values)
 
     function: Any = lab_options(callback)
     function = WAIT(function) if kind.SPEC.lasts else function
-    for field in reversed(_offered(kind)):
-        function = _parameter(field)(function)
+    for parameter in reversed([*map(_parameter, _offered(kind)), *options]):
+        function = parameter(function)
     text = kind.description().partition("\n\nRaises:")[0]
     examples = "\n".join(kind.SPEC.usage or (kind.from_values(kind.SPEC.example).command_line(),))
     return click.command(kind.SPEC.command.rpartition(" ")[2], help=f"{text}\n\n\b\n{examples}")(function)

@@ -194,7 +194,8 @@ class Database:
             able = tuple(node for node in group.possible if node in inside) or inside
             owner = group.owner or (group.preferred[0] if group.preferred else able[position % len(able)])
             reason = "initial owner at cluster creation"
-            starts = group.policy.priority is not Priority.NO_AUTO_START
+            # A real VM stays off until the lab has written its image.
+            starts = group.policy.priority is not Priority.NO_AUTO_START and not group.is_real
             groups.append(
                 Group(
                     group, owner, FencingToken(0), GroupState.OFFLINE, starts, NO_NODE, True, False, "created", reason,

@@ -123,6 +123,7 @@ def _add_vm(operation: op.AddVm, cluster: Cluster) -> Decision:
     lun = _lun(cluster, operation.storage or emptiest)
     memory_mb = min(op.blocks_of(operation.memory) * BLOCK_BYTES >> 20, MAX_MEMORY_MB)
     vm = GroupDefinition(name, lun, owner=owner, memory_mb=memory_mb, dynamic_disk=operation.dynamic_disk)
+    vm = replace(vm, image=operation.image, ports=tuple(map(int, operation.ports)))
     location = _place(database, vm, lun, op.blocks_of(operation.size))
     if isinstance(location, Decision):
         return location

@@ -20,7 +20,7 @@ from model.formats.control_characters import escape_controls
 from model.lab import lab_file
 from model.lab.scenario_file import parse
 from orchestrator import safe_output
-from orchestrator.disks import vhd_file
+from orchestrator.images import vhd_file
 from orchestrator.scenario.lab import lab_for
 from tests.frontends.cli.test_cli import Hvc
 from tests.scenarios.files import ALL

@@ -17,8 +17,8 @@ import pytest
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId
 from model.errors import Exit
 from model.storage.journal import JOURNAL_LBA, RecordKind, encode, genesis
-from orchestrator.disks import vhd_file
 from orchestrator.driver.state import marked
+from orchestrator.images import vhd_file
 from tests.frontends.cli.test_cli import Hvc
 from tests.orchestrator.test_lab_end_to_end import Lab
 

@@ -13,7 +13,7 @@ from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit
 from model.storage.journal import JOURNAL_LBA, check, genesis
 from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.disks.test_disk_formats import tool
+from tests.orchestrator.images.test_disk_formats import tool
 from tests.orchestrator.test_lab_end_to_end import Lab
 
 pytestmark = pytest.mark.system

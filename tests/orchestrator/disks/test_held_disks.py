@@ -9,9 +9,10 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit, Failure
-from orchestrator.disks import checkpoint, vhd_copy, vhd_file
+from orchestrator.disks import checkpoint, vhd_copy
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
+from orchestrator.images import vhd_file
 from orchestrator.observe.observer import Observer
 from tests.orchestrator.test_lab_end_to_end import Lab, fresh
 

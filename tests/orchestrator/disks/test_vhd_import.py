@@ -24,10 +24,11 @@ from model.storage.scsi import (
     Status,
     Write,
 )
-from orchestrator.disks import vhd_copy, vhd_file
+from orchestrator.disks import vhd_copy
 from orchestrator.disks.holds import HeldDisk
 from orchestrator.driver.driver import Address
 from orchestrator.driver.initiator import ArraySession
+from orchestrator.images import vhd_file
 from orchestrator.operate.vm_disk import VmDisk
 from tests.san.san_process import BLOCKS, LUN, array, host
 

@@ -17,7 +17,7 @@ from hypothesis import strategies as st
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit, Failure
 from model.storage import vhd
-from orchestrator.disks import vhd_file
+from orchestrator.images import vhd_file
 
 MIB = 1 << 20
 ODD = (1_954, 20_481, 204_801, 2_097_153, 66_059_281)

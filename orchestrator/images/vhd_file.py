@@ -17,13 +17,12 @@ from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from datetime import UTC, datetime, timedelta
 from pathlib import Path
-from typing import Final
+from typing import Any, Final
 from uuid import UUID
 
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit, Failure
 from model.storage import vhd
-from orchestrator.observe.inventory import Row
 
 from .formats import DIFFERENCING, TO_FIXED, Format, detect
 from .linked_files import require_inside_folder
@@ -148,8 +147,8 @@ def format_of(file: Path) -> Format:
         return detect(opened)
 
 
-def _convert(file: Path, found: Format, whole: Path) -> None:
-    """Convert a disk of another format to the fixed VHD `whole` with `qemu-img`. Raises Failure."""
+def converter(file: Path, found: Format) -> str:
+    """Return the path of `qemu-img`. Raises Failure unless that program can and may read `file`."""
     if found.name == "raw" and (not found.size or found.size % BLOCK_BYTES):
         text = (
             f"{file} is not a virtual disk: it has no known signature, and its size ({found.size} bytes) is not "
@@ -161,7 +160,12 @@ def _convert(file: Path, found: Format, whole: Path) -> None:
         parent = f" and depends on its parent {found.parent or 'disk'}" if found.kind == DIFFERENCING else ""
         raise Failure(Exit.REFUSED, f"{file} is in {found.name} format{parent}", found.remedy(file))
     require_inside_folder(tool, file, found.driver)
-    command = [tool, "convert", "-f", found.driver, *TO_FIXED, str(file.absolute()), str(whole)]
+    return tool
+
+
+def _convert(file: Path, found: Format, whole: Path) -> None:
+    """Convert a disk of another format to the fixed VHD `whole` with `qemu-img`. Raises Failure."""
+    command = [converter(file, found), "convert", "-f", found.driver, *TO_FIXED, str(file.absolute()), str(whole)]
     done = subprocess.run(command, capture_output=True, text=True, errors="replace", check=False)
     if done.returncode:
         reason = (done.stderr.strip().splitlines() or ["no error message"])[-1]
@@ -208,7 +212,7 @@ def new(file: Path) -> Iterator[int]:
         os.close(descriptor)
 
 
-def row(file: Path) -> Row:
+def row(file: Path) -> dict[str, Any]:
     """Return the Get-VHD properties of a file, plus its creator and the size that QEMU reports. Raises Failure."""
     known = format_of(file)
     if known.name != "VHD":

@@ -18,9 +18,9 @@ from frontends.cli.cluster.vhd import check
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Failure
 from model.storage import vhd
-from orchestrator.disks import vhd_file
-from orchestrator.disks.formats import DIFFERENCING, DYNAMIC, FIXED, detect
-from tests.orchestrator.disks.test_vhd_file import MIB, changed, contents, dynamic, qemu_img, scattered
+from orchestrator.images import vhd_file
+from orchestrator.images.formats import DIFFERENCING, DYNAMIC, FIXED, detect
+from tests.orchestrator.images.test_vhd_file import MIB, changed, contents, dynamic, qemu_img, scattered
 
 SIZE = 5 * MIB
 FORMATS = {

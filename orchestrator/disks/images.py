@@ -1,0 +1,87 @@
+"""Write the image of a real VM to its disk before the VM first starts, with the fenced import of `vhd_copy`."""
+
+from __future__ import annotations
+
+import contextlib
+import shlex
+from dataclasses import replace
+from pathlib import Path
+from typing import Final
+
+from model import operations as op
+from model.cluster.definition import GroupDefinition
+from model.cluster.policy import Priority
+from model.cluster.vocabulary import BLOCK_BYTES, INITIAL_ID
+from model.errors import Failure
+from model.lab.lab import Lab
+from model.storage import vhd
+from orchestrator.images.disk_sizes import disk_blocks
+from orchestrator.observe.observer import Observer
+from orchestrator.operate.done import Done, Progress, no_progress
+from orchestrator.operate.operations import perform
+from orchestrator.operate.requests import send
+from orchestrator.operate.vm_disk import locate_disk, session
+
+from . import vhd_copy
+
+FORMED_S: Final = 120.0
+"""The default time for a cluster to form."""
+
+
+async def install(observer: Observer, lab: Lab, progress: Progress = no_progress, formed_s: float = FORMED_S) -> None:
+    """Write the images of a starting lab's real VMs, and request that the VMs start. Raises Failure.
+
+    A VM that has ever been online is left alone, and so is a disk that holds a complete import. An import that an
+    earlier start did not finish is repeated.
+    """
+    files = {vm.name: vm.image for vm in lab.vms if vm.image is not None}
+    if not files:
+        return
+    snapshot = await observer.until(lambda now: now.is_settled, "the cluster to form", formed_s)
+    for group in snapshot.definition.groups:
+        row = snapshot.group(group.name)
+        if group.name not in files or group.id != INITIAL_ID or row is None:
+            continue
+        if row.served:
+            progress(f"{group.name} keeps its disk; only `hvc up --fresh` copies {group.image} again")
+            continue
+        if any(hold.vm == group.name for hold in observer.driver.known_layout.layout.holds):
+            await send(observer, op.ReleaseDisk(group.name))  # its holder has ended with the earlier start
+        if not await _is_written(observer, group):
+            if row.desired_online:
+                await send(observer, op.Offline(group.name))
+            await _write(observer, group.name, files[group.name], progress)
+        if group.policy.priority is not Priority.NO_AUTO_START:
+            await perform(observer, op.Online(group.name), wait_s=0)
+
+
+async def add_vm(observer: Observer, operation: op.AddVm, file: Path, progress: Progress, *, sized: bool) -> Done:
+    """Create a real VM from the image `file`. Unless `sized` is set, the disk has the size of the image.
+
+    Raises Failure. If the image cannot be written, the VM is removed again.
+    """
+    name = operation.name
+    blocks = disk_blocks(file, op.blocks_of(operation.size) * BLOCK_BYTES if sized else None)
+    created = await perform(observer, replace(operation, size=op.size_of(blocks), start=False))
+    try:
+        await _write(observer, name, file, progress)
+    except BaseException:
+        with contextlib.suppress(Failure):
+            await perform(observer, op.RemoveVm(name))
+        raise
+    if not operation.start:
+        return created
+    await perform(observer, op.Online(name))
+    return Done(f"{created.text}; it is online", "see its console", f"hvc connect {shlex.quote(name)}")
+
+
+async def _is_written(observer: Observer, vm: GroupDefinition) -> bool:
+    """Return True if a VM's disk has its footer, which an import writes last."""
+    disk = await locate_disk(observer, vm)
+    async with session(observer, disk.lun) as path:
+        return vhd.read_footer(await vhd_copy.read(path, disk, disk.blocks - 1, 1)) is not None
+
+
+async def _write(observer: Observer, vm: str, file: Path, progress: Progress) -> None:
+    progress(f"copying {file.name} to the disk of {vm}")
+    await vhd_copy.load(observer, vm, file, lambda _percent: None)

@@ -1,0 +1,138 @@
+"""Build a bootable disk image from a root file system, without root.
+
+    master boot record | FAT partition: SYSLINUX, kernel, initial RAM disk | ext4 partition: the root file system
+
+Nothing is added to the root file system: init and its scripts (`initrd/`) are in the RAM disk. `fakeroot` keeps the
+owners of the files between `tar` and `mke2fs`.
+"""
+
+from __future__ import annotations
+
+import os
+import shutil
+import struct
+from collections.abc import Callable
+from pathlib import Path
+from typing import Final
+
+from model.cluster.vocabulary import BLOCK_BYTES
+from model.errors import Exit, Failure
+from model.formats.sizes import describe_size
+
+from . import debian, vhd_file
+from .application import Application, resolve
+from .bootable import BOOT_CODE_BYTES, BOOT_SIGNATURE
+from .formats import TO_FIXED
+from .programs import require_installed, run
+
+MIB: Final = 1 << 20
+GIB: Final = 1 << 30
+BOOT_START: Final = MIB
+ROOT_START: Final = 32 * MIB
+"""The offset of the root file system on the disk, in bytes."""
+MIN_FREE_BYTES: Final = 512 * MIB
+"""The space that a disk of the default size leaves for the application."""
+OUTPUT_OPTIONS: Final = {
+    ".vhdx": ("-O", "vhdx", "-o", "block_size=1M"),
+    ".vhd": TO_FIXED,
+    ".qcow2": ("-O", "qcow2"),
+    ".raw": ("-O", "raw"),
+    ".img": ("-O", "raw"),
+}
+"""The options of `qemu-img convert` for each file name extension."""
+KERNEL_OPTIONS: Final = "console=ttyS0 quiet no_timer_check"
+"""`no_timer_check` skips a test that makes the kernel panic if its host is too busy."""
+_SYSLINUX_CFG: Final = f"DEFAULT linux\nLABEL linux\n  LINUX vmlinuz\n  INITRD initrd\n  APPEND {KERNEL_OPTIONS}\n"
+_PARTITION: Final = struct.Struct("<B3sB3sII")  # active, first CHS, type, last CHS, first block, blocks
+_NO_CHS: Final = b"\xfe\xff\xff"
+
+
+def build(source: str, file: Path, given: Application, size: int | None, progress: Callable[[str], None]) -> int:
+    """Build the new image `file`, whose extension selects the format, and return the size of its disk in bytes.
+
+    Args:
+        source: A Dockerfile or its folder, a container image, or a root file system as a folder or tar file.
+        given: The application of a root file system, or what to change in that of a container.
+        size: The size of the disk in bytes. Default: whole GiB, of which at least MIN_FREE_BYTES are free.
+        progress: Receives a message before each slow step.
+
+    Raises:
+        Failure: A program is missing or has failed, `file` exists, or the files do not fit.
+    """
+    options = OUTPUT_OPTIONS.get(file.suffix.lower())
+    if options is None:
+        raise Failure(Exit.USAGE, f"{file} does not name a format", f"end it with one of {', '.join(OUTPUT_OPTIONS)}")
+    require_installed()
+    with vhd_file.new(file), debian.scratch() as work:
+        root, application = resolve(source, given, work, progress)
+        boot_files = debian.boot_files(progress)
+        progress(f"writing {file}")
+        disk = work / "disk"
+        size = _write_root(disk, root, size, work)
+        _write_boot(disk, boot_files, _initrd(boot_files, application, work), work)
+        run(f"write {file}", "qemu-img", "convert", "-f", "raw", *options, disk, file.absolute())
+    return size
+
+
+def _write_root(disk: Path, root: Path, size: int | None, work: Path) -> int:
+    """Create the raw file `disk` with the root partition, and return its size."""
+    owners = work / "owners"
+    if root.is_dir():
+        # A folder that root owns has its real owners. Otherwise everything in it is to belong to root.
+        tree, fakeroot = root.absolute(), ("fakeroot", *(("--unknown-is-real",) if root.stat().st_uid == 0 else ()))
+    else:
+        tree, fakeroot = work / "root", ("fakeroot", "-i", str(owners))
+        tree.mkdir(mode=0o755)
+        unpack = ("tar", "--extract", "--preserve-permissions", "--numeric-owner", "--directory", tree)
+        run(f"unpack {root}", "fakeroot", "-s", owners, *unpack, "--file", root.absolute())
+        if (tree / "manifest.json").exists() or (tree / "oci-layout").exists():
+            remedy = f"run `docker load --input {root}`, and give the name of the image"
+            raise Failure(Exit.REFUSED, f"{root} holds the layers of a container image, not its files", remedy)
+    used = int(run(f"read {root}", "du", "--summarize", "--block-size=1", f"{tree}/").split()[0])
+    needed = ROOT_START + used * 5 // 4 + 16 * MIB  # with the file system's own tables and journal
+    size = -(-(needed + MIN_FREE_BYTES) // GIB) * GIB if size is None else -(-size // MIB) * MIB
+    if size < needed:
+        text = f"the files need a disk of about {-(-needed // MIB)} MiB, not {describe_size(size)}"
+        raise Failure(Exit.USAGE, text, "increase --size, or leave it out")
+    disk.touch()
+    os.truncate(disk, size)
+    # The guest would otherwise spend its first minutes zeroing inode tables.
+    extended = f"offset={ROOT_START},lazy_itable_init=0,root_owner=0:0"
+    make = ("mke2fs", "-q", "-F", "-t", "ext4", "-b", "4096", "-E", extended, "-d", tree)
+    run("create the file system", *fakeroot, *make, disk, f"{(size - ROOT_START) >> 10}k")
+    return size
+
+
+def _initrd(boot_files: Path, application: Application, work: Path) -> Path:
+    tree = work / "initrd-files"
+    shutil.copytree(Path(__file__).with_name("initrd"), tree / "etc", copy_function=shutil.copyfile)
+    for folder in ("bin", "lib", "dev", "proc", "sys", "root"):
+        (tree / folder).mkdir()
+    shutil.copy(boot_files / "busybox", tree / "bin")
+    (tree / "init").symlink_to("bin/busybox")
+    modules = debian.modules_in(boot_files)
+    for module in modules.values():
+        shutil.copy(module, tree / "lib")
+    virtio, ide = (" ".join(debian.load_order(modules, each)) for each in (debian.VIRTIO_MODULES, debian.IDE_MODULES))
+    settings = f"VIRTIO_MODULES='{virtio}'\nIDE_MODULES='{ide}'\n{application.script()}"
+    (tree / "etc/settings.sh").write_text(settings, encoding="utf-8", errors="surrogateescape")
+    names = "\n".join(sorted(str(each.relative_to(tree)) for each in tree.rglob("*"))).encode()
+    archive = ("cpio", "-o", "-H", "newc", "-R", "0:0")
+    initrd = work / "initrd"
+    initrd.write_bytes(run("create the RAM disk", boot_files / "busybox", *archive, folder=tree, given=names))
+    return initrd
+
+
+def _write_boot(disk: Path, boot_files: Path, initrd: Path, work: Path) -> None:
+    """Write the boot partition and the master boot record."""
+    first, end, disk_end = (each // BLOCK_BYTES for each in (BOOT_START, ROOT_START, disk.stat().st_size))
+    goal, partition, config = "install the boot loader", f"{disk}@@{BOOT_START}", work / "syslinux.cfg"
+    config.write_text(_SYSLINUX_CFG, encoding="ascii")
+    run(goal, "mformat", "-i", partition, "-T", str(end - first), "-h", "64", "-s", "32", "-H", str(first), "::")
+    run(goal, "mcopy", "-i", partition, boot_files / "vmlinuz", initrd, config, "::")
+    run(goal, "syslinux", "--install", "--offset", str(BOOT_START), disk)
+    table = _PARTITION.pack(0x80, _NO_CHS, 0x0E, _NO_CHS, first, end - first)  # active, FAT16
+    table += _PARTITION.pack(0, _NO_CHS, 0x83, _NO_CHS, end, disk_end - end)  # Linux
+    code = (boot_files / "mbr.bin").read_bytes().ljust(BOOT_CODE_BYTES + 6, b"\0")  # with a blank disk signature
+    with disk.open("r+b") as opened:
+        opened.write(code + table.ljust(4 * _PARTITION.size, b"\0") + BOOT_SIGNATURE)

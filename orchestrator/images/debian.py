@@ -1,0 +1,75 @@
+"""Download Debian's packages without root, and keep the parts that every image needs to boot."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+import re
+import shutil
+import tempfile
+from collections.abc import Callable, Iterator, Sequence
+from pathlib import Path
+from typing import Final
+
+from .programs import run
+
+SUITE: Final = "bookworm"
+VIRTIO_MODULES: Final = ("virtio_pci", "virtio_blk", "virtio_net", "virtio_console", "button", "evdev")
+IDE_MODULES: Final = ("ata_piix", "sd_mod")
+_DEPENDS: Final = re.compile(rb"\0depends=([\w,-]*)\0")
+
+
+def cache() -> Path:
+    """Return the folder for downloads and finished images: $XDG_CACHE_HOME/hvcluster, by default in ~/.cache."""
+    base = os.environ.get("XDG_CACHE_HOME", "")
+    return (Path(base) if os.path.isabs(base) else Path.home() / ".cache") / "hvcluster"
+
+
+@contextlib.contextmanager
+def scratch() -> Iterator[Path]:
+    """Yield a temporary folder in the cache, from which a result can be renamed into place. /tmp may be too small."""
+    cache().mkdir(parents=True, exist_ok=True)
+    with tempfile.TemporaryDirectory(prefix="building-", dir=cache()) as folder:
+        yield Path(folder)
+
+
+def extract(packages: Sequence[str], tree: Path) -> None:
+    """Unpack packages and their dependencies into the new folder `tree`, running none of their code. Raises Failure."""
+    options = ("--mode=chrootless", "--variant=extract", "--architectures=amd64", f"--include={','.join(packages)}")
+    run(f"download Debian's {', '.join(packages)}", "mmdebstrap", *options, SUITE, tree)
+
+
+def boot_files(progress: Callable[[str], None]) -> Path:
+    """Return a folder with vmlinuz, its modules, busybox and mbr.bin, which is downloaded once. Raises Failure."""
+    kept = cache() / f"boot-{SUITE}"
+    if kept.is_dir():
+        return kept
+    progress(f"downloading Debian's kernel and BusyBox to {kept}")
+    with scratch() as work:
+        tree, files = work / "tree", work / "files"
+        extract(("linux-image-cloud-amd64", "busybox-static", "syslinux-common"), tree)
+        files.mkdir()
+        shutil.copy(max(tree.glob("boot/vmlinuz-*")), files / "vmlinuz")
+        shutil.copy(tree / "bin/busybox", files)
+        shutil.copy(tree / "usr/lib/syslinux/mbr/mbr.bin", files)
+        modules = modules_in(tree / "lib/modules")
+        for name in load_order(modules, (*VIRTIO_MODULES, *IDE_MODULES)):
+            shutil.copy(modules[name], files / f"{name}.ko")
+        if not kept.is_dir():  # another build may have been faster
+            files.rename(kept)
+    return kept
+
+
+def modules_in(folder: Path) -> dict[str, Path]:
+    """Return the kernel modules in and below a folder, by name."""
+    return {file.stem: file for file in folder.rglob("*.ko")}
+
+
+def load_order(modules: dict[str, Path], names: Sequence[str]) -> list[str]:
+    """Return the named modules, each preceded by those that it depends on."""
+    order: list[str] = []
+    for name in names:
+        found = _DEPENDS.search(modules[name].read_bytes())
+        needs = found[1].decode().split(",") if found and found[1] else []
+        order += [*load_order(modules, needs), name]
+    return list(dict.fromkeys(order))

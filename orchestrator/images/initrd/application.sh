@@ -1,0 +1,42 @@
+# Runs the application as a container runtime would. init starts this script again when it ends.
+. /etc/settings.sh  # also sets the arguments to the application's command
+
+fail() {
+    echo "hvcluster: $1"
+    exec sleep 2147483647
+}
+
+lookup() {  # FILE NAME-OR-ID: print the entry
+    awk -F: -v key="$2" '$1 == key || $3 == key { print; exit }' "/root/etc/$1" 2> /dev/null
+}
+
+IFS=: read -r name _ uid gid _ home _ << END
+$(lookup passwd "$APP_USER")
+END
+uid=${uid:-$APP_USER}
+if [ -n "$APP_GROUP" ]; then
+    gid=$(lookup group "$APP_GROUP" | cut -d: -f3)
+    gid=${gid:-$APP_GROUP}
+fi
+case $uid${gid:=0} in *[!0-9]*) fail "the image has no user or group $APP_USER${APP_GROUP:+:$APP_GROUP}" ;; esac
+account=$uid:$gid
+[ -n "$name" ] && [ -z "$APP_GROUP" ] && account=$name  # with its supplementary groups
+
+# A bare name could select one of BusyBox's commands instead of the image's.
+program=$(chroot /root /dev/busybox sh -c '
+    mkdir -p "$3" && cd "$3" || exit
+    case $1 in
+        */*) [ -x "$1" ] && echo "$1" ;;
+        *) IFS=:; for folder in $2; do [ -f "$folder/$1" ] && [ -x "$folder/$1" ] && echo "$folder/$1" && break; done ;;
+    esac' sh "$1" "$APP_PATH" "$APP_FOLDER")
+[ -n "$program" ] || fail "the image has no program $1"
+shift
+
+echo "hvcluster: starting $program"
+in_environment chroot /root /dev/busybox sh -c 'cd "$1" && shift && exec "$@"' sh "$APP_FOLDER" \
+    /dev/busybox start-stop-daemon -S -p /dev/shm/none -c "$account" -x "$program" -- "$@" < /dev/null &
+echo $! > /var/run/application.pid
+wait $!
+echo "hvcluster: $program has ended with status $?"
+rm /var/run/application.pid
+sleep 1

@@ -1,0 +1,58 @@
+# Mounts the disk at /root and sets up what a container runtime would provide.
+busybox mount -t proc proc /proc  # the shell needs this to find its other commands
+mount -t sysfs sysfs /sys
+mount -t devtmpfs devtmpfs /dev
+. /etc/settings.sh
+
+for module in $VIRTIO_MODULES; do insmod "/lib/$module.ko"; done
+partition=/dev/vda2
+if [ ! -b $partition ]; then  # QEMU's default disk is IDE
+    for module in $IDE_MODULES; do insmod "/lib/$module.ko"; done
+    partition=/dev/sda2
+    for _ in $(seq 300); do [ -b $partition ] && break; sleep 0.1; done
+fi
+if ! mount -t ext4 -o noatime $partition /root; then
+    echo "hvcluster: the root file system cannot be mounted"
+    exec sh
+fi
+
+mkdir -p /dev/pts /dev/shm /root/dev /root/proc /root/sys /root/etc
+[ -d /root/tmp ] || mkdir -m 1777 /root/tmp
+mount -t devpts -o ptmxmode=666 devpts /dev/pts
+mount -t tmpfs tmpfs /dev/shm
+ln -s /proc/self/fd /dev/fd
+ln -s fd/0 /dev/stdin
+ln -s fd/1 /dev/stdout
+ln -s fd/2 /dev/stderr
+chmod 666 /dev/console  # an application that is not root may reopen /dev/stdout
+cp /bin/busybox /dev/busybox  # /dev is visible in the chroot, and is not on the disk
+for folder in dev proc sys; do mount -o rbind /$folder /root/$folder; done
+
+# The addresses of QEMU's user network are fixed, which saves the time for DHCP.
+hostname vm
+ip link set lo up
+if [ -e /sys/class/net/eth0 ]; then
+    ip link set eth0 up
+    ip address add 10.0.2.15/24 dev eth0
+    ip route add default via 10.0.2.2
+fi
+[ -s /root/etc/hosts ] || printf '127.0.0.1 localhost\n10.0.2.15 vm\n' > /root/etc/hosts
+[ -s /root/etc/resolv.conf ] || echo 'nameserver 10.0.2.3' > /root/etc/resolv.conf
+
+mkdir -p /etc/acpi/PWRF /var/run /var/log
+printf '#!/bin/busybox sh\npoweroff\n' > /etc/acpi/PWRF/00000080  # the power button
+chmod +x /etc/acpi/PWRF/00000080
+acpid
+
+for agent in /usr/sbin/qemu-ga /usr/bin/qemu-ga; do
+    [ -x /root$agent ] || continue
+    (
+        # The kernel learns the names of the ports a moment after it has loaded their driver.
+        for _ in $(seq 30); do
+            name=$(grep -ls org.qemu.guest_agent.0 /sys/class/virtio-ports/*/name) && break
+            sleep 1
+        done
+        [ -n "$name" ] && exec chroot /root $agent -p "/dev/$(basename "${name%/name}")" -t /dev/shm -f /dev/shm/qemu-ga.pid
+    ) &
+    break
+done

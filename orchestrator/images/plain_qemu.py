@@ -1,0 +1,16 @@
+"""Boot an image in QEMU alone, from a local file and without a lab."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from runtime.process import qemu
+
+
+def command(disk: Path, disk_format: str, memory_mb: int, accelerator: str) -> list[str]:
+    """Return the command line of a machine with a virtio disk, whose serial console is on standard output."""
+    return [
+        *(qemu.PROGRAM, "-machine", "pc", "-accel", accelerator, "-m", str(memory_mb), "-nodefaults"),
+        *("-display", "none", "-serial", "stdio"),
+        *("-drive", f"file={qemu.option(disk)},format={disk_format},if=virtio"),
+    ]
