@@ -296,6 +296,8 @@ class AddVm(_message.Message):
     NODE_FIELD_NUMBER: _builtins.int
     START_FIELD_NUMBER: _builtins.int
     DYNAMIC_DISK_FIELD_NUMBER: _builtins.int
+    IMAGE_FIELD_NUMBER: _builtins.int
+    PORTS_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of the new VM."""
     storage: _builtins.str
@@ -310,6 +312,12 @@ class AddVm(_message.Message):
     """Bring the VM online, and wait until it runs."""
     dynamic_disk: _builtins.bool
     """On a volume, take only the space that the VM has written."""
+    image: _builtins.str
+    """The name of the file that the lab writes to the disk of a real VM."""
+    @_builtins.property
+    def ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The TCP ports of a real VM's guest."""
+
     def __init__(
         self,
         *,
@@ -320,13 +328,17 @@ class AddVm(_message.Message):
         node: _builtins.str | None = ...,
         start: _builtins.bool | None = ...,
         dynamic_disk: _builtins.bool | None = ...,
+        image: _builtins.str | None = ...,
+        ports: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_dynamic_disk", b"_dynamic_disk", "_memory", b"_memory", "_name", b"_name", "_node", b"_node", "_size", b"_size", "_start", b"_start", "_storage", b"_storage", "dynamic_disk", b"dynamic_disk", "memory", b"memory", "name", b"name", "node", b"node", "size", b"size", "start", b"start", "storage", b"storage"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_dynamic_disk", b"_dynamic_disk", "_image", b"_image", "_memory", b"_memory", "_name", b"_name", "_node", b"_node", "_size", b"_size", "_start", b"_start", "_storage", b"_storage", "dynamic_disk", b"dynamic_disk", "image", b"image", "memory", b"memory", "name", b"name", "node", b"node", "size", b"size", "start", b"start", "storage", b"storage"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_dynamic_disk", b"_dynamic_disk", "_memory", b"_memory", "_name", b"_name", "_node", b"_node", "_size", b"_size", "_start", b"_start", "_storage", b"_storage", "dynamic_disk", b"dynamic_disk", "memory", b"memory", "name", b"name", "node", b"node", "size", b"size", "start", b"start", "storage", b"storage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_dynamic_disk", b"_dynamic_disk", "_image", b"_image", "_memory", b"_memory", "_name", b"_name", "_node", b"_node", "_size", b"_size", "_start", b"_start", "_storage", b"_storage", "dynamic_disk", b"dynamic_disk", "image", b"image", "memory", b"memory", "name", b"name", "node", b"node", "ports", b"ports", "size", b"size", "start", b"start", "storage", b"storage"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__dynamic_disk: _TypeAlias = _typing.Literal["dynamic_disk"]  # noqa: Y015
     _WhichOneofArgType__dynamic_disk: _TypeAlias = _typing.Literal["_dynamic_disk", b"_dynamic_disk"]  # noqa: Y015
+    _WhichOneofReturnType__image: _TypeAlias = _typing.Literal["image"]  # noqa: Y015
+    _WhichOneofArgType__image: _TypeAlias = _typing.Literal["_image", b"_image"]  # noqa: Y015
     _WhichOneofReturnType__memory: _TypeAlias = _typing.Literal["memory"]  # noqa: Y015
     _WhichOneofArgType__memory: _TypeAlias = _typing.Literal["_memory", b"_memory"]  # noqa: Y015
     _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
@@ -341,6 +353,8 @@ class AddVm(_message.Message):
     _WhichOneofArgType__storage: _TypeAlias = _typing.Literal["_storage", b"_storage"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__dynamic_disk) -> _WhichOneofReturnType__dynamic_disk | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__image) -> _WhichOneofReturnType__image | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__memory) -> _WhichOneofReturnType__memory | None: ...
     @_typing.overload

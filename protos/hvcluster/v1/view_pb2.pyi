@@ -263,6 +263,7 @@ class GroupView(_message.Message):
     DISK_BLOCKS_FIELD_NUMBER: _builtins.int
     CREATED_FIELD_NUMBER: _builtins.int
     STORAGE_MOVE_FIELD_NUMBER: _builtins.int
+    SERVED_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     state: _builtins.str
     """One of: ONLINE, OFFLINE, FAILED, PARTIAL_ONLINE, PENDING."""
@@ -281,6 +282,7 @@ class GroupView(_message.Message):
     drained_from: _builtins.int
     disk_blocks: _builtins.int
     created: _builtins.int
+    served: _builtins.bool
     @_builtins.property
     def preferred(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     @_builtins.property
@@ -320,10 +322,11 @@ class GroupView(_message.Message):
         disk_blocks: _builtins.int = ...,
         created: _builtins.int = ...,
         storage_move: Global___StorageMoveView | None = ...,
+        served: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_problem", b"_problem", "_storage_move", b"_storage_move", "policy", b"policy", "problem", b"problem", "storage_move", b"storage_move"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_problem", b"_problem", "_storage_move", b"_storage_move", "checkpoints", b"checkpoints", "created", b"created", "desired_online", b"desired_online", "disk_blocks", b"disk_blocks", "drained_from", b"drained_from", "fencing_token", b"fencing_token", "lun", b"lun", "migration", b"migration", "move_kind", b"move_kind", "moving_to", b"moving_to", "name", b"name", "owner", b"owner", "policy", b"policy", "possible", b"possible", "preferred", b"preferred", "problem", b"problem", "queued", b"queued", "reason", b"reason", "resources", b"resources", "state", b"state", "storage_move", b"storage_move", "unmonitored", b"unmonitored"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_problem", b"_problem", "_storage_move", b"_storage_move", "checkpoints", b"checkpoints", "created", b"created", "desired_online", b"desired_online", "disk_blocks", b"disk_blocks", "drained_from", b"drained_from", "fencing_token", b"fencing_token", "lun", b"lun", "migration", b"migration", "move_kind", b"move_kind", "moving_to", b"moving_to", "name", b"name", "owner", b"owner", "policy", b"policy", "possible", b"possible", "preferred", b"preferred", "problem", b"problem", "queued", b"queued", "reason", b"reason", "resources", b"resources", "served", b"served", "state", b"state", "storage_move", b"storage_move", "unmonitored", b"unmonitored"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__problem: _TypeAlias = _typing.Literal["problem"]  # noqa: Y015
     _WhichOneofArgType__problem: _TypeAlias = _typing.Literal["_problem", b"_problem"]  # noqa: Y015

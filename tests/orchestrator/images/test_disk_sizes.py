@@ -1,0 +1,96 @@
+"""Which images a lab accepts, and the disks that it gives them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from model.cluster.vocabulary import BLOCK_BYTES
+from model.errors import Exit, Failure
+from model.lab import lab_file
+from model.lab.lab import Lab
+from model.storage.image_range import image_blocks
+from orchestrator.images import vhd_file
+from orchestrator.images.bootable import image_bytes
+from orchestrator.images.disk_sizes import with_image_disks
+from tests.boot_image import boot_sector
+from tests.orchestrator.images.test_vhd_file import MIB, qemu_img
+
+
+def bootable_vhd(file: Path, size: int, sector: bytes | None = None) -> Path:
+    vhd_file.create(file, size)
+    with file.open("r+b") as opened:
+        opened.write(boot_sector() if sector is None else sector)
+    return file
+
+
+def lab_with(folder: Path, disk: str = 'volume = "Volume1"', volume_size: str = "256 MiB") -> Lab:
+    file = folder / "lab.toml"
+    file.write_text(f"""
+        cluster = {{ name = "REAL" }}
+        node = [{{ name = "HV-1" }}]
+        lun = [{{ id = 1, size = "256 MiB" }}, {{ id = 2, size = "32 MiB" }}]
+        volume = [{{ name = "Volume1", lun = 1, size = "{volume_size}" }}]
+        vm = [{{ name = "DB", image = "db.vhd", {disk} }}, {{ name = "D1", volume = "Volume1", size = "1 MiB" }}]
+        """)
+    return lab_file.load(file)
+
+
+@pytest.mark.parametrize(("size", "seen_mib"), [("", 100), (', size = "100 MiB"', 100), (', size = "120 MiB"', 120)])
+def test_guest_sees_the_given_size_or_that_of_its_image(tmp_path: Path, size: str, seen_mib: int) -> None:
+    bootable_vhd(tmp_path / "db.vhd", 100 * MIB)
+    real, other = (vm.extent for vm in with_image_disks(lab_with(tmp_path, f'volume = "Volume1"{size}'), None).vms)
+    assert real is not None
+    assert other is not None
+    assert image_blocks(real.disk_blocks) * BLOCK_BYTES == seen_mib * MIB
+    assert (other.first, other.disk_blocks * BLOCK_BYTES) == (real.end, MIB)
+
+
+def test_lab_with_data_keeps_its_disks_without_the_image(tmp_path: Path) -> None:
+    file = bootable_vhd(tmp_path / "db.vhd", 100 * MIB)
+    first = with_image_disks(lab_with(tmp_path), None)
+    file.unlink()
+    assert with_image_disks(lab_with(tmp_path), first.running_definition("id")) == first
+    with pytest.raises(Failure) as refused:
+        with_image_disks(lab_with(tmp_path), None)
+    assert refused.value.status is Exit.NOT_FOUND
+
+
+@pytest.mark.parametrize(
+    ("disk", "volume_size", "image_mib", "message"),
+    [
+        ('volume = "Volume1", size = "50 MiB"', "256 MiB", 100, "has 100 MiB, but"),
+        ('volume = "Volume1"', "256 MiB", 250, r"LUN 1 is too small(?s:.*)260 MiB"),
+        ('volume = "Volume1"', "100 MiB", 100, r"Volume1 is too small(?s:.*)110 MiB"),
+        ("lun = 2", "256 MiB", 24, r"LUN 2 is too small(?s:.*)33 MiB"),
+    ],
+)
+def test_image_that_does_not_fit_is_refused_with_the_size_it_needs(
+    tmp_path: Path, disk: str, volume_size: str, image_mib: int, message: str
+) -> None:
+    bootable_vhd(tmp_path / "db.vhd", image_mib * MIB)
+    with pytest.raises(Failure, match=message):
+        with_image_disks(lab_with(tmp_path, disk, volume_size), None)
+
+
+@pytest.mark.parametrize("sector", [b"data", bytes(510) + b"\x55\xaa"], ids=["data disk", "UEFI"])
+def test_image_without_boot_code_is_refused(tmp_path: Path, sector: bytes) -> None:
+    with pytest.raises(Failure, match="no boot sector"):
+        image_bytes(bootable_vhd(tmp_path / "db.vhd", MIB, sector))
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("kind", ["raw", "qcow2", "vhdx"])
+def test_other_formats_are_measured(tmp_path: Path, kind: str) -> None:
+    source, file = bootable_vhd(tmp_path / "db.vhd", 8 * MIB), tmp_path / "a, b"
+    qemu_img("convert", "-f", "vpc", "-O", kind, str(source), str(file))
+    assert image_bytes(file) == 8 * MIB
+
+
+@pytest.mark.system
+def test_backing_file_is_refused(tmp_path: Path) -> None:
+    base, file = bootable_vhd(tmp_path / "base.vhd", MIB), tmp_path / "db.qcow2"
+    qemu_img("create", "-f", "qcow2", "-F", "vpc", "-b", str(base), str(file))
+    with pytest.raises(Failure, match=r"backing file .*base\.vhd"):
+        image_bytes(file)
