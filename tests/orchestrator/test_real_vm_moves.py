@@ -31,7 +31,7 @@ WAIT_S = 120.0
 NODES = ("HV-1", "HV-2", "HV-3")
 LAB = """
 cluster = { name = "MOVES", timing = "lab" }
-properties = { same_subnet_threshold = 60 }
+properties = { same_subnet_threshold = 60, failover_threshold = 100 }
 node = [{ name = "HV-1" }, { name = "HV-2" }, { name = "HV-3" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }]
 witness = { lun = 1 }
@@ -43,7 +43,6 @@ image = "echo.raw"
 ports = [7]
 memory = "32 MiB"
 offline_action = "turn-off"
-failover_threshold = 100
 """
 
 
@@ -164,7 +163,7 @@ def test_live_move_drain_and_update_keep_the_guest_and_its_connection(lab: EchoL
         lab.ok("move", "Echo", target, "--type", "live")
         assert (lab.owner(), echo(connection, b"moved")) == (target, b"moved")
 
-        lab.ok("pause", target, "--drain")
+        lab.ok("drain", target)
         assert lab.d1()["owner"] != target
         assert echo(connection, b"drained") == b"drained"
         lab.ok("resume", target)
