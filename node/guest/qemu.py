@@ -282,6 +282,8 @@ class QemuProgram:
                         self._stop(GUEST_SHUTDOWN, "the guest operating system shut down")
                     case {"event": "BLOCK_IO_ERROR", "data": {"reason": reason}}:
                         self._stop("crashed", f"QEMU could not use the VM's disk: {reason}")
+                    case _:
+                        pass
 
     async def _check_health(self) -> None:
         assert self._agent is not None, "set when QEMU starts"

@@ -176,6 +176,7 @@ def test_live_move_drain_and_update_keep_the_guest_and_its_connection(lab: EchoL
     assert lab.console() == printed
 
 
+@pytest.mark.smoke
 def test_address_stays_after_a_failover_and_a_thawed_copy_does_not_take_it(lab: EchoLab) -> None:
     address, boots, frozen = lab.address(), lab.console().count("B"), lab.owner()
     with lab.connect() as before:
@@ -187,6 +188,14 @@ def test_address_stays_after_a_failover_and_a_thawed_copy_does_not_take_it(lab: 
         lab.settle()
         assert echo(after, b"thawed") == b"thawed"
     assert (lab.address(), lab.console().count("B")) == (address, boots + 1)
+
+
+def test_checkpoint_and_quick_migration_are_refused_with_the_reason(lab: EchoLab) -> None:
+    target = next(node for node in NODES if node != lab.owner())
+    for command in (("checkpoint", "Echo"), ("move", "Echo", target, "--type", "quick")):
+        done = lab.run(*command)
+        assert done.returncode == Exit.REFUSED
+        assert "not supported for Echo" in done.stderr
 
 
 def test_address_stays_after_a_restart_of_the_switch(lab: EchoLab) -> None:

@@ -32,6 +32,7 @@ from node.core.raft.state import RaftState
 from . import checkpoints, cluster, disks, groups, hardware, holds, moves, nodes, placement, settings, volumes  # noqa: F401  handlers
 from .decision import Cluster, Decision, Probe, decide, failed, result_of
 from .names import resolved
+from .real_vms import require_supported
 from .votes import Votes
 
 TIMER: Final = "requests"
@@ -211,7 +212,9 @@ class Requests:
         view = self._view(now, expected, request, probed)
         try:
             request.operation.check()
-            decision = decide(resolved(request.operation, expected), view)
+            operation = resolved(request.operation, expected)
+            require_supported(operation, expected)
+            decision = decide(operation, view)
         except Failure as error:
             decision = Decision(outcome_of(error))
         if isinstance(decision, Probe):

@@ -16,9 +16,9 @@ from orchestrator.images import plain_qemu
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
 from runtime.process import qemu
-from tests.frontends.cli.test_cli import Hvc
+from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc
 from tests.orchestrator.images.test_vhd_file import MIB, qemu_img
-from tests.orchestrator.test_lab_end_to_end import TIMEOUT_S, Lab
+from tests.orchestrator.test_lab_end_to_end import Lab
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
 

@@ -21,7 +21,7 @@ from tests.orchestrator.images.test_vhd_file import MIB, qemu_img
 def bootable_vhd(file: Path, size: int, sector: bytes | None = None) -> Path:
     vhd_file.create(file, size)
     with file.open("r+b") as opened:
-        opened.write(boot_sector() if sector is None else sector)
+        opened.write(boot_sector("idle") if sector is None else sector)
     return file
 
 
