@@ -88,6 +88,8 @@ def ending_of(group: Group | None, time_scale: float, *, moves: bool = True) -> 
     match action:
         case OfflineAction.TURN_OFF:
             return POWER_OFF
+        case OfflineAction.SAVE if group.definition.is_real:  # a saved state would not hold the memory of its guest
+            return Ending(True)
         case OfflineAction.SAVE:
             return Ending(True, saving_us=saving_us(group.definition, time_scale))
         case OfflineAction.SHUTDOWN:
