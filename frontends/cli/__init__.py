@@ -33,7 +33,7 @@ SECTIONS: Final[dict[str, tuple[str, ...]]] = {
     ),
     "Inspect": (
         "cluster.status:status", "cluster.get:get", "cluster.logs:log", "cluster.why:why", "cluster.status:wait",
-        "cluster.probe:probe", "lab.validate:test",
+        "cluster.connect:connect", "cluster.probe:probe", "lab.validate:test",
     ),
     "Break and repair": (
         "lab.faults:kill", "lab.faults:start", "lab.faults:freeze", "lab.faults:thaw", "lab.faults:cut",

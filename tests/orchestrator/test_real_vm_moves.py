@@ -192,10 +192,22 @@ def test_address_stays_after_a_failover_and_a_thawed_copy_does_not_take_it(lab: 
 
 def test_checkpoint_and_quick_migration_are_refused_with_the_reason(lab: EchoLab) -> None:
     target = next(node for node in NODES if node != lab.owner())
-    for command in (("checkpoint", "Echo"), ("move", "Echo", target, "--type", "quick")):
+    for command in (("checkpoint", "vm", "Echo"), ("move", "Echo", target, "--type", "quick")):
         done = lab.run(*command)
-        assert done.returncode == Exit.REFUSED
+        assert done.returncode == Exit.REFUSED, done.stderr
         assert "not supported for Echo" in done.stderr
+
+
+def test_journal_probe_and_journal_faults_are_refused_with_the_reason(lab: EchoLab) -> None:
+    for command in (("probe", "Echo"), ("break", "vm", "Echo", "--virus")):
+        done = lab.run(*command)
+        assert done.returncode == Exit.REFUSED, done.stderr
+        assert "real operating system" in done.stderr
+
+
+def test_console_log_has_the_output_of_every_instance(lab: EchoLab) -> None:
+    lab.settle()
+    assert lab.ok("connect", "Echo", "--log") == "B" * lab.console().count("B")
 
 
 def test_address_stays_after_a_restart_of_the_switch(lab: EchoLab) -> None:
@@ -213,7 +225,7 @@ def test_guest_continues_on_the_source_if_the_copy_is_interrupted(lab: EchoLab, 
     _, source, target = lab.roles()
     commands = {
         "kill": (("kill", target), ("start", target)),
-        "cut": (("cut", source, "peers"), ("heal", source)),
+        "cut": (("cut", source, f"peers:{target}"), ("heal", source)),
         "cancel": (("move", "Echo", "--cancel"), ("status",)),
     }
     with lab.connect() as connection:

@@ -48,7 +48,11 @@ def probe(
         from orchestrator.operate.groups import group_name
 
         addresses = (await driver.addresses()).vms
-        names = [group_name(driver.definition, vm) for vm in vms] or list(addresses)
+        real = {group.name for group in driver.definition.groups if group.is_real}
+        names = [group_name(driver.definition, vm) for vm in vms] or [vm for vm in addresses if vm not in real]
+        if refused := sorted(real.intersection(names or addresses)):
+            text = f"{refused[0]} runs a real operating system, which has no journal to probe"
+            raise Failure(Exit.REFUSED, text, "use your application's client; `hvc status` shows the VM's ports")
         unreachable = [name for name in names if name not in addresses]
         if unreachable or not names:
             text = f"{unreachable[0]} has no" if unreachable else "no VM has a"
