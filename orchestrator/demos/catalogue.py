@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import json
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -14,6 +15,7 @@ if TYPE_CHECKING:
     from .steps import DemoStep
 
 DEFAULT: Final = "host-cluster"
+POSTGRES: Final = "postgres"
 
 
 @dataclass(frozen=True, slots=True)
@@ -96,14 +98,28 @@ DEMOS: Final = {
         "Guest cluster on a host cluster",
         "the role fails over, and the host cluster restarts the lost VM",
     ),
+    POSTGRES: Demo(
+        "postgres",
+        "steps",
+        "POSTGRES",
+        "PostgreSQL in a real VM",
+        "a real database survives its host and a live migration; needs QEMU",
+    ),
 }
+LESSONS: Final = {name: demo for name, demo in DEMOS.items() if name != POSTGRES}
+"""The demos that need no other program and no download. The console offers them as lessons."""
 
 
 def lab_text(name: str) -> str:
     """Return the lab file of a demo."""
     from . import lab_files
 
-    return cast("str", getattr(lab_files, DEMOS[name].lab))
+    text = cast("str", getattr(lab_files, DEMOS[name].lab))
+    if name == POSTGRES:
+        from orchestrator.images import postgres
+
+        return text.format(image=json.dumps(str(postgres.cached()), ensure_ascii=False))
+    return text
 
 
 async def run(name: str, home: Path, connection_loss: bool) -> bool:

@@ -190,6 +190,39 @@ kind = "cloud"                  # outside both sites
     + _vm("D2", 2, "HyperV-3")
 )
 PATCH_NIGHT: Final = QUORUM + _vm("D2", 2, "HyperV-2")
+POSTGRES: Final = """\
+[cluster]
+name = "POSTGRES"
+time_scale = 0.5                # twice as fast as Windows; a guest's boot takes real time
+
+[[node]]
+name = "HyperV-1"
+
+[[node]]
+name = "HyperV-2"
+
+[witness]
+lun = 1
+
+[[lun]]
+id = 1
+size = "16 MiB"
+
+[[lun]]
+id = 2
+size = "16 GiB"
+
+[[volume]]
+name = "Volume1"
+lun = 2
+
+[[vm]]
+name = "DB"
+volume = "Volume1"
+image = {image}
+ports = [5432]                  # the user postgres needs no password
+memory = "256 MiB"
+"""
 
 
 def read(text: str, connection_loss: bool = False) -> Lab:

@@ -70,6 +70,8 @@ class Stage:
     probe: Probe
     warnings: tuple[str, ...] = ()
     outcomes: list[FaultOutcome] = field(default_factory=list)
+    load: contextlib.AsyncExitStack = field(default_factory=contextlib.AsyncExitStack)
+    """The demo's own clients, which are stopped before the lab."""
 
     def level(self, group: str) -> Observer:
         """Return the observer of the cluster that contains a group."""
@@ -197,10 +199,13 @@ async def open_stage(home: Path, lab: Lab, narrator: Narrator) -> AsyncIterator[
         await images.install(hosts, lab, narrator.note)
         await hosts.until_healthy(HEALTHY_S)
         guests = None
-        clients = dict((await driver.addresses()).vms)
+        real = {vm.name for vm in lab.real_vms}
+        clients = {vm: address for vm, address in (await driver.addresses()).vms.items() if vm not in real}
         for guest in lab.guests[:1]:
             guests = await stack.enter_async_context(Observer(GuestLab(directory.guest(guest.name))))
             await guests.until_healthy(HEALTHY_S)
             clients |= (await guests.driver.addresses()).vms
         probe = await stack.enter_async_context(Probe(clients))
-        yield Stage(directory, hosts, guests, narrator, probe, tuple(guest_clusters.warnings(lab)))
+        stage = Stage(directory, hosts, guests, narrator, probe, tuple(guest_clusters.warnings(lab)))
+        async with stage.load:
+            yield stage

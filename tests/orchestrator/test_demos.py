@@ -20,7 +20,7 @@ from model.status.view import (
     View,
 )
 from orchestrator.demos import lab_files, outcomes, topology
-from orchestrator.demos.catalogue import DEFAULT, DEMOS, lab_text
+from orchestrator.demos.catalogue import DEFAULT, DEMOS, LESSONS, lab_text
 from orchestrator.demos.outcomes import NO_CLUSTER, FaultOutcome
 from orchestrator.driver.driver import Member
 from orchestrator.driver.state import ProcessState, Role
@@ -131,7 +131,7 @@ def hvc(tmp_path: Path) -> Hvc:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", [name for name in DEMOS if name != DEFAULT])
+@pytest.mark.parametrize("name", [name for name in LESSONS if name != DEFAULT])
 def test_guest_cluster_demo_passes_its_checks_and_cleans_up(hvc: Hvc, name: str) -> None:
     done = hvc("demo", name, timeout=400)
     assert done.returncode == Exit.OK, done.stdout + done.stderr

@@ -7,7 +7,8 @@ from pathlib import Path
 
 import click
 
-from frontends.cli.terminal.options import state_option
+from frontends.cli.terminal.extras import require_extra
+from frontends.cli.terminal.options import progress, state_option
 from model.errors import Exit
 from orchestrator.demos import catalogue
 from orchestrator.driver.state_home import state_home
@@ -25,7 +26,8 @@ _LISTING = "\n".join(f"  {name:<17}{entry.shows}" for name, entry in catalogue.D
 def demo(name: str, connection_loss: bool, console: bool, show_lab: bool, state: Path | None) -> int:
     """Run a narrated failure demo on real processes.
 
-    Each demo takes under two minutes and checks its own result. Exits with status 1 if a check fails.
+    Each demo takes under two minutes and checks its own result. Exits with status 1 if a check fails. The first run
+    of `postgres` also downloads Debian's packages and builds an image, which takes a few minutes.
 
     \b
     hvc demo                   a VM survives the loss of its host
@@ -33,6 +35,12 @@ def demo(name: str, connection_loss: bool, console: bool, show_lab: bool, state:
     hvc demo --console         explore the demo's lab in the browser
     hvc demo both --show-lab > lab.toml && hvc up
     """
+    if name == catalogue.POSTGRES:
+        from orchestrator.images import postgres
+
+        if not show_lab and not console:
+            require_extra("postgres")
+        postgres.image(progress)
     if show_lab:
         click.echo(catalogue.lab_text(name), nl=False)
         return Exit.OK

@@ -11,6 +11,7 @@ _MODULES: Final = {
     "api": ("fastapi_offline",),
     "console": ("nicegui",),
     "winrm": ("fastapi_offline", "spnego"),
+    "postgres": ("psycopg",),
     "plot": ("matplotlib",),
 }
 """For each extra, the modules whose presence shows that the extra is installed."""

@@ -18,7 +18,7 @@ from frontends.console.pages.widgets import Topology, button
 from frontends.console.state.items import describe, title
 from frontends.console.state.lessons import Downtime, Lesson, LessonRunner, LessonState, ReportLine, StepReport
 from orchestrator.demos import lab_files
-from orchestrator.demos.catalogue import DEMOS, lab_text
+from orchestrator.demos.catalogue import LESSONS, lab_text
 from orchestrator.demos.outcomes import NO_CLUSTER, FaultOutcome
 
 REFRESH_S: Final = 0.15
@@ -49,7 +49,7 @@ class LessonList:
                 "removed afterwards."
             )
             with ui.element("ol").classes("cards"):
-                for number, (name, entry) in enumerate(DEMOS.items(), 1):
+                for number, (name, entry) in enumerate(LESSONS.items(), 1):
                     with ui.element("li").classes("card"):
                         ui.html(f"<h3>{number}. {html.escape(entry.title)}</h3>", sanitize=False)
                         ui.label(f"{entry.shows[0].upper()}{entry.shows[1:]}.")
@@ -64,7 +64,7 @@ class LessonList:
         for name, start in self._buttons.items():
             label = start_label(self._lessons, name)
             start.set_text(label)
-            start.props(f'aria-label="{label}: {DEMOS[name].title}"')
+            start.props(f'aria-label="{label}: {LESSONS[name].title}"')
 
     async def _choose(self, name: str) -> None:
         await self._lessons.begin(name)
@@ -90,7 +90,7 @@ class LessonPage:
         self._topology: Topology | None = None
         self._step_buttons: list[ui.button] = []
         with ui.element("div").classes("pair"):
-            self._make_text(DEMOS[name].title)
+            self._make_text(LESSONS[name].title)
             self._make_lab()
         ui.timer(REFRESH_S, self._update)
         self._update()
@@ -310,11 +310,11 @@ def add(monitor: LabMonitor, lessons: LessonRunner) -> None:
             LessonList(lessons)
 
     def serve(name: str) -> None:
-        @ui.page(f"/lessons/{name}", title=DEMOS[name].title)
+        @ui.page(f"/lessons/{name}", title=LESSONS[name].title)
         def lesson() -> None:
             scale = lab_files.read(lab_text(name)).properties.time_scale
             with frame(monitor, "/lessons", OtherLab(partial(lessons.lab_of, name), scale)):
                 LessonPage(lessons, name, Clock(scale, shows_windows_time()))
 
-    for name in DEMOS:
+    for name in LESSONS:
         serve(name)

@@ -134,7 +134,7 @@ class Lesson:
 
     def __init__(self, name: str, home: Path) -> None:
         self.name = name
-        self.entry = catalogue.DEMOS[name]
+        self.entry = catalogue.LESSONS[name]
         self.state = LessonState.STARTING
         self.at = 0
         self.problem: Failure | None = None

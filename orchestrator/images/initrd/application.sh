@@ -19,8 +19,6 @@ if [ -n "$APP_GROUP" ]; then
     gid=${gid:-$APP_GROUP}
 fi
 case $uid${gid:=0} in *[!0-9]*) fail "the image has no user or group $APP_USER${APP_GROUP:+:$APP_GROUP}" ;; esac
-account=$uid:$gid
-[ -n "$name" ] && [ -z "$APP_GROUP" ] && account=$name  # with its supplementary groups
 
 # A bare name could select one of BusyBox's commands instead of the image's.
 program=$(chroot /root /dev/busybox sh -c '
@@ -32,9 +30,15 @@ program=$(chroot /root /dev/busybox sh -c '
 [ -n "$program" ] || fail "the image has no program $1"
 shift
 
+# start-stop-daemon also sets the user's supplementary groups, but only nsenter accepts any number as the user.
+if [ -n "$name" ] && [ -z "$APP_GROUP" ]; then
+    set -- start-stop-daemon -S -p /dev/shm/none -c "$name" -x "$program" -- "$@"
+else
+    set -- nsenter -F -S "$uid" -G "$gid" -- "$program" "$@"
+fi
+
 echo "hvcluster: starting $program"
-in_environment chroot /root /dev/busybox sh -c 'cd "$1" && shift && exec "$@"' sh "$APP_FOLDER" \
-    /dev/busybox start-stop-daemon -S -p /dev/shm/none -c "$account" -x "$program" -- "$@" < /dev/null &
+in_environment chroot /root /dev/busybox sh -c 'cd "$1" && shift && exec "$@"' sh "$APP_FOLDER" /dev/busybox "$@" < /dev/null &
 echo $! > /var/run/application.pid
 wait $!
 echo "hvcluster: $program has ended with status $?"

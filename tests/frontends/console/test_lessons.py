@@ -12,7 +12,7 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from frontends.console.state.lessons import FOLDER
-from orchestrator.demos.catalogue import DEMOS
+from orchestrator.demos.catalogue import LESSONS
 from orchestrator.driver.state import marked
 from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.console.conftest import SOON_MS, Console, link_of, needs_browser, start_console
@@ -32,8 +32,8 @@ def labs(console: Console) -> Path:
 def open_lesson(console: Console, page: Page, name: str) -> None:
     """Start a lesson and wait until its first step is ready."""
     page.goto(f"{console.address}lessons")
-    page.get_by_role("button", name=re.compile(rf"{re.escape(DEMOS[name].title)}$")).click()
-    expect(page.get_by_role("heading", name=DEMOS[name].title, exact=True)).to_be_visible()
+    page.get_by_role("button", name=re.compile(rf"{re.escape(LESSONS[name].title)}$")).click()
+    expect(page.get_by_role("heading", name=LESSONS[name].title, exact=True)).to_be_visible()
     expect(page.locator(".heading .pill")).to_have_text("Healthy", timeout=STEP_MS)
     expect(page.locator(".do")).to_be_enabled(timeout=STEP_MS)
 
@@ -68,13 +68,13 @@ def check_claims(console: Console, lab: Path, text: str) -> int:
 
 
 @needs_browser
-@pytest.mark.parametrize("name", DEMOS)
+@pytest.mark.parametrize("name", LESSONS)
 def test_lesson_runs_to_completion_and_removes_its_lab(console: Console, page: Page, name: str) -> None:
     """The reports match the lab, and the console's main lab is unaffected."""
     open_lesson(console, page, name)
     (lab,) = labs(console).iterdir()
     claims = 0
-    steps = [step.title for step in DEMOS[name].steps()]
+    steps = [step.title for step in LESSONS[name].steps()]
     for title, following in zip(steps, [*steps[1:], ""], strict=True):
         claims += check_claims(console, lab, run_step(page, title))
         if following:

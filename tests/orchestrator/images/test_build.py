@@ -1,0 +1,93 @@
+"""The image builder. The tests that build an image download Debian's kernel if it is not cached."""
+
+from __future__ import annotations
+
+import shutil
+import subprocess
+import tarfile
+from io import BytesIO
+from pathlib import Path
+
+import pytest
+
+from model.errors import Exit, Failure
+from orchestrator.images import debian, plain_qemu, programs
+from orchestrator.images.application import Application, resolve
+from orchestrator.images.build import MIB, build
+from runtime.process import qemu
+
+MISSING = [*programs.missing_packages(), *([] if shutil.which(qemu.PROGRAM) else ["qemu-system-x86"])]
+needs_builder = pytest.mark.skipif(bool(MISSING), reason=f"not installed: {' '.join(MISSING)}")
+
+
+def test_modules_are_loaded_once_and_after_their_dependencies(tmp_path: Path) -> None:
+    for name, depends in {"net": "ring,core", "ring": "core", "core": "", "disk": "ring"}.items():
+        (tmp_path / f"{name}.ko").write_bytes(f"license=GPL\0depends={depends}\0name={name}\0".encode())
+    assert debian.load_order(debian.modules_in(tmp_path), ["net", "disk"]) == ["core", "ring", "net", "disk"]
+
+
+def test_root_file_system_needs_a_command(tmp_path: Path) -> None:
+    with pytest.raises(Failure) as refused:
+        resolve(str(tmp_path), Application(), tmp_path, print)
+    assert refused.value.status is Exit.USAGE
+
+
+@pytest.mark.parametrize("source", ["./missing", "root.tar.gz"])
+def test_missing_file_is_not_taken_for_a_container_image(tmp_path: Path, source: str) -> None:
+    with pytest.raises(Failure) as refused:
+        resolve(source, Application(), tmp_path, print)
+    assert refused.value.status is Exit.NOT_FOUND
+
+
+def test_missing_programs_are_named_with_the_install_command(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(shutil, "which", lambda program, path: None if program == "mcopy" else program)
+    with pytest.raises(Failure, match="apt install mtools`"):
+        build(str(tmp_path), tmp_path / "app.vhdx", Application(("/app",)), None, print)
+    assert not any(tmp_path.iterdir())
+
+
+def write_root(file: Path) -> None:
+    """Write a root file system whose program has the name of one of BusyBox's commands."""
+    script = b"""#!/bin/busybox sh
+echo "seen: $(id) $PWD $HOME [$GREETING] [$1] $(stat -c %u:%g:%a /srv/own)" > /dev/stdout
+exec /bin/busybox sleep 3600
+"""
+    files = {
+        "bin/busybox": ((debian.boot_files(print) / "busybox").read_bytes(), 0, 0o755),
+        "usr/bin/sleep": (script, 0, 0o755),
+        "etc/passwd": (b"app:x:70:71::/home/app:/bin/sh\n", 0, 0o644),
+        "etc/group": (b"app:x:71:\nextra:x:72:app\n", 0, 0o644),
+        "srv/own": (b"", 70, 0o4750),
+    }
+    with tarfile.open(file, "w") as tar:
+        for name, (data, owner, mode) in files.items():
+            entry = tarfile.TarInfo(name)
+            entry.size, entry.uid, entry.gid, entry.mode = len(data), owner, owner, mode
+            tar.addfile(entry, BytesIO(data))
+
+
+@needs_builder
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("user", "interface", "seen"),
+    [
+        ("app", "virtio", "uid=70(app) gid=71(app) groups=71(app),72(extra) /srv /home/app"),
+        ("1234:72", "ide", "uid=1234 gid=72(extra) groups=72(extra) /srv /"),
+    ],
+)
+def test_guest_runs_the_application_as_a_container_would(tmp_path: Path, user: str, interface: str, seen: str) -> None:
+    write_root(tmp_path / "root.tar")
+    file = tmp_path / "app.qcow2"
+    application = Application(("sleep", "it's $one"), ("GREETING=a  'b' $c",), user, "/srv")
+    assert build(str(tmp_path / "root.tar"), file, application, 64 * MIB, print) == 64 * MIB
+    command = [each.replace("if=virtio", f"if={interface}") for each in plain_qemu.command(file, "qcow2", 128, "tcg")]
+    with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as guest:
+        assert guest.stdin is not None
+        assert guest.stdout is not None
+        try:
+            line = next(line for line in guest.stdout if b"seen: " in line or b"has ended" in line)
+            assert f"seen: {seen} [a  'b' $c] [it's $one] 70:70:4750".encode() in line
+            guest.communicate(b"poweroff\n")
+        finally:
+            guest.kill()
+    assert guest.returncode == 0
