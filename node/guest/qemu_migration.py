@@ -10,8 +10,8 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import socket
-from collections.abc import AsyncGenerator, AsyncIterator, Callable
-from typing import Final
+from collections.abc import AsyncGenerator, AsyncIterator, Awaitable, Callable
+from typing import Any, Final
 
 from model.cluster.vocabulary import FencingToken
 from node.core.interface.effects import RealMachine
@@ -48,7 +48,7 @@ class Departure:
         loop, path, sent = asyncio.get_running_loop(), self._qemu.folder / "departure", 0
         async with self._turn:
             self._qemu.set_migrating(True)
-            await self._prepare()
+            await prepare_migration(self._qemu.execute)
             path.unlink(missing_ok=True)
             with socket.create_server(str(path), family=socket.AF_UNIX) as listener:
                 listener.setblocking(False)
@@ -75,21 +75,20 @@ class Departure:
                         return
                 await asyncio.sleep(POLL_S)
 
-    async def _prepare(self) -> None:
-        """Choose how QEMU copies the memory.
 
-        Under emulation, QEMU before 9.0 loses writes to pages that it copies in a second pass while the guest runs
-        (findings/qemu-loses-writes-in-a-live-migration.sh). With no downtime allowed, QEMU 7 makes one pass and then
-        pauses the guest. QEMU 8 has no such setting, so its guest is paused for the whole copy.
-        """
-        version = (await self._qemu.execute("query-version"))["qemu"]["major"]
-        loses_writes = version < 9 and not (await self._qemu.execute("query-kvm"))["enabled"]
-        if loses_writes and version == 8:
-            await self._qemu.execute("stop")
-        downtime_ms = 0 if loses_writes and version < 8 else DOWNTIME_MS
-        await self._qemu.execute(
-            "migrate-set-parameters", {"downtime-limit": downtime_ms, "max-bandwidth": _ANY_BANDWIDTH}
-        )
+async def prepare_migration(execute: Callable[..., Awaitable[Any]]) -> None:
+    """Choose how QEMU copies the memory. `execute` runs a QMP command.
+
+    Under emulation, QEMU before 9.0 loses writes to pages that it copies in a second pass while the guest runs
+    (findings/qemu-loses-writes-in-a-live-migration.sh). With no downtime allowed, QEMU 7 makes one pass and then
+    pauses the guest. QEMU 8 has no such setting, so its guest is paused for the whole copy.
+    """
+    version = (await execute("query-version"))["qemu"]["major"]
+    loses_writes = version < 9 and not (await execute("query-kvm"))["enabled"]
+    if loses_writes and version == 8:
+        await execute("stop")
+    downtime_ms = 0 if loses_writes and version < 8 else DOWNTIME_MS
+    await execute("migrate-set-parameters", {"downtime-limit": downtime_ms, "max-bandwidth": _ANY_BANDWIDTH})
 
 
 class Arrival:
