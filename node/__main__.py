@@ -13,7 +13,7 @@ from typing import Final
 
 import grpc.aio
 
-from hvcluster.v1 import chaos_pb2_grpc, node_pb2_grpc
+from hvcluster.v1 import chaos_pb2_grpc, console_pb2_grpc, node_pb2_grpc
 from model.operations import Shutdown
 from runtime.process import logs, loop, parent, ready, termination
 from runtime.process.logs import Logger
@@ -29,7 +29,7 @@ from .core.node import NodeCore
 from .core.quorum.force_quorum import Start, refusal
 from .driver import ClusterService
 from .guest.qemu import QemuFiles
-from .net import migration_stream, peers, vm_network
+from .net import migration_stream, peers, vm_console, vm_network
 from .options import BadOptions, Options
 from .state.fact_log import FactLog
 from .state.initial_state import InitialState, Origin, load_initial_state
@@ -138,6 +138,8 @@ async def _serve(opts: Options, service: ClusterService, adapters: Adapters, fac
         peers.add_to_server(server, adapters.membership, adapters, adapters.cuts, adapters.ignored)
         migration_stream.add_to_server(server, adapters.membership, adapters.cuts, adapters.arrivals)
         vm_network.add_to_server(server, adapters.vms.ethernet, adapters.vms.unplugged)
+        console = vm_console.VmConsole(opts.data, lambda: adapters.definition, adapters.vms.qemu)
+        console_pb2_grpc.add_VmConsoleServicer_to_server(console, server)
         relay = redirected_io.Relay(opts.definition, opts.node, adapters.initiator, adapters.cuts)
         redirected_io.add_to_server(server, relay)
         servicer = admin.Admin(
@@ -151,6 +153,7 @@ async def _serve(opts: Options, service: ClusterService, adapters: Adapters, fac
     names = [
         peers.SERVICE,
         migration_stream.SERVICE,
+        vm_console.SERVICE,
         vm_network.SERVICE,
         redirected_io.SERVICE,
         admin.SERVICE,

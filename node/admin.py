@@ -26,12 +26,13 @@ from model.cluster.vocabulary import (
 from model.errors import Failure
 from model.formats import packed_layout
 from model.formats.version import FORMAT
-from model.status.view import View
+from model.status.view import RunView, View
 from model.storage.scsi import Transport
 from runtime.rpc import operation_codec, view_codec
 
 from .core.interface.effects import Reply
 from .core.interface.requests import MAX_REQUEST_ID, Request
+from .guest.qemu import QemuProgram
 from .state.fact_log import FactLog, NumberedFact
 
 SERVICE: Final = node_pb2.DESCRIPTOR.services_by_name["NodeAdmin"].full_name
@@ -64,6 +65,8 @@ class Vms(Protocol):
     def resumed(self, group: str, fencing_token: FencingToken) -> bool: ...
 
     def ports(self, group: str, fencing_token: FencingToken) -> tuple[int, ...]: ...
+
+    def qemu(self, group: str, fencing_token: FencingToken) -> QemuProgram | None: ...
 
 
 class Admin(node_pb2_grpc.NodeAdminServicer):
@@ -114,14 +117,17 @@ class Admin(node_pb2_grpc.NodeAdminServicer):
         rejected: Counter[str] = Counter()
         for (reason, _), count in self._ignored().items():
             rejected[reason] += count
-        addresses = (self._vms.address(run.group, run.fencing_token) or "" for run in view.runs)
         return replace(
             view,
             paths=tuple(replace(path, transport=self._transports.get(path.name)) for path in view.paths),
-            runs=tuple(replace(run, address=address) for run, address in zip(view.runs, addresses, strict=True)),
+            runs=tuple(map(self._completed_run, view.runs)),
             last_fact=self._facts.last,
             rejected_messages=tuple(rejected.items()),
         )
+
+    def _completed_run(self, run: RunView) -> RunView:
+        address, qemu = self._vms.address(run.group, run.fencing_token), self._vms.qemu(run.group, run.fencing_token)
+        return replace(run, address=address or "", guest_heartbeat=None if qemu is None else qemu.heartbeat)
 
     async def Request(
         self,

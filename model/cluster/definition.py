@@ -296,6 +296,11 @@ class ClusterDefinition:
         return WitnessResource.of(self.witness_lun, self.file_witness, self.witness_name)
 
     @property
+    def real_vms(self) -> frozenset[str]:
+        """The names of the VMs that run a real operating system."""
+        return frozenset(group.name for group in self.groups if group.is_real)
+
+    @property
     def networks(self) -> tuple[str, ...]:
         """The VM networks. Every node has a link to each of them."""
         return tuple(sorted({*self.initial_networks, *(group.network for group in self.groups if group.network)}))

@@ -7,6 +7,7 @@ from dataclasses import replace
 
 from model.cluster.definition import MAX_GUEST_PORTS, MAX_VMS, GroupDefinition, resource_group
 from model.cluster.hardware import is_local
+from model.cluster.real_policy import unsupported_settings, with_real_defaults
 from model.cluster.vocabulary import LunId, NodeId
 from model.formats.suggestions import suggest
 from model.formats.toml_cluster import VM_SETTING_KEYS
@@ -50,7 +51,10 @@ def _read_image(table: Table, vm: LabVm) -> LabVm:
         table.error("ports", f"the VM has {len(ports)} ports", f"list at most {MAX_GUEST_PORTS}")
     if table.get("dynamic_disk"):
         table.error("dynamic_disk", "the disk of a VM with an image is fixed", "remove dynamic_disk")
-    return replace(vm, image=image, ports=ports, size_given="size" in table)
+    policy = with_real_defaults(vm.policy, table)
+    for key, text, remedy in unsupported_settings(policy):
+        table.error(key, text, remedy)
+    return replace(vm, image=image, ports=ports, policy=policy, size_given="size" in table)
 
 
 def read_roles(

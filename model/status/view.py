@@ -18,6 +18,7 @@ from model.cluster.vocabulary import (
     DrainStatus,
     FencingToken,
     GroupState,
+    GuestHeartbeat,
     Incarnation,
     LunId,
     MigrationState,
@@ -164,6 +165,7 @@ class RunView:
     disk_full: bool = False  # the VM refuses every write
     out_of_space: bool = False  # the VM is paused because its volume is full
     address: str = ""
+    guest_heartbeat: GuestHeartbeat | None = None  # only a real VM has a guest agent
 
 
 @value
@@ -180,7 +182,7 @@ class VolumeView:
 
 @value
 class View:
-    """A node's state. The shell adds `last_fact`, `rejected_messages`, the paths' transports and the VMs' addresses."""
+    """A node's state. The shell adds `last_fact`, `rejected_messages`, transports, VMs' addresses and guest heartbeats."""
 
     node: NodeId
     service: ServiceState = ServiceState.UP

@@ -32,7 +32,7 @@ from .leader.waits import TIMER as GROUPS_TIMER
 from .membership.heartbeats import DIRECT, Peer
 from .membership.relayed_heartbeats import planning_inputs
 from .migration import handover
-from .migration.offline import downgrade_live_moves
+from .migration.offline import downgrade_live_moves, replace_saving_moves
 from .migration.source import TIMER as MIGRATION_TIMER
 from .owner.groups import ALIVE_TIMER, RETRY_TIMER
 from .owner.redirected_io import is_redirected
@@ -518,7 +518,10 @@ class NodeCore(Parts):
 
     def _propose(self, commands: Sequence[Command]) -> None:
         if commands and self.state.leads:
-            self.replication.propose(downgrade_live_moves(commands, self.settings.now))
+            self.replication.propose(self._with_supported_moves(commands))
+
+    def _with_supported_moves(self, commands: Sequence[Command]) -> tuple[Command, ...]:
+        return replace_saving_moves(downgrade_live_moves(commands, self.settings.now), self.replica.database.groups)
 
     def _won(self, now: Instant) -> None:
         """Take up leadership after an election or a forced start."""
@@ -606,7 +609,7 @@ class NodeCore(Parts):
                 self._dirty = False
                 commands = self.planner.plan(now)
                 if commands:
-                    self.replication.propose(downgrade_live_moves(commands, self.settings.now))
+                    self.replication.propose(self._with_supported_moves(commands))
                     self.follow_witness(now)
                     continue
             self._follow_database(now)

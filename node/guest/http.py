@@ -9,6 +9,8 @@ Translates requests into guest events, and replies and errors into JSON. The gue
     GET /records?from=N&limit=M    [{sequence, fencing_token, node, kind, boots, payload, encoding, previous, checksum,
                                    after_restore}], N from 1 (default 1), M up to 128 (default 128); fewer at the end
 
+A real VM uses this service only for health checks. It refuses appends with 501, and describes no journal.
+
 After a live migration, the old host holds incoming requests until it knows the new address (`Forwarder`). It forwards
 only requests that it never started, forwards each once, and returns the response unchanged. It then closes the
 connection, so that the client reconnects through the VM's own address.
@@ -56,6 +58,7 @@ STATUS_OF_REFUSAL: Final = {
     "unknown": 503,
     "damaged": 500,
     "moved": 503,
+    "real": 501,
 }
 
 

@@ -289,19 +289,21 @@ class VirtualMachine:
     # Callbacks of the HTTP service
 
     def _describe(self) -> dict[str, int | str]:
-        return {
+        instance: dict[str, int | str] = {
             "vm": self._group,
             "node": self._placement.node,
             "node_name": self._placement.node_name,
             "fencing_token": self._guest.fencing_token,
-            "sequence": self._guest.sequence,
-            "boots": self._guest.boots,
-            "most": self._guest.max_sequence,
         }
+        journal = {"sequence": self._guest.sequence, "boots": self._guest.boots, "most": self._guest.max_sequence}
+        return instance if self.qemu is not None else instance | journal
 
     def _append(self, payload: bytes) -> asyncio.Future[GuestReply]:
         ticket, reply = self._new_request()
-        self.feed(Append(ticket, payload))
+        if self.qemu is None:
+            self.feed(Append(ticket, payload))
+        else:
+            self._reply(Refuse(ticket, "real", "the VM runs a real operating system, which has no journal"))
         return reply
 
     def _fetch(self, first: int, limit: int) -> asyncio.Future[GuestReply]:

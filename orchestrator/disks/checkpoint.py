@@ -66,7 +66,7 @@ async def export(
     existing file. Raises Failure if the VM or checkpoint does not exist, the file cannot be created, or the array or
     cluster does not reply.
     """
-    group = find_vm(observer, vm)
+    group = _find_journal_vm(observer, vm)
 
     def require_free() -> None:
         if file.exists() and not force:
@@ -81,6 +81,15 @@ async def export(
         require_free()  # check again, because the copy can take minutes
         part.replace(file)
     return size, until.records
+
+
+def _find_journal_vm(observer: Observer, vm: str) -> GroupDefinition:
+    """Return a VM whose data is its journal. Raises Failure for any other."""
+    group = find_vm(observer, vm)
+    if group.is_real:
+        text = f"a checkpoint is not supported for {group.name}, which runs a real operating system"
+        raise Failure(Exit.REFUSED, text, "take it offline, and use `hvc vhd export` or `hvc vhd import`")
+    return group
 
 
 async def _current(observer: Observer, disk: VmDisk) -> Checkpoint:
@@ -100,7 +109,7 @@ async def restore(observer: Observer, vm: str, file: Path, percent: Percent) -> 
     Raises Failure if the VM does not exist, has checkpoints or cannot boot from the disk; the file is damaged, too
     large or belongs to another VM; a guest cluster would lose its state; or the array or cluster does not reply.
     """
-    group = find_vm(observer, vm)
+    group = _find_journal_vm(observer, vm)
     async with contextlib.AsyncExitStack() as stack:
         async with holding(observer, group, "backup") as held:
             image = await stack.enter_async_context(vhd_copy.converted(file))

@@ -7,7 +7,7 @@ It is implemented by `local` (processes on this machine), `compose` and `in_cont
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import Enum
 from pathlib import Path
 from typing import TYPE_CHECKING, Protocol
@@ -63,6 +63,11 @@ class Addresses:
         """Return the HOST:PORT that clients of a group connect to, or None if there is none."""
         found = self.vms.get(group) or self.services.get(group)
         return None if found is None else str(found)
+
+    def for_users(self, definition: ClusterDefinition) -> Addresses:
+        """Return a copy without the health check addresses of real VMs, whose clients use `ports`."""
+        real = definition.real_vms
+        return replace(self, vms={vm: address for vm, address in self.vms.items() if vm not in real})
 
     def ports_of(self, group: str) -> dict[str, str]:
         """Return the HOST:PORT for each port of a real VM's guest, in the form of a JSON object."""

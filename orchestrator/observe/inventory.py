@@ -74,6 +74,7 @@ def _transport_name(path: PathView) -> str:
 
 
 def _groups(snapshot: Snapshot, addresses: Addresses) -> list[Row]:
+    addresses = addresses.for_users(snapshot.definition)
     return [
         {
             "Name": row.name,

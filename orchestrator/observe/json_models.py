@@ -87,7 +87,7 @@ class Group(TypedDict):
     move_type: Annotated[str | None, Doc("The type of that move, such as live or quick.")]
     migration: Annotated[str, Doc("NO_MIGRATION, SETUP, DATA_TRANSFER, MOVE, CANCELED or FAILURE.")]
     queued: Annotated[bool, Doc("Whether its live migration is waiting for others to finish.")]
-    address: Annotated[str | None, Doc("The host:port for clients. It does not change on failover.")]
+    address: Annotated[str | None, Doc("The host:port for clients, which failovers keep. A real VM has only `ports`.")]
     ports: Annotated[dict[str, str], Doc("The host:port for each port of a real VM's guest, once the VM has started.")]
     reason: Annotated[str, Doc("The reason for the latest assignment.")]
     resources: Annotated[list[Resource], Doc("Its resources.")]

@@ -141,6 +141,7 @@ def _nodes(snapshot: Snapshot) -> list[models.Node]:
 
 
 def _groups(snapshot: Snapshot, addresses: Addresses) -> list[models.Group]:
+    addresses = addresses.for_users(snapshot.definition)
     return [
         {
             "name": row.name,

@@ -14,7 +14,7 @@ from typing import Final
 
 import grpc.aio
 
-from hvcluster.v1 import node_pb2, node_pb2_grpc, san_pb2, san_pb2_grpc
+from hvcluster.v1 import console_pb2_grpc, node_pb2, node_pb2_grpc, san_pb2, san_pb2_grpc
 from model.cluster.definition import ClusterDefinition
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import NO_NODE, GroupState, NodeId
@@ -107,6 +107,10 @@ class Observer:
     def node_stub(self, address: Address) -> node_pb2_grpc.NodeAdminAsyncStub:
         """Return a stub for a node's admin service."""
         return node_pb2_grpc.NodeAdminStub(self._channel(address))
+
+    def console_stub(self, address: Address) -> console_pb2_grpc.VmConsoleAsyncStub:
+        """Return a stub for the consoles of a node's real VMs."""
+        return console_pb2_grpc.VmConsoleStub(self._channel(address))
 
     async def san_address(self) -> Address:
         """Return the array's address. Raises Failure UNREACHABLE if it has none."""

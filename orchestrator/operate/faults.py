@@ -302,8 +302,7 @@ async def break_vm(observer: Observer, vm: Vm, fault: Fault = "crash") -> Done:
         raise Failure(
             Exit.REFUSED, f"{group.name} {state}", f"bring it online first: `hvc online {shlex.quote(group.name)}`"
         )
-    is_real = any(each.is_real for each in observer.driver.definition.groups if each.name == group.name)
-    if is_real and fault not in ("crash", "hang"):
+    if group.name in observer.driver.definition.real_vms and fault not in ("crash", "hang"):
         text = f"{group.name} runs a real operating system, which the fault {fault!r} cannot reach"
         raise Failure(Exit.REFUSED, text, "use crash or hang, or cause the fault inside the guest")
     found = await break_on(observer.driver, snapshot.node_name(group.owner), group.name, fault)

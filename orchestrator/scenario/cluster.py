@@ -23,6 +23,7 @@ from model.scenario.scenario import (
 from orchestrator.clients.probe import unserved
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.array_status import conflicts, executed, is_write
+from orchestrator.observe.client_check import client_errors
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 
@@ -62,10 +63,20 @@ class ClusterUnderTest:
         )
 
     async def _unserved(self, names: Collection[str]) -> frozenset[str]:
-        """Return the VMs among `names` that do not acknowledge a write, including added VMs that have no port yet."""
-        vms = (await self.driver.addresses()).vms
+        """Return the VMs among `names` that do not acknowledge a write, including added VMs that have no port yet.
+
+        A real VM has no journal to write to, so it only has to run and be reachable.
+        """
+        addresses = await self.driver.addresses()
+        real = {vm for vm in self.driver.definition.real_vms if vm in names or "all" in names}
+        stopped = (real - set(addresses.vms)) | set(await client_errors(addresses, real))
+        vms = {vm: address for vm, address in addresses.vms.items() if vm not in real}
         added = self.injector.clients.added & {group.name for group in self.driver.definition.groups}
-        return await unserved(vms, names) | {vm for vm in added - set(vms) if vm in names or "all" in names}
+        return (
+            await unserved(vms, set(names) - real)
+            | stopped
+            | {vm for vm in added - set(vms) if vm in names or "all" in names}
+        )
 
     async def _refused(self, snapshot: Snapshot) -> frozenset[str]:
         if snapshot.luns is None:

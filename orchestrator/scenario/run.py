@@ -152,10 +152,11 @@ def _stretched(timeout_s: float, level: ClusterUnderTest) -> float:
 
 
 async def _served(levels: Sequence[ClusterUnderTest]) -> dict[str, Address]:
-    """Return the client addresses of all VMs and roles, except VMs that are guest nodes."""
+    """Return the client addresses of all VMs and roles, except real VMs and VMs that are guest nodes."""
     nodes = {node.name for level in levels for node in level.driver.definition.nodes}
+    without_journal = nodes | levels[0].driver.definition.real_vms
     found = [(await level.driver.addresses()).vms for level in levels]
-    return {name: address for vms in found for name, address in vms.items() if name not in nodes}
+    return {name: address for vms in found for name, address in vms.items() if name not in without_journal}
 
 
 @contextlib.asynccontextmanager

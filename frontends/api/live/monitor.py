@@ -315,7 +315,7 @@ class LiveLab:
     async def _probe(self, group: str, fencing_token: int) -> None:
         """Poll a group at its client address until it replies with `fencing_token` or a later one."""
         address = (await self.driver.addresses()).vms.get(group)
-        if address is None:
+        if address is None or group in self.driver.definition.real_vms:  # a real guest serves only once it has booted
             return
         timeout = aiohttp.ClientTimeout(total=1.0)
         with contextlib.suppress(TimeoutError):

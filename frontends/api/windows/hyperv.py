@@ -8,7 +8,7 @@ from typing import Final
 
 from model.cluster import identity
 from model.cluster.definition import GroupDefinition
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState
+from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState, GuestHeartbeat
 from model.status.view import RunPhase, RunView
 from orchestrator.driver.driver import Address, Addresses
 from orchestrator.observe.client_check import client_errors
@@ -26,6 +26,11 @@ _STATES: Final = {"ARBITRATING": 10, "BOOTING": 10, "RUNNING": RUNNING, "PAUSED"
 _VERSIONS: Final = {"ws2012r2": "5.0", "ws2016": "8.0", "ws2019": "9.0", "ws2022": "10.0", "ws2025": "12.0"}
 _HEALTHY, _UNKNOWN, _CRITICAL, _LOST, _NO_CONTACT, _PAUSED = 6, 5, 7, 4, 2, 8
 """The values of VMHeartbeatStatus."""
+_GUEST_HEARTBEATS: Final = {
+    GuestHeartbeat.NO_CONTACT: _NO_CONTACT,
+    GuestHeartbeat.OK: _UNKNOWN,
+    GuestHeartbeat.LOST: _LOST,
+}
 INTEGRATION_SERVICES: Final = {
     "Guest Service Interface": "guest_service",
     "Heartbeat": None,
@@ -67,6 +72,8 @@ def _heartbeat(run: RunView | None, error: str) -> int | None:
         return None
     if run.phase is not RunPhase.RUNNING:
         return _PAUSED if run.phase is RunPhase.PAUSED else _NO_CONTACT
+    if run.guest_heartbeat is not None:
+        return _LOST if error.startswith("no reply") else _GUEST_HEARTBEATS[run.guest_heartbeat]
     if not error:
         return _HEALTHY
     return _LOST if error.startswith("no reply") else _UNKNOWN if error.startswith("the connection") else _CRITICAL
@@ -232,7 +239,7 @@ def vms(view: View) -> list[Object]:
                 "Uptime": round(max(0, now_us - (past.booted_us or log.origin_us)) / US_PER_S, 3) * is_on,
                 "CPUUsage": min(100, vm.processor_load // max(1, view.host.processors)) * is_on,
                 "MemoryAssigned": vm.memory_mb * MB * is_on,
-                "MemoryDemand": min(vm.active_mb, vm.memory_mb) * MB * is_on,
+                "MemoryDemand": 0 if vm.is_real else min(vm.active_mb, vm.memory_mb) * MB * is_on,
                 "MemoryStatus": "",
                 "IsClustered": True,
                 "Generation": 1,
@@ -242,7 +249,7 @@ def vms(view: View) -> list[Object]:
                 **dict.fromkeys(("Path", "ConfigurationLocation", "SnapshotFileLocation", "SmartPagingFilePath"), path),
                 **dict.fromkeys(("ReplicationState", "ReplicationMode", "ReplicationHealth", "AutomaticStartDelay"), 0),
                 "AutomaticStartAction": 2,
-                "AutomaticStopAction": 3,
+                "AutomaticStopAction": 4 if vm.is_real else 3,
                 "AutomaticCriticalErrorAction": int(period_ms > 0),
                 "AutomaticCriticalErrorActionTimeout": period_ms // 60_000,
                 "CheckpointType": 5,

@@ -1,17 +1,29 @@
-"""`hvc connect`: show the serial console of a real VM."""
+"""`hvc connect`: attach to the serial console of a real VM."""
 
 from __future__ import annotations
 
-import time
-from typing import Final
+import asyncio
+import contextlib
+import os
+import select
+import termios
+import tty
+from collections.abc import Iterator
+from typing import TYPE_CHECKING, Final
 
 import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import LabSelector, current_driver, lab_options
-from model.errors import Exit, Failure, find
+from model.errors import Failure
 
-POLL_S: Final = 0.1
+if TYPE_CHECKING:
+    from orchestrator.operate.serial_console import SerialConsole
+
+POLL_S: Final = 0.05
+DETACH: Final = b"\x1d"
+"""Ctrl-], as in telnet and virsh."""
+STDIN: Final = 0
 
 
 @click.command()
@@ -19,31 +31,68 @@ POLL_S: Final = 0.1
 @click.option("--log", "log_only", is_flag=True, help="Print the output so far, and exit.")
 @lab_options
 def connect(vm: str, log_only: bool, selector: LabSelector) -> None:
-    """Show the serial console of a VM that has an image.
+    """Attach to the serial console of a VM that has an image.
 
-    The command prints the guest's output so far, from all nodes that ran it, and then follows the VM through moves and
-    failovers until you press Ctrl-C. It does not send keyboard input to the guest.
+    The command prints the guest's output so far, from all nodes that ran it, and follows the VM through moves and
+    failovers. Everything that you type goes to the guest, including Ctrl-C. Press Ctrl-] to detach.
+
+    While attached, the guest controls your terminal, as over SSH. With --log, its control characters are escaped.
 
     \b
     hvc connect DB
     hvc connect DB --log
     """
-    from runtime.process import console_log
-
     driver = current_driver(selector)
-    groups = {group.name: group for group in driver.definition.groups}
-    name = find("VM", vm, list(groups))
-    if not groups[name].is_real:
-        raise Failure(Exit.REFUSED, f"{name} has no image, and so no console", "see its history with `hvc log`")
-    folders = [folder for node in driver.definition.nodes if (folder := driver.data_directory(node.name)) is not None]
-    if not folders:
-        remedy = f"read console/{name} in the data directory of its node"
-        raise Failure(Exit.REFUSED, "the nodes' files are not on this machine", remedy)
-    position = console_log.Position()
+
+    async def work() -> None:
+        from orchestrator.observe.observer import Observer
+        from orchestrator.operate.serial_console import SerialConsole
+
+        async with Observer(driver) as observer:
+            console = SerialConsole(observer, vm)
+            if log_only:
+                click.echo((await console.read()).decode(errors="replace").replace("\r\n", "\n"), nl=False)
+                return
+            click.echo(f"connected to {console.vm}; press Ctrl-] to detach", err=True)
+            with _raw_input():
+                await _attach(console)
+            click.echo(err=True)
+
+    asyncio.run(work())
+
+
+async def _attach(console: SerialConsole) -> None:
+    """Relay output and input until the user detaches. The output continues after the end of the input."""
+    inputs = [STDIN]
     while True:
-        for output in sorted(each for folder in folders for each in console_log.read(folder, name, position)):
-            click.echo(output.data, nl=False)
-            position = output.end
-        if log_only:
+        if output := await console.read():
+            click.echo(output, nl=False)
+        if not select.select(inputs, [], [], 0)[0]:  # the event loop cannot watch a regular file
+            await asyncio.sleep(POLL_S)
+            continue
+        if not (typed := os.read(STDIN, 4096)):
+            inputs.clear()
+        keys, detached, _ = typed.partition(DETACH)
+        try:
+            await console.write(keys)
+        except Failure as error:
+            click.echo(f"\nhvc: {error.text}", err=True)
+        if detached:
             return
-        time.sleep(POLL_S)
+
+
+@contextlib.contextmanager
+def _raw_input() -> Iterator[None]:
+    """Make a terminal pass on every key at once, without echoing or interpreting it."""
+    if not os.isatty(STDIN):
+        yield
+        return
+    before = termios.tcgetattr(STDIN)
+    try:
+        tty.setraw(STDIN, termios.TCSANOW)
+        raw = termios.tcgetattr(STDIN)
+        raw[tty.OFLAG] = before[tty.OFLAG]
+        termios.tcsetattr(STDIN, termios.TCSANOW, raw)
+        yield
+    finally:
+        termios.tcsetattr(STDIN, termios.TCSADRAIN, before)

@@ -48,7 +48,7 @@ def probe(
         from orchestrator.operate.groups import group_name
 
         addresses = (await driver.addresses()).vms
-        real = {group.name for group in driver.definition.groups if group.is_real}
+        real = driver.definition.real_vms
         names = [group_name(driver.definition, vm) for vm in vms] or [vm for vm in addresses if vm not in real]
         if refused := sorted(real.intersection(names or addresses)):
             text = f"{refused[0]} runs a real operating system, which has no journal to probe"

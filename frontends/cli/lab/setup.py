@@ -220,6 +220,7 @@ def _print_summary(lab: Lab, snapshot: Snapshot, addresses: Addresses) -> None:
     online = f"{count(len(vms), 'VM')}{roles} online" + (f", {off} offline" if off else "")
     click.echo(f"{lab.name} is up: {count(len(lab.nodes), 'node')}, {online}.")
     guests = {node.name for guest in lab.guests for node in guest.nodes}
+    addresses = addresses.for_users(snapshot.definition)
     for vm in vms[:8]:
         group, address = snapshot.group(vm), addresses.of(vm)
         owner = snapshot.node_name(group.owner) if group is not None else "-"

@@ -174,6 +174,7 @@ def _groups(snapshot: Snapshot, addresses: Addresses, limit: int | None) -> list
     if not rows:
         return [Text(f"All {len(groups)} groups are online. To list them: hvc get group")] if groups else []
     table = _table("Group", "Owner", "State", "Address")
+    addresses = addresses.for_users(snapshot.definition)
     for row in rows:
         paused = " (Paused-Critical)" if snapshot.is_paused_critical(row) else ""
         table.add_row(

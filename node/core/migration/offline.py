@@ -8,13 +8,14 @@ VMs Are Moved when a Node is Drained" (MoveTypeThreshold).
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import replace
 from typing import Final
 
 from model.cluster.definition import GroupDefinition
 from model.cluster.policy import Policy
 from model.cluster.properties import Properties
+from model.cluster.real_policy import CANNOT_BE_SAVED
 from model.cluster.vocabulary import NO_NODE, US_PER_S, MoveKind, OfflineAction
 from model.values import value
 from node.core.database.records import Group
@@ -64,10 +65,26 @@ def downgrade_live_moves(commands: Sequence[Command], properties: Properties) ->
     def quick(move: BeginMove) -> BeginMove:
         return replace(move, kind=MoveKind.QUICK, cause=f"{move.cause}; {why}") if move.kind is MoveKind.LIVE else move
 
+    return _change_moves(commands, quick)
+
+
+def replace_saving_moves(commands: Sequence[Command], groups: Mapping[str, Group]) -> tuple[Command, ...]:
+    """Return `commands` with each quick migration of a real VM replaced by a shutdown, whose cause gives the reason."""
+
+    def shut_down(move: BeginMove) -> BeginMove:
+        if move.kind is not MoveKind.QUICK or move.group not in groups or not groups[move.group].definition.is_real:
+            return move
+        cause = f"{move.cause}; shutting down instead of quick migration, because {CANNOT_BE_SAVED}"
+        return replace(move, kind=MoveKind.SHUTDOWN, cause=cause)
+
+    return _change_moves(commands, shut_down)
+
+
+def _change_moves(commands: Sequence[Command], change: Callable[[BeginMove], BeginMove]) -> tuple[Command, ...]:
     def single(command: SingleCommand) -> SingleCommand:
         if isinstance(command, MoveTogether):
-            return MoveTogether(tuple(map(quick, command.moves)))
-        return quick(command) if isinstance(command, BeginMove) else command
+            return MoveTogether(tuple(map(change, command.moves)))
+        return change(command) if isinstance(command, BeginMove) else command
 
     def entry(command: Command) -> Command:
         if isinstance(command, Batch):
@@ -88,8 +105,6 @@ def ending_of(group: Group | None, time_scale: float, *, moves: bool = True) -> 
     match action:
         case OfflineAction.TURN_OFF:
             return POWER_OFF
-        case OfflineAction.SAVE if group.definition.is_real:  # a saved state would not hold the memory of its guest
-            return Ending(True)
         case OfflineAction.SAVE:
             return Ending(True, saving_us=saving_us(group.definition, time_scale))
         case OfflineAction.SHUTDOWN:

@@ -12,6 +12,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import MAX_VMS, OBJECT_NAME, OBJECT_NAME_RULE, FileWitnessKind, GroupDefinition
+from model.cluster.real_policy import with_real_defaults
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, GroupState, LunId
 from model.errors import Exit, Failure
@@ -123,7 +124,9 @@ def _add_vm(operation: op.AddVm, cluster: Cluster) -> Decision:
     lun = _lun(cluster, operation.storage or emptiest)
     memory_mb = min(op.blocks_of(operation.memory) * BLOCK_BYTES >> 20, MAX_MEMORY_MB)
     vm = GroupDefinition(name, lun, owner=owner, memory_mb=memory_mb, dynamic_disk=operation.dynamic_disk)
-    vm = replace(vm, image=operation.image, ports=tuple(map(int, operation.ports)))
+    if operation.image:
+        ports = tuple(map(int, operation.ports))
+        vm = replace(vm, image=operation.image, ports=ports, policy=with_real_defaults(vm.policy))
     location = _place(database, vm, lun, op.blocks_of(operation.size))
     if isinstance(location, Decision):
         return location

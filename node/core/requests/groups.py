@@ -34,6 +34,7 @@ from .decision import (
 )
 from .holds import require_not_held
 from .names import fixed_resources, resolve, witness_resources
+from .real_vms import real_policy
 
 RETRY_STEPS: Final = 3
 """The number of state changes when a retried resource fails again: offline, online pending, failed."""
@@ -156,6 +157,7 @@ def _set_group(operation: op.SetGroup, cluster: Cluster) -> Decision:
     if possible and group.moving_to not in (NO_NODE, *possible) and (group.runs or group.arrives):
         text = f"{group.name} is moving to {cluster.name_of(group.moving_to)}, which must remain a possible owner"
         return refused("refused", text)
-    command = ChangeGroup(group.name, operation.policy(before.policy), preferred, possible)
+    policy = real_policy(operation, before.policy) if before.is_real else operation.policy(before.policy)
+    command = ChangeGroup(group.name, policy, preferred, possible)
     holds = command == ChangeGroup(group.name, before.policy, before.preferred, before.possible)
     return ensured(f"{group.name} has the requested settings", command, holds=holds)

@@ -39,6 +39,7 @@ from .decision import (
     succeeded,
     without_node,
 )
+from .real_vms import reboot_notice
 from .settings import move_core_group
 
 NO_MEMORY = "no-memory"
@@ -163,7 +164,7 @@ def _ended(cluster: Cluster, ref: GroupRef, target: NodeId) -> Outcome | None:
     if now.state is GroupState.ONLINE and (now.migration is MigrationState.FAILURE or lost_on_arrival):
         return failed(f"the live migration failed; {now.name} was restarted on {owner}")
     if now.state is GroupState.ONLINE and now.owner == target:
-        return succeeded(f"{now.name} is online on {owner}, fencing token {now.fencing_token}")
+        return succeeded(f"{now.name} is online on {owner}, fencing token {now.fencing_token}{reboot_notice(now)}")
     return failed(f"{now.name} is {state_of(now)} on {owner}: {now.reason}")
 
 

@@ -46,6 +46,7 @@ from .decision import (
     result_of,
     succeeded,
 )
+from .real_vms import reboot_notice
 
 _FAILBACK: Final = {"none": Failback.NO_FAILBACK, "immediate": Failback.IMMEDIATE, "policy": Failback.POLICY}
 
@@ -147,7 +148,8 @@ def _drain_result(wait: DrainEnds, cluster: Cluster) -> Outcome | None:
     member, left = cluster.database.members[wait.node], _running_on(cluster.database, wait.node)
     match member.drain:
         case DrainStatus.COMPLETED if not left:
-            return succeeded(f"{member.name} is drained and paused")
+            moved = (group for group in cluster.database.groups.values() if group.home == member.id and group.runs)
+            return succeeded(f"{member.name} is drained and paused{''.join(map(reboot_notice, moved))}")
         case DrainStatus.FAILED:
             rules = rules_that_keep(member.id, cluster.candidates(), cluster.database.groups)
             text = f"no other node could take {left}{rules and f': {rules}'}; {member.name} stays paused"

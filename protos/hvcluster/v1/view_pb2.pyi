@@ -20,7 +20,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class View(_message.Message):
-    """A node's state. The shell adds `last_fact`, `rejected_messages`, the paths' transports and the VMs' addresses."""
+    """A node's state. The shell adds `last_fact`, `rejected_messages`, transports, VMs' addresses and guest heartbeats."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
@@ -406,6 +406,7 @@ class RunView(_message.Message):
     DISK_FULL_FIELD_NUMBER: _builtins.int
     OUT_OF_SPACE_FIELD_NUMBER: _builtins.int
     ADDRESS_FIELD_NUMBER: _builtins.int
+    GUEST_HEARTBEAT_FIELD_NUMBER: _builtins.int
     group: _builtins.str
     fencing_token: _builtins.int
     phase: _builtins.str
@@ -413,6 +414,8 @@ class RunView(_message.Message):
     disk_full: _builtins.bool
     out_of_space: _builtins.bool
     address: _builtins.str
+    guest_heartbeat: _builtins.str
+    """One of: NO_CONTACT, OK, LOST."""
     def __init__(
         self,
         *,
@@ -422,12 +425,15 @@ class RunView(_message.Message):
         disk_full: _builtins.bool = ...,
         out_of_space: _builtins.bool = ...,
         address: _builtins.str = ...,
+        guest_heartbeat: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat", "guest_heartbeat", b"guest_heartbeat"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["address", b"address", "disk_full", b"disk_full", "fencing_token", b"fencing_token", "group", b"group", "out_of_space", b"out_of_space", "phase", b"phase"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat", "address", b"address", "disk_full", b"disk_full", "fencing_token", b"fencing_token", "group", b"group", "guest_heartbeat", b"guest_heartbeat", "out_of_space", b"out_of_space", "phase", b"phase"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    def WhichOneof(self, oneof_group: _Never) -> None: ...
+    _WhichOneofReturnType__guest_heartbeat: _TypeAlias = _typing.Literal["guest_heartbeat"]  # noqa: Y015
+    _WhichOneofArgType__guest_heartbeat: _TypeAlias = _typing.Literal["_guest_heartbeat", b"_guest_heartbeat"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__guest_heartbeat) -> _WhichOneofReturnType__guest_heartbeat | None: ...
 
 Global___RunView: _TypeAlias = RunView  # noqa: Y015
 

@@ -30,7 +30,8 @@ def test_image_is_relative_to_the_lab_file_and_reaches_the_nodes(tmp_path: Path)
 
 
 def test_simulator_and_assessment_see_an_ordinary_vm() -> None:
-    assert lab_file.parse(REAL).definition("id") == lab_file.parse(LAB + "memory_mb = 512").definition("id")
+    ordinary = LAB + 'memory_mb = 512\noffline_action = "shutdown"\nmonitored_services = []'
+    assert lab_file.parse(REAL).definition("id") == lab_file.parse(ordinary).definition("id")
 
 
 def test_written_lab_keeps_image_and_ports() -> None:
@@ -46,6 +47,9 @@ def test_written_lab_keeps_image_and_ports() -> None:
         ('image = "a"\nports = [0]', "65535"),
         (f'image = "a"\nports = {[*range(1, 34)]}', "33 ports"),
         ('image = "a"\ndynamic_disk = true', "is fixed"),
+        ('image = "a"\noffline_action = "save"', "cannot be saved"),
+        ('image = "a"\ndefault_move_type = "quick"', "cannot be saved"),
+        ('image = "a"\nmonitored_services = ["spooler"]', "cannot be monitored"),
     ],
 )
 def test_invalid_keys_are_reported(keys: str, problem: str) -> None:

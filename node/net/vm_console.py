@@ -1,0 +1,55 @@
+"""The VmConsole gRPC service, which gives `hvc connect` the serial consoles of real VMs."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable
+from pathlib import Path
+from typing import Final
+
+import grpc
+import grpc.aio
+
+from hvcluster.v1 import console_pb2, console_pb2_grpc
+from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import FencingToken
+from node.guest.qemu import QemuProgram
+from runtime.process import console_log
+
+SERVICE: Final = console_pb2.DESCRIPTOR.services_by_name["VmConsole"].full_name
+
+
+class VmConsole(console_pb2_grpc.VmConsoleServicer):
+    """The consoles of this node's VMs. `data` is the node's data directory."""
+
+    def __init__(
+        self,
+        data: Path,
+        definition: Callable[[], ClusterDefinition],
+        find_qemu: Callable[[str, FencingToken], QemuProgram | None],
+    ) -> None:
+        self._data = data
+        self._definition = definition
+        self._find_qemu = find_qemu
+
+    async def Read(
+        self,
+        request: console_pb2.ConsoleReadRequest,
+        context: grpc.aio.ServicerContext[console_pb2.ConsoleReadRequest, console_pb2.ConsoleOutput],
+    ) -> AsyncIterator[console_pb2.ConsoleOutput]:
+        """Stream the recorded output of a VM."""
+        if request.vm not in self._definition().real_vms:  # the name becomes part of a path
+            await context.abort(grpc.StatusCode.NOT_FOUND, "the cluster has no real VM with this name")
+        since = console_log.Position(request.since.fencing_token, request.since.part, request.since.offset)
+        for start, data in console_log.read(self._data, request.vm, since):
+            yield console_pb2.ConsoleOutput(start=console_pb2.ConsolePosition(**start._asdict()), data=data)
+
+    async def Write(
+        self,
+        request: console_pb2.ConsoleWriteRequest,
+        context: grpc.aio.ServicerContext[console_pb2.ConsoleWriteRequest, console_pb2.ConsoleWriteReply],
+    ) -> console_pb2.ConsoleWriteReply:
+        """Send input to one instance of a VM."""
+        qemu = self._find_qemu(request.vm, FencingToken(request.fencing_token))
+        if qemu is None:
+            await context.abort(grpc.StatusCode.NOT_FOUND, "the VM does not run here with this fencing token")
+        return console_pb2.ConsoleWriteReply(accepted=qemu.type(request.keys))

@@ -1,0 +1,169 @@
+"""What a real VM's guest can do and sees: its image, its console, restarts, shutdowns and a stalled disk."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import os
+import pty
+import shutil
+import subprocess
+import termios
+from collections.abc import Iterator
+
+import pytest
+
+from frontends.cli.cluster.connect import DETACH
+from model.errors import Exit
+from runtime.process import qemu
+from tests.boot_image import RESTART_KEY, SHUT_DOWN_KEY, boot_image
+from tests.frontends.cli.preloaded import PROGRAM
+from tests.frontends.cli.test_cli import Hvc
+from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.orchestrator.test_real_vm_moves import WAIT_S, until
+
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.skipif(not all(map(shutil.which, (qemu.PROGRAM, "qemu-img"))), reason="QEMU is not installed"),
+]
+
+LAB = """
+cluster = { name = "GUEST", timing = "lab" }
+properties = { same_subnet_threshold = 60 }
+node = [{ name = "HV-1" }, { name = "HV-2" }]
+lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }]
+witness = { lun = 1 }
+volume = [{ name = "Volume1", lun = 2 }]
+vm = [{ name = "Guest", volume = "Volume1", image = "disk.vhdx", memory = "32 MiB" }]
+"""
+
+
+class GuestLab(Lab):
+    """A lab whose first VM counts its boots."""
+
+    def console(self, vm: str = "Guest") -> str:
+        return self.ok("connect", vm, "--log")
+
+    def boots(self) -> int:
+        return self.console().count("boot ")
+
+    def other_node(self) -> str:
+        return "HV-2" if self.healthy()["owner"] == "HV-1" else "HV-1"
+
+    @contextlib.contextmanager
+    def attached(self) -> Iterator[int]:
+        """Run `hvc connect` on a terminal, and yield the descriptor that types on it."""
+        keyboard, terminal = pty.openpty()
+        before = termios.tcgetattr(terminal)
+        command = [PROGRAM, "connect", "Guest", "--lab", self.name]
+        with subprocess.Popen(command, stdin=terminal, stdout=terminal, env=self.hvc.environment) as process:
+            try:
+                until(lambda: termios.tcgetattr(terminal) != before)
+                yield keyboard
+                os.write(keyboard, DETACH)
+                assert process.wait(WAIT_S) == Exit.OK
+                assert termios.tcgetattr(terminal) == before
+            finally:
+                process.kill()
+                os.close(keyboard)
+                os.close(terminal)
+
+
+def expect(keyboard: int, text: bytes) -> None:
+    """Read the terminal until it shows `text`."""
+    shown = b""
+    while text not in shown:
+        shown += os.read(keyboard, 4096)
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GuestLab]:
+    made = GuestLab(Hvc(tmp_path_factory.mktemp("guest")), "GUEST")
+    folder = made.hvc.folder
+    (folder / "GUEST.toml").write_text(LAB)
+    (folder / "disk.raw").write_bytes(boot_image())
+    convert = ["qemu-img", "convert", "-f", "raw", "-O", "vhdx", "-o", "block_size=1M", "disk.raw", "disk.vhdx"]
+    subprocess.run(convert, cwd=folder, check=True)
+    try:
+        done = made.hvc("up", "--trust", "GUEST.toml")
+        assert done.returncode == Exit.OK, done.stderr
+        until(made.boots)
+        yield made
+    finally:
+        made.run("down", "--purge")
+
+
+def test_vhdx_image_boots_and_status_shows_no_journal_address(lab: GuestLab) -> None:
+    assert lab.console().startswith("boot 1\n")
+    assert lab.healthy()["address"] is None
+
+
+def test_live_move_keeps_the_guest_and_the_attached_console(lab: GuestLab) -> None:
+    boots, target = lab.boots(), lab.other_node()
+    with lab.attached() as keyboard:
+        os.write(keyboard, b"one\x03")
+        expect(keyboard, b"one\x03")
+        assert "boots again" not in lab.ok("move", "Guest", target, "--type", "live")
+        os.write(keyboard, b"two")
+        expect(keyboard, b"two")
+    assert (lab.healthy()["owner"], lab.boots()) == (target, boots)
+
+
+def test_restart_or_shutdown_from_inside_is_not_a_failure(lab: GuestLab) -> None:
+    boots, before = lab.boots(), lab.healthy()
+    with lab.attached() as keyboard:
+        for restarts in (1, 2):
+            os.write(keyboard, RESTART_KEY)
+            expect(keyboard, f"boot {boots + restarts}\r\n".encode())
+        assert lab.healthy()["fencing_token"] == before["fencing_token"]
+        os.write(keyboard, SHUT_DOWN_KEY)
+        after = lab.until(lambda vm: vm["state"] != "ONLINE")
+    assert (after["state"], after["desired_online"], after["owner"]) == ("OFFLINE", False, before["owner"])
+    lab.ok("online", "Guest")
+    until(lambda: lab.boots() == boots + 3)
+
+
+@pytest.mark.parametrize(
+    "command",
+    [
+        ("set", "group", "Guest", "offline_action=save"),
+        ("set", "group", "Guest", "default_move_type=quick"),
+        ("set", "group", "Guest", "monitored_services=spooler"),
+        ("checkpoint", "vm", "Guest", "backup.vhd"),
+        ("restore", "vm", "Guest", "disk.vhdx"),
+        ("move", "storage", "Guest", "new"),
+    ],
+    ids=" ".join,
+)
+def test_unsupported_command_is_refused_with_the_reason(lab: GuestLab, command: tuple[str, ...]) -> None:
+    done = lab.run(*command)
+    assert done.returncode == Exit.REFUSED, done.stderr
+    assert "real operating system" in done.stderr
+
+
+def test_drain_reports_the_shutdown_that_replaces_a_quick_migration(lab: GuestLab) -> None:
+    boots, source = lab.boots(), str(lab.healthy()["owner"])
+    lab.ok("set", "cluster", "move_type_threshold=3001")
+    lab.ok("set", "group", "Guest", "offline_action=default")
+    assert "Guest was shut down for the move" in lab.ok("drain", source)
+    lab.ok("resume", source)
+    until(lambda: lab.boots() == boots + 1)
+    log = lab.ok("log")
+    assert "cannot be saved" in log
+    assert "did not shut down" not in log
+
+
+def test_guest_is_paused_while_the_array_is_down_and_then_continues(lab: GuestLab) -> None:
+    def is_paused() -> bool:
+        return "Paused-Critical" in json.loads(lab.ok("get", "vm", "Writer", "--json"))[0]["Reason"]
+
+    (lab.hvc.folder / "writer.raw").write_bytes(boot_image("count"))
+    lab.ok("add", "vm", "Writer", "--image", "writer.raw", "--memory", "32MiB")
+    until(lambda: "count" in lab.console("Writer"))
+    lab.ok("kill", "san")
+    until(is_paused)
+    stalled = lab.console("Writer").count("\n")
+    lab.ok("start", "san")
+    until(lambda: lab.console("Writer").count("\n") > stalled + 2)
+    lines = lab.console("Writer").split("\n")[:-1]
+    assert lines == ["boot 1", *(f"count {number}" for number in range(2, len(lines) + 1))]
