@@ -5,7 +5,7 @@ Nothing is converted between versions. A lab of another version is refused untou
 
 from typing import Final
 
-FORMAT: Final = 4
+FORMAT: Final = 5
 """Increment this when the lab's directory, `ClusterDefinition`, the cluster database or its commands change."""
 KEEP_DISKS: Final = (
     "to keep a VM's disk, run `hvc offline VM` and `hvc vhd export VM FILE` with that version, "

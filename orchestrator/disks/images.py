@@ -15,7 +15,10 @@ from model.cluster.vocabulary import BLOCK_BYTES, INITIAL_ID
 from model.errors import Failure
 from model.lab.lab import Lab
 from model.storage import vhd
+from orchestrator.driver.compose import Compose
+from orchestrator.driver.local import Local
 from orchestrator.images.disk_sizes import disk_blocks
+from orchestrator.launch import real_vms
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.done import Done, Progress, no_progress
 from orchestrator.operate.operations import perform
@@ -61,6 +64,7 @@ async def add_vm(observer: Observer, operation: op.AddVm, file: Path, progress: 
     Raises Failure. If the image cannot be written, the VM is removed again.
     """
     name = operation.name
+    await _prepare_machine(observer, name, op.blocks_of(operation.memory) * BLOCK_BYTES >> 20)
     blocks = disk_blocks(file, op.blocks_of(operation.size) * BLOCK_BYTES if sized else None)
     created = await perform(observer, replace(operation, size=op.size_of(blocks), start=False))
     try:
@@ -73,6 +77,16 @@ async def add_vm(observer: Observer, operation: op.AddVm, file: Path, progress: 
         return created
     await perform(observer, op.Online(name))
     return Done(f"{created.text}; it is online", "see its console", f"hvc connect {shlex.quote(name)}")
+
+
+async def _prepare_machine(observer: Observer, vm: str, memory_mb: int) -> None:
+    """Check that this machine can run another real VM, and choose the accelerator. Raises Failure (REFUSED)."""
+    driver = observer.driver
+    if not isinstance(driver, Compose):  # its nodes use the QEMU in their containers
+        others = {group.name: group.memory_mb for group in driver.definition.groups if group.is_real}
+        real_vms.check({vm: memory_mb} | others)
+    if isinstance(driver, Local):
+        await real_vms.choose_accelerator(driver.directory)
 
 
 async def _is_written(observer: Observer, vm: GroupDefinition) -> bool:

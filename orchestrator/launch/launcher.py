@@ -23,6 +23,7 @@ from model.errors import Exit, Failure
 from model.lab.lab import Lab
 from model.lab.names import require_portable_names
 from orchestrator.driver import processes, stored
+from orchestrator.driver.known_layout import KnownLayout
 from orchestrator.driver.local import Local
 from orchestrator.driver.processes import NO_TIE, STOP_ORDER, Tie
 from orchestrator.driver.state import (
@@ -107,7 +108,7 @@ async def _up(
     real_vms.check({vm.name: vm.memory_mb for vm in lab.real_vms})
     with await directory.lock(create=True):
         runtime = _prepare(lab, directory, options)
-        if lab.real_vms:
+        if KnownLayout(directory.layout).apply_to(runtime.definition).real_vms:  # including those added later
             await real_vms.choose_accelerator(directory)
         tie_fd = _open_tie(directory) if options.tied else -1
         try:

@@ -127,6 +127,8 @@ async def _play(scenario: Scenario, levels: Sequence[ClusterUnderTest], runner: 
         for level in levels:
             await level.observer.until_healthy(_stretched(HEALTHY_S if len(levels) == 1 else GUESTS_HEALTHY_S, level))
     hosts = levels[0]
+    for vm in sorted(hosts.driver.definition.real_vms):
+        runner.progress(f"{vm}: its data is not verified, because it runs a real operating system")
     every_s = max(INTERVAL_S, scenario.requests_every_s * hosts.driver.definition.properties.time_scale)
     async with Probe(await _served(levels), every_s) as probe:
         hosts.injector.clients.probe = probe

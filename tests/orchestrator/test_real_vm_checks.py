@@ -19,7 +19,7 @@ def test_image_needs_trust() -> None:
     require_trust("lab.toml", lab, trusted=True)
     with pytest.raises(Failure) as raised:
         require_trust("lab.toml", lab, trusted=False)
-    assert raised.value.code is Exit.REFUSED
+    assert raised.value.status is Exit.REFUSED
     assert "--trust" in raised.value.remedy
 
 
@@ -28,7 +28,7 @@ def test_only_real_vms_need_qemu(tmp_path: Path, monkeypatch: pytest.MonkeyPatch
     real_vms.check({})
     with pytest.raises(Failure) as raised:
         real_vms.check({"DB": 32})
-    assert (raised.value.code, raised.value.remedy) == (Exit.REFUSED, qemu.INSTALL)
+    assert (raised.value.status, raised.value.remedy) == (Exit.REFUSED, qemu.INSTALL)
 
 
 def test_real_vms_must_fit_into_memory_together(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

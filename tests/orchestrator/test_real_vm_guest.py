@@ -29,7 +29,7 @@ pytestmark = [
 
 LAB = """
 cluster = { name = "GUEST", timing = "lab" }
-properties = { same_subnet_threshold = 60 }
+properties = { same_subnet_threshold = 60, storage_resiliency_period_ms = 3600000 }
 node = [{ name = "HV-1" }, { name = "HV-2" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }]
 witness = { lun = 1 }
@@ -131,7 +131,7 @@ def test_restart_or_shutdown_from_inside_is_not_a_failure(lab: GuestLab) -> None
         ("set", "group", "Guest", "monitored_services=spooler"),
         ("checkpoint", "vm", "Guest", "backup.vhd"),
         ("restore", "vm", "Guest", "disk.vhdx"),
-        ("move", "storage", "Guest", "new"),
+        ("storage", "move", "Guest", "new"),
     ],
     ids=" ".join,
 )

@@ -118,7 +118,7 @@ class Group:
         move_type: The type of that move, such as live or quick.
         migration: NO_MIGRATION, SETUP, DATA_TRANSFER, MOVE, CANCELED or FAILURE.
         queued: Whether its live migration is waiting for others to finish.
-        address: The host:port for clients. It does not change on failover.
+        address: The host:port for clients, which failovers keep. A real VM has only `ports`.
         ports: The host:port for each port of a real VM's guest, once the VM has started.
         reason: The reason for the latest assignment.
         resources: Its resources.

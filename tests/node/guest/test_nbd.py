@@ -33,13 +33,18 @@ A, B = PathName("A"), PathName("B")
 SIZE = 8 << 20
 TOKEN = FencingToken(1)
 OLD = b"\x11" * BLOCK_BYTES
+HTTP2_PING = bytes.fromhex("000008 06 00 00000000") + bytes(8)
 
 
 class Delay:
-    """A TCP proxy that holds back everything from the first `OLD` block on, as a congested switch would."""
+    """A TCP proxy that holds back everything from the first `OLD` block on, as a congested switch would.
 
-    def __init__(self, port: int) -> None:
+    `suffix` follows the delayed data, and must make the array respond even if it ignores that data.
+    """
+
+    def __init__(self, port: int, suffix: bytes) -> None:
         self._port = port
+        self._suffix = suffix
         self.armed = False
         self.holds, self.release, self.delivered = asyncio.Event(), asyncio.Event(), asyncio.Event()
 
@@ -54,7 +59,7 @@ class Delay:
                     if self.armed and OLD in data:
                         self.holds.set()
                         await self.release.wait()
-                        to_server.write(data)
+                        to_server.write(data + self._suffix)
                         await responses
                         self.delivered.set()
                         return
@@ -109,7 +114,7 @@ class Node(VmHost):
 @pytest.fixture(params=["fc", "iscsi"])
 async def node(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Node]:
     async with array(tmp_path, iscsi=request.param == "iscsi", blocks=disk_blocks_for(SIZE)) as san:
-        delay = Delay(san.iscsi_port or san.port)
+        delay = Delay(san.iscsi_port, b"") if san.iscsi_port else Delay(san.port, HTTP2_PING)
         proxy = await asyncio.start_server(delay.forward, ports.LOOPBACK, 0, limit=1 << 20)
         with tempfile.TemporaryDirectory() as folder, contextlib.closing(proxy):  # a socket's path must be short
             node = Node(san, delay, proxy.sockets[0].getsockname()[1], Path(folder, "disk"))

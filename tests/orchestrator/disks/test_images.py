@@ -14,6 +14,7 @@ from orchestrator.disks import images, vhd_copy
 from orchestrator.driver.state import LabDir
 from orchestrator.images import plain_qemu
 from orchestrator.launch import launcher
+from orchestrator.launch.real_vms import machine_memory
 from orchestrator.observe.observer import Observer
 from runtime.process import qemu
 from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc
@@ -55,6 +56,8 @@ def test_images_are_written_once_and_exported_as_the_guest_sees_them(tmp_path: P
 
         too_small = lab.run("add", "vm", "Web", "--image", "disk.raw", "--storage", "new", "--size", "64MiB")
         assert too_small.returncode == Exit.REFUSED
+        too_large = lab.run("add", "vm", "Web", "--image", "disk.raw", "--memory", f"{machine_memory() >> 20}MiB")
+        assert (too_large.returncode, "real memory" in too_large.stderr) == (Exit.REFUSED, True)
         lab.ok("add", "vm", "Web", "--image", "disk.raw", "--storage", "new", "--memory", "32MiB", "--no-start")
         lab.ok("vhd", "export", "Web", "Web.vhd")
         assert "it is online" in lab.ok("add", "vm", "App", "--image", "Web.vhd", "--memory", "32MiB", "--port", "80")

@@ -1,0 +1,59 @@
+"""A real VM as the Python client, the HTTP API and PowerShell show it."""
+
+from __future__ import annotations
+
+import shutil
+import socket
+from collections.abc import Iterator
+
+import pytest
+
+from hvcluster_client import Lab, RefusedError
+from runtime.process import qemu
+from tests.echo_guest import ECHO_IMAGE
+from tests.orchestrator.test_real_vm_moves import LAB, WAIT_S, echo
+
+pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
+
+
+@pytest.fixture(scope="module")
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+    folder = tmp_path_factory.mktemp("client")
+    (folder / "lab.toml").write_text(LAB)
+    (folder / "echo.raw").write_bytes(ECHO_IMAGE)
+    with Lab.up(folder / "lab.toml", trust=True, timeout=WAIT_S) as made:
+        yield made
+
+
+def test_endpoint_reaches_the_guest_after_a_kill_and_a_reset(lab: Lab) -> None:
+    vm, endpoint = lab.vm("Echo"), lab.endpoint("Echo", 7)
+    assert vm.address is None
+    assert vm.owner is not None
+    lab.kill(vm.owner)
+    lab.wait_until_online("Echo", not_on=vm.owner, timeout=WAIT_S)
+    lab.reset(timeout=WAIT_S)
+    with socket.create_connection(endpoint, WAIT_S) as connection:
+        assert echo(connection, b"hello") == b"hello"
+
+
+def test_checkpoint_is_refused_with_the_reason(lab: Lab) -> None:
+    with pytest.raises(RefusedError, match="real operating system"):
+        lab.take_checkpoint("Echo")
+
+
+@pytest.mark.skipif(shutil.which("pwsh") is None, reason="PowerShell (pwsh) is not installed")
+def test_cmdlets_report_the_missing_agent_move_the_guest_and_refuse_a_checkpoint(lab: Lab) -> None:
+    owner = lab.vm("Echo").owner
+    script = """
+        $vm = Get-VM Echo
+        "$($vm.State) $($vm.Heartbeat) $($vm.MemoryAssigned / 1MB)"
+        try { Checkpoint-VM Echo -ErrorAction Stop } catch { "$_" }
+        $null = Move-ClusterVirtualMachineRole Echo -MigrationType Live
+    """
+    with socket.create_connection(lab.endpoint("Echo", 7), WAIT_S) as connection:
+        assert echo(connection, b"before") == b"before"
+        done = lab.run_powershell(script, node=owner, timeout=240)
+        assert echo(connection, b"moved") == b"moved"
+    assert done.stdout.startswith("Running NoContact 32\n"), done.stderr
+    assert "real operating system" in done.stdout
+    assert lab.vm("Echo").owner != owner
