@@ -51,7 +51,7 @@ def _read_image(table: Table, vm: LabVm) -> LabVm:
         table.error("ports", f"the VM has {len(ports)} ports", f"list at most {MAX_GUEST_PORTS}")
     if table.get("dynamic_disk"):
         table.error("dynamic_disk", "the disk of a VM with an image is fixed", "remove dynamic_disk")
-    policy = with_real_defaults(vm.policy, table)
+    policy = with_real_defaults(vm.policy, table.values)
     for key, text, remedy in unsupported_settings(policy):
         table.error(key, text, remedy)
     return replace(vm, image=image, ports=ports, policy=policy, size_given="size" in table)

@@ -182,7 +182,7 @@ class VolumeView:
 
 @value
 class View:
-    """A node's state. The shell adds `last_fact`, `rejected_messages`, transports, VMs' addresses and guest heartbeats."""
+    """A node's state. The shell adds `last_fact`, `rejected_messages`, transports, addresses and guest heartbeats."""
 
     node: NodeId
     service: ServiceState = ServiceState.UP

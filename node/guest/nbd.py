@@ -103,7 +103,7 @@ class NbdServer:
                 writer.close()
 
     async def _negotiate(self, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> bool:
-        """Run the handshake. Return True if the client goes on to send requests."""
+        """Run the handshake. Return True if the client then sends requests."""
         writer.write(_GREETING)
         await reader.readexactly(4)  # the client's flags
         export = struct.pack(">HQH", _INFO_EXPORT, self.size_bytes, _TRANSMISSION_FLAGS)
@@ -111,7 +111,7 @@ class NbdServer:
         while True:
             magic, option, length = _OPTION.unpack(await reader.readexactly(_OPTION.size))
             if magic != _OPTION_MAGIC or length > MAX_OPTION_BYTES or option == _OPT_EXPORT_NAME:
-                return False  # a client that only knows NBD_OPT_EXPORT_NAME could not be told the limits
+                return False  # a client that only knows NBD_OPT_EXPORT_NAME cannot receive the limits
             await reader.readexactly(length)
             replies = [(_REP_ACK if option == _OPT_ABORT else _REP_ERR_UNSUP, b"")]
             if option in (_OPT_INFO, _OPT_GO):

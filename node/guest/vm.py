@@ -296,7 +296,7 @@ class VirtualMachine:
             "fencing_token": self._guest.fencing_token,
         }
         journal = {"sequence": self._guest.sequence, "boots": self._guest.boots, "most": self._guest.max_sequence}
-        return instance if self.qemu is not None else instance | journal
+        return instance if self.qemu is not None else {**instance, **journal}
 
     def _append(self, payload: bytes) -> asyncio.Future[GuestReply]:
         ticket, reply = self._new_request()

@@ -54,6 +54,7 @@ class Group(TypedDict):
 
     name: str
     state: str
+    desired_online: bool
     owner: str
     fencing_token: int
     address: str

@@ -36,7 +36,7 @@ def hosts(verdict: Verdict) -> list[int]:
 @pytest.mark.parametrize(
     ("plan", "path"), [(OWN_LUN, "A"), (VOLUME, "A"), (VOLUME, "")], ids=["own LUN", "volume", "redirected I/O"]
 )
-def test_vm_goes_on_over_another_path_and_only_the_reset_protects_its_data(plan: Plan, path: str) -> None:
+def test_vm_continues_over_another_path_and_only_the_reset_protects_its_data(plan: Plan, path: str) -> None:
     verdict = delayed(plan, path)
     assert (verdict.broken, len(hosts(verdict))) == ("", 1)
     with applied(write_is_repeated_without_reset):
