@@ -11,32 +11,37 @@ from __future__ import annotations
 
 from typing import Final
 
-# The receive queue is at 0x8000, the transmit queue at 0xB000, the packet at 0xE000 and the counter at 0xF000.
+# All data is in the segment 0x1000: the packet at 0x1000, the counter at 0xF800 and the ring's index mask at 0xF802.
+# A queue has 256 to 1024 entries, depending on QEMU's version. Its descriptors end where its available ring starts: at
+# 0x4000 for receiving, and at 0xC000 for sending. The used ring follows one page later.
 _CODE: Final = (
-    "31C0 8ED8 8EC0 BF0080 B90080 F3AA"  # clear the memory from 0x8000
+    "B80010 8ED8 8EC0 31C0 31FF B90080 F3AB"  # clear the segment
     "31ED BAF803 B042 EE"  # bp = 0; print B
     "B802B1 B90010 BAF41A 31F6 CD1A"  # PCI BIOS: find the adapter
     "B80BB1 BF0400 B105 CD1A"  # enable its I/O ports and DMA
     "B809B1 BF1000 CD1A 89CB 4B"  # bx = its first I/O port
-    "6631C0 8D570E EF B008 8D5708 66EF"  # set up queue 0
-    "B001 8D570E EF B00B 8D5708 66EF"  # set up queue 1
-    "B007 8D5712 EE"  # status = DRIVER_OK
-    "C6060180E0 C606098008 C6060C8002 C60601B0E0 FB"  # point both descriptors at the packet
-    "FF060290 31C0 8D5710 EF"  # receive: offer the buffer
-    "45 FF0600F0 3B2E00F0 740A"  # idle: count twice, and compare
-    "892E00F0 BAF803 B058 EE"  # print X
-    "8B3602A0 3B360290 7403 F4 EBDE"  # halt and go to idle, unless a packet has arrived
-    "4E 81E6FF00 C1E603 8B8408A0 A308B0"  # reply with the same length
-    "BE0AE0 B90600 E87400"  # swap the MAC addresses
-    "803E17E006 7514"  # unless it is ARP, go to ip
-    "C6061FE002 BE20E0 B10A E86000 C60620E002 EB42"  # turn it into a reply; go to send
-    "BE24E0 B104 E85100"  # ip: swap the IP addresses
-    "BE2CE0 B102 E84900"  # swap the ports
-    "803E39E002 752B C60639E012"  # unless it is a SYN, go to send; set ACK
-    "66A130E0 660FC8 6640 660FC8 66A334E0"  # acknowledge the sequence number
-    "29063CE0 A136E0 19063CE0 811E3CE00010 831E3CE000"  # correct the checksum
+    "31C0 8D570E EF 8D570C ED A302F8 FF0E02F8"  # select queue 0; ax = its size; store the mask
+    "F7D8 050014 8EE0 660FB6C4 8D5708 66EF"  # fs = its descriptors; set up the queue
+    "64C70601001001 64C606090008 64C6060C0002"  # the first descriptor receives into the packet
+    "B80100 8D570E EF 8D570C ED"  # select queue 1; ax = its size
+    "F7D8 05001C 8EE0 660FB6C4 8D5708 66EF"  # fs = its descriptors; set up the queue
+    "64C70601001001"  # the first descriptor sends the packet
+    "B007 8D5712 EE FB"  # status = DRIVER_OK
+    "FF060240 31C0 8D5710 EF"  # receive: offer the buffer
+    "45 FF0600F8 3B2E00F8 740A"  # idle: count twice, and compare
+    "892E00F8 BAF803 B058 EE"  # print X
+    "8B360250 3B360240 7403 F4 EBDE"  # halt and go to idle, unless a packet has arrived
+    "4E 233602F8 C1E603 8B840850 64A30800"  # reply with the same length
+    "BE0A10 B90600 E87400"  # swap the MAC addresses
+    "803E171006 7514"  # unless it is ARP, go to ip
+    "C6061F1002 BE2010 B10A E86000 C606201002 EB42"  # turn it into a reply; go to send
+    "BE2410 B104 E85100"  # ip: swap the IP addresses
+    "BE2C10 B102 E84900"  # swap the ports
+    "803E391002 752B C606391012"  # unless it is a SYN, go to send; set ACK
+    "66A13010 660FC8 6640 660FC8 66A33410"  # acknowledge the sequence number
+    "29063C10 A13610 19063C10 811E3C100010 831E3C1000"  # correct the checksum
     "FF0602C0 B80100 8D5710 EF"  # send: queue the packet
-    "A102D0 3B0602C0 75F7 E948FF"  # wait until it is sent; go to receive
+    "A102D0 3B0602C0 75F7 E947FF"  # wait until it is sent; go to receive
     "89F7 01CF 8A05 8604 AA 46 E2F8 C3"  # swap: exchange cx bytes at si with the next cx
 )
 
