@@ -42,7 +42,15 @@ OUTPUT_OPTIONS: Final = {
 """The options of `qemu-img convert` for each file name extension."""
 KERNEL_OPTIONS: Final = "console=ttyS0 quiet no_timer_check"
 """`no_timer_check` skips a test that makes the kernel panic if its host is too busy."""
-_SYSLINUX_CFG: Final = f"DEFAULT linux\nLABEL linux\n  LINUX vmlinuz\n  INITRD initrd\n  APPEND {KERNEL_OPTIONS}\n"
+_SYSLINUX_CFG: Final = f"""\
+SERIAL 0 115200
+CONSOLE 0
+DEFAULT linux
+LABEL linux
+  LINUX vmlinuz
+  INITRD initrd
+  APPEND {KERNEL_OPTIONS}
+"""
 _PARTITION: Final = struct.Struct("<B3sB3sII")  # active, first CHS, type, last CHS, first block, blocks
 _NO_CHS: Final = b"\xfe\xff\xff"
 

@@ -87,7 +87,7 @@ def test_guest_runs_the_application_as_a_container_would(tmp_path: Path, user: s
         try:
             line = next(line for line in guest.stdout if b"seen: " in line or b"has ended" in line)
             assert f"seen: {seen} [a  'b' $c] [it's $one] 70:70:4750".encode() in line
-            guest.communicate(b"poweroff\n")
+            guest.communicate(b"\npoweroff\n")
         finally:
             guest.kill()
     assert guest.returncode == 0
