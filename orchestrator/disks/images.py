@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import shlex
+import time
 from dataclasses import replace
 from pathlib import Path
 from typing import Final
@@ -16,6 +18,7 @@ from model.errors import Failure
 from model.lab.lab import Lab
 from model.storage import vhd
 from orchestrator.driver.compose import Compose
+from orchestrator.driver.driver import describe_address
 from orchestrator.driver.local import Local
 from orchestrator.images.disk_sizes import disk_blocks
 from orchestrator.launch import real_vms
@@ -29,6 +32,9 @@ from . import vhd_copy
 
 FORMED_S: Final = 120.0
 """The default time for a cluster to form."""
+OPENED_S: Final = 10.0
+"""The time for the switch to open the ports of a VM that has come online."""
+POLL_S: Final = 0.05
 
 
 async def install(observer: Observer, lab: Lab, progress: Progress = no_progress, formed_s: float = FORMED_S) -> None:
@@ -76,7 +82,19 @@ async def add_vm(observer: Observer, operation: op.AddVm, file: Path, progress: 
     if not operation.start:
         return created
     await perform(observer, op.Online(name))
-    return Done(f"{created.text}; it is online", "see its console", f"hvc connect {shlex.quote(name)}")
+    address = describe_address(None, await _opened_ports(observer, name, len(set(operation.ports))))
+    text = f"{created.text}; it is online at {address}" if address else f"{created.text}; it is online"
+    return Done(text, "see its console", f"hvc connect {shlex.quote(name)}")
+
+
+async def _opened_ports(observer: Observer, vm: str, count: int) -> dict[str, str]:
+    """Return the addresses of a new VM's `count` ports. Some are missing if the switch is down."""
+    deadline = time.monotonic() + OPENED_S
+    while True:
+        opened = (await observer.driver.addresses()).ports_of(vm)
+        if len(opened) >= count or time.monotonic() > deadline:
+            return opened
+        await asyncio.sleep(POLL_S)
 
 
 async def _prepare_machine(observer: Observer, vm: str, memory_mb: int) -> None:

@@ -44,7 +44,7 @@ from .labs import now_us, running, times_us
 LIMIT: Final = 1.5
 MEMORY_MB: Final = 256
 COMMITS: Final = 200
-"""The commits before and after each fault."""
+"""The commits before and after each fault, and in the measurement of their rate."""
 DISK_MIB: Final = 64
 PLAIN_ROWS: Final = 10**9
 """The first row that plain QEMU commits, above those that the copy of the disk has."""
@@ -127,8 +127,8 @@ async def measure(run: Run, side: str, client: Writer, migrate: Callable[[], Awa
     async with client.writing():
         await client.commits(COMMITS)
         began = time.monotonic()
-        await client.commits(COMMITS * 5)
-        run.sample(side, commits_per_s=COMMITS * 5 / (time.monotonic() - began))
+        await client.commits(COMMITS)
+        run.sample(side, commits_per_s=COMMITS / (time.monotonic() - began))
         for _ in range(count):
             began, connections = time.monotonic(), client.connections
             await migrate()

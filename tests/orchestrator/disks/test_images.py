@@ -60,7 +60,7 @@ def test_images_are_written_once_and_exported_as_the_guest_sees_them(tmp_path: P
         assert (too_large.returncode, "real memory" in too_large.stderr) == (Exit.REFUSED, True)
         lab.ok("add", "vm", "Web", "--image", "disk.raw", "--storage", "new", "--memory", "32MiB", "--no-start")
         lab.ok("vhd", "export", "Web", "Web.vhd")
-        assert "it is online" in lab.ok("add", "vm", "App", "--image", "Web.vhd", "--memory", "32MiB", "--port", "80")
+        assert "->80;" in lab.ok("add", "vm", "App", "--image", "Web.vhd", "--memory", "32MiB", "--port", "80")
         lab.ok("remove", "vm", "App", "--force")
 
         lab.ok("down")
