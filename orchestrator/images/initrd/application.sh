@@ -1,6 +1,10 @@
 # Runs the application as a container runtime would. init starts this script again when it ends.
 . /etc/settings.sh  # also sets the arguments to the application's command
 
+# An application that is not root may reopen /dev/stdout. init's console is another device file, which only root can open.
+chmod 666 /dev/console
+exec > /dev/console 2>&1
+
 fail() {
     echo "hvcluster: $1"
     exec sleep 2147483647

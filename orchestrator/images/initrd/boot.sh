@@ -24,7 +24,6 @@ ln -s /proc/self/fd /dev/fd
 ln -s fd/0 /dev/stdin
 ln -s fd/1 /dev/stdout
 ln -s fd/2 /dev/stderr
-chmod 666 /dev/console  # an application that is not root may reopen /dev/stdout
 cp /bin/busybox /dev/busybox  # /dev is visible in the chroot, and is not on the disk
 for folder in dev proc sys; do mount -o rbind /$folder /root/$folder; done
 

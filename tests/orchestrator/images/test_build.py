@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import shutil
 import subprocess
 import tarfile
@@ -49,7 +50,7 @@ def test_missing_programs_are_named_with_the_install_command(tmp_path: Path, mon
 def write_root(file: Path) -> None:
     """Write a root file system whose program has the name of one of BusyBox's commands."""
     script = b"""#!/bin/busybox sh
-echo "seen: $(id) $PWD $HOME [$GREETING] [$1] $(stat -c %u:%g:%a /srv/own)" > /dev/stdout
+echo "seen: $(id) $PWD $HOME [$GREETING] [$1] $(stat -c %u:%g:%a /srv/own)" > /dev/stdout || exit
 exec /bin/busybox sleep 3600
 """
     files = {
@@ -85,7 +86,7 @@ def test_guest_runs_the_application_as_a_container_would(tmp_path: Path, user: s
         assert guest.stdin is not None
         assert guest.stdout is not None
         try:
-            line = next(line for line in guest.stdout if b"seen: " in line or b"has ended" in line)
+            line = next(line for line in guest.stdout if re.search(rb"seen: |has ended|has no |cannot be", line))
             assert f"seen: {seen} [a  'b' $c] [it's $one] 70:70:4750".encode() in line
             guest.communicate(b"\npoweroff\n")
         finally:
