@@ -41,7 +41,7 @@ class _Demo:
             "Connect",
             f"{VM} is Debian's Linux and PostgreSQL under QEMU, with its disk on a shared volume. An ordinary client "
             "(psycopg) commits one row after another, and remembers which commits were acknowledged.",
-            "The guest boots in seconds with KVM, and in up to a minute without it.",
+            "The guest boots. Without KVM, that can take a minute or two.",
         )
         snapshot = await stage.hosts.until_healthy(HEALTHY_S)
         self._client = Writer((await stage.hosts.driver.addresses()).ports[VM][PORT])

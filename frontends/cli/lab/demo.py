@@ -26,8 +26,9 @@ _LISTING = "\n".join(f"  {name:<17}{entry.shows}" for name, entry in catalogue.D
 def demo(name: str, connection_loss: bool, console: bool, show_lab: bool, state: Path | None) -> int:
     """Run a narrated failure demo on real processes.
 
-    Each demo takes under two minutes and checks its own result. Exits with status 1 if a check fails. The first run
-    of `postgres` also downloads Debian's packages and builds an image, which takes a few minutes.
+    Each demo checks its own result, and exits with status 1 if a check fails. All but `postgres` take under two
+    minutes. That demo boots Linux twice, which can take a few minutes without KVM. Its first run also downloads
+    Debian's packages and builds an image.
 
     \b
     hvc demo                   a VM survives the loss of its host

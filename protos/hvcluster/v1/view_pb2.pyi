@@ -20,7 +20,7 @@ DESCRIPTOR: _descriptor.FileDescriptor
 
 @_typing.final
 class View(_message.Message):
-    """A node's state. The shell adds `last_fact`, `rejected_messages`, transports, VMs' addresses and guest heartbeats."""
+    """A node's state. The shell adds `last_fact`, `rejected_messages`, transports, addresses and guest heartbeats."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
