@@ -38,6 +38,7 @@ def performed(monkeypatch: pytest.MonkeyPatch) -> list[op.Operation]:
     found: list[op.Operation] = []
     for module in (checkpoints, groups, nodes, operations, settings):
         monkeypatch.setattr(module, "perform", lambda _selector, operation, _wait_s=None: found.append(operation))
+    monkeypatch.setattr(nodes, "operate", lambda _selector, _work: None)  # `add vm --image` also copies a file
     return found
 
 

@@ -49,8 +49,8 @@ def add_commands(group: click.Group) -> None:
             group.add_command(command(kind))
 
 
-def command(kind: type[op.Operation], *options: Any, run: Callable[..., None] = perform) -> click.Command:
-    """Return the command for an operation. `run` is called like `perform`, plus the values of further `options`."""
+def command(kind: type[op.Operation], *options: Any, run: Callable[..., None] | None = None) -> click.Command:
+    """Return the command for an operation. `run` replaces `perform`, and also gets the values of `options`."""
 
     def callback(selector: LabSelector, wait_s: float | None = None, **values: Any) -> None:
         for field in _offered(kind):
@@ -59,7 +59,7 @@ def command(kind: type[op.Operation], *options: Any, run: Callable[..., None] = 
             elif field.default is True:
                 values[field.name] = not values[field.name]
         fields = {field.name: values.pop(field.name) for field in _offered(kind)}
-        run(selector, kind(**fields), wait_s, **values)
+        (run or perform)(selector, kind(**fields), wait_s, **values)
 
     function: Any = lab_options(callback)
     function = WAIT(function) if kind.SPEC.lasts else function
