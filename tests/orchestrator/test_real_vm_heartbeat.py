@@ -54,10 +54,10 @@ async def test_silent_guest_is_restarted_but_a_rebooting_one_is_not(tmp_path: Pa
         console = SerialConsole(observer, "DB")
         first = await until_heartbeat(observer, GuestHeartbeat.OK)
 
-        await console.write(b"reboot\n")
+        await console.write(b"\nreboot\n")  # Enter opens the shell
         await until_heartbeat(observer, GuestHeartbeat.NO_CONTACT)
         assert await until_heartbeat(observer, GuestHeartbeat.OK) == first
 
-        await console.write(b"killall -STOP qemu-ga\n")
+        await console.write(b"\nkillall -STOP qemu-ga\n")
         await observer.until_online_after("DB", first, BOOT_S)
         assert any(VmHealth.SILENT.value in fact.reason for fact in (await records.read(observer)).facts)
