@@ -9,8 +9,9 @@ from typing import Final
 
 from model.errors import Exit, Failure
 from model.formats import canonical_json
-from orchestrator.driver.state import LabDir, start_time
+from orchestrator.driver.state import LabDir
 from runtime.process import durable_files
+from runtime.process.process_table import start_time
 
 USER: Final = "Administrator"
 _PASSWORD_BYTES: Final = 24

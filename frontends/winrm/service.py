@@ -21,8 +21,8 @@ from frontends.api.tokens import ServerAccess
 from frontends.powershell.session import Session, session
 from model.errors import Failure
 from orchestrator.driver.driver import Driver
-from orchestrator.driver.state import start_time
 from runtime.process import durable_files, logs, ports
+from runtime.process.process_table import start_time
 
 from .authentication import Account
 from .endpoint import Endpoint, Listener

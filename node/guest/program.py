@@ -33,7 +33,7 @@ from typing import Any, Final
 
 from model.cluster.vocabulary import FencingToken
 from model.formats import canonical_json
-from runtime.process import local_peer, parent, python_child, ready
+from runtime.process import local_peer, parent, process_table, python_child, ready
 from runtime.process.child import Child
 
 READY_TIMEOUT_S: Final = 60.0
@@ -219,14 +219,7 @@ def signal_all(mark: str, number: signal.Signals) -> int:
 
 def find_marked(mark: str) -> list[int]:
     """Return the PIDs of live processes that have the marker in their environment."""
-    wanted = f"{MARKER_VARIABLE}={mark}".encode()
-    found = []
-    for entry in os.listdir("/proc") if os.path.isdir("/proc") else ():
-        if entry.isdigit():
-            with contextlib.suppress(OSError):
-                if wanted in Path(f"/proc/{entry}/environ").read_bytes().split(b"\0"):
-                    found.append(int(entry))
-    return found
+    return process_table.with_variable(MARKER_VARIABLE, mark)
 
 
 RELEASE_TIMEOUT_S: Final = 5.0

@@ -29,7 +29,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from model.formats import canonical_json
-from runtime.process import local_peer, ready
+from runtime.process import local_peer, process_table, ready
 from runtime.process.child import Child
 
 from .program import MARKER_VARIABLE, OFFER, READY_TIMEOUT_S, ProgramFile, signal_all
@@ -194,10 +194,8 @@ async def _pump(reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> N
 
 
 def _is_stopped(pid: int) -> bool:
-    try:
-        return Path(f"/proc/{pid}/stat").read_text().rpartition(")")[2].split()[0] in "Tt"
-    except OSError:
-        return False
+    process = process_table.find(pid)
+    return process is not None and process.stopped
 
 
 def main(arguments: Sequence[str]) -> None:

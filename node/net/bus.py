@@ -23,6 +23,7 @@ import aiomqtt
 
 from model.cluster.vocabulary import NO_NODE, US_PER_S, Incarnation, NodeId
 from node.core.interface.messages import Heartbeat
+from runtime.broker.client import Client
 from runtime.broker.login import client_options
 from runtime.process.logs import Logger, OncePerSender
 from runtime.security import credentials
@@ -334,7 +335,7 @@ class _MessageInfo(Protocol):
     def is_published(self) -> bool: ...
 
 
-class _Client(aiomqtt.Client):
+class _Client(Client):
     """An aiomqtt client. All access to its private paho client is confined to this class."""
 
     def __init__(self, hostname: str, port: int, **options: object) -> None:

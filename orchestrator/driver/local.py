@@ -20,8 +20,9 @@ from model.errors import Exit, Failure
 from orchestrator.switch import added_ports
 from runtime.process import ports, termination
 from runtime.process.child import Child
-from runtime.process.durable_files import boot_id
 from runtime.process.fork_server import ForkServer
+from runtime.process.process_table import start_time
+from runtime.process.system import boot_id
 from runtime.security.access import AccessRole
 from runtime.security.authority import OWNER
 from runtime.security.credentials import OPTION, Credentials
@@ -30,7 +31,7 @@ from . import chaos, owner, processes, stored
 from .driver import Address, Addresses, Cut, LinkQuality, Member, StartMode
 from .known_layout import KnownLayout
 from .processes import NO_TIE, Tie
-from .state import LabDir, ProcessRecord, ProcessState, Role, Runtime, VmPort, process_state, remove_tree, start_time
+from .state import LabDir, ProcessRecord, ProcessState, Role, Runtime, VmPort, process_state, remove_tree
 from .switch_ports import guest_ports
 
 WITNESS: Final = "witness"

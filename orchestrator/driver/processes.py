@@ -21,8 +21,9 @@ from orchestrator.waiting import waiting_for
 from runtime.process import log_rotation, parent, python_child, ready, termination
 from runtime.process.child import Child
 from runtime.process.fork_server import ForkServer
+from runtime.process.process_table import session, start_time
 
-from .state import MARK, LabDir, ProcessRecord, ProcessSpec, ProcessState, Role, marked, process_state, start_time
+from .state import MARK, LabDir, ProcessRecord, ProcessSpec, ProcessState, Role, marked, process_state
 
 READY_S: Final = 20.0
 """The startup timeout. Python takes half a second to load grpc on an idle CPU, and many nodes start together."""
@@ -193,18 +194,6 @@ def send(record: ProcessRecord, boot: str, number: signal.Signals) -> bool:
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.kill(pid, number)
     return True
-
-
-def session(leader: int) -> list[int]:
-    """Return the pids of the other processes in the session led by `leader`."""
-    found: list[int] = []
-    for entry in os.listdir("/proc") if os.path.isdir("/proc") else ():
-        if entry.isdigit() and int(entry) != leader:
-            with contextlib.suppress(OSError, IndexError):  # the process has just exited
-                fields = Path(f"/proc/{entry}/stat").read_text().rpartition(")")[2].split()
-                if int(fields[3]) == leader:
-                    found.append(int(entry))
-    return found
 
 
 async def wait_for_exit(record: ProcessRecord, boot: str, deadline_s: float) -> bool:

@@ -21,7 +21,8 @@ from model.cluster.definition import ClusterDefinition, FileWitnessKind, Witness
 from model.errors import Exit, Failure
 from model.formats import canonical_json
 from orchestrator.waiting import waiting_for
-from runtime.process.durable_files import boot_id
+from runtime.process import process_table
+from runtime.process.system import boot_id
 from runtime.security.authority import Authority
 
 RECORD: Final = "runtime.json"
@@ -393,49 +394,16 @@ def labs(home: Path) -> list[LabDir]:
     ]
 
 
-def start_time(pid: int) -> int:
-    """Return a process's start time in clock ticks since boot, or 0 if it does not exist or is a zombie."""
-    fields = _stat(pid)
-    return 0 if fields is None or _has_exited(fields) else int(fields[19])
-
-
-def _has_exited(fields: list[str]) -> bool:
-    """Return True if all threads of a process have exited. Its sockets stay open until the last thread exits."""
-    return fields[0] == "X" or (fields[0] == "Z" and int(fields[17]) <= 1)
-
-
 def process_state(record: ProcessRecord, boot: str) -> ProcessState:
     """Return the state of a recorded process. It is dead unless the pid, start time and boot id all match."""
     if record.pid <= 0 or boot != boot_id():
         return ProcessState.DEAD
-    fields = _stat(record.pid)
-    if fields is None or _has_exited(fields) or int(fields[19]) != record.started:
+    process = process_table.find(record.pid)
+    if process is None or process.started != record.started:
         return ProcessState.DEAD
-    return ProcessState.FROZEN if fields[0] in "Tt" else ProcessState.RUNNING
-
-
-def _read_proc(pid: int, name: str) -> bytes:
-    """Read a file in /proc/PID without using `Path`, because creating a `Path` takes longer than reading the file."""
-    with open(f"/proc/{pid}/{name}", "rb", buffering=0) as file:
-        return file.read()
-
-
-def _stat(pid: int) -> list[str] | None:
-    """Return the fields of /proc/PID/stat after the command name, which may contain spaces and parentheses."""
-    try:
-        text = _read_proc(pid, "stat").decode(errors="replace")
-    except OSError:
-        return None
-    return text[text.rindex(")") + 2 :].split()
+    return ProcessState.FROZEN if process.stopped else ProcessState.RUNNING
 
 
 def marked(path: Path) -> list[int]:
     """Return the pids of all processes whose MARK variable names the lab in `path`."""
-    wanted = f"{MARK}={path.absolute()}".encode()
-    found = []
-    for entry in os.listdir("/proc") if os.path.isdir("/proc") else ():
-        if entry.isdigit() and int(entry) != os.getpid():
-            with contextlib.suppress(OSError):
-                if wanted in _read_proc(int(entry), "environ").split(b"\0") and start_time(int(entry)):
-                    found.append(int(entry))
-    return sorted(found)
+    return process_table.with_variable(MARK, str(path.absolute()))

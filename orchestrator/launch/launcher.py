@@ -19,6 +19,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Final
 
+from model.cluster.resources import SERVICES
 from model.errors import Exit, Failure
 from model.lab.lab import Lab
 from model.lab.names import require_portable_names
@@ -35,13 +36,13 @@ from orchestrator.driver.state import (
     Unreadable,
     marked,
     process_state,
-    start_time,
 )
 from orchestrator.images.disk_sizes import with_image_disks
 from runtime.broker import launch
-from runtime.process import ports, termination
+from runtime.process import ports, system, termination
 from runtime.process.child import Child
 from runtime.process.fork_server import ForkServer
+from runtime.process.process_table import start_time
 from runtime.witness import witness_file
 
 from . import plan, real_vms
@@ -105,6 +106,7 @@ async def _up(
     if not lab.secure and not ports.is_loopback(lab.bind):
         text = f"listening on {lab.bind} would expose the lab without encryption"
         raise Failure(Exit.REFUSED, text, "add --secure, or set `secure = true` in [network]")
+    _require_supported(lab)
     real_vms.check({vm.name: vm.memory_mb for vm in lab.real_vms})
     with await directory.lock(create=True):
         runtime = _prepare(lab, directory, options)
@@ -122,6 +124,15 @@ async def _up(
             if tie_fd >= 0:
                 os.close(tie_fd)
             raise
+
+
+def _require_supported(lab: Lab) -> None:
+    """Raise Failure (REFUSED) if the lab has a part that works only on Linux, and this is another system."""
+    for guest in lab.guests:
+        system.require_linux(f"guest cluster {guest.name}", "its nodes move between hosts through abstract sockets")
+    for role in lab.roles:
+        if any(resource.type in SERVICES for resource in role.resources):
+            system.require_linux(f"role {role.name}", "its node must check which user connects to the role's disk")
 
 
 async def _start(

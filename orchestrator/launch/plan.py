@@ -25,7 +25,7 @@ from orchestrator.driver import owner, stored
 from orchestrator.driver.state import LabDir, ProcessRecord, ProcessSpec, Role, Runtime, Unreadable, VmPort, labs
 from runtime.broker import launch
 from runtime.process import ports, python_child
-from runtime.process.durable_files import boot_id
+from runtime.process.system import boot_id
 from runtime.security import authority, credentials
 
 NO_FSYNC: Final = "--no-power-loss-safe"

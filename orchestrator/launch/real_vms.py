@@ -4,10 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import os
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Final
+
+import psutil
 
 from model.errors import Exit, Failure
 from model.formats.sizes import describe_size
@@ -35,7 +36,7 @@ def check(memory_mb: Mapping[str, int]) -> None:
 
 def machine_memory() -> int:
     """Return this machine's memory in bytes, or the limit of the container if that is lower."""
-    sizes = [os.sysconf("SC_PHYS_PAGES") * os.sysconf("SC_PAGE_SIZE")]
+    sizes = [psutil.virtual_memory().total]
     for file in _CONTAINER_LIMITS:
         with contextlib.suppress(OSError, ValueError):  # "max" means no limit
             sizes.append(int(Path(file).read_text("ascii")))

@@ -21,8 +21,9 @@ from orchestrator.driver import chaos, processes, stored
 from orchestrator.driver.driver import Address, Addresses, Cut, LinkQuality, Member, StartMode
 from orchestrator.driver.known_layout import KnownLayout
 from orchestrator.driver.local import Local
-from orchestrator.driver.state import LabDir, ProcessRecord, Role, Runtime, marked, process_state, start_time
+from orchestrator.driver.state import LabDir, ProcessRecord, Role, Runtime, marked, process_state
 from orchestrator.observe.observer import Observer
+from runtime.process.process_table import environment_of, start_time
 from runtime.security.credentials import Credentials
 
 from .requests import send
@@ -164,9 +165,9 @@ class GuestLab:
 
     def _signal_all(self, name: str, number: signal.Signals) -> None:
         """Signal a guest node and its children: the resource monitor and the applications of its roles."""
-        mark = _environment(self._program(name).pid).get("HVC_LIFE")
+        mark = environment_of(self._program(name).pid).get("HVC_LIFE")
         for pid in marked(self.hosts.directory.path):
-            if mark is not None and _environment(pid).get("HVC_LIFE") == mark:
+            if mark is not None and environment_of(pid).get("HVC_LIFE") == mark:
                 with contextlib.suppress(ProcessLookupError):
                     os.kill(pid, number)
 
@@ -174,7 +175,7 @@ class GuestLab:
         """Return each node's current process: the one in the VM instance with the highest fencing token."""
         newest: dict[str, tuple[int, int, int]] = {}
         for pid in marked(self.hosts.directory.path):
-            environment, started = _environment(pid), start_time(pid)
+            environment, started = environment_of(pid), start_time(pid)
             if "HVC_VM" in environment and started:
                 # Children inherit the environment, so pick the oldest process. In a tie, pick the lower pid.
                 rank = (int(environment["HVC_FENCING_TOKEN"]), -started, -pid)
@@ -184,11 +185,3 @@ class GuestLab:
             _, started, pid = newest.get(record.spec.name, (0, 0, 0))
             found.append(ProcessRecord(record.spec, -pid, -started))
         return found
-
-
-def _environment(pid: int) -> dict[str, str]:
-    try:
-        rows = Path(f"/proc/{pid}/environ").read_bytes().split(b"\0")
-    except OSError:
-        return {}
-    return dict(row.decode(errors="replace").split("=", 1) for row in rows if b"=" in row)

@@ -23,6 +23,7 @@ from google.protobuf.message import DecodeError
 
 from hvcluster.v1 import heartbeat_pb2, node_pb2, node_pb2_grpc
 from model.cluster.definition import MAX_GUEST_PORTS, OBJECT_NAME
+from runtime.broker.client import Client
 from runtime.broker.login import client_options
 from runtime.process import log_rotation, logs, loop, parent, ports, python_child, ready, termination
 from runtime.process.logs import Logger
@@ -181,7 +182,7 @@ class Switch:
         topic = f"hvcluster/{self._cluster_id}/vm/"
         while True:
             try:
-                async with aiomqtt.Client(
+                async with Client(
                     bus.host,
                     bus.port,
                     identifier=f"switch-{self._cluster_id}-{bus.name}",

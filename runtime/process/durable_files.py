@@ -5,19 +5,10 @@ directory, syncs it, renames it, and syncs the directory.
 """
 
 import contextlib
-import ctypes
 import os
 from pathlib import Path
 
 _TEMPORARY = ".new"
-
-
-def boot_id() -> str:
-    """Return the id of the current boot, or "" if the system does not provide one."""
-    try:
-        return Path("/proc/sys/kernel/random/boot_id").read_text(encoding="ascii").strip()
-    except OSError:
-        return ""
 
 
 def write(path: Path, content: bytes, mode: int = 0o600, power_loss_safe: bool = True) -> None:
@@ -73,18 +64,3 @@ def make_directory(path: Path, *, power_loss_safe: bool = True) -> None:
         folder.mkdir(exist_ok=True)
         if power_loss_safe:
             sync_directory(folder.parent)
-
-
-_KEEP_SIZE_AND_PUNCH = 0x01 | 0x02  # FALLOC_FL_KEEP_SIZE | FALLOC_FL_PUNCH_HOLE
-
-
-def punch(file: int, offset: int, size: int) -> bool:
-    """Deallocate a byte range of an open file so that it reads as zeros. Return False if that is unsupported."""
-    if size == 0:
-        return True
-    try:
-        call = ctypes.CDLL(None, use_errno=True).fallocate
-    except (OSError, AttributeError):  # not Linux
-        return False
-    call.argtypes = (ctypes.c_int, ctypes.c_int, ctypes.c_int64, ctypes.c_int64)
-    return bool(call(file, _KEEP_SIZE_AND_PUNCH, offset, size) == 0)

@@ -24,7 +24,7 @@ from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
-from . import python_child
+from . import python_child, system
 
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _REQUEST_BYTES: Final = 64 * 1024
@@ -75,7 +75,7 @@ class ForkServer:
 
     def __init__(self, packages: Sequence[str], environment: Mapping[str, str]) -> None:
         """Start the server. Raises OSError outside Linux or if the process cannot be created."""
-        if sys.platform != "linux":
+        if not system.is_linux():
             raise OSError("the fork server requires Linux")
         self.packages = frozenset(packages)
         self._socket, theirs = socket.socketpair(socket.AF_UNIX, socket.SOCK_SEQPACKET)

@@ -8,6 +8,8 @@ import socket
 import struct
 from typing import Final
 
+from . import system
+
 _ESTABLISHED: Final = "01"
 _IPV4_TABLES: Final = (("/proc/net/tcp", b""), ("/proc/net/tcp6", bytes(10) + b"\xff\xff"))
 """The kernel's tables of sockets, each with the prefix that it gives an IPv4 address."""
@@ -23,8 +25,10 @@ def user_of(connection: socket.socket) -> int | None:
     """Return the user id of the peer of a Unix socket or of an IPv4 loopback connection, or None if it is unknown.
 
     For TCP this reads a table of all sockets, so call it in a thread. A peer that has closed its socket is unknown,
-    because the kernel may list that socket as root's.
+    because the kernel may list that socket as root's. Outside Linux, every peer is unknown.
     """
+    if not system.is_linux():
+        return None
     with contextlib.suppress(OSError):
         if connection.family == socket.AF_UNIX:
             return int(_UCRED.unpack(connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, _UCRED.size))[1])

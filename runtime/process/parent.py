@@ -1,35 +1,33 @@
 """Ties a child process to its parent, so that the child exits when the parent does, even if the parent gets SIGKILL.
 
-A tied process calls `tie` at startup. `--die-with-parent PID` makes the Linux kernel send SIGKILL when the parent dies
-(PR_SET_PDEATHSIG). `--parent-fd FD` is portable: the parent holds the write end of a pipe, and the child exits at end
-of file. A lab that should outlive its orchestrator uses neither.
+A tied process calls `tie` at startup. With `--die-with-parent PID`, Linux sends it SIGKILL when the parent dies. On
+macOS it watches the parent itself, so a frozen process exits only after it is thawed. With `--parent-fd FD`, the parent
+holds the write end of a pipe, and the child exits at end of file. A lab that should outlive its orchestrator uses
+neither.
 
 `hvc --module runtime.process.parent [--parent PID] -- program arguments...` ties a program that cannot call `tie`,
-such as Mosquitto. The command sets the parent-death signal and then execs the program.
+such as Mosquitto. The command sets up the tie and then execs the program.
 
-The kernel treats the *thread* that started the child as its parent, so launchers must start children from a long-lived
+Linux treats the *thread* that started the child as its parent, so launchers must start children from a long-lived
 thread, in practice the main thread. Changing user clears the signal (prctl(2)), which is why the Mosquitto
 configuration in `runtime/broker/launch.py` keeps the current user.
 """
 
 import argparse
 import contextlib
-import ctypes
 import os
 import signal
 import sys
 import threading
+import time
 from collections.abc import Sequence
 
-from . import python_child
+from . import python_child, system
+from .process_table import start_time
 
-_PR_SET_PDEATHSIG = 1
+_POLL_S = 0.1
 ORPHAN_EXIT_STATUS = 113
 """The exit status of a process whose parent is gone. Only tests can observe it."""
-
-
-class Orphaned(Exception):
-    """The parent died before the tie was set up."""
 
 
 def add_arguments(parser: argparse.ArgumentParser) -> None:
@@ -38,7 +36,7 @@ def add_arguments(parser: argparse.ArgumentParser) -> None:
         "--die-with-parent",
         type=int,
         metavar="PID",
-        help="exit when this parent process exits (Linux)",
+        help="exit when this parent process exits",
     )
     parser.add_argument(
         "--parent-fd",
@@ -56,33 +54,38 @@ def arguments() -> list[str]:
 def tie(die_with_parent: int | None, parent_fd: int | None = None) -> None:
     """Tie this process to its parent, and exit immediately if the parent is already gone.
 
-    Does nothing if both arguments are None. Raises OSError if `die_with_parent` is used outside Linux; use `parent_fd`
-    there.
+    Does nothing if both arguments are None.
     """
     if parent_fd is not None:
         os.set_inheritable(parent_fd, False)
         threading.Thread(target=_exit_at_eof, args=(parent_fd,), name="parent watch", daemon=True).start()
     if die_with_parent is not None:
-        try:
-            set_death_signal(die_with_parent)
-        except Orphaned:
+        if not system.request_death_signal():
+            threading.Thread(target=_exit_as_orphan, args=(die_with_parent,), name="parent watch", daemon=True).start()
+        if os.getppid() != die_with_parent:  # checked after the request, to avoid a race
             os._exit(ORPHAN_EXIT_STATUS)
 
 
-def set_death_signal(parent_pid: int) -> None:
-    """Request SIGKILL when `parent_pid` dies. The setting survives exec but not a change of user.
+def _exit_as_orphan(parent_pid: int) -> None:
+    while os.getppid() == parent_pid:
+        time.sleep(_POLL_S)
+    os._exit(ORPHAN_EXIT_STATUS)
 
-    Raises `Orphaned` if the parent is already dead; this is checked after the request to avoid a race. Raises OSError
-    outside Linux.
-    """
-    if sys.platform != "linux":
-        raise OSError("--die-with-parent needs Linux; use --parent-fd")
-    libc = ctypes.CDLL(None, use_errno=True)
-    if libc.prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0) != 0:
-        error = ctypes.get_errno()
-        raise OSError(error, f"prctl(PR_SET_PDEATHSIG): {os.strerror(error)}")
-    if os.getppid() != parent_pid:
-        raise Orphaned(f"parent {parent_pid} has exited; the parent is now {os.getppid()}")
+
+def _fork_watcher(parent_pid: int) -> None:
+    """Fork a process that kills this one when `parent_pid` exits. Unlike a thread, it survives exec."""
+    program, started = os.getpid(), start_time(parent_pid)
+    if os.fork():
+        return
+    try:
+        os.closerange(0, max(map(int, os.listdir("/dev/fd"))) + 1)  # do not hold the program's pipes
+        while os.getppid() == program:
+            if not started or start_time(parent_pid) != started:
+                os.kill(program, signal.SIGKILL)
+                break
+            time.sleep(_POLL_S)
+    finally:
+        os._exit(0)
 
 
 def _exit_at_eof(fd: int) -> None:
@@ -115,7 +118,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
     if not program:
         print("parent: no program given", file=sys.stderr)
         return USAGE_EXIT_STATUS
-    tie(os.getppid() if options.parent is None else options.parent)
+    parent_pid = os.getppid() if options.parent is None else options.parent
+    if not system.is_linux():
+        _fork_watcher(parent_pid)
+    tie(parent_pid)
     try:
         os.execvp(program[0], program)
     except OSError as error:

@@ -1,7 +1,7 @@
 """Finds free loopback ports, and the process that holds a busy one.
 
-Nothing here opens a connection. Holders are looked up in /proc, which shows only the current user's processes unless
-that user is root. A holder that is not visible there is reported as unknown.
+Nothing here opens a connection. A holder that belongs to another user is reported as unknown, unless this process is
+root.
 """
 
 import contextlib
@@ -11,12 +11,12 @@ import os
 import random
 import re
 import socket
-import sys
 from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-_LISTEN = "0A"
+import psutil
+
 LOOPBACK = "127.0.0.1"
 _FIRST_PORT = 10_000
 """The lowest port to allocate. Lower ports are often used by local services such as databases and web servers."""
@@ -147,66 +147,28 @@ def holder(port: int, address: str | None = None) -> Holder | None:
 
     If `address` is given, consider only listeners on that address or on a wildcard address.
     """
-    if not sys.platform.startswith("linux"):
-        return None
-    inodes = set(_listening_inodes(port, address))
-    if not inodes:
-        return None
-    wanted = {f"socket:[{inode}]" for inode in inodes}
-    for pid in sorted(int(entry) for entry in os.listdir("/proc") if entry.isdigit()):
-        if _has_socket(pid, wanted):
-            return Holder(pid, _program(pid))
+    for pid in psutil.pids():
+        with contextlib.suppress(psutil.Error, OSError):  # it has exited, or belongs to another user
+            process = psutil.Process(pid)
+            listening = (each.laddr for each in process.net_connections("tcp") if each.status == psutil.CONN_LISTEN)
+            if any(local.port == port and _conflicts(local.ip, address) for local in listening):
+                return Holder(pid, _program(process.cmdline() or [process.name()]))
     return None
 
 
-def _listening_inodes(port: int, address: str | None) -> Iterator[str]:
-    for table in ("/proc/net/tcp", "/proc/net/tcp6"):
-        try:
-            rows = Path(table).read_text(encoding="ascii").splitlines()[1:]
-        except OSError:
-            continue
-        for row in rows:
-            fields = row.split()
-            host, _, hex_port = fields[1].partition(":")
-            if fields[3] == _LISTEN and int(hex_port, 16) == port and _conflicts(_address(host), address):
-                yield fields[9]
-
-
-def _address(hexadecimal: str) -> ipaddress.IPv4Address | ipaddress.IPv6Address:
-    """Parse an address from /proc, which prints it as 32-bit words in host byte order."""
-    words = [bytes.fromhex(hexadecimal[at : at + 8]) for at in range(0, len(hexadecimal), 8)]
-    raw = b"".join(word[::-1] if sys.byteorder == "little" else word for word in words)
-    address = ipaddress.ip_address(raw)
-    return address.ipv4_mapped or address if isinstance(address, ipaddress.IPv6Address) else address
-
-
-def _conflicts(listening: ipaddress.IPv4Address | ipaddress.IPv6Address, address: str | None) -> bool:
+def _conflicts(host: str, address: str | None) -> bool:
+    listening = ipaddress.ip_address(host)
     if address is None or listening.is_unspecified:
         return True
     try:
         wanted = ipaddress.ip_address(address)
     except ValueError:
         return True
-    return wanted.is_unspecified or listening == wanted
+    return wanted.is_unspecified or wanted in (listening, getattr(listening, "ipv4_mapped", None))
 
 
-def _has_socket(pid: int, wanted: set[str]) -> bool:
-    try:
-        for entry in os.scandir(f"/proc/{pid}/fd"):
-            with contextlib.suppress(OSError):
-                if os.readlink(entry.path) in wanted:
-                    return True
-    except OSError:
-        pass
-    return False
-
-
-def _program(pid: int) -> str:
-    """Return a process's command line, truncated to 80 characters."""
-    try:
-        words = Path(f"/proc/{pid}/cmdline").read_bytes().decode(errors="replace").split("\0")
-    except OSError:
-        return "unknown"
+def _program(words: list[str]) -> str:
+    """Return a command line, truncated to 80 characters."""
     line = " ".join(word for word in [os.path.basename(words[0]), *words[1:]] if word and word != "-P")
     return line if len(line) <= 80 else line[:77] + "..."
 

@@ -12,6 +12,8 @@ from typing import Final
 
 from model.errors import Exit, Failure
 
+from . import system
+
 PROGRAM: Final = "qemu-system-x86_64"
 INSTALL: Final = "install it with `apt install qemu-system-x86 qemu-utils` or `conda install -c conda-forge qemu`"
 EMULATE_VARIABLE: Final = "HVC_EMULATE"
@@ -23,7 +25,8 @@ _EXIT_STATUS: Final = 42 << 1 | 1  # how the isa-debug-exit device reports the v
 
 
 def require(user: str) -> None:
-    """Raise Failure (REFUSED) with the install command unless QEMU is installed. `user` names what needs it."""
+    """Raise Failure (REFUSED) with a remedy unless this is Linux with QEMU. `user` names what needs it."""
+    system.require_linux(user, "QEMU's sockets are reached through /proc")
     if shutil.which(PROGRAM) is None:
         raise Failure(Exit.REFUSED, f"{user} needs QEMU, but {PROGRAM} is not installed", INSTALL)
 

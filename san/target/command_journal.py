@@ -28,7 +28,7 @@ from pathlib import Path
 from typing import Final
 
 from hvcluster.v1 import san_pb2
-from runtime.process import durable_files
+from runtime.process import durable_files, system
 from runtime.rpc import scsi_codec
 from san.core.interface import JournalEntry
 
@@ -78,7 +78,7 @@ class Journal:
     def __init__(self, directory: Path) -> None:
         """Open or create the journal. A truncated last record is dropped; any other damage raises MediaError."""
         self._directory = directory
-        boot, now = directory / "boot", durable_files.boot_id()
+        boot, now = directory / "boot", system.boot_id()
         crashed = boot.exists() and boot.read_text(encoding="utf-8", errors="replace") != now
         self._older = _scan(directory / "journal.1", 1, crashed)
         self._current = _scan(directory / "journal.0", self._older.first + self._older.records, crashed)

@@ -12,7 +12,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from runtime.process import durable_files
+from runtime.process import system
 
 SEGMENT_BYTES: Final = 8 << 40
 _FILL_BYTES: Final = 1 << 20
@@ -72,7 +72,7 @@ class LunFile:
 
     def punch(self, offset: int, size: int) -> bool:
         """Deallocate a range so that it reads as zeros. Return False if that is unsupported."""
-        return all(durable_files.punch(*piece) for piece in self._pieces(offset, size))
+        return all(system.punch(*piece) for piece in self._pieces(offset, size))
 
     def extent(self, offset: int, end: int) -> tuple[int, bool]:
         """Return the size of the data or hole at `offset`, up to `end` or the segment's end, and True for data."""
@@ -88,4 +88,4 @@ class LunFile:
     def sync(self) -> None:
         """Flush the data and the size of every segment to the device."""
         for file in self._files:
-            os.fdatasync(file)
+            system.sync_data(file)

@@ -7,6 +7,8 @@ import os
 from pathlib import Path
 from typing import Final
 
+from runtime.process import system
+
 GROWTH_BYTES: Final = 1024 * 1024
 """The file grows in steps of this size. Space is allocated up front, so a full disk raises OSError, not SIGBUS."""
 _LENGTH: Final = 4
@@ -46,7 +48,7 @@ class MappedFile:
 
     def _grow(self, needed: int) -> None:
         capacity = -(-needed // GROWTH_BYTES) * GROWTH_BYTES
-        os.posix_fallocate(self._file, 0, capacity)
+        system.allocate(self._file, capacity)
         if self._map is not None:
             self._map.close()
         self._map = mmap.mmap(self._file, capacity)

@@ -28,9 +28,10 @@ from node.state.fact_log import FactLog
 from node.state.initial_state import Origin, load_initial_state
 from node.state.store import CorruptState
 from orchestrator.driver import processes, stored
-from orchestrator.driver.state import RECORD, LabDir, labs, marked, start_time
+from orchestrator.driver.state import RECORD, LabDir, labs, marked
 from orchestrator.launch import launcher
 from runtime.process import logs, termination
+from runtime.process.process_table import start_time
 from san.target.backing_store import Media, MediaError
 from san.target.command_journal import Journal
 from tests.frontends.cli.test_cli import Hvc

@@ -22,11 +22,11 @@ from orchestrator.driver.state import (
     Role,
     marked,
     process_state,
-    start_time,
 )
 from orchestrator.launch import launcher
 from runtime.process import ports
-from runtime.process.durable_files import boot_id
+from runtime.process.process_table import start_time
+from runtime.process.system import boot_id
 
 pytestmark = pytest.mark.system
 

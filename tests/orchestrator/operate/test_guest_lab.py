@@ -22,14 +22,14 @@ from orchestrator.driver.state import (
     ProcessState,
     Role,
     process_state,
-    start_time,
 )
 from orchestrator.launch import plan
 from orchestrator.observe.observer import Observer
 from orchestrator.operate import nodes
 from orchestrator.operate.guest_lab import GuestLab
 from orchestrator.operate.operations import perform
-from runtime.process.durable_files import boot_id
+from runtime.process.process_table import start_time
+from runtime.process.system import boot_id
 from tests.orchestrator.test_guest_clusters import LAB
 
 

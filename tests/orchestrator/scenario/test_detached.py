@@ -13,10 +13,11 @@ import pytest
 
 from model.errors import Exit, Failure
 from model.lab.scenario_file import Scenario, parse
-from orchestrator.driver.state import LabDir, ProcessState, marked, start_time
+from orchestrator.driver.state import LabDir, ProcessState, marked
 from orchestrator.scenario import detached
 from orchestrator.scenario.lab import lab_for
 from orchestrator.scenario.run import run
+from runtime.process.process_table import start_time
 
 pytestmark = pytest.mark.system
 

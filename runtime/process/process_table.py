@@ -1,0 +1,73 @@
+"""Reads the operating system's table of processes, through psutil.
+
+A process is identified by its pid and its start time, so that a reused pid is never mistaken for it.
+"""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from dataclasses import dataclass
+from typing import Final
+
+import psutil
+
+_GONE: Final = (psutil.Error, OSError)
+"""Raised for a process that has just exited, or that belongs to another user."""
+_TICKS_PER_S: Final = 100
+
+
+@dataclass(frozen=True, slots=True)
+class LiveProcess:
+    """A process that has not exited. See `start_time` for `started`. `stopped` is True after SIGSTOP."""
+
+    started: int
+    stopped: bool
+
+
+def find(pid: int) -> LiveProcess | None:
+    """Return the process with this pid, or None if there is none or all its threads have exited.
+
+    A zombie whose other threads are still exiting counts as alive, because its sockets are still open.
+    """
+    if pid <= 0:
+        return None
+    try:
+        process = psutil.Process(pid)
+        status = process.status()
+        if status == psutil.STATUS_DEAD or (status == psutil.STATUS_ZOMBIE and process.num_threads() <= 1):
+            return None
+        # The public `create_time` changes when the clock is set, as it is after a laptop has slept.
+        started_s = process._proc.create_time(monotonic=True)  # type: ignore[attr-defined]
+    except _GONE:
+        return None
+    return LiveProcess(round(started_s * _TICKS_PER_S), status in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP))
+
+
+def start_time(pid: int) -> int:
+    """Return when a process started, in hundredths of a second from an arbitrary origin, or 0 if it has exited."""
+    process = find(pid)
+    return 0 if process is None else process.started
+
+
+def environment_of(pid: int) -> dict[str, str]:
+    """Return the environment that a process started with. It is empty if the process is exiting or is not ours."""
+    try:
+        return psutil.Process(pid).environ()
+    except _GONE:
+        return {}
+
+
+def with_variable(name: str, value: str) -> list[int]:
+    """Return the sorted pids of the other processes that started with this value in their environment."""
+    return [pid for pid in psutil.pids() if pid != os.getpid() and environment_of(pid).get(name) == value]
+
+
+def session(leader: int) -> list[int]:
+    """Return the pids of the other processes in the session that `leader` leads."""
+    found = []
+    for pid in psutil.pids():
+        with contextlib.suppress(OSError):
+            if pid not in (0, leader) and os.getsid(pid) == leader:
+                found.append(pid)
+    return found
