@@ -15,7 +15,7 @@ class Client(aiomqtt.Client):
     connection may be closed, as happens when a process wakes from a freeze, and another file may have its number.
     """
 
-    def _on_socket_register_write(self, client: Any, userdata: object, sock: socket.socket) -> None:  # type: ignore[override]
+    def _on_socket_register_write(self, client: Any, userdata: object, sock: socket.socket) -> None:
         def write() -> None:
             try:
                 client.loop_write()

@@ -22,14 +22,14 @@ pytestmark = pytest.mark.system
 
 DEADLINE_S = 120
 DATABASE_ROLE = """
-[[lun]]
-id = 3
-size = "64 MiB"
+cluster = { name = "ROLES" }
+node = [{ name = "HV1", transport = "iscsi" }]
+lun = [{ id = 1, size = "64 MiB" }]
 
 [[group]]
 name = "Orders"
-lun = 3
-resource = [{ name = "Orders database", type = "Database", depends = "[Cluster Disk 3]" }]
+lun = 1
+resource = [{ name = "Orders database", type = "Database", depends = "[Cluster Disk 1]" }]
 """
 
 
@@ -118,7 +118,7 @@ def test_lab_is_started_faulted_shown_and_stopped(hvc: Hvc) -> None:
     ("text", "part"),
     [
         (lab_files.BOTH, "guest cluster GUESTS"),
-        (lab_files.HOST_CLUSTER + DATABASE_ROLE, "role Orders"),
+        (DATABASE_ROLE, "role Orders"),
     ],
     ids=["guest cluster", "role"],
 )
