@@ -242,8 +242,10 @@ class Media:
             self._commit_saves()
         self._drop_cached(lun, lba, blocks)
         file, at, size = self._files[lun], lba * BLOCK_BYTES, blocks * BLOCK_BYTES
-        if block is not None or not file.punch(at, size):
-            file.fill(at, size, block or bytes(BLOCK_BYTES))
+        if block is None:
+            file.deallocate(at, size)
+        else:
+            file.fill(at, size, block)
         self._unsynced.add(lun)
 
     def mapped(self, lun: LunId, lba: int) -> tuple[int, bool]:

@@ -70,9 +70,16 @@ class LunFile:
         for done in range(0, size, _FILL_BYTES):
             self.write(offset + done, piece[: size - done])
 
-    def punch(self, offset: int, size: int) -> bool:
-        """Deallocate a range so that it reads as zeros. Return False if that is unsupported."""
-        return all(system.punch(*piece) for piece in self._pieces(offset, size))
+    def deallocate(self, offset: int, size: int) -> None:
+        """Make a range read as zeros. If its space cannot be freed, overwrite its data and leave its holes alone."""
+        if all(system.punch(*piece) for piece in self._pieces(offset, size)):
+            return
+        end = offset + size
+        while offset < end:
+            length, is_data = self.extent(offset, end)
+            if is_data:
+                self.fill(offset, length, b"\0")
+            offset += length
 
     def extent(self, offset: int, end: int) -> tuple[int, bool]:
         """Return the size of the data or hole at `offset`, up to `end` or the segment's end, and True for data."""

@@ -8,11 +8,12 @@ import pytest
 
 from model.cluster.vocabulary import MAX_LUN_BLOCKS, Instant, LunId, PathName
 from model.storage.scsi import Nexus, ReservationType, Status
+from runtime.process import system
 from san.core.interface import JournalEntry, LunImage
 from san.target import command_journal as journal_module
 from san.target.backing_store import Media, MediaError
 from san.target.command_journal import Journal
-from san.target.lun_file import SEGMENT_BYTES
+from san.target.lun_file import SEGMENT_BYTES, LunFile
 
 LUN = LunId(2)
 A = Nexus("a", PathName("A"))
@@ -186,3 +187,18 @@ class TestBackingStore:
         media.write(LUN, 0, bytes(512), fua=True)
         assert media.commits == commits + 1
         media.close()
+
+
+def test_deallocating_without_hole_punching_does_not_fill_the_holes(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Otherwise, removing a large VM on macOS would fill the real disk with zeros."""
+    monkeypatch.setattr(system, "is_linux", lambda: False)
+    size, file = 64 << 20, LunFile(tmp_path / "lun")
+    file.open(size)
+    for offset in (0, size // 2):
+        file.write(offset, b"x" * 1024)
+    file.deallocate(512, size - 512)
+    assert file.read(0, size) == (b"x" * 512).ljust(size, b"\0")
+    file.close()
+    assert (tmp_path / "lun").stat().st_blocks * 512 < size // 4
