@@ -377,6 +377,6 @@ def _read_expectation(table: Table, hosts: LabNames, guests: LabNames | None) ->
             "healthy = false checks nothing",
             "describe the failure with either `down`, or both `node` and `state`",
         )
-    elif all(table.values.get(key, []) in ([], False) for key in _CONDITIONS):
+    elif all(table.values.get(key, []) in ([], False) for key in (*_CONDITIONS, *_OF_ONLINE)):
         table.error(None, "there is nothing to check", "add a condition, such as healthy = true")
     return Expectation(node=table.get("node", choices=nodes), **values)

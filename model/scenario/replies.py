@@ -59,5 +59,9 @@ class ExpectedReplies:
             if reply is not None and not any(reply.matches(each) for each in step.reply):
                 if step.reply == (OK,):
                     return f'step {number}: the request {reply}; if that is correct, add reply = "{reply.code}"'
-                return f"step {number}: the request {reply}, but the step expects {' or '.join(map(repr, step.reply))}"
+                expected = " or ".join(map(repr, step.reply))
+                return (
+                    f"step {number}: the request {reply}, but the step expects {expected}; "
+                    f'if that is correct, set reply = "{reply.code}"'
+                )
         return ""
