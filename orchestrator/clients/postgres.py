@@ -16,16 +16,16 @@ from model.errors import Exit, Failure
 from orchestrator.driver.driver import Address
 
 CONNECT_S: Final = 3
-"""The time for one attempt to connect. A VM's port accepts connections even while nothing in the guest answers."""
+"""The time for one attempt of the writer to connect. A VM's port accepts connections even while its guest boots."""
 RETRY_S: Final = 0.1
 BOOT_S: Final = 600.0
 """How long a commit may take. Without KVM and on a busy machine, a boot with crash recovery takes minutes."""
 
 
-async def connect(address: Address) -> psycopg.AsyncConnection[Any]:
+async def connect(address: Address, timeout_s: int = int(BOOT_S)) -> psycopg.AsyncConnection[Any]:
     """Open a connection in which each statement commits. Raises psycopg.OperationalError."""
     return await psycopg.AsyncConnection.connect(
-        host=address.host, port=address.port, user="postgres", connect_timeout=CONNECT_S, autocommit=True
+        host=address.host, port=address.port, user="postgres", connect_timeout=timeout_s, autocommit=True
     )
 
 
@@ -64,7 +64,7 @@ class Writer:
     async def _write(self, stop: asyncio.Event) -> None:
         while not stop.is_set():
             try:
-                async with await connect(self.address) as connection:
+                async with await connect(self.address, CONNECT_S) as connection:
                     self.connections += 1
                     await connection.execute("CREATE TABLE IF NOT EXISTS commits (number bigint PRIMARY KEY)")
                     while not stop.is_set():

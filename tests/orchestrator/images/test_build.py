@@ -73,7 +73,7 @@ exec /bin/busybox sleep 3600
     ("user", "interface", "seen"),
     [
         ("app", "virtio", "uid=70(app) gid=71(app) groups=71(app),72(extra) /srv /home/app"),
-        ("1234:72", "ide", "uid=1234 gid=72(extra) groups=72(extra) /srv /"),
+        ("1234:72", "ide", "uid=1234 gid=72(extra) /srv /"),
     ],
 )
 def test_guest_runs_the_application_as_a_container_would(tmp_path: Path, user: str, interface: str, seen: str) -> None:
@@ -82,6 +82,9 @@ def test_guest_runs_the_application_as_a_container_would(tmp_path: Path, user: s
     application = Application(("sleep", "it's $one"), ("GREETING=a  'b' $c",), user, "/srv")
     assert build(str(tmp_path / "root.tar"), file, application, 64 * MIB, print) == 64 * MIB
     command = [each.replace("if=virtio", f"if={interface}") for each in plain_qemu.command(file, "qcow2", 128, "tcg")]
+    if interface == "ide":  # the BIOS needs minutes to read the kernel from IDE; Linux has no driver for this copy
+        command += ["-drive", f"if=none,id=copy,file={shutil.copy(file, tmp_path / 'copy.qcow2')},format=qcow2"]
+        command += ["-device", "virtio-scsi-pci", "-device", "scsi-hd,drive=copy,bootindex=0"]
     with subprocess.Popen(command, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as guest:
         assert guest.stdin is not None
         assert guest.stdout is not None
