@@ -37,9 +37,11 @@ CASES: Final = {
     "expected reason": ReplyCase(f'{_MOVE}, reply = "no other node"', ""),
     "one of several": ReplyCase(f'{_MOVE}, reply = ["ok", "no-candidate"]', ""),
     "any": ReplyCase(f'{_MOVE}, reply = "any"', ""),
-    "other code": ReplyCase(f'{_MOVE}, reply = "locked"', f"{_NO_CANDIDATE}, but the step expects 'locked'"),
+    "other code": ReplyCase(
+        f'{_MOVE}, reply = "locked"', f"{_NO_CANDIDATE}, but the step expects 'locked'; .* set reply = \"no-candidate\""
+    ),
     "not refused": ReplyCase(
-        'do = "online", name = "D1", reply = "refused"', "step 1: the request succeeded .* expects 'refused'"
+        'do = "online", name = "D1", reply = "refused"', "step 1: the request succeeded .* expects 'refused'; .*"
     ),
     "stop": ReplyCase('do = "stop", name = "HyperV-1"', "step 1: the request was refused with the code 'quorum'.*"),
 }
