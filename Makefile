@@ -45,6 +45,10 @@ docker-build: ## Build the container image
 	@# A --build-arg without a value is read from the environment, if set.
 	docker build --build-arg PIP_INDEX_URL --build-arg PIP_TRUSTED_HOST --tag $(IMAGE) $(ARGS) .
 
+.PHONY: windows-zip
+windows-zip: setup-dev ## Build dist/hvcluster-*-windows-x64.zip, which needs no Python; needs micromamba
+	@$(BIN)/python -m tools.windows_zip $(ARGS)
+
 ##@ Test
 
 .PHONY: test test-system

@@ -7,9 +7,12 @@ it.
 
 from __future__ import annotations
 
+import contextlib
+import errno
 import io
+import os
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import TYPE_CHECKING, Any, TextIO
 
 import click
@@ -27,23 +30,46 @@ class _EscapingStream:
         self.unfiltered = stream
 
     def write(self, text: str) -> int:
-        self.unfiltered.write(escape_controls(text))
+        with _broken_pipe_errors():
+            self.unfiltered.write(escape_controls(text))
         return len(text)
+
+    def flush(self) -> None:
+        with _broken_pipe_errors():
+            self.unfiltered.flush()
 
     def writelines(self, lines: Iterable[str]) -> None:
         self.write("".join(lines))
 
     def __getattr__(self, name: str) -> Any:
+        if name == "buffer" and os.name == "nt":  # click would write directly to the console, bypassing the filter
+            raise AttributeError(name)
         return getattr(self.unfiltered, name)
 
 
+@contextlib.contextmanager
+def _broken_pipe_errors() -> Iterator[None]:
+    """Raise BrokenPipeError for a pipe without a reader, which Windows reports as an invalid argument."""
+    try:
+        yield
+    except OSError as error:
+        if os.name == "nt" and error.errno == errno.EINVAL:
+            raise BrokenPipeError from None
+        raise
+
+
 def install() -> None:
-    """Filter everything that this process writes to `sys.stdout` and `sys.stderr`."""
+    """Filter everything that this process writes to `sys.stdout` and `sys.stderr`.
+
+    Files and pipes get UTF-8, because a Windows code page cannot hold every name. A terminal keeps its encoding, and
+    gets an escape sequence for a character that it lacks.
+    """
     for name in ("stdout", "stderr"):
         stream = getattr(sys, name)
         if isinstance(stream, io.TextIOWrapper):
-            if stream.encoding == "ascii":  # click would write UTF-8 directly to the buffer, bypassing the filter
-                stream.reconfigure(encoding="utf-8")
+            # With ASCII, click would write UTF-8 directly to the buffer, bypassing the filter.
+            encoding = stream.encoding if stream.isatty() and stream.encoding != "ascii" else "utf-8"
+            stream.reconfigure(encoding=encoding, errors="backslashreplace")
             setattr(sys, name, _EscapingStream(stream))
 
 

@@ -24,6 +24,7 @@ from model.errors import Exit, Failure
 from orchestrator import safe_output
 from runtime.process import python_child
 
+from . import windows
 from .terminal.groups import SuggestingGroup
 
 SECTIONS: Final[dict[str, tuple[str, ...]]] = {
@@ -88,6 +89,10 @@ _EQUIVALENTS: Final = {
 """Commands that people know from other tools, and what to type instead."""
 
 
+def _is_available(name: str) -> bool:
+    return not windows.IS_WINDOWS or name in windows.OFFLINE_COMMANDS
+
+
 def load(source: str) -> click.Command:
     """Import and return a command of `SECTIONS` or `UNLISTED`."""
     command: click.Command = resolve_name(f"{__name__}.{source}")
@@ -96,10 +101,12 @@ def load(source: str) -> click.Command:
 
 class _RootGroup(SuggestingGroup):
     def list_commands(self, ctx: click.Context) -> list[str]:
-        return [*_SOURCES, *self.commands]
+        return [*filter(_is_available, _SOURCES), *self.commands]
 
     def get_command(self, ctx: click.Context, cmd_name: str) -> click.Command | None:
-        return load(_SOURCES[cmd_name]) if cmd_name in _SOURCES else super().get_command(ctx, cmd_name)
+        if cmd_name not in _SOURCES:
+            return super().get_command(ctx, cmd_name)
+        return load(_SOURCES[cmd_name]) if _is_available(cmd_name) else windows.refusing_command(cmd_name)
 
     def hint(self, ctx: click.Context, name: str) -> str:
         return f"try `hvc {_EQUIVALENTS[name]}`" if name in _EQUIVALENTS else super().hint(ctx, name)
@@ -115,14 +122,14 @@ class _RootGroup(SuggestingGroup):
 
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         for heading, sources in SECTIONS.items():
-            commands = map(load, sources)
-            with formatter.section(heading):
-                formatter.write_dl([(f"{each.name:<10}", each.get_short_help_str(limit=100)) for each in commands])
+            if commands := [load(source) for source in sources if _is_available(_name(source))]:
+                with formatter.section(heading):
+                    formatter.write_dl([(f"{each.name:<10}", each.get_short_help_str(limit=100)) for each in commands])
 
 
 @click.group(
     cls=_RootGroup,
-    epilog=EPILOG,
+    epilog=windows.EPILOG if windows.IS_WINDOWS else EPILOG,
     context_settings={"help_option_names": ["-h", "--help"], "max_content_width": 110},
 )
 @click.version_option(package_name="hvcluster", message="hvc %(version)s")
@@ -185,7 +192,10 @@ def interrupted() -> int:
 
 def _dispatch(arguments: Sequence[str]) -> int:
     """Run a command, or a line of PowerShell that starts with a cmdlet."""
-    if arguments and "-" in arguments[0] and not arguments[0].startswith("-"):
+    if windows.IS_WINDOWS:
+        windows.refuse_cmdlet(" ".join(arguments))
+        arguments = [*windows.expand_wildcards(arguments)]
+    elif arguments and "-" in arguments[0] and not arguments[0].startswith("-"):
         from . import cmdlets
 
         if cmdlet := cmdlets.first_cmdlet(arguments[0]):

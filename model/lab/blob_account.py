@@ -49,6 +49,6 @@ def parse(text: str) -> BlobAccount:
 def load(path: Path) -> BlobAccount:
     """Read a connection string from a file. Raises BadAccount if it is invalid or the file is unreadable."""
     try:
-        return parse(path.read_text())
+        return parse(path.read_text(encoding="utf-8-sig"))
     except (OSError, UnicodeDecodeError) as error:
         raise BadAccount(f"{path} cannot be read: {getattr(error, 'strerror', None) or 'it is not text'}") from None

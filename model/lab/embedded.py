@@ -9,6 +9,7 @@ from model.formats.toml_reader import Table
 
 from . import guest_clusters, lab_file, short_form
 from .lab import Lab
+from .storage import check_local_path
 
 
 def lab_path(parent: Table) -> Path | None:
@@ -23,7 +24,7 @@ def read_lab(parent: Table, name: str) -> Lab | None:
     `name` names the cluster of a lab in the short form. A lab with problems is good only for looking up names.
     """
     if (path := lab_path(parent)) is not None:
-        return _read_file(parent, path)
+        return _read_file(parent, path) if check_local_path(parent, "lab", parent.values["lab"]) else None
     report = parent.report.within((*parent.path, "lab"))
     document = parent.values.get("lab")
     if not isinstance(document, dict) or not document.keys() & {"cluster", "node"}:

@@ -51,9 +51,22 @@ def check_lun_exists(
 
 
 def read_path(table: Table, key: str) -> Path | None:
-    """Return a path resolved against the lab file's directory, or None if the key is not set."""
+    """Return a path resolved against the lab file's directory, or None if the key is not set or is invalid."""
     text: str = table.get(key)
-    return (Path(table.report.file).parent / Path(text).expanduser()).resolve() if text else None
+    if not text or not check_local_path(table, key, text):
+        return None
+    return (Path(table.report.file).parent / Path(text).expanduser()).resolve()
+
+
+def check_local_path(table: Table, key: str, text: str) -> bool:
+    """Report a UNC or device path, and return False for it.
+
+    Windows would log on to that server with the user's credentials merely to check the file.
+    """
+    if text.replace("\\", "/").startswith(("//", "/??")):
+        table.invalid(key, text, "use a path on this machine, not a network path")
+        return False
+    return True
 
 
 def _read_size(table: Table, minimum: int, maximum: int) -> int:

@@ -21,6 +21,7 @@ from typing import Final
 
 from model.cluster.resources import SERVICES
 from model.errors import Exit, Failure
+from model.formats.addresses import is_loopback
 from model.lab.lab import Lab
 from model.lab.names import require_portable_names
 from orchestrator.driver import processes, stored
@@ -39,7 +40,7 @@ from orchestrator.driver.state import (
 )
 from orchestrator.images.disk_sizes import with_image_disks
 from runtime.broker import launch
-from runtime.process import ports, system, termination
+from runtime.process import system, termination
 from runtime.process.child import Child
 from runtime.process.fork_server import ForkServer
 from runtime.process.process_table import start_time
@@ -103,7 +104,7 @@ async def _up(
     """Start a lab. Its fork server runs until `stack` is closed."""
     require_portable_names(lab)
     lab = secured(lab)
-    if not lab.secure and not ports.is_loopback(lab.bind):
+    if not lab.secure and not is_loopback(lab.bind):
         text = f"listening on {lab.bind} would expose the lab without encryption"
         raise Failure(Exit.REFUSED, text, "add --secure, or set `secure = true` in [network]")
     _require_supported(lab)

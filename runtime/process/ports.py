@@ -108,14 +108,6 @@ def free(count: int, address: str = LOOPBACK) -> list[int]:
         return ports
 
 
-def is_loopback(host: str) -> bool:
-    """Return True if `host` is a loopback address or `localhost`."""
-    try:
-        return ipaddress.ip_address(host).is_loopback
-    except ValueError:
-        return host == "localhost"
-
-
 def is_free(port: int, address: str = LOOPBACK) -> bool:
     """Return True if a server could bind `address:port` now. A port in TIME_WAIT counts as free.
 

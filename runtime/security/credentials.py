@@ -23,7 +23,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from model.formats import canonical_json
-from runtime.process import logs, ports, termination
+from model.formats.addresses import is_loopback
+from runtime.process import logs, termination
 
 from .access import AccessRole, Principal
 
@@ -285,6 +286,6 @@ def adopt_or_exit(folder: Path | None, *hosts: str) -> None:
 
 def may_listen(host: str, credentials: Credentials | None) -> bool:
     """Return True if a server with these credentials may listen on `host`. Only TLS may leave the machine."""
-    if ports.is_loopback(host):
+    if is_loopback(host):
         return True
     return credentials is not None and (credentials.identity.secure or os.environ.get(CONTAINER_VARIABLE) == "1")

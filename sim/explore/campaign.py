@@ -19,7 +19,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wai
 from concurrent.futures.process import BrokenProcessPool
 from dataclasses import asdict, dataclass, field, fields, replace
 from itertools import chain
-from multiprocessing import get_context
+from multiprocessing import get_context, parent_process
 from pathlib import Path
 from typing import IO, Any, Final, Protocol
 
@@ -130,13 +130,14 @@ class Workers(Protocol):
     def run(self, campaign: Campaign, seeds: Sequence[int]) -> Iterator[SeedResult | str]: ...
 
 
-def _exit_with_parent(parent: int) -> None:
-    """Make this worker exit soon after the campaign's process (pid `parent`) does."""
+def _exit_with_parent() -> None:
+    """Make this worker exit when the campaign's process does."""
     gc.freeze()  # imported modules live until exit, so the collector need not scan them
 
     def watch() -> None:
-        while os.getppid() == parent:
-            time.sleep(0.5)
+        parent = parent_process()
+        assert parent is not None, "only a worker runs this"
+        parent.join()
         os._exit(1)
 
     threading.Thread(target=watch, daemon=True).start()
@@ -177,9 +178,7 @@ class Pool:
         running: dict[Future[list[SeedResult]], list[int]] = {}
         context = get_context("spawn")
         count = min(self._workers, len(seeds))
-        with ProcessPoolExecutor(
-            count, mp_context=context, initializer=_exit_with_parent, initargs=(os.getpid(),)
-        ) as pool:
+        with ProcessPoolExecutor(count, mp_context=context, initializer=_exit_with_parent) as pool:
             try:
                 while waiting or running:
                     while waiting and len(running) < self._workers * AHEAD:
@@ -211,18 +210,19 @@ class Journal:
         known = self._known(header)
         first = next(known, None)
         beside = self._path.with_name(f"{self._path.name}.new")  # write and rename, so that a kill loses nothing
-        with beside.open("w") as file:
+        with beside.open("w", encoding="utf-8") as file:
             file.write(json.dumps(header) + "\n")
             for done in () if first is None else chain((first,), known):
                 file.write(done.line())
                 yield done
         os.replace(beside, self._path)
-        self._file = self._path.open("a")
+        self._file = self._path.open("a", encoding="utf-8")
 
     def _known(self, header: dict[str, Any]) -> Iterator[SeedResult]:
         if not self._path.exists():
             return
-        with self._path.open() as file, contextlib.suppress(json.JSONDecodeError):  # the last line may be truncated
+        # The last line may be truncated.
+        with self._path.open(encoding="utf-8") as file, contextlib.suppress(json.JSONDecodeError):
             for number, line in enumerate(file):
                 values = json.loads(line)
                 if number == 0 and values != header:

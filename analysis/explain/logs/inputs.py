@@ -7,6 +7,7 @@ import io
 import os
 import re
 import signal
+import sys
 import zipfile
 import zlib
 from collections.abc import Callable, Iterable, Iterator, Sequence
@@ -40,6 +41,8 @@ MAX_MEMBERS: Final = 1000
 PARALLEL_BYTES: Final = 8 << 20
 """Sources of at least this size are read in parallel, if there are several of them."""
 MAX_PROCESSES: Final = 4
+_START_METHOD: Final = "fork" if hasattr(os, "fork") and sys.platform != "darwin" else "spawn"
+"""A forked process need not import everything again, but Windows cannot fork, and on macOS it is unsafe."""
 _Result = TypeVar("_Result")
 _FORMATS: Final = (
     "give the output of `Get-ClusterLog -Destination .`, or events as .evtx, XML, CSV, JSON or text from Event Viewer"
@@ -71,7 +74,8 @@ def files_in(path: Path) -> list[Path]:
         except OSError as error:
             raise Failure(Exit.NOT_FOUND, f"cannot read {path}: {error.strerror}") from None
         return [path]
-    found = [file for file in chain(sorted(path.glob("*")), sorted(path.glob("*/*"))) if file.is_file()]
+    found = [file for file in chain(path.glob("*"), path.glob("*/*")) if file.is_file()]
+    found.sort(key=lambda file: (len(file.parts), file.parts))  # on Windows, paths themselves compare without case
     if logs := [file for file in found if _is_log(file.relative_to(path).as_posix())]:
         return logs
     kinds = ", ".join(f"*{suffix}" for suffix in SUFFIXES)
@@ -153,8 +157,8 @@ def read_all(
             import multiprocessing
             from concurrent.futures import ProcessPoolExecutor
 
-            # A forked process need not import everything again. Ctrl-C ends it without a traceback.
-            context = multiprocessing.get_context("fork")
+            # Ctrl-C ends a reader without a traceback.
+            context = multiprocessing.get_context(_START_METHOD)
             pool = ProcessPoolExecutor(processes - 1, context, signal.signal, (signal.SIGINT, signal.SIG_DFL))
             stack.callback(pool.shutdown, cancel_futures=True)
             others = (source for number, source in enumerate(large) if number % processes)  # the rest are read here

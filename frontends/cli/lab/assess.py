@@ -15,6 +15,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from frontends.cli import windows
 from frontends.cli.terminal.examples import FileOrExample
 from frontends.cli.terminal.options import LabSelector, json_option, lab_options, progress
 from frontends.cli.terminal.status_line import show
@@ -147,7 +148,7 @@ def assess(
         )
         click.echo("\n\n".join(filter(None, parts)))
     if html is not None:
-        html.write_text(html_report.format_html(assessment, advice, headroom, rates), encoding="utf-8")
+        html.write_text(html_report.format_html(assessment, advice, headroom, rates), encoding="utf-8", newline="\n")
         progress(f"wrote {html}")
     return _check(assessment, required)
 
@@ -177,6 +178,7 @@ def _advise(lab: Lab, assessment: Assessment, start: StartState | None, depth: i
 
 
 def _running_lab(selector: LabSelector) -> tuple[Lab, StartState]:
+    windows.refuse("`hvc assess` of a running lab", "name a lab file: `hvc assess FILE`")
     from frontends.running_lab import read_running_lab
     from orchestrator.observe.observer import Observer
 
@@ -228,7 +230,7 @@ def _write_scenarios(folder: Path, lab: Lab, assessment: Assessment, start: Star
         scenario = scenario_of(lab, result, start)
         name = f"{scenario.name}-{number}" if scenario.name.lower() in taken else scenario.name
         taken.add(name.lower())
-        (folder / f"{name}.toml").write_text(format_scenario(scenario), encoding="utf-8")
+        (folder / f"{name}.toml").write_text(format_scenario(scenario), encoding="utf-8", newline="\n")
     progress(f"wrote {count(len(taken), 'scenario')} to {folder}")
 
 

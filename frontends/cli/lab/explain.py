@@ -13,6 +13,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from frontends.cli import windows
 from frontends.cli.terminal.extras import require_extra
 from model.errors import Exit, Failure
 from orchestrator import safe_output
@@ -124,7 +125,7 @@ def _choose(reports: Sequence[Report], number: int) -> Report:
 
 def _write(file: Path, text: str) -> None:
     try:
-        file.write_text(text, encoding="utf-8")
+        file.write_text(text, encoding="utf-8", newline="\n")
     except OSError as error:
         remedy = "name a file in a folder that exists, is writable and has free space"
         raise Failure(Exit.USAGE, f"cannot write {file}: {error.strerror or error}", remedy) from None
@@ -221,6 +222,8 @@ def explain(
     from analysis.explain.logs.inputs import files_in
     from analysis.explain.logs.period import Period
 
+    if console:
+        windows.refuse("--console", "use --html instead")
     files = [file for each in logs for file in ([each] if each == STDIN else files_in(each))]
     for output in (html, scenario):
         if output is not None and output.resolve() in [file.resolve() for file in files]:

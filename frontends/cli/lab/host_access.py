@@ -13,10 +13,10 @@ from typing import Final
 
 from model.cluster.resources import ResourceDefinition
 from model.errors import Exit, Failure
+from model.formats.addresses import is_loopback
 from model.formats.toml_resources import SCRIPT
 from model.lab import blob_account
 from model.lab.lab import Lab
-from runtime.process.ports import is_loopback
 
 _HARMLESS_PROPERTIES: Final = frozenset({"name", "port"})
 """Resource properties that are safe without `--trust`. Any other property, including a new one, requires it."""

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING
 
 import click
 
+from frontends.cli import windows
 from frontends.cli.terminal.examples import EXAMPLES, FileOrExample
 from frontends.cli.terminal.groups import SuggestingGroup
 from model.cluster.definition import MAX_VMS
@@ -28,6 +29,14 @@ if TYPE_CHECKING:
     from model.lab.scenario_file import Scenario
 
 DEFAULT_LAB = "lab.toml"
+
+other_lab_option = click.option(
+    "--lab",
+    "lab_file",
+    type=FileOrExample("labs"),
+    metavar="FILE",
+    help="Use this lab file instead of the scenarios' own labs.",
+)
 
 
 @click.group(cls=SuggestingGroup)
@@ -68,7 +77,10 @@ def new_lab(file: Path, name: str, nodes: int | None, vms: int | None, sites: in
         text = render_sized(name, str(file), nodes=nodes, vms=1 if vms is None else vms, sites=sites)
     write_new(file, text, force=force)
     write_schema_beside(file)
-    click.echo(f"wrote {file}; start the lab with: hvc up{'' if str(file) == DEFAULT_LAB else f' {file}'}")
+    if windows.IS_WINDOWS:
+        click.echo(f"wrote {file}; assess it with: hvc assess {file}")
+    else:
+        click.echo(f"wrote {file}; start the lab with: hvc up{'' if str(file) == DEFAULT_LAB else f' {file}'}")
 
 
 @new.command("schema")
@@ -100,7 +112,7 @@ def write_schema_beside(file: Path) -> None:
 def write_new(file: Path, text: str, *, force: bool) -> None:
     """Write a file. Raises Failure if it exists and `force` is not set."""
     try:
-        with file.open("w" if force else "x", encoding="utf-8") as output:
+        with file.open("w" if force else "x", encoding="utf-8", newline="\n") as output:
             output.write(text)
     except FileExistsError:
         raise Failure(Exit.REFUSED, f"{file} exists", "choose another name, or replace it with --force") from None
@@ -192,7 +204,7 @@ def scenario_files(paths: Iterable[Path]) -> list[Path]:
     """Replace each folder with the TOML files in and below it. Raises Failure if a folder has none."""
     files: list[Path] = []
     for path in paths:
-        found = sorted(path.rglob("*.toml")) if path.is_dir() else [path]
+        found = sorted(path.rglob("*.toml"), key=lambda file: file.parts) if path.is_dir() else [path]
         if not found:
             raise Failure(Exit.NOT_FOUND, f"there is no .toml file in {path}", "`hvc new examples` writes scenarios")
         files += found
@@ -204,6 +216,9 @@ def read_scenario(file: Path, lab: Lab | None = None) -> Scenario:
     from model.lab.scenario_file import parse
     from model.scenario.scenario import ScenarioError
 
+    if file.is_dir():
+        remedy = f"specify the files in it: {file / '*.toml'}"
+        raise Failure(Exit.NOT_FOUND, f"{file} is a directory, not a scenario file", remedy)
     try:
         return parse(str(file), file.read_bytes(), lab)
     except FileNotFoundError:
@@ -212,9 +227,6 @@ def read_scenario(file: Path, lab: Lab | None = None) -> Scenario:
         names = [each.stem for each in (EXAMPLES / "scenarios").glob("*.toml")]
         remedy = suggest(str(file), names) or "`hvc new examples` writes example scenarios"
         raise Failure(Exit.NOT_FOUND, f"there is no scenario file {file}", remedy) from None
-    except IsADirectoryError:
-        remedy = f"specify the files in it: {file}/*.toml"
-        raise Failure(Exit.NOT_FOUND, f"{file} is a directory, not a scenario file", remedy) from None
     except ScenarioError as error:
         raise Failure(Exit.LAB_INVALID, str(error), "for valid scenarios, run `hvc new examples`") from None
 
@@ -223,13 +235,13 @@ def read_lab(file: Path, *, trusted: bool) -> Lab:
     """Read a lab file. Raises Failure if it is invalid, or if it needs external access and is not `trusted`."""
     from model.lab import lab_file
 
+    if file.is_dir():
+        remedy = f"specify a file in it, such as {file / DEFAULT_LAB}"
+        raise Failure(Exit.NOT_FOUND, f"{file} is a directory, not a lab file", remedy)
     try:
         lab = lab_file.load(file)
     except FileNotFoundError:
         raise Failure(Exit.NOT_FOUND, f"there is no lab file {file}", f"write one with `hvc new lab {file}`") from None
-    except IsADirectoryError:
-        remedy = f"specify a file in it, such as {file / DEFAULT_LAB}"
-        raise Failure(Exit.NOT_FOUND, f"{file} is a directory, not a lab file", remedy) from None
     except lab_file.LabInvalid as error:
         head = f"{file} has {count(len(error.problems), 'problem')}; nothing was started"
         raise Failure(Exit.LAB_INVALID, "\n".join([head, *map(str, error.problems)])) from None

@@ -19,19 +19,10 @@ from orchestrator.driver.state_home import state_home
 from runtime.process import loop
 
 from .host_access import require_trust
-from .lab_files import print_not_emulated, read_lab, read_scenario, scenario_files
+from .lab_files import other_lab_option, print_not_emulated, read_lab, read_scenario, scenario_files
 
 if TYPE_CHECKING:
     from orchestrator.scenario.run import ScenarioResult
-
-
-other_lab_option = click.option(
-    "--lab",
-    "lab_file",
-    type=FileOrExample("labs"),
-    metavar="FILE",
-    help="Use this lab file instead of the scenarios' own labs.",
-)
 
 
 @click.command()

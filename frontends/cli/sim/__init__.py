@@ -6,16 +6,20 @@ import contextlib
 import os
 import signal
 from collections.abc import Iterator
-from typing import NoReturn
+from typing import Final, NoReturn
 
 import click
 
+from frontends.cli import windows
 from frontends.cli.terminal.groups import LazyGroup
+
+MAX_WORKERS: Final = 61 if windows.IS_WINDOWS else 256
+"""On Windows, `ProcessPoolExecutor` cannot wait for more."""
 
 workers_option = click.option(
     "--workers",
-    type=click.IntRange(1, 256),
-    default=lambda: min(os.cpu_count() or 1, 256),
+    type=click.IntRange(1, MAX_WORKERS),
+    default=lambda: min(os.cpu_count() or 1, MAX_WORKERS),
     metavar="N",
     help="Number of worker processes. Default: one per CPU core.",
 )

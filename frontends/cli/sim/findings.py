@@ -63,9 +63,9 @@ def shrink(assignment: Campaign, done: SeedResult, directory: Path, as_json: boo
     scenario = as_scenario(small, name, why)
     directory.mkdir(parents=True, exist_ok=True)
     file = directory / f"{name}.toml"
-    file.write_text(format_scenario(scenario))
+    file.write_text(format_scenario(scenario), encoding="utf-8", newline="\n")
     outcome = run(scenario)
-    trace_path(file).write_text("\n".join(trace(outcome.facts, outcome.problem)) + "\n")
+    trace_path(file).write_text("\n".join(trace(outcome.facts, outcome.problem)) + "\n", encoding="utf-8", newline="\n")
     if as_json:
         print(json.dumps({"finding": str(file), "seed": done.seed, "size": small.size(), "problem": outcome.problem}))
         return
@@ -128,7 +128,7 @@ def shrink_nested(assignment: Campaign, done: SeedResult, directory: Path, as_js
     directory.mkdir(parents=True, exist_ok=True)
     file = directory / f"finding-nested-{done.seed}.txt"
     lines = [f"seed {done.seed}: {shrinker.plan.describe()}", *_nested_timeline(small)]
-    file.write_text("\n".join(lines) + "\n", encoding="utf-8")
+    file.write_text("\n".join(lines) + "\n", encoding="utf-8", newline="\n")
     if as_json:
         print(json.dumps({"finding": str(file), "seed": done.seed, "faults": len(shrinker.schedule)}))
     else:

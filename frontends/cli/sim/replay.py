@@ -28,7 +28,7 @@ def _compare(file: Path, lines: list[str]) -> str:
         return f"{saved} does not exist; {remedy}"
     if saved.is_dir():
         return f"{saved} is a directory, not a trace; move it away, and {remedy}"
-    expected = saved.read_text(errors="replace").splitlines()
+    expected = saved.read_text(encoding="utf-8", errors="replace").splitlines()
     if expected[:1] != [HEAD]:
         return f"{saved} is not a trace: its first line is not {HEAD!r}; {remedy}"
     return difference(expected, lines)
@@ -52,7 +52,7 @@ def command(file: Path, write: bool, timeline: bool, as_json: bool) -> int:
     if timeline:
         print("\n".join(format_timeline(scenario.definition, outcome.performed, outcome.facts, verdict)))
     if write:
-        saved.write_text("\n".join(lines) + "\n")
+        saved.write_text("\n".join(lines) + "\n", encoding="utf-8", newline="\n")
     mismatch = "" if write else _compare(file, lines)
     if as_json:
         values = {"scenario": scenario.name, "same": not mismatch, "difference": mismatch, "trace": digest(lines)}

@@ -7,9 +7,8 @@ from pathlib import Path
 
 import click
 
-from frontends.cli.lab.console import show_history
-from frontends.cli.lab.lab_files import print_not_emulated, read_lab, read_scenario, scenario_files
-from frontends.cli.lab.scenarios import other_lab_option
+from frontends.cli import windows
+from frontends.cli.lab.lab_files import other_lab_option, print_not_emulated, read_lab, read_scenario, scenario_files
 from frontends.cli.terminal.examples import FileOrExample
 from model.cluster.vocabulary import US_PER_S
 from sim.explore.trace import digest, trace
@@ -62,6 +61,8 @@ def command(
     hvc sim run --seeds 20 scenarios/
     hvc sim run lab.toml                 fail one host of a lab
     """
+    if console:
+        windows.refuse("--console", "use --facts instead")
     files = scenario_files(paths)
     if console and (len(files) != 1 or count != 1 or as_json):
         raise click.UsageError("--console takes one file and one seed, and cannot be combined with --json")
@@ -92,6 +93,8 @@ def command(
             verdict = f"FAILED: {outcome.problem}" if outcome.problem else "as expected"
             print(f"{scenario.name}: {verdict} ({outcome.virtual_s:.1f} virtual seconds, seed {seed})")
             if console:
+                from frontends.cli.lab.console import show_history
+
                 show_history(scenario.definition, outcome.facts, outcome.performed)
         if not as_json:
             print(f"  {scenario.why}")
