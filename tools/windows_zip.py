@@ -62,9 +62,14 @@ Nothing is installed, and no data leaves this machine. Open PowerShell in this f
   .\\hvc explain C:\\Logs\\*.log                 explain the logs of Get-ClusterLog
   .\\hvc --help                                list the commands
 
-To assess your own cluster, read Export-HvCluster.ps1, then run:
+To assess your own cluster, read Export-HvCluster.ps1, and run these as an administrator of the nodes.
+The script needs the FailoverClusters and Hyper-V modules. It can also run on a node, without -Cluster.
 
-  Invoke-Command -ComputerName NODE -FilePath .\\Export-HvCluster.ps1
+  powershell -ExecutionPolicy Bypass -File .\\Export-HvCluster.ps1 -Cluster NAME
+  .\\hvc import cluster.json prod.toml
+  .\\hvc assess prod.toml --html report.html
+
+This build was tested under Wine, not on Windows, and the script has never run against a real cluster.
 """
 
 

@@ -3,18 +3,26 @@
 Writes the configuration of this failover cluster to one JSON file, for `hvc import`.
 
 .DESCRIPTION
-Run this script as an administrator on any node. It only reads: every command that touches the cluster is a Get- cmdlet.
+Run this script as an administrator on any node, or with -Cluster on a workstation that has the FailoverClusters and
+Hyper-V modules. It only reads: every command that touches the cluster is a Get- cmdlet.
 The file contains names, sizes, paths and settings. It contains no passwords, keys or IP addresses.
 If a query fails, for example because a node is down, the script prints a warning and continues.
 
 .EXAMPLE
 .\Export-HvCluster.ps1 -Path cluster.json
+
+.EXAMPLE
+.\Export-HvCluster.ps1 -Cluster CONTOSO-HV
 #>
 #Requires -Version 4.0
-param([string] $Path = 'cluster.json')
+param([string] $Path = 'cluster.json', [string] $Cluster)
 
 $ErrorActionPreference = 'Stop'
 $failed = New-Object System.Collections.ArrayList
+
+# The parameters that select the cluster. The cmdlets that are built on CIM have a different one.
+$byName, $byCluster, $bySession = @{}, @{}, @{}
+if ($Cluster) { $byName.Name = $byCluster.Cluster = $bySession.CimSession = $Cluster }
 
 # Runs a query that the export can do without, and records its failure.
 function Read-Optional([string] $Query, [string] $Target, [scriptblock] $Block) {
@@ -40,22 +48,22 @@ function Copy-Property($From, [string[]] $Names) {
 }
 
 # Exports the results of a cmdlet that older versions of Windows Server do not have.
-function Read-IfPresent([string] $Cmdlet, [string[]] $Names) {
+function Read-IfPresent([string] $Cmdlet, [hashtable] $Target, [string[]] $Names) {
     if (Get-Command $Cmdlet -ErrorAction SilentlyContinue) {
-        Read-Optional $Cmdlet $cluster.Name { & $Cmdlet | ForEach-Object { Copy-Property $_ $Names } }
+        Read-Optional $Cmdlet $export.Cluster.Name { & $Cmdlet @Target | ForEach-Object { Copy-Property $_ $Names } }
     }
 }
 
-$cluster = Get-Cluster
+$found = Get-Cluster @byName
 $export = [ordered]@{ Format = 'hvcluster-export'; Version = 1 }
-$export.Cluster = Copy-Property $cluster Name, Domain, ClusterFunctionalLevel, PreferredSite, S2DEnabled
-$export.Properties = Copy-Property $cluster SameSubnetDelay, SameSubnetThreshold, CrossSubnetDelay,
+$export.Cluster = Copy-Property $found Name, Domain, ClusterFunctionalLevel, PreferredSite, S2DEnabled
+$export.Properties = Copy-Property $found SameSubnetDelay, SameSubnetThreshold, CrossSubnetDelay,
     CrossSubnetThreshold, CrossSiteDelay, CrossSiteThreshold, DynamicQuorum, LowerQuorumPriorityNodeId,
     ClusterEnforcedAntiAffinity, ClusterGroupWaitDelay, GroupDependencyTimeout, AutoBalancerMode, AutoBalancerLevel,
     ResiliencyLevel, ResiliencyDefaultPeriod, QuarantineThreshold, QuarantineDuration, DrainOnShutdown,
     MaximumParallelMigrations
 
-$quorum = Get-ClusterQuorum
+$quorum = Get-ClusterQuorum @byCluster
 $export.Quorum = Copy-Property $quorum QuorumType
 if ($quorum.QuorumResource) {
     $export.Quorum.WitnessType = "$($quorum.QuorumResource.ResourceType.Name)"
@@ -65,7 +73,7 @@ if ($quorum.QuorumResource) {
     }
 }
 
-$export.Nodes = @(foreach ($node in Get-ClusterNode) {
+$export.Nodes = @(foreach ($node in Get-ClusterNode @byCluster) {
     $entry = Copy-Property $node Name, Id, State, NodeWeight, BuildNumber
     if ($entry.State -ne 'Down') {
         $computer = $entry.Name
@@ -102,8 +110,8 @@ $export.Nodes = @(foreach ($node in Get-ClusterNode) {
     $entry
 })
 
-$resources = @(Get-ClusterResource) | Group-Object { $_.OwnerGroup.Name } -AsHashTable -AsString
-$export.Groups = @(foreach ($group in Get-ClusterGroup) {
+$resources = @(Get-ClusterResource @byCluster) | Group-Object { $_.OwnerGroup.Name } -AsHashTable -AsString
+$export.Groups = @(foreach ($group in Get-ClusterGroup @byCluster) {
     $entry = Copy-Property $group Name, GroupType, IsCoreGroup, State, OwnerNode, Priority, AntiAffinityClassNames,
         AutoFailbackType, FailbackWindowStart, FailbackWindowEnd, ResiliencyPeriod, PreferredSite
     $entry.PreferredOwners = @(foreach ($owner in ($group | Get-ClusterOwnerNode).OwnerNodes) { "$($owner.Name)" })
@@ -120,24 +128,26 @@ $export.Groups = @(foreach ($group in Get-ClusterGroup) {
     $entry
 })
 
-$export.Volumes = @(foreach ($volume in Get-ClusterSharedVolume) {
+$export.Volumes = @(foreach ($volume in Get-ClusterSharedVolume @byCluster) {
     $info = @($volume.SharedVolumeInfo)[0]
     $entry = Copy-Property $volume Name, State
     $entry.Path = "$($info.FriendlyVolumeName)"
     $entry.Size = $info.Partition.Size
     $entry
 })
-$export.Networks = @(Get-ClusterNetwork | ForEach-Object { Copy-Property $_ Name, Role, State })
-$export.NetworkInterfaces = @(Read-IfPresent Get-ClusterNetworkInterface Node, Network, State)
+$export.Networks = @(Get-ClusterNetwork @byCluster | ForEach-Object { Copy-Property $_ Name, Role, State })
+$export.NetworkInterfaces = @(Read-IfPresent Get-ClusterNetworkInterface $byCluster Node, Network, State)
 if ($export.Cluster.S2DEnabled) {
-    $export.VirtualDisks = @(Read-IfPresent Get-VirtualDisk PhysicalDiskRedundancy, HealthStatus)
+    $export.VirtualDisks = @(Read-IfPresent Get-VirtualDisk $bySession PhysicalDiskRedundancy, HealthStatus)
 }
-$export.FaultDomains = @(Read-IfPresent Get-ClusterFaultDomain Name, Type, ParentName)
-$export.AffinityRules = @(Read-IfPresent Get-ClusterAffinityRule Name, RuleType, Groups, Enabled, SoftAntiAffinity)
+$export.FaultDomains = @(Read-IfPresent Get-ClusterFaultDomain $bySession Name, Type, ParentName)
+$export.AffinityRules = @(
+    Read-IfPresent Get-ClusterAffinityRule $bySession Name, RuleType, Groups, Enabled, SoftAntiAffinity
+)
 $export.GroupSets = @(
-    Read-IfPresent Get-ClusterGroupSet Name, GroupNames, ProviderNames, StartupDelayTrigger, StartupDelay
+    Read-IfPresent Get-ClusterGroupSet $bySession Name, GroupNames, ProviderNames, StartupDelayTrigger, StartupDelay
 )
 $export.Failed = @($failed)
 
 ConvertTo-Json $export -Depth 8 | Set-Content -LiteralPath $Path -Encoding UTF8
-Write-Host "Wrote $Path. Copy it to the machine that has hvcluster, and run: hvc import $Path"
+Write-Host "Wrote $Path. On the machine that has hvcluster, run: hvc import $Path"

@@ -146,7 +146,7 @@ def new_examples(directory: Path) -> None:
 def new_export_script(file: Path, force: bool) -> None:
     """Write the read-only PowerShell script that exports a real cluster for `hvc import`.
 
-    Copy the script to a node of the cluster, and run it there as an administrator. It writes cluster.json.
+    Run it as an administrator on a node of the cluster, or on a workstation with -Cluster NAME. It writes cluster.json.
     """
     from analysis.importer.export_file import SCRIPT
 

@@ -81,6 +81,25 @@ def test_script_exports_a_cluster_with_each_kind_of_witness(tmp_path: Path) -> N
 
 @pytest.mark.system
 @needs_powershell
+def test_script_on_a_workstation_names_the_cluster_in_every_query(tmp_path: Path) -> None:
+    selected_by = {
+        "Name": "Cluster",
+        "Cluster": "ClusterQuorum ClusterNode ClusterResource ClusterGroup ClusterSharedVolume ClusterNetwork "
+        "ClusterNetworkInterface",
+        "CimSession": "ClusterFaultDomain ClusterAffinityRule ClusterGroupSet",
+    }
+    remote = "".join(
+        f"Rename-Item function:Get-{noun} Get-Local{noun}; function Get-{noun}(${parameter}) "
+        f"{{ if (${parameter} -ne 'ACME-HV') {{ throw 'not a node' }}; Get-Local{noun} }}; "
+        for parameter, nouns in selected_by.items()
+        for noun in nouns.split()
+    )
+    powershell(f". '{HERE / 'stand_ins.ps1'}'; {remote} & '{SCRIPT}' -Cluster ACME-HV", tmp_path)
+    assert json.loads((tmp_path / "cluster.json").read_bytes()) == document()
+
+
+@pytest.mark.system
+@needs_powershell
 def test_script_only_reads_and_avoids_syntax_newer_than_powershell_5(tmp_path: Path) -> None:
     """Windows PowerShell 5.1 is not available here, so this looks for the operators that version 7 added.
 
