@@ -48,9 +48,9 @@ function Copy-Property($From, [string[]] $Names) {
 }
 
 # Exports the results of a cmdlet that older versions of Windows Server do not have.
-function Read-IfPresent([string] $Cmdlet, [hashtable] $Target, [string[]] $Names) {
+function Read-IfPresent([string] $Cmdlet, [hashtable] $Selector, [string[]] $Names) {
     if (Get-Command $Cmdlet -ErrorAction SilentlyContinue) {
-        Read-Optional $Cmdlet $export.Cluster.Name { & $Cmdlet @Target | ForEach-Object { Copy-Property $_ $Names } }
+        Read-Optional $Cmdlet $export.Cluster.Name { & $Cmdlet @Selector | ForEach-Object { Copy-Property $_ $Names } }
     }
 }
 
