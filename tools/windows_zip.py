@@ -86,6 +86,9 @@ def build(output: Path) -> None:
         shutil.rmtree(top / "lib" / "bin", ignore_errors=True)  # scripts for this machine
         _compile(top / "lib", beside_source=False)
         _write_launcher(top / "hvc.exe")
+        licence = metadata.distribution("distlib").read_text("licenses/LICENSE.txt")
+        assert licence, "distlib's wheel contains its licence"
+        (top / "python" / "licenses" / "launcher.txt").write_text(licence, encoding="utf-8")
         shutil.copyfile(SCRIPT, top / SCRIPT.name)
         shutil.copyfile(ROOT / "LICENSE", top / "LICENSE.txt")
         (top / "README.txt").write_text(_README, encoding="ascii", newline="\r\n")
