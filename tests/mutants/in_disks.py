@@ -82,8 +82,8 @@ def offline_releases_reservation(patch: Patch) -> None:
     """Taking a group offline releases its reservation."""
     real = Groups._released
 
-    def released(self: Groups, run: Run) -> None:
-        real(self, run)
+    def released(self: Groups, run: Run, *reasons: str, **named: str) -> None:
+        real(self, run, *reasons, **named)
         name = f"release:{run.group}"
         if not self._procedures.active(name):
             self._procedures.start(
