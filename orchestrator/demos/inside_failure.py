@@ -135,6 +135,8 @@ class BrokenVm:
         gap = stage.longest_outage(vm, self._fault_us)
         assert gap is not None, "the VM was down and has replied since"
         verdict = await stage.probe.verify(vm)
+        if not stage.was_read(verdict):
+            return
         narrator.check(
             not verdict.lost & self._checkpointed,
             f"{vm} has all {len(self._checkpointed)} appends from before the checkpoint",

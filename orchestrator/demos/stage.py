@@ -163,10 +163,18 @@ class Stage:
         gaps = [gap for gap in self.probe.stats[group].gaps if gap.end_s > fault_us / US_PER_S]
         return max(gaps, key=lambda gap: gap.seconds, default=None)
 
+    def was_read(self, verdict: JournalVerdict) -> bool:
+        """Return True if the data could be read. Otherwise fail a check: nothing is known about loss."""
+        if not verdict.complete:
+            self.narrator.check(False, "", f"the data of {verdict.vm} is not verified: {verdict.problems[-1]}")
+        return verdict.complete
+
     async def verify(self, group: str) -> JournalVerdict:
         """Stop the clients, read a group's records back, and check that every acknowledged append is there."""
         await self.probe.pause()
         verdict = await self.probe.verify(group)
+        if not self.was_read(verdict):
+            return verdict
         fencing_tokens = ", ".join(map(str, verdict.fencing_tokens))
         counts = f"{verdict.records} records, written with fencing tokens {fencing_tokens}"
         self.narrator.note(f"{group} holds {counts}. The client saw {verdict.acknowledged} acknowledgements.")

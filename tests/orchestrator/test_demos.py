@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 from pathlib import Path
+from unittest.mock import AsyncMock, Mock
 
 import pytest
 from rich.console import Console, RenderableType
@@ -19,9 +20,11 @@ from model.status.view import (
     GroupView,
     View,
 )
+from orchestrator.clients.journal_check import JournalVerdict
 from orchestrator.demos import lab_files, outcomes, topology
 from orchestrator.demos.catalogue import DEFAULT, DEMOS, LESSONS, lab_text
 from orchestrator.demos.outcomes import NO_CLUSTER, FaultOutcome
+from orchestrator.demos.stage import Stage
 from orchestrator.driver.driver import Member
 from orchestrator.driver.state import ProcessState, Role
 from orchestrator.observe.snapshot import Snapshot
@@ -138,3 +141,13 @@ def test_guest_cluster_demo_passes_its_checks_and_cleans_up(hvc: Hvc, name: str)
     assert "All checks passed" in done.stdout
     assert "Data lost" in done.stdout
     assert not any((hvc.folder / "state" / "hvcluster").iterdir())
+
+
+@pytest.mark.parametrize(("problems", "lost"), [((), "none"), (("the journal cannot be read: no reply",), "unknown")])
+async def test_summary_reports_no_loss_only_if_the_data_was_read(problems: tuple[str, ...], lost: str) -> None:
+    probe, narrator = AsyncMock(), Mock()
+    probe.verify.return_value = JournalVerdict("D1", 0, 0, (), problems, complete=not problems)
+    stage = Stage(Mock(), Mock(), None, narrator, probe, outcomes=[FaultOutcome("Kill", "D1", "", NO_CLUSTER, 1.0)])
+    await stage.verify("D1")
+    assert rendered(outcomes.table(stage.outcomes))[3].split("|")[-2].strip() == lost
+    assert narrator.check.call_args.args[0] is (not problems)
