@@ -20,6 +20,7 @@ from frontends.api import guard, problems, routes
 from frontends.api.http_protocol import limited_protocol
 from frontends.api.live.monitor import LabMonitor
 from frontends.api.metrics import route as metrics
+from frontends.api.script_session import ScriptSessionMiddleware
 from frontends.api.tokens import DEFAULT_PORT, ServerAccess
 from model.errors import Failure
 from orchestrator import waiting
@@ -70,6 +71,7 @@ def application(
     app.add_exception_handler(RequestValidationError, problems.on_invalid_request)
     app.add_exception_handler(HTTPException, problems.on_http_error)
     guard.protect(app, access, hosts)
+    app.add_middleware(ScriptSessionMiddleware)
     app.routes.extend(routes.router(monitor).routes)  # `include_router` would build every route a second time
     app.include_router(metrics.router(monitor))
     return app

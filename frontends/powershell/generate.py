@@ -8,7 +8,7 @@ from collections.abc import Iterator
 from html import escape
 from typing import Any, Final
 
-from . import parameters, reference
+from . import differences, parameters, reference
 from .parameters import description, strings
 from .table import Module, Support, settings
 
@@ -26,13 +26,22 @@ _MAML: Final = "http://schemas.microsoft.com/maml"
 
 def files(module: Module) -> dict[str, str]:
     """Map the name of each generated file to its text."""
-    commands = "".join(f"{name}\n" for names in reference.read().commands.values() for name in names.split())
-    return ({"commands.txt": commands} if module.name == "HvCluster" else {}) | {
+    return (_shared_files() if module.name == "HvCluster" else {}) | {
         "Generated.cs": "\n".join(_code(module)),
         f"{module.name}.psd1": _manifest(module),
         f"{module.name}.format.ps1xml": _formats(module),
         f"en-US/{module.name}.dll-Help.xml": _help(module),
     }
+
+
+def _shared_files() -> dict[str, str]:
+    """Return the files from which the shared base learns what to report."""
+    commands = "".join(f"{name}\n" for names in reference.read().commands.values() for name in names.split())
+    cases = "".join(f'"{name}" => {json.dumps(text)},\n' for name, text in differences.texts().items())
+    # The API may be of a later version, which knows more differences.
+    method = f'public static string Text(string id) => id switch {{\n{cases}_ => "differs from Windows Server" }};'
+    code = f"namespace HvCluster;\nstatic class Differences {{ {method} }}"
+    return {"commands.txt": commands, "Differences.Generated.cs": code}
 
 
 def _code(module: Module) -> Iterator[str]:

@@ -35,7 +35,7 @@ partial class TestClusterCommand
         if (Node != null && Find<ClusterNode>(Node).Distinct().Count() is int named && named < All<ClusterNode>().Count)
         {
             if (named == 0) return;
-            Gaps.Record("Test-Cluster -Node", "all nodes are always tested");
+            Gaps.Report("validation-of-all-nodes", "Test-Cluster -Node");
         }
         var report = Post("validate", "include", Include, "ignore", Ignore, "run", !List);
         var tests = report.GetProperty("tests").EnumerateArray();

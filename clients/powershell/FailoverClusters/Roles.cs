@@ -23,7 +23,7 @@ partial class AddClusterVirtualMachineRoleCommand
         {
             Post("add-role", "vm", name);
             if (!WindowsPath.IsShared(Text(machine, "Path")) && !Text(machine, "Path").StartsWith(@"\\"))
-                Gaps.Record($"The local configuration folder of {name}", "the VM fails over here, but cannot on Windows Server; give New-VM a -Path on a shared volume");
+                Gaps.Report("local-configuration", name);
             WriteObject(One<ClusterGroup>(name));
         });
     }

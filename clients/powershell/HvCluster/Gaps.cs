@@ -36,8 +36,16 @@ public static class Gaps
     /// <summary>Whether this process serves a PSRP client.</summary>
     internal static bool GoToClient { get; private set; }
 
-    /// <summary>Records a gap, such as "Stop-VM -AsJob" or "The property VMHost.NumaStatus".</summary>
-    public static void Record(string what, string reason = null)
+    /// <summary>Reports that the script has met a difference of differences.toml. `subject` names the object concerned.</summary>
+    public static void Report(string difference, string subject)
+    {
+        string line = $"{subject}: {Differences.Text(difference)} [{difference}]";
+        Save(line, null);
+        Warn($"Not emulated by hvcluster: {line}", always: true);
+    }
+
+    /// <summary>Records a parameter or property that the tables list as not emulated, such as "Stop-VM -AsJob".</summary>
+    internal static void Record(string what, string reason = null)
     {
         Save(what, reason);
         Warn(Sentence(what, reason), always: true);
@@ -67,7 +75,7 @@ public static class Gaps
         Folder = Path.Combine(Path.GetTempPath(), "hvcluster-gaps-" + Path.GetRandomFileName());
         GoToClient = IsServer();
         if (!GoToClient) Environment.SetEnvironmentVariable(Variable, Folder);
-        AppDomain.CurrentDomain.ProcessExit += (_, _) => { if (Directory.Exists(Folder)) Report(); };
+        AppDomain.CurrentDomain.ProcessExit += (_, _) => { if (Directory.Exists(Folder)) PrintClosingWarning(); };
     }
 
     /// <summary>Passes the gaps of remote sessions on to a PSRP client.</summary>
@@ -138,7 +146,7 @@ public static class Gaps
         if (reader != null && Warned.GetOrCreateValue(reader).Add(text)) command.WriteWarning(text);
     }
 
-    static void Report()
+    static void PrintClosingWarning()
     {
         var gaps = Take();
         Directory.Delete(Folder, recursive: true);

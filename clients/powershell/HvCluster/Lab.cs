@@ -142,6 +142,7 @@ public static class Lab
             throw new LabException("HVC_API is not set. Start PowerShell with `hvc pwsh`.", "NoLab", ErrorCategory.ConnectionError);
         using var request = new HttpRequestMessage(method, api.TrimEnd('/') + "/" + path);
         if (!string.IsNullOrEmpty(token)) request.Headers.TryAddWithoutValidation("Authorization", "Bearer " + token);
+        request.Headers.TryAddWithoutValidation("User-Agent", "hvcluster-powershell");
         request.Content = body;
         content ??= new MemoryStream();
         try
@@ -149,6 +150,9 @@ public static class Lab
             using var response = Http.Value.Send(request, cancel);
             response.Content.CopyTo(content, null, cancel);
             content.Position = 0;
+            if (response.Headers.NonValidated.TryGetValues("Hvc-Differences", out var differences))
+                foreach (var met in JsonDocument.Parse(differences.ToString()).RootElement.EnumerateArray())
+                    Gaps.Report(met[0].GetString(), met[1].GetString());
             return response.IsSuccessStatusCode ? content : throw Refusal((int)response.StatusCode, content);
         }
         catch (Exception error) when (error is HttpRequestException or IOException)

@@ -184,8 +184,8 @@ public static class LabFiles
         }
         File.Delete(original);
         (disk with { Id = Guid.Parse(At(local)["Id"]), Parent = "", ParentId = Guid.Empty }).Write(local);
-        if (disk.Parent != "") Gaps.Record("Attaching a differencing disk on a shared volume", "it became a dynamic disk with its parent's data");
-        if (disk.LogicalSector != 512) Gaps.Record("A logical sector size of 4096 bytes", "a guest sees sectors of 512 bytes");
+        if (disk.Parent != "") Gaps.Report("differencing-disk-merged", Path.GetFileName(local));
+        if (disk.LogicalSector != 512) Gaps.Report("sector-size", Path.GetFileName(local));
     }
 
     static void Upload(string path, string local, VirtualDisk disk, Stream data)
@@ -229,7 +229,7 @@ public static class LabFiles
         if (disk["VMName"] != "")
         {
             Lab.Post("remove-device", Lab.Body("vm", disk["VMName"], "device", disk["device"]));
-            Gaps.Record($"A drive of {disk["VMName"]} whose file was deleted, moved or replaced", "the drive was removed; Hyper-V keeps it");
+            Gaps.Report("drive-removed-with-file", disk["VMName"]);
         }
         File.Delete(NoteOf(disk.Local));
         Lab.Post("remove-vhd", Lab.Body("path", disk["Path"]));

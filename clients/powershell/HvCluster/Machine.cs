@@ -76,7 +76,7 @@ namespace HvCluster
                 WriteError(Translate(new LabException($"Cannot find a process with the process identifier {id}.", "NoProcessFoundForGivenId", ErrorCategory.ObjectNotFound), id));
             foreach (string name in (Name ?? Array.Empty<string>()).Where(name => !processes.Any(each => Like(each.ProcessName, name))))
                 WriteError(Translate(LabException.NotEmulated($"The process {name}", Reason), name));
-            if (Id == null && Name == null) Gaps.Record("The complete list of processes", Reason);
+            if (Id == null && Name == null) Gaps.Report("short-list", "Processes");
             WriteObject(processes.OrderBy(each => each.ProcessName), true);
         }
     }

@@ -54,7 +54,7 @@ public sealed class RegistryKey : IDisposable
         body["key"] = path;
         Lab.Post(Lab.Query("windows/entries/registry", "as_node", host), body);
         if (System.Text.RegularExpressions.Regex.IsMatch(path, @"(?i)^\w+\\(SYSTEM|Cluster|SOFTWARE\\(Microsoft|Policies))(\\|$)"))
-            Gaps.Record($"The effect of a change to {path}", "the change is only stored");
+            Gaps.Report("registry-stored", path);
     }
 
     public static RegistryKey OpenBaseKey(object hive, object view) => OpenRemoteBaseKey(hive, null);
@@ -66,7 +66,7 @@ public sealed class RegistryKey : IDisposable
 
     public string[] GetSubKeyNames()
     {
-        if (!Is(Row, "complete")) Gaps.Record($"The complete list of subkeys of {Name}");
+        if (!Is(Row, "complete")) Gaps.Report("short-list", $"The subkeys of {Name}");
         return Keys(host).Rows.Where(row => !Is(row, "absent")).Select(row => row.GetProperty("Name").GetString())
             .Where(path => path.StartsWith(Name + @"\") && path.LastIndexOf('\\') == Name.Length).Select(path => path[(Name.Length + 1)..]).ToArray();
     }
@@ -79,7 +79,7 @@ public sealed class RegistryKey : IDisposable
 
     public string[] GetValueNames()
     {
-        if (!KnowsAllValues) Gaps.Record($"The complete list of values of {Name}");
+        if (!KnowsAllValues) Gaps.Report("short-list", $"The values of {Name}");
         return OwnValues.Concat(MissingValues).ToArray();
     }
 

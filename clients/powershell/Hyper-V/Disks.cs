@@ -26,7 +26,7 @@ public abstract class DiskCmdlet : VMCmdlet
         if (!File.Exists(local) || !VirtualDisk.HasExtension(local) || (path.StartsWith(@"\\?\") && !Like(use?["ComputerName"], host)))
             throw Invalid($"'{path}' is not an existing virtual hard disk file.");
         if (use != null && use["Checkpoints"] != "0")
-            Gaps.Record("The .avhdx files of checkpoints", "a drive reports its base disk; `hvc get vhd` shows the differencing layers");
+            Gaps.Report("no-avhdx", use["VMName"]);
         var disk = VirtualDisk.Read(local);
         return LabObject.From<VirtualHardDisk>(JsonSerializer.SerializeToElement(new Dictionary<string, object>
         {

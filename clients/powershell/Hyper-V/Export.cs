@@ -34,7 +34,7 @@ partial class VMCmdlet
         Directory.CreateDirectory(settings);
         File.WriteAllText(System.IO.Path.Join(settings, Leaf(ConfigurationOf(machine)["Path"])), JsonSerializer.Serialize(
             new { Note = "This is not a Hyper-V configuration file. It lists the settings of a VM of hvcluster.", VM = LabObject.Row(machine) }));
-        if (checkpoint == null && machine.ParentSnapshotId != null) Gaps.Record("Exporting the checkpoints of a VM", "the export has only its current data");
+        if (checkpoint == null && machine.ParentSnapshotId != null) Gaps.Report("export-without-checkpoints", machine.Name);
         LabFiles.StoreAll(local);
     }
 

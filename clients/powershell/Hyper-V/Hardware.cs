@@ -161,7 +161,7 @@ namespace Microsoft.HyperV.PowerShell.Commands
                 LabFiles.Store(Local(path, machine.ComputerName));
             }
             else if (!path.StartsWith("C:", StringComparison.OrdinalIgnoreCase) || !File.Exists(Local(path, machine.ComputerName)))
-                Gaps.Record($"The image '{path}'", "the lab has no such file and inserted it anyway, which Hyper-V refuses");
+                Gaps.Report("missing-iso", path);
         }
 
         protected void Change(VirtualMachine machine, string operation, params object[] body) =>

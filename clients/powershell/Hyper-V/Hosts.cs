@@ -55,7 +55,7 @@ public abstract class VMHostCmdlet : VMCmdlet
             File.WriteAllText(part, JsonSerializer.Serialize(value));
             File.Move(part, Path.Join(SettingsOf(host).FullName, key), overwrite: true);
             if (NeedEffect.Contains(key) && !IsSame($"{value}", Property(host, key)))
-                Gaps.Record($"The effect of a host's {key}", $"the value is stored, but the lab still acts on {Property(host, key)}");
+                Gaps.Report("host-setting-stored", key);
         }
         return Passed(HostOf(name));
     }

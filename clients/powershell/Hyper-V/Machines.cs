@@ -73,7 +73,7 @@ partial class RemoveVM
         if (machine.State is not (VMState.Off or VMState.Saved)) throw WrongState(machine);
         Post("remove-vm", "name", machine.Name, "keep_disks", true);
         LabFiles.Update(machine.ComputerName);
-        if (isClustered) Gaps.Record("The failed role that Remove-VM leaves of a clustered VM", "the role was removed too; run Remove-ClusterGroup first");
+        if (isClustered) Gaps.Report("role-removed-with-vm", machine.Name);
     });
 }
 
@@ -84,7 +84,7 @@ partial class MoveVM
         string to = Computer.Resolve(DestinationHost);
         Fetch<VMHost>("vm-host", to);
         if (IsSame(to, machine.ComputerName)) throw Invalid($"The virtual machine '{machine.Name}' is on {to} already.");
-        if (machine.IsClustered) Gaps.Record("Move-VM for a clustered VM", "it was moved as by Move-ClusterVirtualMachineRole");
+        if (machine.IsClustered) Gaps.Report("move-of-clustered-vm", machine.Name);
         if (IncludeStorage && DestinationStoragePath == null) throw LabException.NotEmulated("Move-VM -IncludeStorage without -DestinationStoragePath");
         if (!WindowsPath.IsShared(DestinationStoragePath == null ? machine.Path : Full(DestinationStoragePath)))
             throw LabException.NotEmulated("Moving a VM whose files are on a local drive", @"give -DestinationStoragePath a path in C:\ClusterStorage");

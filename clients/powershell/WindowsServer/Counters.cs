@@ -30,7 +30,7 @@ partial class GetCounterCommand
             EachHost(List);
             return;
         }
-        if (Counter == null) Gaps.Record("Most default counters of Get-Counter");
+        if (Counter == null) Gaps.Report("short-list", "The default counters");
         for (long taken = 0; Continuous || taken < (MaxSamples ?? 1); taken++)
         {
             if (taken > 0) WaitUntil(() => false, SampleInterval ?? 1);
@@ -47,7 +47,7 @@ partial class GetCounterCommand
     IEnumerable<PerformanceCounterSample> Sample(string host, string path)
     {
         var found = Get(Lab.Query("windows/counters", "as_node", host, "path", path));
-        if (path[path.LastIndexOf('\\')..].Contains('*')) Gaps.Record($"Every counter of {path}", "a host has only some of them");
+        if (path[path.LastIndexOf('\\')..].Contains('*')) Gaps.Report("short-list", $"The counters {path}");
         return found.EnumerateArray().Select(each => LabObject.From<PerformanceCounterSample>(each));
     }
 
@@ -56,7 +56,7 @@ partial class GetCounterCommand
         var found = Fetch<CounterSet>("counter-sets", host).FindAll(each => Like(each.CounterSetName, ListSet));
         if (found.Count == 0)
             throw LabException.NotEmulated($"The counter set {string.Join(", ", ListSet)}", "add its counters to the lab file as [[windows.counter]]");
-        Gaps.Record("The complete list of performance counters");
+        Gaps.Report("short-list", "Performance counters");
         WriteObject(found, true);
     }
 }

@@ -24,6 +24,23 @@ function Assert-Error([string] $Pattern, [scriptblock] $Block) {
     if ($found -notlike $Pattern) { Write-Failure "expected an error like '$Pattern', got '$found'" }
 }
 
+# Runs a block, whose errors are swallowed. Returns what it adds to the closing warning, and empties that warning.
+function Get-Reported([scriptblock] $Block) {
+    Remove-Item $env:HVC_GAPS/* -ErrorAction Ignore
+    $script:LastSwallowed = try { $null = & $Block } catch { $_ }
+    $lines = Get-Content $env:HVC_GAPS/* -ErrorAction Ignore
+    Remove-Item $env:HVC_GAPS/* -ErrorAction Ignore
+    $lines
+}
+
+# Checks that a block meets these differences of differences.toml.
+function Assert-Reported([string[]] $Ids, [scriptblock] $Block) {
+    $lines = @(Get-Reported $Block)
+    foreach ($id in $Ids) {
+        if (-not ($lines -match "\[$id\]$")) { Write-Failure "expected a report of $id, got '$lines' $LastSwallowed" }
+    }
+}
+
 function Wait-Until([scriptblock] $Condition) {
     $deadline = (Get-Date).AddSeconds(60)
     while (-not (& $Condition)) {
