@@ -19,6 +19,7 @@ from typing_extensions import TypedDict
 
 from frontends.api.live.actions import ACTIONS, Action
 from frontends.api.live.monitor import LabMonitor, LiveLab
+from model.cluster.creation import require_cluster
 from model.cluster.vocabulary import NO_NODE, NodeId
 from model.errors import Exit, Failure, find
 from model.formats.control_characters import escape_controls
@@ -244,7 +245,10 @@ def _add_object_routes(api: APIRouter, monitor: LabMonitor) -> None:
             return array_status.LISTINGS[noun].rows(await array_status.query(lab.observer))
         if as_node is not None:
             await cluster_view(lab, as_node)
-        return NOUNS[noun].rows(await lab.observer.snapshot(), await lab.driver.addresses())
+        snapshot = await lab.observer.snapshot()
+        if NOUNS[noun].needs_cluster:
+            require_cluster(snapshot.definition)
+        return NOUNS[noun].rows(snapshot, await lab.driver.addresses())
 
     @api.get("/objects/{noun}/{name}", tags=["read"])
     async def get_object(

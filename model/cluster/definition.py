@@ -48,6 +48,10 @@ It may contain spaces and brackets, so it must be quoted in URLs, glob patterns 
 """
 OBJECT_NAME_RULE: Final = "up to 64 letters, digits, inner spaces or ._-()[], starting with a letter or digit"
 
+COMPUTER_NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,14}")
+"""A valid name for a running cluster or node: a NetBIOS name."""
+COMPUTER_NAME_RULE: Final = "a letter followed by up to 14 letters, digits or hyphens"
+
 DEFAULT_DOMAIN: Final = "lab.test"
 """The DNS domain of a cluster whose lab file names none. RFC 6761 reserves the top-level name."""
 
@@ -295,8 +299,25 @@ class WitnessResource(Value):
 
     def __str__(self) -> str:
         if self.kind is None:
-            return f"Cluster Disk {self.lun}"
+            return "none" if self.lun is None else f"Cluster Disk {self.lun}"
         return f"{self.kind.resource_name} {self.name}".rstrip()
+
+
+NO_WITNESS: Final = WitnessResource()
+"""Names the witness of a voter set whose witness has ended with its cluster."""
+
+
+class ClusterRecord(Value):
+    """Whether the hosts of a lab form a cluster, and which one (decision 0066).
+
+    The defaults describe the cluster of the lab file. One that an operator has created has its own `name`, an `id` that
+    no other had, and perhaps a static `address`.
+    """
+
+    exists: bool = True
+    name: str = ""
+    address: str = ""
+    id: ObjectId = INITIAL_ID
 
 
 @dataclass(frozen=True, slots=True)
@@ -337,10 +358,21 @@ class ClusterDefinition:
     """The virtual disks that no VM uses."""
     initial_networks: tuple[str, ...] = ()
     """The VM networks that the cluster was created with. They outlive the VMs that use them."""
+    record: ClusterRecord = field(default_factory=ClusterRecord)
     witness_server: str = field(default="", compare=False)
     """The VM, role or host that serves the real cluster's first file share witness. Only an assessment reads it."""
     omitted_keys: tuple[str, ...] = field(default=(), compare=False)
     """The other keys of the lab file that only an assessment reads, and whose values are not in this definition."""
+
+    @property
+    def instance_id(self) -> str:
+        """The id that users see. Unlike `id`, it differs for each cluster that is created in the same lab."""
+        return f"{self.id}-{self.record.id}" if self.record.id else self.id
+
+    @property
+    def bare(self) -> bool:
+        """Whether the nodes are hosts without a cluster. `name` is then that of the lab."""
+        return not self.record.exists
 
     @property
     def witness(self) -> WitnessResource | None:

@@ -43,9 +43,9 @@ def node_address(bus: str, node: int) -> str:
     return f"{_PREFIXES[bus]}.{_FIRST_NODE + node}"
 
 
-def cluster_address() -> str:
+def cluster_address(definition: ClusterDefinition) -> str:
     """Return the address of the Cluster IP Address resource."""
-    return f"{_PREFIXES[CLIENT_BUS]}.{_CLUSTER_HOST}"
+    return definition.record.address or f"{_PREFIXES[CLIENT_BUS]}.{_CLUSTER_HOST}"
 
 
 def disk_path(definition: ClusterDefinition, lun: int) -> str:

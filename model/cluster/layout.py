@@ -13,7 +13,15 @@ from typing import TypeAlias
 
 from model.values import Value, replace
 
-from .definition import ClusterDefinition, DiskDefinition, FileWitnessKind, Role, VirtualDisk, VolumeDefinition
+from .definition import (
+    ClusterDefinition,
+    ClusterRecord,
+    DiskDefinition,
+    FileWitnessKind,
+    Role,
+    VirtualDisk,
+    VolumeDefinition,
+)
 from .holds import DiskHold
 from .policy import GroupSet
 from .settings import ClusterSettings
@@ -46,6 +54,7 @@ class Layout(Value):
     """The holds on disks. They are published here so that a holder sees its hold and the disk's location together."""
     disks: tuple[DiskDefinition, ...] = ()
     detached_disks: tuple[VirtualDisk, ...] = ()
+    record: ClusterRecord = ClusterRecord()
 
     def apply_to(self, initial: ClusterDefinition) -> ClusterDefinition:
         """Return the current definition of the cluster that was created as `initial`.
@@ -58,6 +67,8 @@ class Layout(Value):
         volumes = {initial_volume.name: at for at, initial_volume in enumerate(initial.volumes)}
         return replace(
             initial,
+            name=self.record.name or initial.name,
+            record=self.record,
             groups=tuple(sorted(self.groups, key=lambda group: groups.get(group.name, len(groups)))),
             volumes=tuple(sorted(self.volumes, key=lambda volume: volumes.get(volume.name, len(volumes)))),
             witness_lun=self.witness_lun,

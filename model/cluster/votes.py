@@ -19,7 +19,7 @@ from typing import Final, TypeAlias
 
 from model.values import Value
 
-from .definition import WitnessResource
+from .definition import NO_WITNESS, WitnessResource
 from .vocabulary import NO_NODE, NodeId, StoreId
 
 
@@ -78,6 +78,10 @@ class Configuration(Value):
             values.append(witness)
         values.sort(reverse=True)
         return values[self.quorum - 1] if values else default
+
+    def named_witness(self, first: WitnessResource | None) -> WitnessResource | None:
+        """Return the witness of this voter set, or None. `first` is the witness of the lab file."""
+        return None if self.resource == NO_WITNESS else self.resource or first
 
     def has(self, node: NodeId, store: StoreId) -> bool:
         """Return True if this node is a voter and its vote belongs to this store."""

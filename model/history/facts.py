@@ -34,6 +34,8 @@ class FactKind(Enum):
     LEADER_ELECTED = ("CORE", 0, "this node was elected leader")
     LEADER_RESIGNED = ("CORE", 0, "this node stepped down as leader")
     TERM_SEEN = ("CORE", 0, "this node learned of a newer term")
+    CLUSTER_CREATED = ("CLUSTER", 0, "a cluster was created")
+    CLUSTER_DESTROYED = ("CLUSTER", 0, "the cluster was destroyed")
     CLUSTER_FORMED = ("CORE", 0, "the cluster formed")
     NODE_UP = ("CORE", 0, "a node became a member")
     NODE_DOWN = ("CORE", 1135, "a node was removed from membership")

@@ -15,6 +15,7 @@ from model.cluster import vocabulary
 from model.cluster.definition import (
     DEFAULT_DOMAIN,
     ClusterDefinition,
+    ClusterRecord,
     FileWitnessKind,
     NodeDefinition,
     Role,
@@ -51,8 +52,6 @@ MAX_REDUNDANCY: Final = 3
 DEFAULT_RESERVE_MB: Final = 2048
 """The memory that a host keeps for itself unless the lab file says otherwise: the default host reserve of VMM."""
 
-NAME: Final = re.compile(r"[A-Za-z][A-Za-z0-9-]{0,14}")
-"""A cluster or node name that processes can use (see `names`)."""
 DNS_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,252}")
 UNC_PATH: Final = re.compile(r"\\\\[^\\\x00-\x1f]+\\[^\x00-\x1f]+")
 RESERVED_NODE_NAMES: Final = ("array", "san", "witness", "first-witness", "switch", "console", "bus-a", "bus-b")
@@ -259,6 +258,8 @@ class Lab:
     array_sites: tuple[str, ...] = ()
     """The sites that each hold a synchronous copy of the array. If empty, no site failure affects the array."""
     domain: str = DEFAULT_DOMAIN
+    bare: bool = False
+    """Whether the nodes start as hosts without a cluster."""
     windows: dict[str, Any] = field(default_factory=dict, hash=False)
     """The `[windows]` table. See `windows`."""
     # The remaining fields describe the real cluster for an assessment. See `real_cluster`.
@@ -372,6 +373,7 @@ class Lab:
             array_sites=self.array_sites,
             domain=self.domain,
             settings=ClusterSettings(share_path=self.witness_path),
+            record=ClusterRecord(exists=not self.bare),
             witness_server=self.witness_server,
             omitted_keys=self._omitted_keys(),
         )

@@ -124,7 +124,7 @@ def _cluster(lab: Lab) -> Document:
         "failed": lab.witness_failed or None,
     }
     return {
-        "cluster": _without_empty(cluster | {"time_scale": changed.pop("time_scale", None)}),
+        "cluster": _without_empty(cluster | {"time_scale": changed.pop("time_scale", None), "bare": lab.bare or None}),
         "properties": changed,
         "witness": _without_empty(witness),
         "node": [_node(node) for node in lab.nodes],

@@ -78,7 +78,23 @@ def read(report: Report, document: Mapping[str, Any], *, in_scenario: bool = Fal
     """
     top = guest_clusters.HostTable(report, (), document, LAB_KEYS)
     lab = read_real_cluster(top, guest_clusters.read_levels(top, partial(_read_cluster, in_scenario=in_scenario)))
+    lab = replace(lab, bare=_read_bare(top))
     return replace(lab, windows=read_windows(top.table("windows"), [node.name for node in lab.nodes]))
+
+
+def _read_bare(top: Table) -> bool:
+    """Return True if the lab starts as bare hosts, and then report whatever only a cluster can have."""
+    if not top.table("cluster").get("bare"):
+        return False
+    remedy = "remove it and add it once the cluster is created, or remove `bare` from [cluster]"
+    for key in ("witness", "volume", "vm", "group", "affinity", "set", "guest_cluster"):
+        if top.values.get(key):
+            top.error(key, f"`{key}` needs a cluster, but the hosts are bare", remedy)
+    for node in top.tables("node"):
+        for key, default in (("weight", 1), ("outside", False)):
+            if node.get(key) != default:
+                node.error(key, f"`{key}` needs a cluster, but the hosts are bare", remedy)
+    return True
 
 
 def _read_cluster(top: Table, *, in_scenario: bool) -> Lab:

@@ -10,10 +10,10 @@ import re
 from collections.abc import Iterator
 from typing import Final, TypeAlias
 
-from model.cluster.definition import NETWORK_NAME, OBJECT_NAME, OBJECT_NAME_RULE
+from model.cluster.definition import COMPUTER_NAME, COMPUTER_NAME_RULE, NETWORK_NAME, OBJECT_NAME, OBJECT_NAME_RULE
 from model.errors import Exit, Failure
 
-from .lab import NAME, Lab
+from .lab import Lab
 
 NameRule: TypeAlias = tuple[re.Pattern[str], str]
 """A pattern and its description."""
@@ -28,7 +28,7 @@ OBJECT: Final[NameRule] = (
     re.compile(rf"{_VISIBLE}(?:[^\x00-\x1f\x7f-\x9f]{{0,253}}{_VISIBLE})?"),
     "up to 255 characters, without control characters or surrounding spaces",
 )
-PORTABLE_COMPUTER: Final[NameRule] = (NAME, "a letter followed by up to 14 letters, digits or hyphens")
+PORTABLE_COMPUTER: Final[NameRule] = (COMPUTER_NAME, COMPUTER_NAME_RULE)
 PORTABLE_OBJECT: Final[NameRule] = (OBJECT_NAME, OBJECT_NAME_RULE)
 PORTABLE_NETWORK: Final[NameRule] = (NETWORK_NAME, "up to 32 letters, digits, spaces, '.', '_' or '-'")
 _LISTED: Final = 10

@@ -94,6 +94,11 @@ CLUSTER_KEYS: Final[Schema] = {
 }
 _HOST_CLUSTER_KEYS: Final[Schema] = {
     **CLUSTER_KEYS,
+    "bare": Key(
+        bool,
+        False,
+        "Start as hosts and unused LUNs, for `New-Cluster` or `hvc add cluster`. `name` then names only the lab.",
+    ),
     "memory_reserve_mb": Key(
         int,
         None,

@@ -34,7 +34,7 @@ class TakeCheckpoint(Operation):
     name: Annotated[str, Ref.CHECKPOINT, 'The name. If empty, a name such as "Checkpoint 1".'] = ""
     holder: Annotated[str, MEASURED, "The holder of a hold on the VM's disks, with which the checkpoint ends."] = ""
 
-    SPEC = Spec("group", "checkpoint vm", {"vm": "D1", "name": "monday"})
+    SPEC = Spec("group", "checkpoint vm", {"vm": "D1", "name": "monday"}, on_bare_hosts=True)
 
     def _check_combination(self) -> None:
         _check_name(self.name)
@@ -54,7 +54,7 @@ class RenameCheckpoint(Operation):
     new_name: Annotated[str, Ref.CHECKPOINT, "The new name."]
     name: _Checkpoint = ""
 
-    SPEC = Spec("group", "checkpoint rename", {"vm": "D1", "new_name": "tuesday", "name": "monday"})
+    SPEC = Spec("group", "checkpoint rename", {"vm": "D1", "new_name": "tuesday", "name": "monday"}, on_bare_hosts=True)
 
     def _check_combination(self) -> None:
         if not self.new_name:
@@ -78,7 +78,7 @@ class RestoreCheckpoint(Operation):
     name: _Checkpoint = ""
     start: Annotated[bool, Cli("--no-start", help="Leave the VM off."), "Start the VM, and wait until it runs."] = True
 
-    SPEC = Spec("group", "restore vm", {"vm": "D1", "name": "monday"})
+    SPEC = Spec("group", "restore vm", {"vm": "D1", "name": "monday"}, on_bare_hosts=True)
 
 
 @dataclass(frozen=True)
@@ -102,6 +102,7 @@ class RemoveCheckpoint(Operation):
         {"vm": "D1", "name": "monday"},
         ("hvc checkpoint remove D1 --name monday", "hvc checkpoint remove D1 --all"),
         lasts=True,
+        on_bare_hosts=True,
     )
 
     def _check_combination(self) -> None:

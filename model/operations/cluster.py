@@ -1,23 +1,99 @@
-"""Operations on the whole cluster: its properties and its witness."""
+"""Operations on the whole cluster: its creation and removal, its properties and its witness."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, field
+from ipaddress import IPv4Address
 from typing import Annotated, Final, Literal, TypeAlias
 
-from model.cluster.definition import ClusterDefinition, FileWitnessKind, WitnessResource
+from model.cluster.definition import (
+    COMPUTER_NAME,
+    COMPUTER_NAME_RULE,
+    ClusterDefinition,
+    FileWitnessKind,
+    WitnessResource,
+)
 from model.cluster.properties import CHANGEABLE
 from model.formats.suggestions import suggest
 
-from .definition import Cli, Operation, Ref, Spec, usage
+from .definition import MEASURED, Cli, Operation, Ref, Spec, usage
 from .storage import NEW_LUN, lun_number
 
 MAX_PROPERTY_VALUE: Final = 10**9
 """No cluster property accepts a larger value."""
 DEFAULT_WITNESS_NAME: Final = "default"
 WitnessChoice: TypeAlias = Literal["none", "configured", "disk", "disk-only", "file-share", "cloud"]
+
+
+@dataclass(frozen=True)
+class NewCluster(Operation):
+    """Create a cluster from bare hosts.
+
+    Every unused LUN goes to Available Storage, except that the smallest of at least 512 MiB becomes the witness. A lab
+    has at most one cluster. `hvc up bare-hosts` starts a lab without one.
+
+    Raises:
+        NOT_FOUND: The lab has no such host.
+        REFUSED: A cluster exists, a host is down, the name or address is taken, or the witness disk cannot be read.
+        UNREACHABLE: The array is not responding, and `no_storage` is not set.
+        USAGE: The name or the address is invalid.
+    """
+
+    name: Annotated[str, Ref.NEW, "The cluster's name."]
+    nodes: Annotated[tuple[str, ...], Ref.NODE, Cli("--node"), "The hosts that become nodes. Default: all."] = ()
+    static_address: Annotated[str, "The IPv4 address that scripts see for the cluster. Nothing listens on it."] = ""
+    no_storage: Annotated[bool, "Add no disk, and so no witness."] = False
+    lun_blocks: Annotated[Mapping[str, int], MEASURED, "The size of each LUN that the hosts can use."] = field(
+        default_factory=dict
+    )
+
+    SPEC = Spec(
+        "cluster",
+        "add cluster",
+        {"name": "Cluster1", "static_address": "192.0.2.100"},
+        ("hvc add cluster Cluster1", "hvc add cluster Cluster1 --node HyperV-1 --node HyperV-2 --no-storage"),
+        on_bare_hosts=True,
+    )
+
+    def _check_combination(self) -> None:
+        if not COMPUTER_NAME.fullmatch(self.name):
+            raise usage(f"{self.name[:80]!r} is not a valid cluster name", f"use {COMPUTER_NAME_RULE}")
+        if self.static_address and not _is_host_address(self.static_address):
+            raise usage(f"{self.static_address[:80]!r} is not an IPv4 host address", "use one such as 192.0.2.100")
+        for lun, blocks in self.lun_blocks.items():
+            lun_number(lun)
+            if type(blocks) is not int:
+                raise usage(f"the size of LUN {lun} must be a whole number of blocks")
+
+
+def _is_host_address(text: str) -> bool:
+    try:
+        address = IPv4Address(text)
+    except ValueError:
+        return False
+    return not (address.is_multicast or address.is_unspecified or address.is_loopback or address.is_reserved)
+
+
+@dataclass(frozen=True)
+class RemoveCluster(Operation):
+    """Destroy the cluster, so that its nodes are bare hosts.
+
+    No VM or virtual disk is deleted. A shared volume that holds virtual disks stays offline, and the next cluster takes
+    it over. A host that is down learns of the removal when it returns.
+
+    Raises:
+        REFUSED: The cluster has roles and `force` is not set, a VM or disk is moving, too few nodes are up, or the lab
+            has no cluster or has guest clusters.
+    """
+
+    force: Annotated[
+        bool,
+        "Turn off the VMs that need the cluster, and leave them on their hosts. Delete other roles with their data.",
+    ] = False
+
+    SPEC = Spec("cluster", "remove cluster", {"force": True})
 
 
 @dataclass(frozen=True)

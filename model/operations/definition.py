@@ -113,6 +113,7 @@ class Spec:
         receiver: The field that names the node to execute the operation, if the leader does not.
         flags: The options that select this operation, if several share the command.
         step_only: The fields that a scenario step has, but the command and the API do not.
+        on_bare_hosts: The operation needs no cluster. Bare hosts refuse all others.
     """
 
     tag: Literal["process", "node", "group", "resource", "volume", "cluster"]
@@ -123,6 +124,7 @@ class Spec:
     receiver: str = ""
     flags: tuple[str, ...] = ()
     step_only: tuple[str, ...] = ()
+    on_bare_hosts: bool = False
 
 
 @dataclass(frozen=True, slots=True)

@@ -52,7 +52,7 @@ class Move(Operation):
     ] = "live"
     ignore_locked: Annotated[bool, "Move the VM even if its policy has `locked_from_moving`."] = False
 
-    SPEC = Spec("group", "move", {"vm": "D1", "to": "HyperV-2"}, lasts=True)
+    SPEC = Spec("group", "move", {"vm": "D1", "to": "HyperV-2"}, lasts=True, on_bare_hosts=True)
 
 
 @dataclass(frozen=True)
@@ -66,7 +66,7 @@ class CancelMove(Operation):
 
     vm: GroupName
 
-    SPEC = Spec("group", "move", {"vm": "D1"}, flags=("--cancel",))
+    SPEC = Spec("group", "move", {"vm": "D1"}, flags=("--cancel",), on_bare_hosts=True)
 
 
 @dataclass(frozen=True)
@@ -99,7 +99,7 @@ class Online(Operation):
     name: _Name
     kind: _Kind = None
 
-    SPEC = Spec("group", "online", {"name": "D1"}, lasts=True)
+    SPEC = Spec("group", "online", {"name": "D1"}, lasts=True, on_bare_hosts=True)
 
 
 @dataclass(frozen=True)
@@ -117,7 +117,7 @@ class Offline(Operation):
     name: _Name
     kind: _Kind = None
 
-    SPEC = Spec("group", "offline", {"name": "D1"}, lasts=True)
+    SPEC = Spec("group", "offline", {"name": "D1"}, lasts=True, on_bare_hosts=True)
 
 
 @dataclass(frozen=True)

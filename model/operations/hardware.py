@@ -27,7 +27,7 @@ class SetSwitch(Operation):
         "True to add the switch, false to remove it.",
     ] = True
 
-    SPEC = Spec("node", "set switch", {"name": "Production", "node": "HyperV-2"})
+    SPEC = Spec("node", "set switch", {"name": "Production", "node": "HyperV-2"}, on_bare_hosts=True)
 
 
 @dataclass(frozen=True)
@@ -45,4 +45,4 @@ class AddSwitch(Operation):
     name: Annotated[str, Ref.NEW, "The name of the switch and of its VM network."]
     node: Annotated[NodeName, Cli("--node")]
 
-    SPEC = Spec("node", "add switch", {"name": "Backup", "node": "HyperV-2"})
+    SPEC = Spec("node", "add switch", {"name": "Backup", "node": "HyperV-2"}, on_bare_hosts=True)

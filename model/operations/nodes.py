@@ -70,7 +70,7 @@ class Stop(Operation):
 
     name: NodeName
 
-    SPEC = Spec("node", "stop", {"name": "HyperV-3"}, receiver="name")
+    SPEC = Spec("node", "stop", {"name": "HyperV-3"}, receiver="name", on_bare_hosts=True)
 
 
 @dataclass(frozen=True)
@@ -85,7 +85,7 @@ class Shutdown(Operation):
 
     name: NodeName
 
-    SPEC = Spec("node", "stop", {"name": "HyperV-3"}, flags=("--shutdown",), receiver="name")
+    SPEC = Spec("node", "stop", {"name": "HyperV-3"}, flags=("--shutdown",), receiver="name", on_bare_hosts=True)
 
 
 @dataclass(frozen=True)

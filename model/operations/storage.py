@@ -149,6 +149,7 @@ class AddVm(Operation):
             "hvc add vm App --storage Volume1 --size 1GiB --memory 2GiB",
             "hvc add vm DB --image postgres.vhdx --port 5432 --memory 512MiB",
         ),
+        on_bare_hosts=True,
     )
 
     def _check_combination(self) -> None:
@@ -182,7 +183,7 @@ class RemoveVm(Operation):
     force: Annotated[bool, "Turn it off if it is running, and break any hold on its disk."] = False
     keep_disks: Annotated[bool, "Detach a VM's virtual disks instead of deleting them, as Remove-VM does."] = False
 
-    SPEC = Spec("group", "remove vm", {"name": "Web"}, ("hvc offline Web", "hvc remove vm Web"))
+    SPEC = Spec("group", "remove vm", {"name": "Web"}, ("hvc offline Web", "hvc remove vm Web"), on_bare_hosts=True)
 
 
 @dataclass(frozen=True)
@@ -296,6 +297,7 @@ class MoveStorage(Operation):
         {"vm": "D1", "to": "Volume1"},
         ("hvc storage move D1 Volume1", "hvc storage move D1 new --wait 0"),
         lasts=True,
+        on_bare_hosts=True,
     )
 
 
@@ -310,7 +312,7 @@ class CancelMoveStorage(Operation):
 
     vm: _DiskUser
 
-    SPEC = Spec("group", "storage cancel", {"vm": "D1"})
+    SPEC = Spec("group", "storage cancel", {"vm": "D1"}, on_bare_hosts=True)
 
 
 @dataclass(frozen=True)
@@ -332,7 +334,7 @@ class HoldDisk(Operation):
         "`backup` lets the VM run. `export` keeps it off. `import` keeps it off, and excludes every other holder.",
     ] = "backup"
 
-    SPEC = Spec("group", "storage hold", {"vm": "D1", "holder": "nightly"})
+    SPEC = Spec("group", "storage hold", {"vm": "D1", "holder": "nightly"}, on_bare_hosts=True)
 
 
 @dataclass(frozen=True)
@@ -349,7 +351,7 @@ class ReleaseDisk(Operation):
     vm: _DiskUser
     holder: Annotated[str | None, Ref.NEW, "The holder whose hold ends. Default: all."] = None
 
-    SPEC = Spec("group", "storage release", {"vm": "D1"})
+    SPEC = Spec("group", "storage release", {"vm": "D1"}, on_bare_hosts=True)
 
 
 @dataclass(frozen=True)
@@ -430,6 +432,7 @@ class ClearDiskReservation(Operation):
         {"disks": ["2"]},
         ("hvc get reservations", "hvc remove reservation 2", "hvc online D1     retry a VM that was blocked"),
         receiver="node",
+        on_bare_hosts=True,
     )
 
     def _check_combination(self) -> None:

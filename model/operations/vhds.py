@@ -41,6 +41,7 @@ class AddVhd(Operation):
         "add vhd",
         {"path": "C:/ClusterStorage/Volume1/data.vhdx", "size": "16MiB"},
         ("hvc add vhd C:/ClusterStorage/Volume1/data.vhdx --size 127GiB --dynamic", "hvc add vhd new --size 1GiB"),
+        on_bare_hosts=True,
     )
 
     def _check_combination(self) -> None:
@@ -61,7 +62,7 @@ class GrowVhd(Operation):
     path: _Vhd
     size: Annotated[str, Ref.SIZE, 'The new size, such as "64 MiB".']
 
-    SPEC = Spec("volume", "vhd grow", {"path": "data.vhdx", "size": "32MiB"}, lasts=True)
+    SPEC = Spec("volume", "vhd grow", {"path": "data.vhdx", "size": "32MiB"}, lasts=True, on_bare_hosts=True)
 
     def _check_combination(self) -> None:
         blocks_of(self.size)
@@ -89,7 +90,11 @@ class MoveVhd(Operation):
     blocks: Annotated[int, MEASURED, "The size of the disk."] = 0
 
     SPEC = Spec(
-        "volume", "vhd move", {"path": "data.vhdx", "to": "C:/ClusterStorage/Volume1/old/data.vhdx"}, lasts=True
+        "volume",
+        "vhd move",
+        {"path": "data.vhdx", "to": "C:/ClusterStorage/Volume1/old/data.vhdx"},
+        lasts=True,
+        on_bare_hosts=True,
     )
 
 
@@ -104,4 +109,4 @@ class RemoveVhd(Operation):
 
     path: _Vhd
 
-    SPEC = Spec("volume", "remove vhd", {"path": "data.vhdx"})
+    SPEC = Spec("volume", "remove vhd", {"path": "data.vhdx"}, on_bare_hosts=True)

@@ -35,7 +35,12 @@ class PowerVm(Operation):
     ]
 
     SPEC = Spec(
-        "group", "power", {"vm": "D1", "action": "reset"}, ("hvc power D1 save", "hvc power D1 start"), lasts=True
+        "group",
+        "power",
+        {"vm": "D1", "action": "reset"},
+        ("hvc power D1 save", "hvc power D1 start"),
+        lasts=True,
+        on_bare_hosts=True,
     )
 
 
@@ -99,6 +104,7 @@ class SetVm(Operation):
             "hvc set vm D1 Memory.Startup=2GiB Processor.Count=2",
             "hvc set vm D1 DvdDrive0.Path=",
         ),
+        on_bare_hosts=True,
     )
 
     def _check_combination(self) -> None:
@@ -130,6 +136,7 @@ class AddDevice(Operation):
         "add device",
         {"vm": "D1", "kind": "HardDrive", "settings": {"ControllerType": "SCSI"}},
         ("hvc add device D1 NetworkAdapter --set Name=Backup",),
+        on_bare_hosts=True,
     )
 
     def _check_combination(self) -> None:
@@ -148,4 +155,4 @@ class RemoveDevice(Operation):
     vm: VmName
     device: Annotated[str, Ref.DEVICE, "The id of the device, such as DvdDrive0 or HardDrive1."]
 
-    SPEC = Spec("group", "remove device", {"vm": "D1", "device": "HardDrive1"})
+    SPEC = Spec("group", "remove device", {"vm": "D1", "device": "HardDrive1"}, on_bare_hosts=True)

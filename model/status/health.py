@@ -16,6 +16,7 @@ A lab is healthy when:
 - no Cluster Shared Volume is full, failed, paused or unavailable on a member, or offline while a VM needs it.
 
 Evicted nodes, and groups that an operator took offline or paused, are ignored.
+Bare hosts are healthy if they could form a cluster.
 """
 
 from __future__ import annotations
@@ -25,6 +26,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
+from model.cluster.creation import HOSTS_DISAGREE
 from model.cluster.vocabulary import GroupState, NodeState, NodeStatus, ResourceState, ServiceState, VolumeState
 from model.storage import space
 from model.storage.volume_resource import online_remedy
@@ -91,9 +93,9 @@ def problems(lab: LabState) -> list[HealthProblem]:
     if view is None:
         return [*found, HealthProblem("", "no node is responding")]
     if not view.quorum:
-        found.append(HealthProblem("", "no quorum"))
+        found.append(HealthProblem("", HOSTS_DISAGREE if lab.cluster.definition.bare else "no quorum"))
     # Votes are still being adjusted while a node is missing, so they are not reported as a separate problem.
-    found += list(_node_problems(lab, evicted)) or _vote_problems(view)
+    found += list(_node_problems(lab, evicted)) or vote_problems(view)
     if not lab.array_replies and "san" not in lab.stopped:
         found.append(HealthProblem("san", "the array is not responding"))
     unreachable = {*lab.stopped} if lab.array_replies else {*lab.stopped, "san"}
@@ -129,13 +131,16 @@ def _node_problems(lab: LabState, evicted: set[str]) -> Iterator[HealthProblem]:
             yield _lasts(name, "in quarantine after repeated failures", remedy)
         elif report is None:
             yield _is(name, lab.stopped.get(name, "not responding"))
+        elif lab.cluster.definition.bare:
+            if report.service is not ServiceState.UP or (record is not None and not record.active):
+                yield _is(name, "not in contact with the other hosts")
         elif report.service is not ServiceState.UP:
             yield _is(name, report.service.name.lower())
         elif record is not None and record.state is not NodeState.UP:
             yield _is(name, record.state.name.lower())
 
 
-def _vote_problems(view: View) -> Iterator[HealthProblem]:
+def vote_problems(view: View) -> Iterator[HealthProblem]:
     """Yield a problem for each missing vote. A node or witness regains its vote only some time after it returns."""
     if view.forced:
         yield HealthProblem("", "quorum is still forced")

@@ -46,7 +46,8 @@ def lost_failover(cluster: ClusterView) -> list[RedundancyLoss]:
 def warnings(cluster: ClusterView) -> list[str]:
     """Describe the groups that have nowhere to fail over even if every node works. They do not affect health."""
     found = [text for target, text in _stranded(cluster) if not target]
-    if unclustered := [group.name for group in cluster.groups if not group.clustered]:
+    unclustered = [group.name for group in cluster.groups if not group.clustered]
+    if unclustered and not cluster.definition.bare:
         found.append(nowhere_to_fail_over(unclustered, "not clustered; change that with `hvc add role VM`"))
     return found
 

@@ -399,7 +399,10 @@ class NodeCore(Parts):
         self.beats.count_misses(now)
         self.beats.check_routes(now)
         if self.replica.applied == state.commit:
-            self.replication.compact(self.replica.database.encode, self.definition.properties.snapshot_entries)
+            # A node that restarts without quorum knows only its snapshot, which must tell whether it is in a cluster.
+            is_outdated = self.replica.record_changed_at > state.log.snapshot_index
+            entries = 0 if is_outdated else self.definition.properties.snapshot_entries
+            self.replication.compact(self.replica.database.encode, entries)
         self._publish(now)
         self._dirty = True
         self._check_quorum(now)

@@ -110,7 +110,7 @@ class Parts:
     @property
     def witness_resource(self) -> WitnessResource | None:
         """The witness that the newest voter set in this node's log names, committed or not."""
-        return self.state.log.configuration.resource or self._first_witness
+        return self.state.log.configuration.named_witness(self._first_witness)
 
     def follow_witness(self, now: Instant) -> None:
         """Switch to the witness that the log names. Call this whenever the log may have changed."""
@@ -172,7 +172,7 @@ class Parts:
             replication=self.replication,
             beats=self.beats,
             quorum=self.quorum,
-            definition=self.definition,
+            definition=self.initial,
             node_status=self.node_status,
             group_planner=self.group_planner,
             resiliency=self.resiliency,

@@ -13,9 +13,10 @@ from model.cluster import identity
 from model.cluster.definition import Role
 from model.cluster.policy import FaultDomain
 from model.cluster.properties import Properties, with_changes
-from model.cluster.resources import PHYSICAL_DISK, SERVICES
+from model.cluster.resources import PHYSICAL_DISK, SERVICES, disk_name
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP, NETWORK_PREFIX, Tenure
-from model.cluster.vocabulary import BLOCK_BYTES, DrainStatus, NodeId, NodeState, ResourceState
+from model.cluster.vocabulary import BLOCK_BYTES, DrainStatus, LunId, NodeId, NodeState, ResourceState
+from model.errors import Exit, Failure
 from model.formats.toml_groups import policy_values
 from model.lab.lab import BUS_NAMES
 from model.status.view import GroupView, PathView
@@ -38,6 +39,7 @@ class Noun:
     columns: tuple[str, ...]
     wide: tuple[str, ...]
     rows: Callable[[Snapshot, Addresses], list[Row]]
+    needs_cluster: bool = True
 
 
 def state_name(state: str) -> str:
@@ -338,6 +340,15 @@ def disk_space(snapshot: Snapshot, lun: int) -> tuple[int, int] | None:
     return row.blocks * BLOCK_BYTES, 0 if used else row.blocks * BLOCK_BYTES
 
 
+def _addable_disks(snapshot: Snapshot, _: Addresses) -> list[Row]:
+    if snapshot.luns is None:
+        raise Failure(Exit.UNREACHABLE, "the array is not responding", "start it with `hvc start san`")
+    return [
+        {"Name": disk_name(LunId(row.lun)), "Number": row.lun, "Size": row.blocks * BLOCK_BYTES}
+        for row in snapshot.addable_luns()
+    ]
+
+
 def _checkpoints(snapshot: Snapshot, _: Addresses) -> list[Row]:
     return [{**row} for row in checkpoint_rows(snapshot)]
 
@@ -417,7 +428,7 @@ def _cluster(snapshot: Snapshot, _: Addresses) -> list[Row]:
     return [
         {
             "Name": definition.name,
-            "Id": definition.id,
+            "Id": definition.instance_id,
             "Domain": definition.domain,
             "Profile": definition.properties.profile,
             "Nodes": len(members(snapshot)),
@@ -532,7 +543,7 @@ NOUNS: Final[dict[str, Noun]] = {
         _nodes,
     ),
     "group": Noun(*_GROUP_COLUMNS, _groups),
-    "vm": Noun(_GROUP_COLUMNS[0], ("IsClustered", "VMState", *_GROUP_COLUMNS[1]), _vms),
+    "vm": Noun(_GROUP_COLUMNS[0], ("IsClustered", "VMState", *_GROUP_COLUMNS[1]), _vms, needs_cluster=False),
     "resource": Noun(("Name", "State", "OwnerGroup", "ResourceType"), ("OwnerNode",), _resources),
     "coregroup": Noun(("Name", "OwnerNode", "State"), ("GroupType",), lambda snapshot, _: core_groups(snapshot)),
     "coreresource": Noun(
@@ -543,9 +554,18 @@ NOUNS: Final[dict[str, Noun]] = {
     "sharedvolume": Noun(("Name", "State", "Node"), ("Lun", "Path", "Size", "FreeSpace"), _shared_volumes),
     "csv": Noun(("Name", "Node", "State"), ("Coordinator", "Lun", "Number", "Groups", "Reason"), _volumes),
     "checkpoint": Noun(
-        ("VMName", "Name", "SnapshotType", "CreationTime", "ParentSnapshotName"), ("IsCurrent", "Size"), _checkpoints
+        ("VMName", "Name", "SnapshotType", "CreationTime", "ParentSnapshotName"),
+        ("IsCurrent", "Size"),
+        _checkpoints,
+        needs_cluster=False,
     ),
-    "vhd": Noun(("Path", "VMName", "VhdType", "Size", "FileSize"), ("Drive", "Lun", "Layers", "CheckpointSize"), _vhds),
+    "vhd": Noun(
+        ("Path", "VMName", "VhdType", "Size", "FileSize"),
+        ("Drive", "Lun", "Layers", "CheckpointSize"),
+        _vhds,
+        needs_cluster=False,
+    ),
+    "availabledisk": Noun(("Name", "Number", "Size"), (), _addable_disks, needs_cluster=False),
     "quorum": Noun(
         ("Cluster", "QuorumResource", "QuorumType"),
         ("QuorumHeld", "Votes", "VotesNeeded", "WitnessDynamicWeight", "WitnessOwner", "Leader", "Term"),

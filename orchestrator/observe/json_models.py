@@ -158,13 +158,14 @@ class Vhd(TypedDict):
 class Status(TypedDict):
     """A snapshot of a lab."""
 
-    cluster: Annotated[str, Doc("The cluster's name.")]
+    cluster: Annotated[str, Doc("The cluster's name, or the lab's if `bare` is set.")]
     cluster_id: Annotated[str, Doc("The cluster's unique id.")]
+    bare: Annotated[bool, Doc("Whether the hosts have no cluster. Their state is then BARE or DOWN.")]
     healthy: Annotated[bool, Doc("Whether `problems` is empty.")]
     problems: Annotated[list[str], Doc("The reasons why the lab is not healthy.")]
     warnings: Annotated[list[str], Doc("The VMs that have nowhere to fail over even if every node works.")]
     waiting: Annotated[list[Waiting], Doc("The groups and resources that should be online but are not.")]
-    quorum: Annotated[Quorum | None, Doc("The votes and the witness; null if no node replied.")]
+    quorum: Annotated[Quorum | None, Doc("The votes and the witness; null without a cluster or if no node replied.")]
     leader: Annotated[str | None, Doc("The Raft leader, if one is known.")]
     term: Annotated[int | None, Doc("The Raft term.")]
     paxos_tag: Annotated[str | None, Doc("The version of the cluster database, as force epoch:term:index.")]

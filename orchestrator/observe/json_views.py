@@ -23,6 +23,8 @@ if TYPE_CHECKING:
     from hvcluster.v1 import san_pb2
 
 Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | None"
+BARE: Final = "BARE"
+"""The state of a running host while there is no cluster."""
 _NODE_ATTRIBUTES: Final = frozenset(
     {"asker", "candidates", "challenger", "holder", "leader", "node", "nodes", "owner", "peer", "target", "victim"}
 )
@@ -31,10 +33,12 @@ _NODE_ATTRIBUTES: Final = frozenset(
 
 def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
     """Return the document of `hvc status --json`."""
-    best, problems = snapshot.best, snapshot.unhealthy()
+    best = None if snapshot.definition.bare else snapshot.best
+    problems = snapshot.unhealthy()
     return {
         "cluster": snapshot.definition.name,
-        "cluster_id": snapshot.definition.id,
+        "cluster_id": snapshot.definition.instance_id,
+        "bare": snapshot.definition.bare,
         "healthy": not problems,
         "problems": problems,
         "warnings": redundancy.warnings(snapshot),
@@ -87,7 +91,7 @@ def fact_attributes(attributes: Mapping[str, str], definition: ClusterDefinition
 
 def _quorum(snapshot: Snapshot) -> models.Quorum | None:
     row = snapshot.best
-    if row is None:
+    if row is None or snapshot.definition.bare:
         return None
     return {
         "held": snapshot.quorum,
@@ -110,6 +114,8 @@ def members(snapshot: Snapshot) -> list[NodeDefinition]:
 
 def node_state(snapshot: Snapshot, row: NodeView) -> str:
     """Return the node state to display. Without quorum, the database is stale, so the node's own report is used."""
+    if snapshot.definition.bare:
+        return BARE if row.id in snapshot.replies else "DOWN"
     if row.status is not NodeStatus.NORMAL:  # more specific than the state
         return row.status.name
     service = view.service if (view := snapshot.replies.get(row.id)) is not None else None
@@ -158,6 +164,9 @@ def _nodes(snapshot: Snapshot) -> list[models.Node]:
                 "vms": [] if answer is None else [vm.group for vm in answer.runs],
             }
         )
+        if snapshot.definition.bare and row is not None:
+            service = None if answer is None else ServiceState.STOPPED.name
+            found[-1].update({"state": node_state(snapshot, row), "status": "NORMAL", "vote": 0, "service": service})
     return found
 
 

@@ -93,7 +93,7 @@ def _sections(facts: Iterable[RecordedFact], definition: ClusterDefinition, node
     properties = definition.properties
     yield from ("[=== Cluster ===]", "name,id,profile,sameSubnetDelay,sameSubnetThreshold")
     delay, threshold = properties.same_subnet_delay_ms, properties.same_subnet_threshold
-    yield f"{definition.name},{definition.id},{properties.profile},{delay},{threshold}"
+    yield f"{definition.name},{definition.instance_id},{properties.profile},{delay},{threshold}"
     yield f"Current node: name ({definition.node_name(node)}) id ({node})"
     yield from ("", "[=== Nodes ===]", "name,id,nodeWeight")
     yield from (f"{node.name},{node.id},{node.weight}" for node in definition.nodes)

@@ -327,7 +327,7 @@ class Observer:
         if any(member.is_inferred or member.state is not ProcessState.DEAD for member in members):
             self._has_run = True
         elif self._has_run or any(member.pid for member in members):
-            text = f"lab {self.driver.definition.name!r} was stopped while this command was waiting for {goal}"
+            text = f"lab {self.driver.initial_definition.name!r} was stopped while this command was waiting for {goal}"
             raise Failure(Exit.NOT_FOUND, text, "start it again; `hvc status` then shows where it stands")
 
     async def until_healthy(

@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from hvcluster.v1 import san_pb2
+from model.cluster.creation import unused_luns
+from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NodeId, PathName, ReservationKey
 from model.lab.lab import BUS_NAMES
 from model.links.table import LinkRule
@@ -60,6 +62,19 @@ class Snapshot(ClusterView):
     def lun(self, number: int) -> san_pb2.LunRow | None:
         """Return the array's row for a LUN, or None."""
         return next((row for row in self.luns or () if row.lun == number), None)
+
+    def addable_luns(self) -> list[san_pb2.LunRow]:
+        """Return the unused LUNs that every host sees and no other machine has reserved (Get-ClusterAvailableDisk).
+
+        The list is also empty if the array did not reply.
+        """
+        hosts = {initiator_name(node.name) for node in self.definition.nodes}
+        rows = {}
+        for row in self.luns or ():
+            holders = {registration.nexus.initiator for registration in row.registrations if registration.holder}
+            if holders <= hosts <= set(row.initiators):
+                rows[row.lun] = row
+        return [rows[lun] for lun in unused_luns(self.definition, rows)]
 
     def routes(self, node: NodeId) -> list[tuple[str, int, bool]]:
         """Return (bus, peer, is_up) for each bus and each peer that is up or paused.

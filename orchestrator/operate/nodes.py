@@ -101,16 +101,17 @@ async def _add(operation: op.AddNode, caller: Caller) -> OperationResult:
     except Failure:
         snapshot = await observer.poll()
         if snapshot.quorum and found.node not in snapshot.outside():  # this attempt or an earlier one has succeeded
-            await _restore_access(driver, found.name)
+            await restore_access(driver, found.name)
         raise
-    await _restore_access(driver, found.name)
+    await restore_access(driver, found.name)
     if found.state is ProcessState.DEAD:
         await driver.start(found.name, StartMode.NORMAL)
         text += f"; {found.name} started"
     return OperationResult(text)
 
 
-async def _restore_access(driver: Driver, name: str) -> None:
+async def restore_access(driver: Driver, name: str) -> None:
+    """Give an evicted node of a secure lab its access back."""
     if access.is_secure(driver) and access.can_change(driver):
         await access.change(driver, AccessChange.RESTORE, name)
 

@@ -8,7 +8,7 @@ from orchestrator.driver.compose import Compose
 from orchestrator.driver.in_container import InContainer
 from orchestrator.observe.observer import Observer
 
-from . import checkpoints, groups, layout, nodes, quorum, storage_migration, volumes  # noqa: F401  they register steps
+from . import checkpoints, groups, layout, lifetime, nodes, quorum, storage_migration, volumes  # noqa: F401  they register steps
 from .done import OperationResult, Progress, no_progress
 from .steps import Caller, run
 

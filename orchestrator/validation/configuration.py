@@ -46,7 +46,9 @@ def processes(snapshot: Snapshot) -> list[ReportLine]:
 def system(snapshot: Snapshot) -> list[ReportLine]:
     """List the cluster and its nodes."""
     definition = snapshot.definition
-    lines = [ok(f"cluster {definition.name}, id {definition.id}, profile {definition.properties.profile}")]
+    if definition.bare:
+        return [ok(f"host {host.name}, profile {definition.properties.profile}") for host in definition.nodes]
+    lines = [ok(f"cluster {definition.name}, id {definition.instance_id}, profile {definition.properties.profile}")]
     lines += [ok(f"node {node.name}, id {node.id}, NodeWeight {node.weight}") for node in members(snapshot)]
     return lines
 
@@ -206,7 +208,9 @@ def services(snapshot: Snapshot) -> list[ReportLine]:
     lines = []
     for node in members(snapshot):
         reply, state = snapshot.replies.get(node.id), states.get(node.id, "unknown")
-        if reply is None:
+        if snapshot.definition.bare:
+            lines.append(_bare_host(node.name, reply))
+        elif reply is None:
             lines.append(failed(f"{node.name} is not responding; its state in the cluster is {state.lower()}"))
         elif reply.service is not ServiceState.UP or state not in ("UP", "PAUSED"):
             lines.append(failed(f"{node.name}: service {reply.service.name.lower()}, node {state.lower()}"))
@@ -215,6 +219,14 @@ def services(snapshot: Snapshot) -> list[ReportLine]:
         else:
             lines.append(ok(f"{node.name}: service up, node up, incarnation {reply.incarnation}"))
     return lines
+
+
+def _bare_host(name: str, reply: View | None) -> ReportLine:
+    if reply is None:
+        return failed(f"{name} is not responding")
+    if reply.service is not ServiceState.UP:
+        return failed(f"{name} is not in contact with the other hosts")
+    return ok(f"{name} is ready to become a node")
 
 
 def same_database(snapshot: Snapshot) -> list[ReportLine]:

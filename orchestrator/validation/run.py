@@ -35,6 +35,11 @@ class Test:
     disks: OnDisks | None = None
     reason: str = field(default="")
 
+    @property
+    def needs_cluster(self) -> bool:
+        """Whether the test does not apply to bare hosts."""
+        return self.category is Category.CONFIGURATION or self.snapshot is configuration.same_database
+
 
 _S: Final = Category.STORAGE
 TESTS: Final[tuple[Test, ...]] = (
@@ -95,7 +100,9 @@ async def validate(
         snapshot = await observer.poll_all()
         on_disks = await _on_disks(observer, [test for test in chosen if test.disks is not None])
         for test in chosen:
-            if test.snapshot is not None:
+            if snapshot.definition.bare and test.needs_cluster:
+                lines = [skipped("the hosts are not in a cluster")]
+            elif test.snapshot is not None:
                 lines = test.snapshot(snapshot)
             elif test.disks is not None:
                 lines = on_disks[test.name]

@@ -216,7 +216,7 @@ class WitnessCheckers:
 
     def of(self, configuration: Configuration) -> WitnessContents:
         """Return the only witness whose vote counts in a voter set."""
-        return self.named(configuration.resource or self.first)
+        return self.named(configuration.named_witness(self.first))
 
 
 def _record(data: bytes, offset: int) -> tuple[int, int, int, int] | None:

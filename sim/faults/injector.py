@@ -366,6 +366,8 @@ class FaultInjector:
             return replace(
                 operation, disk=str(self._lun(None if witness is None else witness.lun, world.witness_blocks))
             )
+        if isinstance(operation, op.NewCluster):
+            return replace(operation, lun_blocks={str(lun): image.blocks for lun, image in world.array.images.items()})
         if not isinstance(operation, op.LunOperation):
             return operation
         operation.check()
@@ -503,7 +505,7 @@ class FaultInjector:
             paused=(m.name for m in members if m.paused),
             evicted=(m.name for m in members if m.outside),
             quarantined=(m.name for m in members if m.quarantined),
-            volumes=tuple(leader.core.volumes.views()) if leader else (),
+            volumes=tuple(leader.core.volumes.views()) if leader and not leader.core.definition.bare else (),
         )
         if leader is not None:
             for operation in requests:

@@ -56,6 +56,7 @@ _CHANGE_LAYOUT: Final = (
     op.RemoveVm,
     op.RemoveDisk,
     op.RemoveVolume,
+    op.RemoveCluster,
 )
 """After these, a forced quorum on an old database may rightly leave a VM failed until an operator repairs it."""
 

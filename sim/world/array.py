@@ -72,6 +72,9 @@ class SimArray:
             luns.append((definition.witness_lun, self._world.witness_blocks))
         for lun, blocks in luns:
             self.create_lun(lun, self._world.lun_sizes.get(lun, blocks))
+        for lun, blocks in self._world.lun_sizes.items():
+            if lun not in self.images:  # a LUN of the lab file that nothing uses yet
+                self.create_lun(lun, blocks)
 
     def create_lun(self, lun: LunId, blocks: int) -> None:
         """Create a LUN and unmask it for every node."""

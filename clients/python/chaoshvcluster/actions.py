@@ -43,6 +43,7 @@ __all__ = [
     "move_csv",
     "move_storage",
     "move_vhd",
+    "new_cluster",
     "offline",
     "offline_volume",
     "online",
@@ -53,6 +54,7 @@ __all__ = [
     "release_disk",
     "remove_affinity_rule",
     "remove_checkpoint",
+    "remove_cluster",
     "remove_device",
     "remove_disk",
     "remove_group_set",
@@ -841,6 +843,59 @@ def clear_disk_reservation(
         arguments: {"disks": ["LUN2"]}
     """
     return asdict(lab(configuration).clear_disk_reservation(disks=disks, node=node))
+
+
+def new_cluster(
+    name: str,
+    *,
+    nodes: Sequence[str] = (),
+    static_address: str = "",
+    no_storage: bool = False,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Create a cluster from bare hosts.
+
+    Args:
+        name: The cluster's name.
+        nodes: The hosts that become nodes. Default: all.
+        static_address: The IPv4 address that scripts see for the cluster. Nothing listens on it.
+        no_storage: Add no disk, and so no witness.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.new_cluster`.
+
+    Example::
+
+        func: new_cluster
+        arguments: {"name": "Cluster1", "static_address": "192.0.2.100"}
+    """
+    return asdict(
+        lab(configuration).new_cluster(name=name, nodes=nodes, static_address=static_address, no_storage=no_storage)
+    )
+
+
+def remove_cluster(force: bool = False, configuration: Configuration = None) -> dict[str, Any]:
+    """Destroy the cluster, so that its nodes are bare hosts.
+
+    Args:
+        force: Turn off the VMs that need the cluster, and leave them on their hosts. Delete other roles with their
+            data.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.remove_cluster`.
+
+    Example::
+
+        func: remove_cluster
+        arguments: {"force": true}
+    """
+    return asdict(lab(configuration).remove_cluster(force=force))
 
 
 def set_cluster(settings: Mapping[str, int | bool], configuration: Configuration = None) -> dict[str, Any]:

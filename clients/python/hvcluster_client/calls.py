@@ -251,8 +251,8 @@ class Calls(ABC):
 
         Args:
             noun: One of node, group, vm, resource, coregroup, coreresource, resourcedependency, ownernode,
-                sharedvolume, csv, checkpoint, vhd, quorum, network, networkinterface, faultdomain, affinityrule,
-                groupset, cluster, luns, targets, sessions, reservations, counters.
+                sharedvolume, csv, checkpoint, vhd, availabledisk, quorum, network, networkinterface, faultdomain,
+                affinityrule, groupset, cluster, luns, targets, sessions, reservations, counters.
 
         Returns:
             One dictionary per object, with the column names of Windows Server's cmdlets.
@@ -273,8 +273,8 @@ class Calls(ABC):
 
         Args:
             noun: One of node, group, vm, resource, coregroup, coreresource, resourcedependency, ownernode,
-                sharedvolume, csv, checkpoint, vhd, quorum, network, networkinterface, faultdomain, affinityrule,
-                groupset, cluster, luns, targets, sessions, reservations, counters.
+                sharedvolume, csv, checkpoint, vhd, availabledisk, quorum, network, networkinterface, faultdomain,
+                affinityrule, groupset, cluster, luns, targets, sessions, reservations, counters.
             name: The value of the first column (case-insensitive).
 
         Returns:
@@ -1262,6 +1262,65 @@ class Calls(ABC):
             'no host outside the cluster is registered on LUN 2'
         """
         return self._send(ActionResult, "POST", "/clear-disk-reservation", body={"disks": disks, "node": node})
+
+    def new_cluster(
+        self, name: str, *, nodes: Sequence[str] = (), static_address: str = "", no_storage: bool = False
+    ) -> ActionResult:
+        """Create a cluster from bare hosts.
+
+        Every unused LUN goes to Available Storage, except that the smallest of at least 512 MiB becomes the witness.
+        A lab has at most one cluster. `hvc up bare-hosts` starts a lab without one.
+
+        Args:
+            name: The cluster's name.
+            nodes: The hosts that become nodes. Default: all.
+            static_address: The IPv4 address that scripts see for the cluster. Nothing listens on it.
+            no_storage: Add no disk, and so no witness.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such host.
+            RefusedError: A cluster exists, a host is down, the name or address is taken, or the witness disk cannot
+                be read.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The array is not responding, and `no_storage` is not set.
+            LabError: The name or the address is invalid.
+
+        Example:
+            >>> result = cluster.new_cluster(name='Cluster1', static_address='192.0.2.100')
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/new-cluster",
+            body={"name": name, "nodes": nodes, "static_address": static_address, "no_storage": no_storage},
+        )
+
+    def remove_cluster(self, force: bool = False) -> ActionResult:
+        """Destroy the cluster, so that its nodes are bare hosts.
+
+        No VM or virtual disk is deleted. A shared volume that holds virtual disks stays offline, and the next
+        cluster takes it over. A host that is down learns of the removal when it returns.
+
+        Args:
+            force: Turn off the VMs that need the cluster, and leave them on their hosts. Delete other roles with
+                their data.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            RefusedError: The cluster has roles and `force` is not set, a VM or disk is moving, too few nodes are up,
+                or the lab has no cluster or has guest clusters.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.remove_cluster(force=True)
+        """
+        return self._send(ActionResult, "POST", "/remove-cluster", body={"force": force})
 
     def set_cluster(self, settings: Mapping[str, int | bool]) -> ActionResult:
         """Change cluster properties.
@@ -2901,6 +2960,21 @@ class AsyncCalls(ABC):
     async def clear_disk_reservation(self, disks: Sequence[str], *, node: str | None = None) -> ActionResult:
         """See `Lab.clear_disk_reservation`."""
         return await self._send(ActionResult, "POST", "/clear-disk-reservation", body={"disks": disks, "node": node})
+
+    async def new_cluster(
+        self, name: str, *, nodes: Sequence[str] = (), static_address: str = "", no_storage: bool = False
+    ) -> ActionResult:
+        """See `Lab.new_cluster`."""
+        return await self._send(
+            ActionResult,
+            "POST",
+            "/new-cluster",
+            body={"name": name, "nodes": nodes, "static_address": static_address, "no_storage": no_storage},
+        )
+
+    async def remove_cluster(self, force: bool = False) -> ActionResult:
+        """See `Lab.remove_cluster`."""
+        return await self._send(ActionResult, "POST", "/remove-cluster", body={"force": force})
 
     async def set_cluster(self, settings: Mapping[str, int | bool]) -> ActionResult:
         """See `Lab.set_cluster`."""

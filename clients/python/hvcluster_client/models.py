@@ -261,13 +261,14 @@ class ClusterStatus:
     """A snapshot of a lab, with the current cluster properties.
 
     Attributes:
-        cluster: The cluster's name.
+        cluster: The cluster's name, or the lab's if `bare` is set.
         cluster_id: The cluster's unique id.
+        bare: Whether the hosts have no cluster. Their state is then BARE or DOWN.
         healthy: Whether `problems` is empty.
         problems: The reasons why the lab is not healthy.
         warnings: The VMs that have nowhere to fail over even if every node works.
         waiting: The groups and resources that should be online but are not.
-        quorum: The votes and the witness; None if no node replied.
+        quorum: The votes and the witness; None without a cluster or if no node replied.
         leader: The Raft leader, if one is known.
         term: The Raft term.
         paxos_tag: The version of the cluster database, as force epoch:term:index.
@@ -282,6 +283,7 @@ class ClusterStatus:
 
     cluster: str
     cluster_id: str
+    bare: bool
     healthy: bool
     problems: list[str]
     warnings: list[str]

@@ -61,7 +61,7 @@ def _cluster(view: WindowsView) -> list[Object]:
     cluster = {
         "Name": definition.name,
         "Domain": definition.domain,
-        "Id": view.guid("cluster"),
+        "Id": view.guid("cluster", definition.record.id),
         "Description": definition.settings.description,
         "SharedVolumesRoot": identity.VOLUMES_ROOT,
         "PreferredSite": definition.preferred_site,

@@ -80,7 +80,7 @@ def _of_core_resource(view: WindowsView, kind: str) -> dict[str, str | int]:
         return {"Name": cluster.name, "DnsName": cluster.name, "DnsSuffix": cluster.domain}
     if kind == "IP Address":
         network = next(row["Name"] for row in view.rows("network"))
-        address = identity.cluster_address()
+        address = identity.cluster_address(cluster)
         return {"Network": str(network), "Address": address, "SubnetMask": identity.SUBNET_MASK, "EnableDhcp": 0}
     delay: dict[str, str | int] = {"ArbitrationDelay": view.properties.arbitration_delay_ms // 1000}
     if kind == "Cloud Witness":

@@ -113,7 +113,7 @@ def _resolve(definition: ClusterDefinition, name: str | None, code: str) -> Node
     for node in definition.nodes:
         if host in (node.name.lower(), identity.node_address(identity.CLIENT_BUS, node.id)):
             return node.id
-    if host in (definition.name.lower(), identity.cluster_address()):
+    if host in (definition.name.lower(), identity.cluster_address(definition)):
         return NO_NODE
     known = ", ".join(node.name for node in definition.nodes[:10])
     raise Failure(Exit.UNREACHABLE, f"there is no computer {name!r}", f"use {definition.name}, {known}", code=code)

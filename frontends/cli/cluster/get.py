@@ -13,6 +13,7 @@ from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.options import LabSelector, lab_options
 from frontends.cli.terminal.output import FORMS, render
+from model.cluster.creation import HOSTS_DISAGREE, require_cluster
 from model.errors import Exit, Failure, find
 from orchestrator.driver.driver import Addresses, Driver
 
@@ -67,6 +68,10 @@ def _show(
     from orchestrator.observe.inventory import NOUNS
 
     kind = NOUNS[noun]
+    if kind.needs_cluster and snapshot.definition.bare and not snapshot.replies:
+        raise Failure(Exit.UNREACHABLE, "no host is responding", "start one with `hvc start NODE`")
+    if kind.needs_cluster:
+        require_cluster(snapshot.definition)
     rows = kind.rows(snapshot, addresses)
     if names:
         known: dict[str, list[Row]] = {}
@@ -89,7 +94,8 @@ def _show(
     if text:
         click.echo(text)
     if snapshot.replies and not snapshot.quorum:
-        click.echo("hvc: the cluster has no quorum; showing the last known state", err=True)
+        problem = HOSTS_DISAGREE if snapshot.definition.bare else "the cluster has no quorum"
+        click.echo(f"hvc: {problem}; showing the last known state", err=True)
     return Exit.OK if snapshot.replies else Exit.UNREACHABLE
 
 
@@ -156,6 +162,7 @@ get = _NounGroup(
         _command("resourcedependency", "List the dependencies of each resource.", "Get-ClusterResourceDependency"),
         _command("ownernode", "List preferred and possible owners.", "Get-ClusterOwnerNode"),
         _command("sharedvolume", "List shared volumes and their coordinators.", "Get-ClusterSharedVolume"),
+        _command("availabledisk", "List the unused LUNs that `hvc add disk` can add.", "Get-ClusterAvailableDisk"),
         _command("csv", "Show how each node reaches each shared volume.", "Get-ClusterSharedVolumeState"),
         _command("checkpoint", "List the checkpoints of all VMs, or of the named VMs.", "Get-VMSnapshot"),
         _command("vhd", "List all virtual disks, or those with the given paths, file names or VMs.", "Get-VHD"),

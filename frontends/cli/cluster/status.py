@@ -64,6 +64,7 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
         elif check:
             problems = summarize(snapshot.unhealthy())
             line = f"{driver.definition.name} is {snapshot.verdict().value}{problems and f': {problems}'}"
+            line += "; the hosts are not in a cluster" if snapshot.replies and snapshot.definition.bare else ""
             line += unverified_note(snapshot.unverified(), "; ")
             warning = warning_line(snapshot)
             click.echo(f"{line}; {warning}" if warning else line)

@@ -16,12 +16,12 @@ from frontends.cli.terminal.examples import EXAMPLES, FileOrExample
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.new_file import write_new
 from frontends.cli.terminal.options import project_option, trust_option
-from model.cluster.definition import MAX_VMS
+from model.cluster.definition import COMPUTER_NAME, MAX_VMS
 from model.cluster.vocabulary import MAX_NODES
 from model.cluster.votes import majority
 from model.errors import Exit, Failure
 from model.formats.counts import count
-from model.lab.lab import NAME, Lab, votes_at_start
+from model.lab.lab import Lab, votes_at_start
 from model.lab.names import unportable_names
 from model.lab.schema import SCHEMA_FILE, render_json_schema
 from model.lab.template import render, render_sized
@@ -65,7 +65,7 @@ def new_lab(file: Path, name: str, nodes: int | None, vms: int | None, sites: in
     hvc new lab big.toml --name BIG
     hvc new lab --nodes 4 --vms 30 --sites 2
     """
-    if not NAME.fullmatch(name):
+    if not COMPUTER_NAME.fullmatch(name):
         raise Failure(
             Exit.USAGE,
             f"{name!r} is not a valid cluster name",

@@ -85,8 +85,8 @@ def up(
 ) -> int:
     """Start a lab and wait until it is healthy.
 
-    FILE is a lab file (default: lab.toml) or the name of an example: two-nodes, two-sites or guest-cluster. The lab
-    runs in the background until you run `hvc down`. Labs with different cluster names can run side by side.
+    FILE is a lab file (default: lab.toml) or the name of an example: two-nodes, two-sites, guest-cluster or
+    bare-hosts. The lab runs in the background until you run `hvc down`. Labs with different names can run side by side.
 
     A VM with an image must pass its readiness probe. Without one, it is "running, not verified".
 
@@ -309,7 +309,13 @@ def _print_summary(
     vms = [group.name for group in groups if not group.resources]
     roles = f", {count(len(groups) - len(vms), 'role')}" if len(groups) > len(vms) else ""
     online = f"{count(len(vms), 'VM')}{roles} online" + (f", {off} offline" if off else "")
-    click.echo(f"{lab.name} is up: {count(len(lab.nodes), 'node')}, {online}.")
+    cluster = snapshot.definition
+    hosts = count(len(lab.nodes), "node")
+    if cluster.bare:
+        hosts = f"{count(len(lab.nodes), 'host')} without a cluster"
+    elif cluster.record.name:
+        hosts = f"cluster {cluster.name} with {count(len(lab.nodes) - len(snapshot.outside()), 'node')}"
+    click.echo(f"{lab.name} is up: {hosts}, {online}.")
     guests = {node.name for guest in lab.guests for node in guest.nodes}
     addresses = addresses.for_users(snapshot.definition)
     for vm in vms[:8]:
@@ -331,7 +337,8 @@ def _print_summary(
     for line in more:
         click.echo(f"  {line}")
     print_not_emulated(lab)
-    click.echo(f"Try{', each with' if options else ''}{options}: hvc status; hvc kill {target}; hvc log; hvc down")
+    steps = "hvc test cluster; hvc add cluster Cluster1" if cluster.bare else f"hvc kill {target}; hvc log"
+    click.echo(f"Try{', each with' if options else ''}{options}: hvc status; {steps}; hvc down")
 
 
 @click.command()

@@ -68,7 +68,7 @@ def cluster(
     if as_json:
         click.echo(json.dumps(document(found), indent=2))
     else:
-        _print_summary(found)
+        _print_summary(found, "The hosts have" if driver.definition.bare else "The cluster has")
     return Exit.OK if found.passed else Exit.FAILED
 
 
@@ -101,9 +101,9 @@ def _print_finding(finding: ValidationResult) -> None:
         click.echo(f"{'':16}{line.outcome.value.lower()}: {line.text}")
 
 
-def _print_summary(found: ValidationRun) -> None:
+def _print_summary(found: ValidationRun, subject: str) -> None:
     from orchestrator.validation.report import CheckStatus
 
     counts = ", ".join(f"{found.count(outcome)} {outcome.value.lower()}" for outcome in CheckStatus)
     verdict = styled("passed", fg="green") if found.passed else styled("failed", fg="red", bold=True)
-    echo("The cluster has ", verdict, f" validation: {counts}.")
+    echo(f"{subject} ", verdict, f" validation: {counts}.")

@@ -165,10 +165,10 @@ class LabSelector:
             return hosts
         clusters = [hosts, *guest_labs(hosts)]
         for cluster in clusters:
-            name = cluster.definition.name
+            name = cluster.initial_definition.name
             if self.lab.lower() in (name.lower(), f"{hosts.definition.name}/{name}".lower()):
                 return cluster
-        names = ", ".join(cluster.definition.name for cluster in clusters)
+        names = ", ".join(cluster.initial_definition.name for cluster in clusters)
         raise Failure(Exit.NOT_FOUND, f"the project has no cluster {self.lab!r}", f"choose from: {names}")
 
 

@@ -12,6 +12,7 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
+from model.cluster.creation import CREATE_REMEDY
 from model.cluster.force_epochs import format_term
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, ResourceState
 from model.formats.wording import describe_size, format_seconds
@@ -49,7 +50,7 @@ def status(snapshot: Snapshot, addresses: Addresses, *, show_all: bool = False, 
         [_verdict(snapshot, noun), *_problems(snapshot, limit), *_unverified(snapshot)],
         _link_faults(snapshot, limit),
         _quorum(snapshot),
-        [_nodes(snapshot, noun)],
+        [_hosts(snapshot) if snapshot.definition.bare else _nodes(snapshot, noun)],
         _groups(snapshot, addresses, limit),
         _warnings(snapshot, limit),
         _luns(snapshot, limit),
@@ -62,7 +63,9 @@ def _verdict(snapshot: Snapshot, noun: str) -> Text:
     verdict = snapshot.verdict().value
     text = Text.assemble(f"{snapshot.definition.name} is ", _coloured(verdict), style="bold")
     best = snapshot.best
-    if best is not None and snapshot.quorum:
+    if best is not None and snapshot.definition.bare:
+        text.append(f": {len(snapshot.replies)} of {len(snapshot.definition.nodes)} hosts up, no cluster", "not bold")
+    elif best is not None and snapshot.quorum:
         members = [row for row in best.nodes if not row.outside]
         up = sum(row.active and row.id in snapshot.replies for row in members)
         online = sum(_is_online(snapshot, row) for row in best.groups)
@@ -133,6 +136,8 @@ def _quorum(snapshot: Snapshot) -> list[RenderableType]:
     best = snapshot.best
     if best is None:
         return []
+    if snapshot.definition.bare:
+        return [Text(f"Cluster  none; {CREATE_REMEDY}")]
     votes = f"{best.needed} of {best.votes} votes needed ({best.mode})"
     lines = [Text(f"Quorum   {votes}") if snapshot.quorum else Text(f"Quorum   LOST: {votes}", "red")]
     if best.witness:
@@ -165,6 +170,20 @@ def _nodes(snapshot: Snapshot, noun: str) -> Table:
             "-" if reply is None else _up_count([path.up for path in reply.paths]),
             "-" if reply is None else str(len(reply.runs)),
         )
+    return table
+
+
+def _hosts(snapshot: Snapshot) -> Table:
+    """Return a table of bare hosts, which have neither a vote nor a cluster service."""
+    table = _table("Host", "State", "Paths", "VMs")
+    stopped = snapshot.lab_state().stopped
+    for host in snapshot.definition.nodes:
+        reply = snapshot.replies.get(host.id)
+        if reply is None:
+            table.add_row(host.name, _coloured(stopped.get(host.name, "no reply")), "-", "-")
+        else:
+            paths = _up_count([path.up for path in reply.paths])
+            table.add_row(host.name, "bare (not in a cluster)", paths, str(len(reply.runs)))
     return table
 
 

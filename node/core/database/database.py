@@ -42,6 +42,8 @@ from node.core.interface.commands import (
     ChangeVm,
     Command,
     Configure,
+    CreateCluster,
+    DestroyCluster,
     DropRule,
     EndDrain,
     EndForced,
@@ -81,7 +83,7 @@ from node.core.interface.storage_commands import (
     StorageCommand,
 )
 
-from . import hardware
+from . import hardware, lifetime
 from .disk_changes import DiskChanges
 from .disk_reports import DiskReports
 from .disks import Disks
@@ -111,6 +113,7 @@ class Database:
             self.group_index.add(group)
         self._witness = image.witness
         self._dynamic_witness = image.dynamic_witness
+        self.record = image.record
         self.epoch = image.epoch
         self.forced = image.forced
         self.rules = image.rules
@@ -143,7 +146,7 @@ class Database:
             version, self.definitions, volumes, self.witness_lun, self.file_witness, self.sets, self.settings,
             witness_name=self.witness_name, available=self.disks.available, missing_switches=self.missing_switches,
             former_witness_luns=self.former_witness_luns, disks=tuple(self.disks.definitions.values()),
-            holds=self.disks.holds, detached_disks=self.virtual.detached,
+            holds=self.disks.holds, detached_disks=self.virtual.detached, record=self.record,
         )  # fmt: skip
         """The current groups, volumes and witness. The object is replaced only when they change."""
 
@@ -181,7 +184,7 @@ class Database:
         image = DatabaseImage(
             members, tuple(groups), definition.has_witness, dynamic, rules=definition.rules, volumes=volumes,
             witness_lun=definition.witness_lun, file_witness=definition.file_witness,
-            sets=definition.sets, settings=definition.settings,
+            sets=definition.sets, settings=definition.settings, record=definition.record,
             witness_name=definition.witness_name, disks=DisksImage(definitions=definition.all_disks()),
             missing_switches=tuple(sorted((n.id, name) for n in definition.nodes for name in n.missing_switches)),
         )  # fmt: skip
@@ -203,7 +206,7 @@ class Database:
         return DatabaseImage(
             members, groups, self._witness, self._dynamic_witness, self.epoch, self.forced, self.rules, volumes,
             self.changes, self.disk_only, self.witness_lun, self.file_witness, self.layout.version,
-            sets=self.sets, settings=self.settings,
+            sets=self.sets, settings=self.settings, record=self.record,
             virtual=self.virtual.image(), disks=self.disks.image(),
             witness_name=self.witness_name, former_witness_luns=self.former_witness_luns,
             missing_switches=self.missing_switches, last_move=self._last_move, requests=self.requests.image(),
@@ -336,6 +339,8 @@ class Database:
                 changed = self._set_weight(command)
             case EvictMember() | AddMember():
                 changed = self._evict_or_add(command)
+            case CreateCluster() | DestroyCluster():
+                changed = lifetime.apply(self, command)
             case SetProperty(name, value):
                 before_changes, self.changes = self.changes, self.with_property(name, value)
                 changed = self.changes != before_changes
@@ -406,15 +411,19 @@ class Database:
         if command.used and new is not None and new != self.witness:
             if new.lun is not None and self.disks.witness_problem(new.lun):
                 return False
-            luns = {*self.former_witness_luns, self.witness_lun} - {new.lun}
-            self.former_witness_luns = tuple(sorted(lun for lun in luns if lun is not None))
-            if new.lun is not None:
-                self.disks.take_witness(new.lun)
-            self.witness_lun, self.file_witness, self.witness_name = new.lun, new.kind, new.name
-            self.layout_changed()
+            self.replace_witness(new)
         self._witness = command.used
         self.disk_only = command.used and command.only and self.file_witness is None
         return before != (self._witness, self.disk_only, self.witness)
+
+    def replace_witness(self, new: WitnessResource) -> None:
+        """Configure another witness, or NO_WITNESS."""
+        luns = {*self.former_witness_luns, self.witness_lun} - {new.lun}
+        self.former_witness_luns = tuple(sorted(lun for lun in luns if lun is not None))
+        if new.lun is not None:
+            self.disks.take_witness(new.lun)
+        self.witness_lun, self.file_witness, self.witness_name = new.lun, new.kind, new.name
+        self.layout_changed()
 
     def _force(self, command: ForceQuorum) -> bool:
         self.epoch = command.epoch

@@ -104,6 +104,8 @@ class Disks:
         """Return why a LUN cannot become a volume (`shared`) or one VM's disk, ignoring the VM named `besides`."""
         if (problem := self.unavailable(lun, besides)) is not None:
             return problem
+        if lun in self._database.former_witness_luns:
+            return f"LUN {lun} was the disk witness, and a node with an old database may still arbitrate for it"
         if any(released.lun == lun and (released.extent is None) is shared for released in self._released):
             before = "the disk of a VM or role" if shared else "a shared volume"
             return f"LUN {lun} was {before} and stays reserved for that use"
@@ -115,8 +117,6 @@ class Disks:
             return f"there is no LUN {lun}"
         if lun == self._database.witness_lun:
             return f"LUN {lun} is the disk witness"
-        if lun in self._database.former_witness_luns:
-            return f"LUN {lun} was the disk witness, and a node with an old database may still arbitrate for it"
         if (volume := self.volume_on(lun)) is not None:
             return f"LUN {lun} is the shared volume {volume.name}"
         if users := [name for name in self.users(lun) if name != besides]:
@@ -196,6 +196,12 @@ class Disks:
         self.available = tuple(lun for lun in self.available if lun != location.lun)
         if location.extent is None:
             self.definitions.setdefault(location.lun, DiskDefinition(location.lun, ObjectId(token)))
+
+    def forget_unused(self) -> None:
+        """Remove every disk that holds no virtual disk."""
+        for lun in tuple(self.definitions):
+            if not self.users(lun):
+                self._forget(lun)
 
     def _forget(self, lun: LunId) -> None:
         self.available = tuple(other_lun for other_lun in self.available if other_lun != lun)

@@ -6,7 +6,7 @@ apply them.
 
 from __future__ import annotations
 
-from model.cluster.definition import VOLUME_BLOCKS, DiskDefinition, Extent, FileWitnessKind, Role
+from model.cluster.definition import VOLUME_BLOCKS, ClusterRecord, DiskDefinition, Extent, FileWitnessKind, Role
 from model.cluster.dependencies import resource_names
 from model.cluster.holds import DiskHold
 from model.cluster.layout import MissingSwitches
@@ -543,3 +543,4 @@ class DatabaseImage(Value):
     missing_switches: MissingSwitches = ()
     last_move: int = 0
     requests: RequestsImage = RequestsImage()
+    record: ClusterRecord = ClusterRecord()

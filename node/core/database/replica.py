@@ -24,6 +24,8 @@ from node.core.interface.commands import (
     ChangeVm,
     Command,
     Configure,
+    CreateCluster,
+    DestroyCluster,
     DropRule,
     EndDrain,
     EndForced,
@@ -114,6 +116,10 @@ def note_request(out: Outbox, command: Command) -> None:
             fact(
                 FactKind.QUORUM_CHANGED, f"an operator set the NodeWeight of {out.name(node)}", peer=node, weight=weight
             )
+        case CreateCluster(name, nodes):
+            fact(FactKind.CLUSTER_CREATED, f"an operator created {name} from {', '.join(map(out.name, nodes))}")
+        case DestroyCluster(name):
+            fact(FactKind.CLUSTER_DESTROYED, f"an operator removed {name}; its nodes are bare hosts")
         case EvictMember(node):
             fact(FactKind.NODE_EVICTED, "an operator evicted it", peer=node)
         case AddMember(node):
@@ -231,6 +237,8 @@ class Replica:
         self.changed = False
         self.member = False
         """Whether the database lists this incarnation as up."""
+        self.record_changed_at = 0
+        """The index of the last applied entry that created or destroyed a cluster, or 0."""
         self.left: list[NodeId] = []
         """The nodes that have left gracefully. Callers clear the list after reading it."""
 
@@ -261,6 +269,8 @@ class Replica:
                     self._on_change()
                 elif not isinstance(command, Configure):
                     continue
+                if isinstance(command, CreateCluster | DestroyCluster):
+                    self.record_changed_at = self.applied
                 if state.leads and (self.member or entry.term == state.term):
                     self._note(state.term, command)  # skipped for old entries that are replayed after a restart
                     note_virtual_disks(self._out, self.database, command, ending)

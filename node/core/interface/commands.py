@@ -304,6 +304,20 @@ class SetWeight(Tagged):
     weight: int
 
 
+class CreateCluster(Tagged):
+    """Make bare hosts the `nodes` of a new cluster. The other hosts leave the voter set as evicted nodes do."""
+
+    name: str
+    nodes: tuple[NodeId, ...]
+    address: str = ""
+
+
+class DestroyCluster(Tagged):
+    """Make every node a bare host, and forget the cluster's witness, rules and settings. No role may be left."""
+
+    name: str
+
+
 class EvictMember(Tagged):
     """Evict a node. Later Configure and NodeDown commands remove its vote and its membership."""
 
@@ -443,6 +457,8 @@ SingleCommand: TypeAlias = (
     | ChangeVolume
     | SetVolumeState
     | SetVolumeRedirected
+    | CreateCluster
+    | DestroyCluster
     | EvictMember
     | AddMember
     | SetProperty

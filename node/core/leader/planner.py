@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Container
 
-from model.cluster.definition import ClusterDefinition, WitnessResource
+from model.cluster.definition import NO_WITNESS, ClusterDefinition, WitnessResource
 from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId, StoreId
 from model.cluster.votes import (
@@ -100,7 +100,9 @@ class Planner:
     def _next_witness(self, database: Database) -> WitnessResource | None:
         """Return the configured witness if the voter set still names another one."""
         wanted = database.witness
-        return None if wanted == (self._state.log.configuration.resource or self._definition.witness) else wanted
+        if wanted == self._state.log.configuration.named_witness(self._definition.witness):
+            return None
+        return wanted or NO_WITNESS
 
     def _uses_witness(self, database: Database) -> bool:
         """Return True if the witness that the voter set names may have a vote."""

@@ -165,7 +165,7 @@ class Resiliency:
     # Quarantine
 
     def _quarantine(self, now: Instant, database: Database) -> list[Command]:
-        if not any(member.losses for member in database.members.values()):
+        if not database.record.exists or not any(member.losses for member in database.members.values()):
             return []
         threshold = self._settings.now.quarantine_threshold
         commands: list[Command] = []

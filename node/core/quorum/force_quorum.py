@@ -15,7 +15,15 @@ from model.cluster.vocabulary import NodeId
 from model.cluster.votes import Configuration, Voter
 from model.history.facts import FactKind
 from node.core.database.database import Database
-from node.core.interface.commands import AddMember, Configure, EvictMember, ForceQuorum, parts
+from node.core.interface.commands import (
+    AddMember,
+    Configure,
+    CreateCluster,
+    DestroyCluster,
+    EvictMember,
+    ForceQuorum,
+    parts,
+)
 from node.core.interface.messages import Entry
 from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import SavedState
@@ -43,6 +51,8 @@ def refusal(node: NodeId, saved: SavedState) -> str | None:
             "its store is empty, so it has no cluster database; force quorum on a node that has one, then "
             "start this one without --force-quorum to let it join"
         )
+    if not _membership(saved.snapshot.database, saved.entries).record.exists:
+        return "it is not in a cluster; start it without --force-quorum, and create one with `hvc add cluster NAME`"
     if evicted(node, saved.snapshot.database, saved.entries):
         return (
             "it is not a member according to its own database; force quorum on a member, then add this "
@@ -55,12 +65,18 @@ def refusal(node: NodeId, saved: SavedState) -> str | None:
 
 def evicted(node: NodeId, snapshot: bytes, entries: tuple[Entry, ...]) -> bool:
     """Return True if the node is outside the cluster according to the whole log, including uncommitted entries."""
+    me = _membership(snapshot, entries).members.get(node)
+    return me is not None and me.outside
+
+
+def _membership(snapshot: bytes, entries: tuple[Entry, ...]) -> Database:
+    """Return a database that has the cluster and the members of the whole log. Its other parts may be older."""
     database = Database.decode(snapshot)
-    if any(isinstance(part, EvictMember | AddMember) for entry in entries for part in parts(entry.command)):
+    changes = EvictMember | AddMember | CreateCluster | DestroyCluster
+    if any(isinstance(part, changes) for entry in entries for part in parts(entry.command)):
         for entry in entries:
             database.apply(entry.command)
-    me = database.members.get(node)
-    return me is not None and me.outside
+    return database
 
 
 def force(state: RaftState, out: Outbox) -> None:

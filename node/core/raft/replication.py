@@ -378,7 +378,8 @@ class Replication:
         term = log.term_at(index)
         assert term is not None, "the committed entry must be in the log"
         log.compact(RaftSnapshot(index, term, log.configuration_at(index), database()))
-        self._out.fact(FactKind.SNAPSHOT_TAKEN, f"the log had more than {limit} entries", index=index)
+        reason = f"the log had more than {limit} entries" if limit else "a cluster was created or destroyed"
+        self._out.fact(FactKind.SNAPSHOT_TAKEN, reason, index=index)
 
 
 __all__ = ["MAX_ENTRIES", "Progress", "Replication"]

@@ -9,6 +9,7 @@ from itertools import count
 from typing import Final
 
 from model import operations as op
+from model.cluster.creation import no_cluster
 from model.cluster.definition import (
     FIRST_DRIVE,
     MAX_VMS,
@@ -100,6 +101,8 @@ def _first_disk(operation: op.AddVm, cluster: Cluster, allocation: Allocation) -
 @decide.register
 def _add_vm(operation: op.AddVm, cluster: Cluster) -> Decision:
     database, name, loads = cluster.database, operation.name, cluster.candidates().groups
+    if operation.clustered and not database.record.exists:
+        raise no_cluster()
     if (refusal := _refuse_name(database, name)) is not None:
         return refusal
     if len(database.groups) >= MAX_VMS:

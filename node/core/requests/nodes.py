@@ -70,7 +70,7 @@ def _set_weight(operation: op.SetNode, cluster: Cluster) -> Decision:
 def _evict(operation: op.RemoveNode, cluster: Cluster) -> Decision:
     database, member = cluster.database, cluster.member(operation.name)
     if not database.has_other_member(member.id):
-        return refused("quorum", f"{member.name} is the last node that is up; destroy the cluster instead (`hvc down`)")
+        return refused("quorum", f"{member.name} is the last node that is up; run `hvc remove cluster` instead")
     if (why := cluster.votes.refusal_to_evict(cluster.now, database, member)) is not None:
         return refused("quorum", why)
     if (running := _running_on(database, member.id)) and not operation.force:

@@ -16,6 +16,7 @@ from functools import partial
 from typing import Final
 
 from model import operations as op
+from model.cluster.creation import HOSTS_DISAGREE, no_cluster
 from model.cluster.definition import ClusterDefinition, WitnessResource
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from model.errors import Exit, Failure
@@ -37,6 +38,7 @@ from . import (  # noqa: F401  handlers
     groups,
     hardware,
     holds,
+    lifetime,
     moves,
     nodes,
     placement,
@@ -56,6 +58,7 @@ MAY_LEAVE: Final = Outcome(True, "leave", "")
 NO_LEADER: Final = failed(
     "the cluster has no leader: it has no quorum, or an election is in progress; see `hvc status`", "no-leader"
 )
+TOO_FEW_HOSTS: Final = failed(f"{HOSTS_DISAGREE}; start or reconnect the others (see `hvc status`)", NO_LEADER.code)
 INTERRUPTED: Final = failed("the leader changed before the request finished; it may have taken effect", "interrupted")
 TIMED_OUT: Final = failed("the request timed out; it may still take effect", "timeout")
 EXPIRED: Final = failed("the request is too old for the cluster to know whether it took effect", "expired")
@@ -147,7 +150,7 @@ class Requests:
         """Pass an `identified` request to the leader."""
         leader = self._state.leader
         if leader == NO_NODE:
-            self.reply(ticket, NO_LEADER)
+            self.reply(ticket, NO_LEADER if self._database().record.exists else TOO_FEW_HOSTS)
             return
         self.sent[ticket] = _Sent(request.id, request.early, leader, Instant(now + self._timeout_us))
         self._set_timer()
@@ -228,6 +231,8 @@ class Requests:
         view = self._view(now, expected, request, probed)
         try:
             request.operation.check()
+            if not (expected.record.exists or request.operation.SPEC.on_bare_hosts):
+                raise no_cluster()
             operation = resolved(request.operation, expected)
             decision = decide(operation, view)
         except Failure as error:

@@ -41,6 +41,10 @@ class Votes:
         """Return True if this node can use the witness of the voter set."""
         return self.witness is not None and self.witness.usable(now)
 
+    def is_present(self, member: Member) -> bool:
+        """Return True if a member is up, reachable and not stopping."""
+        return self._nodes.is_alive(member) and not member.isolated and not self._nodes.is_leaving(member.id)
+
     def retry_witness(self, now: Instant) -> None:
         """Retry a failed witness now instead of after WitnessRestartInterval (Start-ClusterResource)."""
         if self.witness is not None and self.witness.hold is HoldState.NONE:

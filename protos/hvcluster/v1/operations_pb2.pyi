@@ -67,6 +67,7 @@ class Operation(_message.Message):
     MOVE_CSV_FIELD_NUMBER: _builtins.int
     MOVE_STORAGE_FIELD_NUMBER: _builtins.int
     MOVE_VHD_FIELD_NUMBER: _builtins.int
+    NEW_CLUSTER_FIELD_NUMBER: _builtins.int
     OFFLINE_FIELD_NUMBER: _builtins.int
     OFFLINE_VOLUME_FIELD_NUMBER: _builtins.int
     ONLINE_FIELD_NUMBER: _builtins.int
@@ -77,6 +78,7 @@ class Operation(_message.Message):
     RELEASE_DISK_FIELD_NUMBER: _builtins.int
     REMOVE_AFFINITY_RULE_FIELD_NUMBER: _builtins.int
     REMOVE_CHECKPOINT_FIELD_NUMBER: _builtins.int
+    REMOVE_CLUSTER_FIELD_NUMBER: _builtins.int
     REMOVE_DEVICE_FIELD_NUMBER: _builtins.int
     REMOVE_DISK_FIELD_NUMBER: _builtins.int
     REMOVE_GROUP_SET_FIELD_NUMBER: _builtins.int
@@ -148,6 +150,8 @@ class Operation(_message.Message):
     @_builtins.property
     def move_vhd(self) -> Global___MoveVhd: ...
     @_builtins.property
+    def new_cluster(self) -> Global___NewCluster: ...
+    @_builtins.property
     def offline(self) -> Global___Offline: ...
     @_builtins.property
     def offline_volume(self) -> Global___OfflineVolume: ...
@@ -167,6 +171,8 @@ class Operation(_message.Message):
     def remove_affinity_rule(self) -> Global___RemoveAffinityRule: ...
     @_builtins.property
     def remove_checkpoint(self) -> Global___RemoveCheckpoint: ...
+    @_builtins.property
+    def remove_cluster(self) -> Global___RemoveCluster: ...
     @_builtins.property
     def remove_device(self) -> Global___RemoveDevice: ...
     @_builtins.property
@@ -241,6 +247,7 @@ class Operation(_message.Message):
         move_csv: Global___MoveCsv | None = ...,
         move_storage: Global___MoveStorage | None = ...,
         move_vhd: Global___MoveVhd | None = ...,
+        new_cluster: Global___NewCluster | None = ...,
         offline: Global___Offline | None = ...,
         offline_volume: Global___OfflineVolume | None = ...,
         online: Global___Online | None = ...,
@@ -251,6 +258,7 @@ class Operation(_message.Message):
         release_disk: Global___ReleaseDisk | None = ...,
         remove_affinity_rule: Global___RemoveAffinityRule | None = ...,
         remove_checkpoint: Global___RemoveCheckpoint | None = ...,
+        remove_cluster: Global___RemoveCluster | None = ...,
         remove_device: Global___RemoveDevice | None = ...,
         remove_disk: Global___RemoveDisk | None = ...,
         remove_group_set: Global___RemoveGroupSet | None = ...,
@@ -276,11 +284,11 @@ class Operation(_message.Message):
         stop: Global___Stop | None = ...,
         take_checkpoint: Global___TakeCheckpoint | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_device", "add_disk", "add_node", "add_role", "add_switch", "add_vhd", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fail_volume", "fill_volume", "grow_vhd", "grow_volume", "hold_disk", "move", "move_csv", "move_storage", "move_vhd", "offline", "offline_volume", "online", "online_volume", "pause", "power_vm", "redirect_volume", "release_disk", "remove_affinity_rule", "remove_checkpoint", "remove_device", "remove_disk", "remove_group_set", "remove_node", "remove_role", "remove_vhd", "remove_vm", "remove_volume", "rename_checkpoint", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_network", "set_node", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
+    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_device", "add_disk", "add_node", "add_role", "add_switch", "add_vhd", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fail_volume", "fill_volume", "grow_vhd", "grow_volume", "hold_disk", "move", "move_csv", "move_storage", "move_vhd", "new_cluster", "offline", "offline_volume", "online", "online_volume", "pause", "power_vm", "redirect_volume", "release_disk", "remove_affinity_rule", "remove_checkpoint", "remove_cluster", "remove_device", "remove_disk", "remove_group_set", "remove_node", "remove_role", "remove_vhd", "remove_vm", "remove_volume", "rename_checkpoint", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_network", "set_node", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
     _WhichOneofArgType_operation: _TypeAlias = _typing.Literal["operation", b"operation"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_operation) -> _WhichOneofReturnType_operation | None: ...
 
@@ -1129,6 +1137,59 @@ class MoveVhd(_message.Message):
 Global___MoveVhd: _TypeAlias = MoveVhd  # noqa: Y015
 
 @_typing.final
+class NewCluster(_message.Message):
+    """Create a cluster from bare hosts."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    NODES_FIELD_NUMBER: _builtins.int
+    STATIC_ADDRESS_FIELD_NUMBER: _builtins.int
+    NO_STORAGE_FIELD_NUMBER: _builtins.int
+    LUN_BLOCKS_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The cluster's name."""
+    static_address: _builtins.str
+    """The IPv4 address that scripts see for the cluster. Nothing listens on it."""
+    no_storage: _builtins.bool
+    """Add no disk, and so no witness."""
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """The hosts that become nodes. Default: all."""
+
+    @_builtins.property
+    def lun_blocks(self) -> _containers.RepeatedCompositeFieldContainer[Global___Setting]:
+        """The size of each LUN that the hosts can use."""
+
+    def __init__(
+        self,
+        *,
+        name: _builtins.str | None = ...,
+        nodes: _abc.Iterable[_builtins.str] | None = ...,
+        static_address: _builtins.str | None = ...,
+        no_storage: _builtins.bool | None = ...,
+        lun_blocks: _abc.Iterable[Global___Setting] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_no_storage", b"_no_storage", "_static_address", b"_static_address", "name", b"name", "no_storage", b"no_storage", "static_address", b"static_address"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_no_storage", b"_no_storage", "_static_address", b"_static_address", "lun_blocks", b"lun_blocks", "name", b"name", "no_storage", b"no_storage", "nodes", b"nodes", "static_address", b"static_address"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
+    _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
+    _WhichOneofReturnType__no_storage: _TypeAlias = _typing.Literal["no_storage"]  # noqa: Y015
+    _WhichOneofArgType__no_storage: _TypeAlias = _typing.Literal["_no_storage", b"_no_storage"]  # noqa: Y015
+    _WhichOneofReturnType__static_address: _TypeAlias = _typing.Literal["static_address"]  # noqa: Y015
+    _WhichOneofArgType__static_address: _TypeAlias = _typing.Literal["_static_address", b"_static_address"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__no_storage) -> _WhichOneofReturnType__no_storage | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__static_address) -> _WhichOneofReturnType__static_address | None: ...
+
+Global___NewCluster: _TypeAlias = NewCluster  # noqa: Y015
+
+@_typing.final
 class Offline(_message.Message):
     """Take a VM, role or resource offline."""
 
@@ -1474,6 +1535,30 @@ class RemoveCheckpoint(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__vm) -> _WhichOneofReturnType__vm | None: ...
 
 Global___RemoveCheckpoint: _TypeAlias = RemoveCheckpoint  # noqa: Y015
+
+@_typing.final
+class RemoveCluster(_message.Message):
+    """Destroy the cluster, so that its nodes are bare hosts."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    FORCE_FIELD_NUMBER: _builtins.int
+    force: _builtins.bool
+    """Turn off the VMs that need the cluster, and leave them on their hosts. Delete other roles with their data."""
+    def __init__(
+        self,
+        *,
+        force: _builtins.bool | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_force", b"_force", "force", b"force"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_force", b"_force", "force", b"force"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__force: _TypeAlias = _typing.Literal["force"]  # noqa: Y015
+    _WhichOneofArgType__force: _TypeAlias = _typing.Literal["_force", b"_force"]  # noqa: Y015
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__force) -> _WhichOneofReturnType__force | None: ...
+
+Global___RemoveCluster: _TypeAlias = RemoveCluster  # noqa: Y015
 
 @_typing.final
 class RemoveDevice(_message.Message):

@@ -59,7 +59,7 @@ def addresses(view: WindowsView) -> list[Object]:
     """Return the instances of MSFT_NetIPAddress. The owner of the core group also has the cluster's address."""
     found = [(adapter, adapter["address"]) for adapter in adapters(view) if adapter["address"]]
     if inventory.core_owner(view.snapshot) == view.host.name:
-        found.append((found[BUS_NAMES.index(identity.CLIENT_BUS)][0], identity.cluster_address()))
+        found.append((found[BUS_NAMES.index(identity.CLIENT_BUS)][0], identity.cluster_address(view.definition)))
     return [
         dict.fromkeys(("IPAddress", "IPv4Address"), address)
         | {key: adapter[key] for key in ("InterfaceAlias", "InterfaceIndex", "ifIndex", "device")}

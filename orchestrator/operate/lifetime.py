@@ -1,0 +1,79 @@
+"""The steps around the operations that create and destroy the cluster (decision 0066)."""
+
+from __future__ import annotations
+
+import contextlib
+
+from model import operations as op
+from model.errors import Failure, not_emulated
+from model.status import health
+from model.values import replace
+from orchestrator.observe.observer import REQUEST_S, Observer
+from orchestrator.observe.snapshot import Snapshot
+
+from . import luns
+from .done import OperationResult
+from .guest_lab import GuestDriver, guest_labs
+from .nodes import restore_access
+from .requests import START_S, send
+from .steps import Caller, run
+
+
+@run.register
+async def _new_cluster(operation: op.NewCluster, caller: Caller) -> OperationResult:
+    observer = caller.observer
+    snapshot = await observer.poll_all()
+    if snapshot.definition.bare:
+        with contextlib.suppress(Failure):  # the refusal of the hosts says more than a timeout
+            snapshot = await observer.until(_knows_hosts, "the hosts to find each other", START_S)
+    if snapshot.definition.bare and not operation.no_storage:
+        sizes = luns.sizes(snapshot)
+        operation = replace(operation, lun_blocks={str(row.lun): sizes[row.lun] for row in snapshot.addable_luns()})
+    text = await send(observer, operation)
+    return await _settled(observer, text, f"{operation.name} to form")
+
+
+@run.register
+async def _remove_cluster(operation: op.RemoveCluster, caller: Caller) -> OperationResult:
+    observer = caller.observer
+    driver = observer.driver
+    if isinstance(driver, GuestDriver) or guest_labs(driver):
+        raise not_emulated("removing a cluster in a lab with guest clusters", "remove the lab with `hvc down --purge`")
+    evicted = [node.name for node in (await observer.poll_all()).nodes if node.outside]
+    try:
+        text = await send(observer, operation)
+    finally:
+        if (await observer.poll_all()).definition.bare:  # also if the reply was lost
+            for name in evicted:
+                await restore_access(driver, name)
+    return await _settled(observer, text, "the nodes to leave the cluster")
+
+
+async def _settled(observer: Observer, text: str, goal: str) -> OperationResult:
+    """Wait until the hosts have followed a committed change. Return its result, with a warning for each problem."""
+    try:
+        snapshot = await observer.until(_has_settled, goal, REQUEST_S, needs_quorum=True)
+    except Failure as error:
+        raise Failure(error.status, f"{text}; but then: {error.text}", "see `hvc status`") from None
+    stopped = snapshot.lab_state().stopped
+    nodes = (node.name for node in snapshot.nodes if not node.outside)
+    return OperationResult(text, warnings=tuple(f"{name} is {stopped[name]}" for name in nodes if name in stopped))
+
+
+def _knows_hosts(snapshot: Snapshot) -> bool:
+    """Return True if the leader has noticed every host that has started, stopped or left the cluster."""
+    members = snapshot.replies.keys() - snapshot.outside()
+    return snapshot.is_settled and members == {node.id for node in snapshot.nodes if node.active}
+
+
+def _has_settled(snapshot: Snapshot) -> bool:
+    """Return True if the membership, the witness, the votes and the VMs are as the database wants them."""
+    best = snapshot.best
+    if best is None or not _knows_hosts(snapshot):
+        return False
+    if any(not group.desired_online and snapshot.runs_of(group.name) for group in snapshot.groups):
+        return False
+    if snapshot.definition.has_witness != (snapshot.witness_holder is not None):
+        return False
+    is_complete = all(node.active or node.outside for node in best.nodes)
+    return not (is_complete and any(health.vote_problems(best)))
