@@ -10,8 +10,7 @@ import argparse
 import asyncio
 import contextlib
 import sys
-from collections.abc import Callable, Sequence
-from itertools import product
+from collections.abc import Sequence
 from pathlib import Path
 from typing import Final
 
@@ -28,21 +27,17 @@ from runtime.process.config import add_argument as add_config
 from runtime.rpc import servers
 from runtime.security import credentials
 
-from .core.interface import AdminEvent, AdminReply, CreateLun, ResizeLun, Unmask
 from .iscsi import guest_portal
 from .iscsi.portal import MAX_PORTALS, Portals, address_text
 from .services import CHAOS_SERVICES, GRPC, SERVICES, Chaos, Paths, SanAdminService, counter_rows
 from .target.backing_store import Media, MediaError
 from .target.command_journal import CommandJournal
 from .target.driver import Target
+from .target.lun_setup import SetupError, set_up_luns
 
 EXIT_USAGE: Final = 2
 EXIT_BUSY_PORT: Final = 3
 EXIT_MEDIUM: Final = 4
-
-
-class SetupError(Exception):
-    """The configuration asks for LUNs, targets or secrets that cannot be set up."""
 
 
 def _parser() -> argparse.ArgumentParser:
@@ -170,32 +165,6 @@ def _unmask(text: str) -> LunMask:
     return LunMask(tuple(luns), (initiator,))
 
 
-async def _make_luns(target: Target, media: Media, config: ArrayConfig) -> None:
-    """Create, grow and unmask LUNs as configured. Never removes anything. Raises SetupError."""
-
-    def check(what: str, reply: AdminReply) -> None:
-        if reply.error is not None:
-            raise SetupError(f"{what}: {reply.error.value}")
-
-    for lun, blocks in config.luns:
-        if lun in media.images and config.keep_sizes:
-            continue
-        make = ResizeLun if lun in media.images else CreateLun
-        check(f"--lun {lun}:{blocks}", await target.administer(_sized(make, lun, blocks)))
-    for mask in config.masks:
-        for name, lun in product(mask.initiators, mask.luns):
-            if lun not in media.images or name not in media.images[lun].initiators:
-                check(f"--unmask {lun}:{name}", await target.administer(_unmasked(lun, name)))
-
-
-def _sized(make: type[CreateLun] | type[ResizeLun], lun: LunId, blocks: int) -> Callable[[int], AdminEvent]:
-    return lambda request: make(request, lun, blocks)
-
-
-def _unmasked(lun: LunId, name: str) -> Callable[[int], AdminEvent]:
-    return lambda request: Unmask(request, lun, name)
-
-
 def _secrets(file: Path | None) -> Secrets | None:
     """Load the CHAP secrets, if a file is given. Raises SetupError."""
     try:
@@ -208,7 +177,7 @@ async def _serve(flags: argparse.Namespace, config: ArrayConfig, media: Media, j
     log = logs.get()
     stop = loop.install()
     target = Target(media, journal, thick=config.thick, removable=config.removable, ptpl=config.aptpl)
-    await _make_luns(target, media, config)
+    await set_up_luns(target, media, config)
     names = [config.name, *(name for name, _ in config.targets)]
     if len(set(names)) < len(names) or max(len(names), len(config.iscsi_ports)) > MAX_PORTALS:
         raise SetupError(
@@ -221,7 +190,7 @@ async def _serve(flags: argparse.Namespace, config: ArrayConfig, media: Media, j
         lambda lun: lun not in config.thick,
         logs.OncePerSender(log),
         dict(config.targets),
-        array_id=media.array_id,
+        unit_id=media.unit_id,
     )
     grpc_portals: list[san_pb2.SanPortal] = []
 

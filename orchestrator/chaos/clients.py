@@ -78,6 +78,9 @@ class LabClients:
                 self.stats[name] = self._journals.stats[name]
                 self.endpoints[name] = address
             self.stats[name].requests = []
+        for floating in addresses.floating:
+            for port, outside in addresses.ports_of(floating.address).items():
+                self.endpoints[f"{floating.name}:{port}"] = outside
         if without_client:
             self.notes.append(f"{listed(without_client)}: not running or without a service, so not measured")
         if snapshot.unverified():

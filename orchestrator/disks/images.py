@@ -20,6 +20,7 @@ from model.storage import vhd
 from model.storage.layers import HEADER_BLOCKS
 from model.values import replace
 from model.vms import real_settings, vm_settings
+from model.vms.guest_network import ARRAY_NAMES, host_name
 from model.vms.real_machine import new_dvd_disk
 from model.vms.vm_settings import DISK, DVD, DVD_PATH
 from orchestrator.driver.compose import Compose
@@ -96,6 +97,7 @@ async def add_vm(
     )
     blocks = disk_blocks(file, plan.size, op.blocks_of(operation.size) * BLOCK_BYTES if sized else None)
     cluster = (await observer.poll()).definition
+    await _require_free_host_name(observer, name)
     if find_vhd(cluster, operation.storage) is not None:
         raise Failure(Exit.REFUSED, f"the image would overwrite {operation.storage}", "choose another file name")
     wanted = op.lun_wanted(operation, cluster)
@@ -116,6 +118,19 @@ async def add_vm(
     address = describe_address(None, await _opened_ports(observer, name, len(set(operation.ports))))
     text = f"{created.text}; it is online at {address}" if address else f"{created.text}; it is online"
     return OperationResult(text, "see its console", f"hvc connect {shlex.quote(name)}")
+
+
+async def _require_free_host_name(observer: Observer, vm: str) -> None:
+    """Raise Failure (REFUSED) if the guests would find something else under a new VM's host name."""
+    users = dict.fromkeys(ARRAY_NAMES, "the array")
+    for other in observer.driver.definition.real_vms:
+        if other.lower() != vm.lower():  # the cluster refuses the same name, with its own error code
+            users[host_name(other)] = other
+    for floating in (await observer.driver.addresses()).floating:
+        users[host_name(floating.name)] = f"the floating address {floating.address}"
+    label = host_name(vm)
+    if label in users:
+        raise Failure(Exit.REFUSED, f"{users[label]} already has the host name {label!r}", "choose another name")
 
 
 async def _insert(observer: Observer, vm: Role, iso: Path, progress: Progress) -> None:

@@ -31,6 +31,7 @@ if TYPE_CHECKING:
     import grpc.aio
 
     from model.lab.readiness import ReadinessProbe
+    from model.vms.guest_network import FloatingAddress
 
 
 @dataclass(frozen=True, slots=True)
@@ -59,7 +60,8 @@ class Addresses:
     An endpoint that currently has no address is omitted. `ports` has the address for each port of each real VM's guest.
     `front_ends` has the pid of each process that gives access to a local lab, such as `api`. `probes` has the readiness
     probe of each real VM that has one. `resolved` has the IP address for each host name that the nodes advertise but
-    that only containers can resolve.
+    that only containers can resolve. `floating` has each floating address with the VM that clients reach there, if any;
+    its published ports are in `ports`, under its IP address.
     """
 
     nodes: Mapping[NodeId, Address] = field(default_factory=dict)
@@ -70,6 +72,7 @@ class Addresses:
     front_ends: Mapping[str, int] = field(default_factory=dict)
     probes: Mapping[str, ReadinessProbe] = field(default_factory=dict)
     resolved: Mapping[str, str] = field(default_factory=dict)
+    floating: Mapping[FloatingAddress, str | None] = field(default_factory=dict)
 
     def of(self, group: str) -> str | None:
         """Return the HOST:PORT that clients of a group connect to, or None if there is none."""

@@ -35,7 +35,7 @@ from .host_data import HostData
 from .known_layout import KnownLayout
 from .processes import NO_TIE, Tie
 from .state import LabDir, ProcessRecord, ProcessRole, ProcessState, Runtime, VmPort, process_state, remove_tree
-from .switch_ports import guest_ports
+from .switch_ports import floating_ports, guest_ports
 
 WITNESS: Final = "witness"
 FIRST_WITNESS: Final = "first-witness"
@@ -119,7 +119,11 @@ class Local:
         """Return the recorded addresses, including those of frozen and dead processes."""
         runtime = self.runtime
         san = runtime.of_role(ProcessRole.SAN)
-        added = (VmPort(*port) for port in added_ports.load(self.directory.added_ports).ports)
+        recorded = added_ports.load(self.directory.added_ports)
+        floating = dict(recorded.floating)
+        if floating and not await self._switch_runs():
+            floating = dict.fromkeys(floating)
+        added = (VmPort(*port) for port in recorded.ports)
         every = (*runtime.ports, *runtime.services, *added)
         found = {
             published.vm: Address(published.host, published.port)
@@ -132,10 +136,14 @@ class Local:
             san=self._address(san[0]) if san else None,
             vms={group.name: found[group.name] for group in groups if not group.resources},
             services={group.name: found[group.name] for group in groups if group.resources},
-            ports=guest_ports(self.definition, found),
+            ports=floating_ports(floating, found) | guest_ports(self.definition, found),
+            floating=floating,
             front_ends=front_ends.pids(self.directory),
             probes=stored.probes(self.directory, self.definition),
         )
+
+    async def _switch_runs(self) -> bool:
+        return any(member.name == "switch" and member.state is ProcessState.RUNNING for member in await self.members())
 
     def data_directory(self, name: str) -> Path | None:
         """Return a process's recorded data directory, which may no longer exist."""

@@ -14,6 +14,7 @@ from model.lab.lab import Lab
 from model.lab.names import require_portable_names
 from model.lab.readiness import ReadinessProbe
 from model.values import Value
+from model.vms.guest_network import FloatingAddress
 
 DEFINITION: Final = Path("/definition/cluster.json")
 """The cluster definition in the containers of a compose project."""
@@ -30,6 +31,7 @@ class ProjectRecord(Value):
     lun_sizes: dict[int, int]
     windows: dict[str, Any]
     external_witness: bool
+    floating_addresses: tuple[FloatingAddress, ...] = ()
 
     @property
     def guest_nodes(self) -> frozenset[str]:
@@ -67,6 +69,7 @@ def record_of(lab: Lab) -> ProjectRecord:
         lun_sizes=lun_sizes,
         windows=lab.windows,
         external_witness=lab.file_witness is not lab.own_witness,
+        floating_addresses=lab.floating_addresses,
     )
 
 

@@ -2,14 +2,14 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.resources import SERVICES
 from model.lab.lab import Lab
 from model.values import replace
-from model.vms.guest_network import guest_port_name
+from model.vms.guest_network import FloatingAddress, guest_port_name
 from orchestrator.switch import added_ports
 
 from .driver import Address, Addresses
@@ -42,6 +42,17 @@ def guest_ports(definition: ClusterDefinition, opened: Mapping[str, Address]) ->
     }
 
 
+def floating_ports(
+    addresses: Iterable[FloatingAddress], opened: Mapping[str, Address]
+) -> dict[str, dict[int, Address]]:
+    """Return the same as `guest_ports` for floating addresses, by IP address."""
+    found = {}
+    for floating in addresses:
+        names = {port.guest: guest_port_name(floating.name, port.guest) for port in floating.publish}
+        found[floating.address] = {port: opened[name] for port, name in names.items() if name in opened}
+    return found
+
+
 def client_addresses(definition: ClusterDefinition, opened: Mapping[str, Address]) -> Addresses:
     """Return the addresses of the VMs, the roles with a service and the guests. `opened` is as for `guest_ports`."""
     vms = {}
@@ -57,7 +68,7 @@ def client_addresses(definition: ClusterDefinition, opened: Mapping[str, Address
 
 
 class SwitchPorts:
-    """Finds the addresses of VMs. A name keeps its port, so the switch is queried only for an unknown name."""
+    """Finds the addresses of VMs. The switch is queried only for an unknown name, or for floating addresses."""
 
     def __init__(self) -> None:
         self._added: dict[str, int] = {}
@@ -69,9 +80,15 @@ class SwitchPorts:
         vms = [group.name for group in current.groups if not group.resources]
         fixed = initial_ports(record.cluster)
         guests = [guest_port_name(group.name, port) for group in current.groups for port in group.vm.ports]
-        if running and any(name not in fixed and name not in self._added for name in (*vms, *guests)):
-            self._added |= {vm: port for vm, _, port in (await added_ports.query(host, DIRECTORY_PORT)).ports}
+        has_unknown = any(name not in fixed and name not in self._added for name in (*vms, *guests))
+        floating: dict[FloatingAddress, str | None] = dict.fromkeys(record.floating_addresses)
+        if running and (has_unknown or floating):
+            reply = await added_ports.query(host, DIRECTORY_PORT)
+            self._added |= {vm: port for vm, _, port in reply.ports}
+            floating.update(reply.floating)
         opened = {name: Address(host, port) for name, port in (self._added | fixed).items()}
         for vm in record.guest_nodes:  # their ports lead to a cluster service, not to a journal
             del opened[vm]
-        return replace(client_addresses(current, opened), probes=record.probes_of(current))
+        clients = client_addresses(current, opened)
+        ports = {**floating_ports(floating, opened), **clients.ports}
+        return replace(clients, ports=ports, floating=floating, probes=record.probes_of(current))

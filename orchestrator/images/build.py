@@ -66,7 +66,7 @@ def build(source: str, file: Path, given: Application, size: int | None, progres
     """
     options = output_options(file)
     require_installed()
-    with vhd_file.new(file), debian.scratch() as work:
+    with vhd_file.new(file, private=False), debian.scratch() as work:
         root, application = resolve(source, given, work, progress)
         boot_files = debian.boot_files(progress)
         progress(f"writing {file}")

@@ -198,17 +198,20 @@ def create(file: Path, size: int) -> None:
         remedy = f"use a multiple of {BLOCK_BYTES} bytes, up to {vhd.MAX_VHD_BYTES >> 30} GiB"
         raise Failure(Exit.USAGE, f"{size} bytes is not a valid VHD size", remedy)
     created_s = int((datetime.now(UTC) - EPOCH).total_seconds())
-    with new(file) as descriptor:
+    with new(file, private=False) as descriptor:
         os.truncate(descriptor, size)
         os.pwrite(descriptor, vhd.make_footer(size // BLOCK_BYTES, os.urandom(16), created_s), size)
         os.fsync(descriptor)
 
 
 @contextlib.contextmanager
-def new(file: Path) -> Iterator[int]:
-    """Create a file and yield its descriptor, removing the file on error. Raises Failure if it already exists."""
+def new(file: Path, *, private: bool = True) -> Iterator[int]:
+    """Create a file and yield its descriptor, removing the file on error. Raises Failure if it already exists.
+
+    Unless the file is `private`, the umask decides who may read it. A lab's containers read images as another user.
+    """
     try:
-        descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600)
+        descriptor = os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL | os.O_CLOEXEC, 0o600 if private else 0o666)
     except FileExistsError:
         raise Failure(Exit.REFUSED, f"{file} already exists", "choose another name") from None
     except OSError as error:

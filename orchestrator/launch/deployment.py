@@ -127,6 +127,7 @@ class Deployment:
             luns=tuple(luns),
             keep_sizes=True,  # `hvc volume grow` makes a LUN larger than it is in the lab file
             masks=tuple(masks),
+            replace_masks=True,
             guest_luns=lab.guest_luns,
             chap=chap,
             write_cache="on" if lab.write_cache else "off",

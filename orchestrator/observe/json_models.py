@@ -155,6 +155,15 @@ class Vhd(TypedDict):
     checkpoint_size: Annotated[int | None, Doc("The space that its differencing disks take.")]
 
 
+class FloatingAddressStatus(TypedDict):
+    """An IP address that the guests of real VMs pass between them."""
+
+    name: Annotated[str, Doc("Its name in the lab file.")]
+    address: Annotated[str, Doc("The IP address on the guests' network.")]
+    holder: Annotated[str | None, Doc("The VM that clients reach there; null if none has replied for 3 s.")]
+    ports: Annotated[dict[str, str], Doc("The HOST:PORT for each published port.")]
+
+
 class Status(TypedDict):
     """A snapshot of a lab."""
 
@@ -175,6 +184,7 @@ class Status(TypedDict):
     processes: Annotated[list[Process], Doc("The lab's processes.")]
     front_ends: Annotated[dict[str, int], Doc("The pids of the lab's `api`, `console` and `winrm`, if they run.")]
     vhds: Annotated[list[Vhd], Doc("The virtual disks of the VMs, followed by the detached ones.")]
+    floating_addresses: Annotated[list[FloatingAddressStatus], Doc("The floating addresses of the lab file.")]
 
 
 class Fact(TypedDict):

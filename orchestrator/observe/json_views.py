@@ -11,7 +11,7 @@ from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState, No
 from model.links.names import describe_effect, link_names
 from model.status import redundancy
 from model.status.view import GroupView, NodeView, ResourceView
-from model.vms.guest_network import guest_initiator
+from model.vms.guest_network import INITIATOR_PREFIX, guest_initiator
 from orchestrator.driver.driver import Addresses
 from runtime.process.link_store import wall_clock_us
 
@@ -65,6 +65,15 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
         ],
         "front_ends": dict(addresses.front_ends),
         "vhds": [_vhd(listed) for listed in listed_vhds(snapshot)],
+        "floating_addresses": [
+            {
+                "name": floating.name,
+                "address": floating.address,
+                "holder": vm,
+                "ports": addresses.ports_of(floating.address),
+            }
+            for floating, vm in addresses.floating.items()
+        ],
     }
 
 
@@ -243,11 +252,12 @@ def lun_use(snapshot: Snapshot, number: int) -> str:
 
 
 def lun_for(snapshot: Snapshot, row: san_pb2.LunRow) -> str:
-    """Return `lun_use`, or `others: G1, G2` for a LUN that is used only by hosts outside this cluster."""
+    """Return `lun_use`, or the users of a LUN that is only for guests or for hosts outside this cluster."""
     use = lun_use(snapshot, row.lun)
     ours = {initiator_name(node.name) for node in snapshot.definition.nodes}
     others = [machine(snapshot, initiator) for initiator in row.initiators if initiator not in ours]
-    return f"foreign hosts: {', '.join(others)}" if use == "free" and others else use
+    users = "guests" if any(name.startswith(INITIATOR_PREFIX) for name in row.initiators) else "foreign hosts"
+    return f"{users}: {', '.join(others)}" if use == "free" and others else use
 
 
 def machine(snapshot: Snapshot, initiator: str) -> str:

@@ -23,9 +23,9 @@ from model.values import replace
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.observe.disk_tables import vhd_blocks
 from orchestrator.observe.observer import Observer
+from runtime.process.config import COPY_INITIATOR_PREFIX
 from runtime.rpc import channels
 
-PREFIX: Final = "iqn.2026-01.lab.hvcluster:export-"
 TIMEOUT_S: Final = 5.0
 
 
@@ -122,7 +122,7 @@ async def session(observer: Observer, lun: LunId) -> AsyncIterator[ArraySession]
     """Open a session under a unique initiator name, with access only to `lun`. Raises Failure."""
     address = await observer.san_address()
     admin = observer.san_stub(address)
-    name = f"{PREFIX}{secrets.token_hex(4)}"
+    name = f"{COPY_INITIATOR_PREFIX}{secrets.token_hex(4)}"
     mask = san_pb2.LunMaskRequest(lun=lun, initiator=name)
     result = await channels.unary(admin.UnmaskLun, mask, TIMEOUT_S)
     if result.reply is None or not result.reply.ok:

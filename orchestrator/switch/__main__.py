@@ -23,6 +23,7 @@ from google.protobuf.message import DecodeError
 
 from hvcluster.v1 import heartbeat_pb2, node_pb2, node_pb2_grpc
 from model.cluster.definition import MAX_GUEST_PORTS, OBJECT_NAME
+from model.values import replace
 from model.vms.guest_network import FloatingAddress, guest_port_name
 from runtime.broker.client import MqttClient
 from runtime.broker.login import client_options
@@ -92,9 +93,16 @@ class AddedVms:
         return {name: port for name, _, port in added_ports.load(self.file).ports}
 
     def record(self, numbers: Mapping[str, int]) -> None:
-        """Replace the record. Raises OSError."""
+        """Replace the recorded ports. Raises OSError."""
         entries = tuple((name, self.host, port) for name, port in numbers.items())
-        added_ports.save(self.file, added_ports.AddedPorts(entries))
+        added_ports.save(self.file, replace(added_ports.load(self.file), ports=entries))
+
+    def record_holders(self, addresses: Sequence[FloatingAddress], holders: Mapping[str, str]) -> None:
+        """Record the floating addresses, if they have changed. `holders` has the VMs by address. Raises OSError."""
+        recorded = added_ports.load(self.file)
+        entries = tuple((floating, holders.get(floating.address)) for floating in addresses)
+        if entries != recorded.floating:
+            added_ports.save(self.file, replace(recorded, floating=entries))
 
     def port_for(self, vm: str, recorded: Mapping[str, int], earlier: Mapping[str, int]) -> int:
         """Return the port to open for a VM. After a restart, this is the VM's earlier port if possible."""
@@ -145,6 +153,7 @@ class Switch:
             found[vm.name] = await self._listen(vm.name, vm.host, vm.port)
         if (added := self._added) is not None:
             await self._open_fixed_ports(added)
+            self._record_holders({})
             if added.directory_port:
                 self._directory = await added_ports.serve(added.file, added.host, added.directory_port)
         return found
@@ -178,7 +187,8 @@ class Switch:
                 if self._added is not None:
                     group.create_task(self._open_ports(self._added), name="ports of added VMs")
                 if self._guest_config.floating:
-                    group.create_task(self._guests.watch_floating_addresses(), name="floating addresses")
+                    watch = self._guests.watch_floating_addresses(self._record_holders)
+                    group.create_task(watch, name="floating addresses")
                 if (own := credentials.own()) is not None:
                     group.create_task(own.watch(), name="credentials")
                 for folder in log_folders:
@@ -314,6 +324,14 @@ class Switch:
         self._log.info("floating address moved", address=floating.address, vm=vm)
         for port in floating.publish:
             self._ports[guest_port_name(floating.name, port.guest)].drop_all()
+
+    def _record_holders(self, holders: Mapping[str, str]) -> None:
+        if self._added is None:
+            return
+        try:
+            self._added.record_holders(self._guest_config.floating, holders)
+        except OSError as error:
+            self._log.error("cannot record the floating addresses", error=str(error))
 
     def _channel_to(self, number: int) -> grpc.aio.Channel:
         node = self._nodes[number]

@@ -13,6 +13,7 @@ from typing import Final
 
 from model.formats import canonical_json
 from model.values import Value
+from model.vms.guest_network import FloatingAddress
 from runtime.process import durable_files
 
 QUERY_S: Final = 1.0
@@ -24,6 +25,8 @@ class AddedPorts(Value):
     """The name, host and port of each address. The name is a VM's, or the result of `guest_port_name`."""
 
     ports: tuple[tuple[str, str, int], ...] = ()
+    floating: tuple[tuple[FloatingAddress, str | None], ...] = ()
+    """Each floating address, with the VM whose guest has it now."""
 
 
 def load(file: Path) -> AddedPorts:

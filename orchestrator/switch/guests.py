@@ -122,9 +122,10 @@ class RealVmNetwork:
         port = attachment.hub.port_for(address or attachment.address, guest_port)
         return None if port is None else replace(attachment.owner, host=ports.LOOPBACK, port=port)
 
-    async def watch_floating_addresses(self) -> None:
-        """Keep asking the guests who has each floating address, until cancelled."""
+    async def watch_floating_addresses(self, report: Callable[[dict[str, str]], None]) -> None:
+        """Keep asking the guests who has each floating address, and `report` the VMs by address, until cancelled."""
         while True:
+            report(self._segments.live_holders())
             self._segments.probe()
             await asyncio.sleep(PROBE_S)
 

@@ -86,6 +86,14 @@ class Segments:
             return None
         return floating.holder.vm
 
+    def live_holders(self) -> dict[str, str]:
+        """Return the VM for each floating address whose holder still replies to ARP requests."""
+        holders = {}
+        for address, floating in self._floating.items():
+            if floating.missed < MISSED_PROBES and (vm := self.holder(address)) is not None:
+                holders[address] = vm
+        return holders
+
     def probe(self) -> None:
         """Ask who has each floating address, since a guest need not announce it. Call this at regular intervals."""
         for address, floating in self._floating.items():

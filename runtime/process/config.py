@@ -22,6 +22,8 @@ from .ports import LOOPBACK
 
 OPTION: Final = "--config"
 TARGET_NAME: Final = "iqn.2026-01.lab.hvcluster:array"
+COPY_INITIATOR_PREFIX: Final = "iqn.2026-01.lab.hvcluster:export-"
+"""Imports and exports present a LUN to such a name while they run, and the array may restart meanwhile."""
 
 PortNumber: TypeAlias = Annotated[int, msgspec.Meta(ge=0, le=65535)]
 """A server that is given port 0 picks a free one."""
@@ -125,6 +127,8 @@ class ArrayConfig(ProcessConfig, frozen=True, kw_only=True):
     """Each LUN with its size in blocks."""
     keep_sizes: bool = False
     masks: tuple[LunMask, ...] = ()
+    replace_masks: bool = False
+    """Whether the LUNs in `masks` are hidden from the initiators that `masks` no longer names."""
     guest_luns: dict[str, frozenset[LunId]] = msgspec.field(default_factory=dict)
     """The only LUNs that the guest of each VM can reach through the switch."""
     targets: tuple[tuple[str, frozenset[LunId]], ...] = ()

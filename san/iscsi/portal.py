@@ -108,7 +108,7 @@ class IscsiSession:
         perform = self._perform if iscsi_target.luns is None else self._perform_filtered
         volatile = not portals.target.direct
         self.device_server = DeviceServer(
-            perform, portals.array_id, group, portals.is_thin, iscsi_target.name, volatile=volatile
+            perform, iscsi_target.name, group, portals.is_thin, unit_id=portals.unit_id, volatile=volatile
         )
 
     def _perform(self, lun: LunId, command: DeviceCommand) -> Result:
@@ -146,12 +146,12 @@ class Portals:
         report: OncePerSender,
         extra_targets: Mapping[str, frozenset[LunId]] | None = None,
         *,
-        array_id: str,
+        unit_id: Callable[[int], str],
     ) -> None:
         """Set up the targets. `extra_targets` maps the names of additional targets to the LUNs that they expose."""
         self.target = target
         self.name = name
-        self.array_id = array_id
+        self.unit_id = unit_id
         self.is_thin = is_thin
         self.report = report
         self.connections: set[TcpConnection] = set()

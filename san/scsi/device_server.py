@@ -75,16 +75,19 @@ class DeviceServer:
     def __init__(
         self,
         perform: Perform,
-        array: str,
+        target: str,
         group: int,
         thin: Callable[[LunId], bool],
-        target: str = "",
         *,
+        unit_id: Callable[[int], str] = str,
         volatile: bool = False,
     ) -> None:
-        """Create the server. If `volatile` is set, writes without FUA are not durable until SYNCHRONIZE CACHE."""
+        """Create the server. A LUN's serial number is derived from its `unit_id`, which by default is its number.
+
+        If `volatile` is set, writes without FUA are not durable until SYNCHRONIZE CACHE.
+        """
         self._perform = perform
-        self._array = array
+        self._unit_id = unit_id
         self._target = target
         self._group = group
         self._thin = thin
@@ -159,6 +162,9 @@ class DeviceServer:
                 pass
         return b"" if result.status is Status.GOOD else result
 
+    def _identity(self, lun: int) -> data_of.UnitIdentity:
+        return data_of.UnitIdentity(self._target, self._unit_id(lun), self._group)
+
     def _query_data(
         self, cdb: bytes, data: bytes, lun: LunId | None, command: DeviceCommand, result: Result, unit: Unit
     ) -> bytes | Result:
@@ -166,7 +172,7 @@ class DeviceServer:
         present = result.status is Status.GOOD
         match command.topic:
             case Topic.INQUIRY:
-                identity = data_of.UnitIdentity(self._array, -1 if lun is None else lun, self._group, self._target)
+                identity = self._identity(-1 if lun is None else lun)
                 page = data_of.inquiry(cdb, unit, present, identity)
                 return sense.INVALID_FIELD if page is None else page
             case Topic.REPORT_LUNS:
@@ -184,7 +190,7 @@ class DeviceServer:
             case Topic.DEFECTS:
                 return data_of.defects(cdb)
             case Topic.COPY:
-                named = {data_of.UnitIdentity(self._array, lun, self._group).naa: LunId(lun) for lun in unit.luns}
+                named = {self._identity(lun).naa: LunId(lun) for lun in unit.luns}
                 return self._copier.copy(data, named) or b""
             case Topic.COPY_RESULTS:
                 return extended_copy.parameters() if cdb[1] & 0x1F else self._copier.status(cdb[2])

@@ -63,10 +63,10 @@ _NO_SENSE: Final = Sense(SenseKey.NO_SENSE, 0, 0)
 class UnitIdentity:
     """The identifiers of a logical unit: serial number, NAA identifier and target port."""
 
-    def __init__(self, array: str, lun: int, group: int, target: str = "") -> None:
-        """Derive the identifiers. `target` names the iSCSI target that exposes the unit (default: the array's name)."""
-        digest = hashlib.sha256(f"{array}/{lun}".encode()).hexdigest()
-        self.target = target or array
+    def __init__(self, target: str, unit_id: str, group: int) -> None:
+        """Derive the identifiers. `target` names the iSCSI target that exposes the unit."""
+        digest = hashlib.sha256(unit_id.encode()).hexdigest()
+        self.target = target
         self.group = group
         self.serial = digest[:16].upper().encode()
         self.naa = bytes.fromhex("3" + digest[:15])  # NAA 3, locally assigned: uniqueness relies on the hash

@@ -3,7 +3,7 @@
 Operations are applied in the order in which the core issued them. `commit` makes them durable, and `driver` sends no
 response until then. The array refuses to open a damaged or inconsistent directory.
 
-    <directory>/array.sqlite    one row per LUN: its `LunImage` with a checksum (WAL, one connection)
+    <directory>/array.sqlite    each LUN's `LunImage` with a checksum, and its random id (WAL, one connection)
     <directory>/lun-<n>.blocks  the 512-byte blocks of LUN n; never shorter than the size in its image
     <directory>/lun-<n>.blocks.<i>  further segments of a very large LUN (see `lun_file`)
     <directory>/lun-<n>.deleted the first segment while the deletion of LUN n is being committed
@@ -57,6 +57,7 @@ class Media:
         self._safe = power_loss_safe
         self._caching = write_cache
         self._files: dict[LunId, LunFile] = {}
+        self._unit_ids: dict[int, str] = {}
         self._unsynced: set[LunId] = set()
         self._cache: dict[LunId, dict[int, bytes]] = {}
         self._cached_blocks = 0
@@ -70,12 +71,20 @@ class Media:
             self._database = on_error.enter_context(contextlib.closing(self._open_database()))
             self.images: dict[LunId, LunImage] = self._load()
             self._open_files()
-            self.array_id = self._load_id()
+            self._load_unit_ids()
             on_error.pop_all()
 
     def image(self) -> ArrayImage:
         """Return the saved state of all LUNs, sorted by number."""
         return ArrayImage(tuple(self.images[lun] for lun in sorted(self.images)))
+
+    def unit_id(self, lun: int) -> str:
+        """Return the random id that a LUN got when it was created, or "" if there is no such LUN."""
+        return self._unit_ids[lun] if lun in self.images else ""
+
+    def has_data(self, lun: LunId) -> bool:
+        """Return True unless it is certain that a LUN's files are blank."""
+        return any(_has_data(file) for file, _ in segments(self._path(lun), self.images[lun].blocks * BLOCK_BYTES))
 
     def close(self) -> None:
         """Flush everything and unlock the directory."""
@@ -128,17 +137,18 @@ class Media:
             raise _corrupt(path, str(error)) from None
         return database
 
-    def _load_id(self) -> str:
-        """Return the random id from which the LUNs' serial numbers are derived. A new array draws it."""
+    def _load_unit_ids(self) -> None:
         try:
-            self._database.execute("CREATE TABLE IF NOT EXISTS identity(id TEXT NOT NULL)")
-            row = self._database.execute("SELECT id FROM identity").fetchone()
-            if row is None:
-                row = (secrets.token_hex(16),)
-                self._database.execute("INSERT INTO identity VALUES (?)", row)
+            self._database.execute("CREATE TABLE IF NOT EXISTS unit_ids(lun INTEGER PRIMARY KEY, id TEXT NOT NULL)")
+            self._unit_ids.update(self._database.execute("SELECT lun, id FROM unit_ids"))
+            for lun in self.images.keys() - self._unit_ids.keys():  # earlier versions stored none
+                self._draw_unit_id(lun)
         except sqlite3.Error as error:
             raise _corrupt(self._directory / _DATABASE, str(error)) from None
-        return str(row[0])
+
+    def _draw_unit_id(self, lun: LunId) -> None:
+        self._unit_ids[lun] = secrets.token_hex(16)
+        self._database.execute("INSERT OR REPLACE INTO unit_ids VALUES(?,?)", (lun, self._unit_ids[lun]))
 
     def _load(self) -> dict[LunId, LunImage]:
         path = self._directory / _DATABASE
@@ -196,6 +206,8 @@ class Media:
             del self.images[lun]
             self._database.execute("DELETE FROM luns WHERE lun=?", (lun,))
             return
+        if lun not in self.images:
+            self._draw_unit_id(lun)
         self.images[lun] = image
         data = canonical_json.dump(image)
         self._database.execute("INSERT OR REPLACE INTO luns VALUES(?,?,?)", (lun, data, zlib.crc32(data)))

@@ -58,7 +58,9 @@ def etcd(request: pytest.FixtureRequest, docker_engine: None, tmp_path: Path) ->
         return done.stdout
 
     try:
-        subprocess.run(["sh", folder / "up.sh", *where], env=hvc.environment, timeout=TIMEOUT_S, check=True)
+        summary = subprocess.check_output(["sh", folder / "up.sh", *where], env=hvc.environment, timeout=TIMEOUT_S)
+        for port in free:
+            assert f"127.0.0.1:{port}->2379" in summary.decode()
         yield EtcdLab(succeed, free)
     finally:
         hvc("down", "--purge", *where)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import contextlib
+import json
 import shutil
 import socket
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -37,6 +39,11 @@ def echoes(port: int) -> bool:
     return False
 
 
+def is_held_by(lab: EchoLab, vm: str | None) -> bool:
+    (floating,) = json.loads(lab.run("status", "--json").stdout)["floating_addresses"]
+    return bool(floating["holder"] == vm)
+
+
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[EchoLab]:
     (tmp_path / "echo.raw").write_bytes(ECHO_IMAGE)
@@ -58,7 +65,13 @@ def test_ports_stay_after_down_and_a_floating_one_follows_its_address(lab: EchoL
     lab.connect().close()
     until(lambda: echoes(fixed))
 
-    for vm in ("Echo", "Standby"):  # an echo guest claims every address
+    for vm, other in (("Echo", "Standby"), ("Standby", "Echo")):  # an echo guest claims every address
         lab.ok("offline", vm)
         until(lambda: echoes(floating))
+        until(partial(is_held_by, lab, other))
         lab.ok("online", vm)
+    assert f"127.0.0.1:{floating}->7" in lab.run("status").stdout
+    for name in ("Service", "Echo_"):
+        assert "already has the host name" in lab.run("add", "vm", name, "--image", "echo.raw").stderr
+    lab.ok("kill", "switch")
+    assert is_held_by(lab, None)

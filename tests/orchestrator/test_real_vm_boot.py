@@ -170,3 +170,25 @@ def test_guest_reads_its_environment_and_user_data_after_a_live_migration(lab: G
         os.write(keyboard, b"\n")
         expect(keyboard, b"finished")
     assert '"local-hostname": "guest"}#cloud-config' in lab.console()
+
+
+def next_round_trips_ms(lab: GuestLab) -> list[int]:
+    """Return the times of three or more pings that the guest sends from now on."""
+    pattern = re.compile(r"time=(\d+)\.")
+    earlier = len(pattern.findall(lab.console())) + 2  # one may be on the network, and one on its way to the console
+    until(lambda: len(pattern.findall(lab.console())) >= earlier + 3)
+    return [int(time_ms) for time_ms in pattern.findall(lab.console())[earlier:]]
+
+
+@needs_builder
+@pytest.mark.nightly
+def test_guest_feels_the_delay_between_its_host_and_that_of_its_peer(lab: GuestLab, tmp_path: Path) -> None:
+    write_root(tmp_path / "root.tar", b"\nwhile :; do ping -c 1 10.0.2.16; usleep 500000; done")
+    build(str(tmp_path / "root.tar"), tmp_path / "os.raw", Application(("sleep",)), 64 * MIB, print)
+    peer = ("[[vm]]", 'name = "Peer"', 'volume = "Volume1"', 'owner = "HV-2"', 'memory = "128 MiB"')
+    start(lab, 'image = "os.raw"', *peer, 'image = "os.raw"')
+    until(lambda: "time=" in lab.console())
+    lab.ok("degrade", "HV-1", "peers", "--delay", "200ms")
+    assert min(next_round_trips_ms(lab)) >= 395  # timers and the guest's clock are not exact
+    lab.ok("heal", "HV-1")
+    until(lambda: min(next_round_trips_ms(lab)) < 200)

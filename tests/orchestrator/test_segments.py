@@ -159,6 +159,15 @@ def test_floating_address_leaves_a_silent_holder_without_an_announcement() -> No
     assert bench.segments.holder(FLOATING) == "Cache"
 
 
+def test_silent_holder_of_a_floating_address_is_not_reported() -> None:
+    bench = SwitchBench()
+    bench.claim("DB", to=FLOATING)
+    for _ in range(MISSED_PROBES):
+        assert bench.segments.live_holders() == {FLOATING: "DB"}
+        bench.segments.probe()
+    assert bench.segments.live_holders() == {}
+
+
 @given(
     st.sampled_from([dns_frame("db"), dhcp_frame(dhcp.DHCPREQUEST, "10.0.2.15")]),
     st.dictionaries(st.integers(0, 300), st.integers(0, 255)),

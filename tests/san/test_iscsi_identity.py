@@ -40,7 +40,7 @@ async def test_discovery_on_a_wildcard_address_names_the_address_that_was_reache
     async with contextlib.AsyncExitStack() as cleanup:
         media = cleanup.enter_context(contextlib.closing(Media(tmp_path, power_loss_safe=False)))
         target = Target(media, cleanup.enter_context(contextlib.closing(CommandJournal(tmp_path))))
-        portals = Portals(target, TARGET_NAME, None, bool, logs.OncePerSender(logs.get()), array_id=media.array_id)
+        portals = Portals(target, TARGET_NAME, None, bool, logs.OncePerSender(logs.get()), unit_id=media.unit_id)
         cleanup.push_async_callback(portals.close, "the test has ended")
         port = await portals.serve("0.0.0.0", 0)  # the array has no LUNs
         for host in ("127.0.0.1", "127.0.0.7"):

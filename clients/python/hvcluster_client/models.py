@@ -257,6 +257,23 @@ class Vhd:
 
 
 @dataclass(frozen=True, slots=True)
+class FloatingAddressStatus:
+    """An IP address that the guests of real VMs pass between them.
+
+    Attributes:
+        name: Its name in the lab file.
+        address: The IP address on the guests' network.
+        holder: The VM that clients reach there; None if none has replied for 3 s.
+        ports: The HOST:PORT for each published port.
+    """
+
+    name: str
+    address: str
+    holder: str | None
+    ports: dict[str, str]
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterStatus:
     """A snapshot of a lab, with the current cluster properties.
 
@@ -278,6 +295,7 @@ class ClusterStatus:
         processes: The lab's processes.
         front_ends: The pids of the lab's `api`, `console` and `winrm`, if they run.
         vhds: The virtual disks of the VMs, followed by the detached ones.
+        floating_addresses: The floating addresses of the lab file.
         properties: The cluster properties, before time scaling.
     """
 
@@ -298,6 +316,7 @@ class ClusterStatus:
     processes: list[Process]
     front_ends: dict[str, int]
     vhds: list[Vhd]
+    floating_addresses: list[FloatingAddressStatus]
     properties: dict[str, int | float | bool | str]
 
 

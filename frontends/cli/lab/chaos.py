@@ -96,6 +96,7 @@ def chaos(
     quarantine are suspended meanwhile.
 
     --workload and --verify find each VM in $HVC_ADDRESS_<VM>, or in $HVC_ADDRESS_<VM>_<PORT> if it has an image.
+    A floating address is in $HVC_ADDRESS_<NAME>_<PORT>.
     `hvc` commands in them act on the same lab.
 
     Exit status: 1 if a check fails or its result is unknown; otherwise 130 if Ctrl-C ended the faults early.

@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from pathlib import Path
 
 import click
@@ -119,15 +119,16 @@ def start(lab: Lab, lab_file: Path, project: str, variables: Mapping[str, str], 
     return project
 
 
-async def observe(project: str) -> tuple[Snapshot, Addresses, list[str]]:
+async def observe(lab: Lab, project: str) -> tuple[Snapshot, Addresses, list[str]]:
     """Return a project's state, its VMs' published addresses, and lines about its guests' roles and its console."""
     driver = Compose(project)
     async with Observer(driver) as observer:
         snapshot = await observer.snapshot(retry=True)
-    addresses = _as_published(project, compose.SWITCH_SERVICE, await driver.addresses())
+    published = _published(project, compose.SWITCH_SERVICE, lab.fixed_guest_ports.values())
+    addresses = _as_published(published, await driver.addresses())
     lines = []
     for guests in guest_labs(driver):
-        roles = _as_published(project, guests.switch.lower(), await guests.addresses())
+        roles = _as_published(_published(project, guests.switch.lower()), await guests.addresses())
         lines += [f"{role} in {guests.definition.name}, serving http://{at}/" for role, at in roles.vms.items()]
     for console in _published(project, "console").values():
         link = f"docker compose -p {project} exec console hvc console --link"
@@ -135,9 +136,8 @@ async def observe(project: str) -> tuple[Snapshot, Addresses, list[str]]:
     return snapshot, addresses, lines
 
 
-def _as_published(project: str, switch: str, addresses: Addresses) -> Addresses:
+def _as_published(published: Mapping[int, Address], addresses: Addresses) -> Addresses:
     """Replace the switch's own addresses with those on this machine, where they are published."""
-    published = _published(project, switch)
     guest_ports = {}
     for vm, opened in addresses.ports.items():
         guest_ports[vm] = {port: published.get(address.port, address) for port, address in opened.items()}
@@ -145,13 +145,14 @@ def _as_published(project: str, switch: str, addresses: Addresses) -> Addresses:
     return replace(addresses, vms=vms, ports=guest_ports)
 
 
-def _published(project: str, service: str) -> dict[int, Address]:
+def _published(project: str, service: str, fixed: Collection[int] = ()) -> dict[int, Address]:
+    """Return the address for each port of a service. Of two addresses, the one with a `fixed` port is chosen."""
     found = {}
     for container in run_docker("compose", "-p", project, "ps", "--quiet", service).split():
         for line in run_docker("port", container).splitlines():
             target, _, address = line.partition("/tcp -> ")
             host, _, port = address.rpartition(":")
-            if address:
+            if address and (int(target) not in found or int(port) in fixed):
                 found[int(target)] = Address(host, int(port))
     return found
 

@@ -146,7 +146,7 @@ def _up_in_containers(
         variables["HVC_TIMEOUT"] = str(timeout_s)
     project = containers.start(lab, file, project, variables, fresh=fresh, trust=trust)
     containers.print_differences(lab)
-    snapshot, addresses, lines = asyncio.run(containers.observe(project))
+    snapshot, addresses, lines = asyncio.run(containers.observe(lab, project))
     if snapshot.replies:
         _print_summary(lab, snapshot, addresses, f" --compose --project {project}", lines)
     else:  # as with Docker Desktop and rootless engines
@@ -327,6 +327,9 @@ def _print_summary(
         click.echo(f"  {vm} on {owner}{serving}")
     if len(vms) > 8:
         click.echo(f"  ... and {len(vms) - 8} more: hvc status")
+    for floating in addresses.floating:
+        if published := addresses.ports_of(floating.address):
+            click.echo(f"  floating address {floating.name}, at {describe_address(None, published)}")
     if note := unverified_note(snapshot.unverified(), "  "):
         click.echo(note)
     first = snapshot.group(vms[0]) if vms else None

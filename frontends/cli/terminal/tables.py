@@ -52,6 +52,7 @@ def status(snapshot: Snapshot, addresses: Addresses, *, show_all: bool = False, 
         _quorum(snapshot),
         [_hosts(snapshot) if snapshot.definition.bare else _nodes(snapshot, noun)],
         _groups(snapshot, addresses, limit),
+        _floating_addresses(addresses),
         _warnings(snapshot, limit),
         _luns(snapshot, limit),
         _front_ends(addresses),
@@ -225,6 +226,17 @@ def _groups(snapshot: Snapshot, addresses: Addresses, limit: int | None) -> list
         )
     reasons = [Text(f"{row.name}: {row.reason}", "dim") for row in rows if row.reason and limit is None]
     return [table, *reasons, *_more(len(groups) - len(rows), "hvc get group")]
+
+
+def _floating_addresses(addresses: Addresses) -> list[RenderableType]:
+    table = _table("Floating address", "Held by", "Published at")
+    for floating, vm in addresses.floating.items():
+        table.add_row(
+            Text(f"{floating.name} ({floating.address})"),
+            Text("no guest", "yellow") if vm is None else Text(vm),
+            describe_address(None, addresses.ports_of(floating.address)) or "-",
+        )
+    return [table] if addresses.floating else []
 
 
 def _front_ends(addresses: Addresses) -> list[RenderableType]:

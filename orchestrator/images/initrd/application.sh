@@ -42,6 +42,7 @@ else
     set -- nsenter -F -S "$uid" -G "$gid" -- "$program" "$@"
 fi
 
+hostname > /root/etc/hostname
 ulimit -n 1048576
 ulimit -u unlimited
 

@@ -1,7 +1,7 @@
 # Gets the address, the host name and the name server by DHCP. The lab's leases never expire, so no daemon remains.
 hostname vm
 ip link set lo up
-[ -s /root/etc/hosts ] || echo '127.0.0.1 localhost' > /root/etc/hosts
+[ -s /root/etc/hosts ] || printf '127.0.0.1 localhost\n::1 localhost ip6-localhost ip6-loopback\n' > /root/etc/hosts
 [ -e /sys/class/net/eth0 ] || exit 0
 
 ip link set eth0 up

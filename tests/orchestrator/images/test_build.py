@@ -109,6 +109,7 @@ def test_user_has_the_ports_capabilities_limits_and_stop_signal_of_a_container(t
         "/with capability/grep" -E 'CapEff|SigIgn' /proc/self/status
         echo "limits: $(ulimit -n) $(ulimit -u) $(ls /sys/fs/cgroup/cgroup.procs)"
         echo "variables: [$KEPT] [$NAME]"
+        echo "host name: $(cat /etc/hostname)"
         trap 'echo "got SIGQUIT"; exit 0' QUIT
         echo done
         while :; do usleep 100000; done
@@ -120,6 +121,8 @@ def test_user_has_the_ports_capabilities_limits_and_stop_signal_of_a_container(t
     assert "limits: 1048576 unlimited /sys/fs/cgroup/cgroup.procs" in console
     assert "variables: [1] [it's\n$(one), two]" in console
     assert "got SIGQUIT" in console
+    assert "host name: vm" in console
+    assert (tmp_path / "app.raw").stat().st_mode == (tmp_path / "root.tar").stat().st_mode
 
 
 @needs_builder

@@ -289,7 +289,7 @@ _READS_LATER: Final = b"\x46\xc4\0\x10" + _named("READ (10)", (8, 16))
 
 _LIST: Final = (
     struct.pack(">BBH4xII", 0, 0, 32, 28, 0)
-    + struct.pack(">B3xBBxB20sxBH", 0xE4, 1, 3, 8, UnitIdentity(TARGET, LUN, 1).naa, 0, 512)
+    + struct.pack(">B3xBBxB20sxBH", 0xE4, 1, 3, 8, UnitIdentity(TARGET, str(LUN), 1).naa, 0, 512)
     + struct.pack(">BxHHH2xHQQ", 2, 24, 0, 0, 3, 0, 8)
 )
 _COPY: Final = (
