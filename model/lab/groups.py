@@ -87,6 +87,8 @@ def _read_image(table: Table, vm: LabVm) -> LabVm:
         table.error(given[0], "the VM has no image", "set image to a bootable disk")
     if len(ports) > MAX_GUEST_PORTS:
         table.error("ports", f"the VM has {len(ports)} ports", f"list at most {MAX_GUEST_PORTS}")
+    if vm.port and image is not None:
+        table.error("port", "it would not lead to the guest", f'use publish = ["{vm.port}:GUEST_PORT"] instead')
     vm = read_guest_keys(table, vm)
     policy = with_real_defaults(vm.role.policy, table.values)
     if policy.monitored_services:

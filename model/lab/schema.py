@@ -279,7 +279,12 @@ _VM_KEYS: Final[Schema] = {
         bool, False, "For a VM on a volume, whether its VHD is dynamically expanding and takes only the space in use."
     ),
     **_OWNER_KEYS,
-    "port": Key(int, 0, "The port on the virtual switch that clients connect to; 0 picks a free port.", _PORTS),
+    "port": Key(
+        int,
+        0,
+        "The port on the virtual switch that clients connect to; 0 picks a free port. With `image`, use `publish`.",
+        _PORTS,
+    ),
     "resiliency_period_ms": Key(
         int,
         None,

@@ -254,11 +254,25 @@ def check(file: Path) -> None:
         click.echo(f"  note: the witness share is on {server}, which is part of this cluster and fails with it")
     if names := unportable_names(lab):
         click.echo(f"  note: it can be assessed and simulated, but not started, because of the name {names[0]}")
+    _print_real_vm_notes(lab)
     print_guest_clusters(lab)
     if found := host_access(lab, scenario.outside_file if scenario else None):
         click.echo("  needs --trust, because it uses commands, paths or addresses outside the lab:")
         for access in found:
             click.echo(f"    {access}")
+
+
+def _print_real_vm_notes(lab: Lab) -> None:
+    from model.values import replace
+    from model.vms import real_settings
+
+    for vm in lab.real_vms:
+        try:
+            real_settings.check(replace(vm.role, vm=replace(vm.role.vm, setup=vm.setup)))
+        except Failure as error:
+            click.echo(f"  note: it can be assessed and simulated, but not started: {error.text}; {error.remedy}")
+    if lab.real_vms:
+        click.echo("  note: images and ISOs were not opened; `hvc up` checks that they can boot with these settings")
 
 
 def _read_if_scenario(file: Path) -> Scenario | None:

@@ -6,7 +6,9 @@ from pathlib import Path
 from typing import Final
 
 import pytest
+from click.testing import CliRunner
 
+from frontends.cli.lab.lab_files import check
 from model.formats.toml_reader import Report
 from model.lab import lab_file
 from model.lab.lab_document import document_of
@@ -64,6 +66,7 @@ def test_written_lab_keeps_the_setup_of_the_guest() -> None:
         ('image = "a"\nenvironment = { "-i" = "b" }', "invalid variable"),
         ("generation = 2", "has no image"),
         ('image = "a"\nuser_data = "cloud.yaml"', "cloud-init would ignore"),
+        ('image = "a"\nport = 8080', "use publish"),
         ('image = ""', "has no image"),
         ('image = "a"\nports = [0]', "65535"),
         (f'image = "a"\nports = {[*range(1, 34)]}', "33 ports"),
@@ -73,3 +76,9 @@ def test_written_lab_keeps_the_setup_of_the_guest() -> None:
 def test_invalid_keys_are_reported(keys: str, problem: str) -> None:
     with pytest.raises(lab_file.LabInvalid, match=problem):
         lab_file.parse(LAB + keys)
+
+
+def test_check_names_a_setting_that_would_not_reach_the_guest(tmp_path: Path) -> None:
+    (tmp_path / "lab.toml").write_text(REAL + "guest_service = true")
+    output = CliRunner().invoke(check, [str(tmp_path / "lab.toml")]).output
+    assert "not started: IntegrationService.GuestServiceInterface" in output
