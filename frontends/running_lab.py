@@ -7,6 +7,7 @@ from typing import Final
 
 from analysis.assess.start_state import StartState
 from model import operations as op
+from model.cluster.creation import require_cluster
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.policy import Priority
 from model.cluster.properties import with_changes
@@ -54,6 +55,7 @@ def running_lab(snapshot: Snapshot, cuts: Sequence[Fault] = ()) -> tuple[Lab, St
     Raises Failure if the lab has no leader.
     """
     best, cluster = snapshot.best, snapshot.definition
+    require_cluster(cluster)
     if best is None or not snapshot.has_leader or best.leader not in snapshot.replies:
         remedy = "wait for it with `hvc wait`, or assess its lab file"
         raise Failure(Exit.UNREACHABLE, f"{cluster.name} has no leader with quorum", remedy)

@@ -299,7 +299,8 @@ class ClusterService:
                 case fx.Send(to, message):
                     handler.send(to, message)
                 case fx.RecordFact(fact):
-                    handler.record(fact)
+                    if not fact.hidden:
+                        handler.record(fact)
                 case fx.SubmitScsi(token, path, _, _, login) if login and handler.paths().get(path) != login:
                     self._put(ev.ScsiCompleted(token, UNKNOWN))
                 case fx.SubmitScsi(token, path, lun, command):

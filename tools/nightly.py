@@ -44,6 +44,7 @@ def commands(first: int, seeds: int) -> dict[str, list[str]]:
         "tests": ["-m", "pytest", "-n", "2", "-m", "not system or nightly", f"--junit-xml={OUTPUT / _JUNIT}"],
         "campaign": [*explore, "--random-lab", f"--seeds={seeds}"],
         "disks": [*explore, "--disks", f"--seeds={seeds}"],
+        "creation": [*explore, "--creation", "--minutes=3", f"--seeds={seeds}"],
         "nested": [*explore, "--nested", f"--seeds={max(1, seeds // 10)}"],
         "mutants": ["-m", "tools.bench", "mutants", "--again"],
         "model-check": ["-m", "tools.bench", "model-check"],

@@ -18,6 +18,7 @@ NO_CLUSTER: Final = "no-cluster"
 CREATE_REMEDY: Final = "create one with `hvc add cluster NAME`"
 HOSTS_DISAGREE: Final = "too few of the hosts are in contact to agree on a change"
 """What bare hosts lack if their log has no quorum."""
+CONTACT_REMEDY: Final = "start or reconnect the others (unlike in Windows Server, bare hosts need a majority)"
 MIN_WITNESS_MIB: Final = 512
 
 

@@ -167,6 +167,12 @@ class FactKind(Enum):
         return self.value[2]
 
 
+MEMBERSHIP_FACTS: Final = frozenset(
+    {kind for kind in FactKind if kind.component in ("CORE", "QUORUM", "IM", "DM")}
+    | {FactKind.NODE_UNREACHABLE, FactKind.CONNECTION_LOST, FactKind.VMS_UNMONITORED, FactKind.VMS_MONITORED}
+)
+"""The facts that would be false of a host that is not in a cluster."""
+
 NEAR_MISS: Final = 2
 """HEARTBEATS_MISSED is recorded after this many misses in a row, as in published cluster logs of Windows Server."""
 
@@ -180,13 +186,17 @@ START_FAILURE_FACTS: Final = (FactKind.VM_START_FAILED, FactKind.VM_RESOURCE_FAI
 
 
 class Fact(Value):
-    """One recorded state change. `about` holds the fact's attributes in a fixed order."""
+    """One recorded state change. `about` holds the fact's attributes in a fixed order.
+
+    A `hidden` fact is about the log that bare hosts share. Only the simulator's checkers get it.
+    """
 
     kind: FactKind
     at: Instant
     node: NodeId
     reason: str
     about: tuple[tuple[str, FactValue], ...] = ()
+    hidden: bool = False
 
     def get(self, name: str) -> FactValue | None:
         """Return an attribute, or None."""

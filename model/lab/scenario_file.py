@@ -13,6 +13,8 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import Priority
 from model.formats.toml_groups import NOT_BLANK
 from model.formats.toml_reader import Key, Report, Schema, Table, TomlSyntaxError, parse_toml
+from model.operations import NewCluster
+from model.scenario.actions import Submit
 from model.scenario.faults import LEADER, OWNER_OF, KillProcess, StartAll
 from model.scenario.read_steps import LabNames, read_steps
 from model.scenario.scenario import Expectation, ScenarioError, ScenarioStep
@@ -113,12 +115,15 @@ def _host_failure(name: str, lab: Lab) -> Scenario:
     victim = OWNER_OF + groups[0] if groups else LEADER
     fails_over = bool(groups) and sum(not node.outside for node in lab.nodes) > 1
     recovered = Expectation(RECOVERY_S, online=groups, moved=groups[:1]) if fails_over else None
-    steps = (
+    steps: tuple[ScenarioStep, ...] = (
         ScenarioStep(KillProcess(victim), expect=recovered),
         ScenarioStep(StartAll(), expect=Expectation(RECOVERY_S, healthy=True)),
     )
+    if lab.bare:
+        creation = Submit(NewCluster("Cluster1"), retry=True)
+        steps = (ScenarioStep(creation, expect=Expectation(RECOVERY_S, healthy=True)), *steps)
     why = (
-        f"This is a lab file, so it gets a default scenario: the {victim} dies, "
+        f"This is a lab file, so it gets a default scenario: {'a cluster is created, ' * lab.bare}the {victim} dies, "
         f"{'every VM must run on the other hosts, ' * fails_over}and the lab must be healthy after the host returns."
     )
     return Scenario(name, why, lab, steps)

@@ -256,6 +256,7 @@ class Leaving:
         cause = "its host is shutting down" if self.host else "an operator stopped it"
         outcome = "its VMs were taken offline" if self.alone else "its groups were moved first"
         self._out.fact(FactKind.SERVICE_STOPPED, f"{cause}; {outcome}", node=self._me)
-        self._out.add(Reply(self.ticket, True, "ok", f"{self._out.name(self._me)} has left the cluster"))
+        result = "has stopped" if self._me in self._out.bare_hosts else "has left the cluster"
+        self._out.add(Reply(self.ticket, True, "ok", f"{self._out.name(self._me)} {result}"))
         self._out.add(EndProcess())
         self.ended = True

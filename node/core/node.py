@@ -161,10 +161,11 @@ class NodeCore(Parts):
         )
         if self.is_evicted():
             reason = "it is not a cluster member; waiting for an operator to add it"
-        self.out.fact(
-            FactKind.SERVICE_STARTED, reason, incarnation=self.incarnation, term=self.state.term,
-            last_index=self.state.log.last_index,
-        )  # fmt: skip
+        about = {"term": self.state.term, "last_index": self.state.log.last_index}
+        if not self.replica.database.record.exists:
+            reason = "it is idle, because this host is not in a cluster"
+            about = {"bare": 1}
+        self.out.fact(FactKind.SERVICE_STARTED, reason, incarnation=self.incarnation, **about)
         self.election.start(now)
         self.redirection.start(now)
         if self._forced:

@@ -11,6 +11,7 @@ from typing import Final
 
 import psutil
 
+from model.cluster.creation import require_cluster
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.formats.junit import JunitCase, JunitOutcome
@@ -74,6 +75,7 @@ class ChaosRun:
     ) -> None:
         """Raises Failure if the options select no attack."""
         definition = start[0].definition
+        require_cluster(definition)
         self._clusters = clusters
         self._start = start
         self._options = options

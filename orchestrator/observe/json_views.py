@@ -26,7 +26,20 @@ Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | Non
 BARE: Final = "BARE"
 """The state of a running host while there is no cluster."""
 _NODE_ATTRIBUTES: Final = frozenset(
-    {"asker", "candidates", "challenger", "holder", "leader", "node", "nodes", "owner", "peer", "target", "victim"}
+    {
+        "asker",
+        "candidates",
+        "challenger",
+        "holder",
+        "leader",
+        "members",
+        "node",
+        "nodes",
+        "owner",
+        "peer",
+        "target",
+        "victim",
+    }
 )
 """Fact attributes that hold a node id, or several separated by commas."""
 

@@ -36,6 +36,8 @@ def describe(snapshot: Snapshot, node: NodeId) -> str:
         state = "not in the cluster" if row.outside else node_state(snapshot, row).lower()
     process = next((member.condition for member in snapshot.members if member.node == node), "missing")
     quorum = "" if snapshot.quorum else "; the cluster has no quorum"
+    if snapshot.definition.bare:
+        quorum = "; the hosts are not in a cluster"
     if snapshot.node_name(node) in snapshot.silent:
         process += " but not responding"
     trouble = "".join(f"; {clause}" for clause in present_trouble.around(snapshot, node))

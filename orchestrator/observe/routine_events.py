@@ -16,6 +16,7 @@ from model.values import replace
 
 _BY_KIND: Final = {
     "NODE_ADDED": 1007,
+    "CLUSTER_CREATED": 1061,
     "CLUSTER_FORMED": 1061,
     "HEARTBEATS_MISSED": 1650,
     "LINK_UP": 1651,

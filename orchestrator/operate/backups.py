@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Final, Literal
 
 from model import operations as op
+from model.cluster.creation import require_cluster
 from model.cluster.definition import ClusterDefinition, DiskDefinition, Role, WitnessResource
 from model.cluster.policy import AffinityRule, GroupSet
 from model.cluster.properties import CHANGEABLE, Changes, Properties
@@ -84,7 +85,7 @@ def backup_of(status: View, definition: ClusterDefinition, properties: Propertie
     voters = tuple(row.id for row in status.nodes if row.weight and not row.outside)
     return Backup(
         cluster=definition.name,
-        cluster_id=definition.id,
+        cluster_id=definition.instance_id,
         groups=groups,
         rules=rules,
         voters=voters,
@@ -179,6 +180,7 @@ async def current(observer: Observer) -> Backup:
     best = snapshot.best
     if best is None or not best.quorum:
         raise Failure(Exit.UNREACHABLE, "no node with quorum is responding", "see `hvc status`")
+    require_cluster(snapshot.definition)
     return backup_of(best, snapshot.definition, properties_of(snapshot))
 
 

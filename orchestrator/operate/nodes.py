@@ -10,6 +10,7 @@ from collections.abc import Collection
 from typing import Annotated, Final
 
 from model import operations as op
+from model.cluster.creation import require_cluster
 from model.cluster.vocabulary import GroupState, NodeId, NodeState
 from model.errors import Exit, Failure
 from model.status.view import GroupView
@@ -162,6 +163,7 @@ async def clear(
     if isinstance(driver, GuestDriver):
         await driver.wipe(found.name)  # always raises, so call it before killing the node
     snapshot = await observer.poll()
+    require_cluster(snapshot.definition)
     best = snapshot.best
     has_quorum = best is not None and best.quorum
     if has_quorum and found.node not in snapshot.outside():

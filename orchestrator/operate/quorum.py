@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from model import operations as op
+from model.cluster.creation import require_cluster
 from model.cluster.definition import FileWitnessKind, WitnessResource
 from model.cluster.properties import PROFILES
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
@@ -51,6 +52,7 @@ async def provide_witness(
 ) -> tuple[op.SetQuorum, WitnessResource | None, str]:
     """Return the operation to send, the witness if it is a new one, and what was created for it. Raises Failure."""
     before = (await observer.poll_all()).definition
+    require_cluster(before)
     wanted = operation.resource(before, observer.driver.initial_definition)
     if operation.witness in ("none", "configured") or (wanted is not None and wanted == before.witness):
         return operation, None, ""

@@ -9,6 +9,7 @@ from collections.abc import Sequence
 from typing import Annotated, Final
 
 from model import operations as op
+from model.cluster.creation import require_cluster
 from model.cluster.definition import NodeDefinition
 from model.cluster.vocabulary import GroupState, NodeState, ServiceState
 from model.errors import Exit, Failure
@@ -45,7 +46,9 @@ def order(snapshot: Snapshot) -> list[NodeDefinition]:
 
 async def planned(observer: Observer, names: Sequence[str] = ()) -> list[NodeDefinition]:
     """Return the named nodes in the given order, or all members in update order. Raises Failure for a non-member."""
-    nodes = order(await observer.poll())
+    snapshot = await observer.poll()
+    require_cluster(snapshot.definition)
+    nodes = order(snapshot)
     if not names:
         return nodes
     known = {node.id: node for node in nodes}

@@ -8,6 +8,7 @@ from collections.abc import Sequence
 from typing import Annotated, TypeAlias
 
 from model import operations as op
+from model.cluster.creation import require_cluster
 from model.cluster.vocabulary import GroupState, NodeState, NodeStatus
 from model.errors import Exit, Failure, find
 from orchestrator.driver.driver import LabMember
@@ -43,6 +44,7 @@ async def stop_cluster(observer: Observer) -> OperationResult:
     running = await _nodes(observer, ProcessState.RUNNING)
     if not running:
         raise Failure(Exit.REFUSED, "no node is running", "start one with `hvc start NODE`")
+    require_cluster((await observer.poll()).definition)
     await shut_down_guests(observer)
     await asyncio.gather(*(observer.driver.end(process.name, process.pid) for process in running))
     return OperationResult(f"stopped {', '.join(process.name for process in running)}")
@@ -58,6 +60,8 @@ async def start_cluster(observer: Observer) -> OperationResult:
     for node in await _nodes(observer, ProcessState.DEAD):
         await observer.driver.start(node.name)
     await observer.until(lambda snapshot: snapshot.has_leader, "quorum", REQUEST_S)
+    if observer.driver.definition.bare:
+        return OperationResult("the hosts are running, but not in a cluster", "create one", "hvc add cluster NAME")
     return OperationResult(f"{observer.driver.definition.name} has quorum")
 
 
@@ -71,7 +75,8 @@ def _served_by(snapshot: Snapshot, name: str) -> str | None:
 
 
 def _healthy(snapshot: Snapshot) -> OperationResult:
-    return OperationResult(f"{snapshot.definition.name} is healthy{unverified_note(snapshot.unverified(), '; ')}")
+    bare = "; the hosts are not in a cluster" if snapshot.definition.bare else ""
+    return OperationResult(f"{snapshot.definition.name} is healthy{bare}{unverified_note(snapshot.unverified(), '; ')}")
 
 
 def _check(timeout_s: float) -> None:

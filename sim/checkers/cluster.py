@@ -292,6 +292,8 @@ class ClusterChecker(Watcher):
             able = group.definition.possible
             if not group.desired or group.state is GroupState.FAILED or self._kept_apart(leader, group):
                 continue
+            if leader.core.definition.bare and leader.core.replica.database.disks.volumes_problem(group.definition):
+                continue  # only a cluster can bring its volume online
             if able and all(members[node].outside for node in able):
                 continue
             if group.state is GroupState.ONLINE:

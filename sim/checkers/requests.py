@@ -14,6 +14,7 @@ from dataclasses import dataclass, field
 from typing import TYPE_CHECKING, Final
 
 from model.cluster.vocabulary import NodeId
+from model.operations import Operation
 from model.operations.definition import UNKNOWN_OUTCOME
 from node.core.database.database import Database
 from node.core.interface.commands import Command, EvictMember, SetDesired, SetResource, parts
@@ -25,6 +26,7 @@ from node.core.requests.requests import BUSY, EXPIRED, NO_LEADER
 
 from .committed_log import CommittedLog
 from .database import problems
+from .one_cluster import OneClusterChecker
 
 if TYPE_CHECKING:
     from sim.world.interface import NodeProcess
@@ -41,6 +43,10 @@ class _Replay:
 
     database: Database
     records: dict[str, RecordRequest] = field(default_factory=dict)
+    clusters: OneClusterChecker = field(init=False)
+
+    def __post_init__(self) -> None:
+        self.clusters = OneClusterChecker(self.database)
 
 
 class RequestChecker:
@@ -53,7 +59,7 @@ class RequestChecker:
         self._accepted = set(problems(self._replays[log].database, layout=True))
         """The problems that the lab had from the start, such as two rules whose names differ only in case."""
         self._tickets: dict[tuple[NodeId, int], Request] = {}
-        self._requests: set[str] = set()
+        self._requests: dict[str, Operation] = {}
         self._results: dict[str, Outcome] = {}
 
     def forced(self, log: CommittedLog, saved: SavedState) -> None:
@@ -66,7 +72,7 @@ class RequestChecker:
         """Note a request. One that the receiving node executes by itself has no record."""
         if request.id and not request.operation.SPEC.receiver:
             self._tickets[node, ticket] = request
-            self._requests.add(request.id)
+            self._requests[request.id] = request.operation
 
     def answered(self, leader: NodeProcess, message: Forwarded) -> None:
         """Check that a leader sends a result only once it has applied the request's record."""
@@ -92,6 +98,8 @@ class RequestChecker:
         layout, rules = database.layout, database.rules
         orders = database.virtual.open_orders()
         idle = [command for command in commands if not database.apply(command)]
+        for problem in replay.clusters.problems(commands, database):
+            raise self._violation(f"{problem}, after entry {entry.index}")
         if isinstance(record := commands[-1], RecordRequest):
             self._recorded(replay, entry.index, record, commands[:-1], idle)
         has_changed = database.layout is not layout or database.rules is not rules
@@ -115,6 +123,9 @@ class RequestChecker:
             return  # the database keeps the first outcome
         if isinstance(result, Outcome):
             self._has_result(record.id, result)
+            operation = self._requests.get(record.id)
+            if operation is not None and (problem := replay.clusters.false_result(operation, result)):
+                raise self._violation(problem)
             if commands and not result.ok:
                 raise self._violation(f"a refused request has commands: {commands} with {result.text!r}")
         for command in idle:

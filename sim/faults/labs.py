@@ -26,7 +26,8 @@ from model.cluster.properties import DEFAULT_PROFILE, PROFILES, defaults, suppor
 from model.cluster.resources import ResourceDefinition, ResourcePolicy, disk_name
 from model.cluster.vocabulary import LunId, MoveKind, NodeId, OfflineAction, PathName
 from model.lab.embedded import at_time_scale
-from model.lab.lab import Lab
+from model.lab.lab import Lab, LabLun
+from model.lab.lab_document import lab_of
 from model.operations import Operation
 from model.values import replace
 
@@ -119,6 +120,7 @@ class Plan:
             chooses them.
         real_vms: Number of VMs, from the last one down, that have an image. They overwrite sectors and keep no journal.
         disk_work: Whether two operators use every operation on virtual disks. The lab must have a volume.
+        creation: Whether operators create and remove clusters.
         lab: The lab file to use instead of a generated lab; see `with_lab`.
     """
 
@@ -147,6 +149,7 @@ class Plan:
     operations: tuple[type[Operation], ...] | None = None
     real_vms: int = 0
     disk_work: bool = False
+    creation: bool = False
 
     def with_lab(self, lab: Lab) -> Plan:
         """Return a plan that runs a lab file at Windows Server's own timing, with this plan's duration and faults."""
@@ -164,6 +167,7 @@ class Plan:
             aptpl=lab.aptpl,
             lab=at_time_scale(lab, 1.0),
             checkpoints=self.checkpoints,
+            creation=lab.bare,
         )
 
     def definition(self) -> ClusterDefinition:
@@ -264,6 +268,8 @@ class Plan:
             parts.append(f"{self.real_vms} real VMs")
         if self.disk_work:
             parts.append("work on virtual disks")
+        if self.creation:
+            parts.append("created and removed clusters")
         if self.hardware:
             parts.append(f"hosts that differ ({self.hardware})")
         if not self.aptpl:
@@ -301,11 +307,35 @@ def disk_plan(seed: int, minutes: float) -> Plan:
     )
 
 
+def creation_plan(seed: int, minutes: float) -> Plan:
+    """Generate a small lab whose operators create and remove clusters. Most such labs start as bare hosts."""
+    draw = random.Random(f"{seed}/creation lab")
+    plan = Plan(
+        nodes=draw.choice((1, 2, 2, 2, 3, 3, 4, 5)),
+        vms=0,
+        witness=False,
+        paths=draw.choice((1, 2)),
+        minutes=minutes,
+        fault_every_s=draw.choice((30.0, 300.0, 300.0)),
+        profile=draw.choice(PROFILES),
+        connection_loss_detection=draw.random() < 0.5,
+        creation=True,
+    )
+    if draw.random() < 0.3:
+        witness = draw.choice((None, None, FileWitnessKind.FILE_SHARE))
+        roles = draw.randrange(2)
+        return replace(plan, vms=2, volumes=1, on_volumes=1, witness=True, file_witness=witness, roles=roles)
+    luns = (LabLun(LunId(1), 1 << 30), LabLun(LunId(2), 2 << 30), LabLun(LunId(3), 1 << 20))
+    return plan.with_lab(replace(lab_of(plan.definition()), bare=True, luns=luns))
+
+
 def random_plan(seed: int, wanted: Plan) -> Plan:
     """Generate a random lab: 1 to 9 nodes, 0 to 40 VMs, 0 to 3 paths, and any witness, quorum mode and profile.
 
-    If `wanted` has `disk_work`, the lab is that of `disk_plan`.
+    If `wanted` has `disk_work`, the lab is that of `disk_plan`; with `creation`, that of `creation_plan`.
     """
+    if wanted.creation:
+        return creation_plan(seed, wanted.minutes)
     if wanted.disk_work:
         return disk_plan(seed, wanted.minutes)
     draw = random.Random(f"{seed}/lab")

@@ -17,8 +17,9 @@ from heapq import heapify, heappop, heappush
 from model import operations as op
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import Fact
-from model.scenario.actions import name_of
+from model.scenario.actions import Submit, name_of
 from model.scenario.faults import KillProcess, RepairAll, WipeNode
+from model.scenario.scenario import OK
 from sim.checkers.health import HealthChecker
 from sim.checkers.lab import CheckedWorld, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
@@ -26,7 +27,7 @@ from sim.checkers.space import SpaceChecker
 from sim.checkers.volume_access import VolumeAccessChecker
 from sim.world.interface import InvariantViolation
 
-from .injector import FaultInjector, NoSuchTarget
+from .injector import DETECTION_MARGIN_US, FaultInjector, NoSuchTarget
 from .labs import Plan
 from .schedule import ScheduledAction, draw, repair_of
 
@@ -80,6 +81,23 @@ class FaultPlayer:
         """Discard the remaining faults and repair everything."""
         self._due = []
         self._injector.inject(RepairAll())
+
+    def repeat_creation(self, timeout_us: int) -> None:
+        """Check that a repaired lab creates a working cluster, or says that it has one. Raises InvariantViolation."""
+        world = self.world
+        injector = self._injector
+        world.run_for(DETECTION_MARGIN_US)  # an idle lab counts as recovered before its paths are up
+        limit = world.now + timeout_us
+        while (injector.requests.unfinished or world.checker.problems()) and world.now < limit:
+            world.run_for(US_PER_S)
+        if injector.leader() is None and not world.checker.problems():
+            return  # too many stores were wiped
+        injector.inject(Submit(op.NewCluster("Repeated"), retry=True))
+        while (injector.last_reply() is None or world.checker.problems()) and world.now < limit:
+            world.run_for(US_PER_S)
+        reply = injector.last_reply()
+        if reply is None or reply.code not in (OK, "exists") or world.checker.problems():
+            raise world.violation(f"a repaired lab has no working cluster: {reply}; {world.checker.problems()}")
 
     def _inject(self, at: int, scheduled: ScheduledAction) -> None:
         try:
@@ -176,6 +194,8 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, k
         healed = (world.now - repaired_at) / US_PER_S
         if problems:
             broken = f"seed {seed}: not healthy {timeout_us // US_PER_S} s after the last fault: {'; '.join(problems)}"
+        elif plan.creation:
+            play.repeat_creation(timeout_us)
     except InvariantViolation as error:
         broken = str(error)
     except Exception as error:  # noqa: BLE001  report a crashing core like any other failure

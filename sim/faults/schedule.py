@@ -66,6 +66,7 @@ from model.scenario.faults import (
 )
 from model.values import replace
 
+from .creation import creations
 from .disk_work import DiskWork
 from .hardware import hardware_changes
 from .impairments import bad_link, bad_network, slow_array, with_amounts
@@ -294,7 +295,9 @@ class _Draw:
                 gap = int(FOLLOW_LOW_US * 10.0 ** (FOLLOW_DECADES * self._random.random()))
                 self._one(min(at + gap, end - 1))
         self._cables(end)
-        if not self._plan.disk_work:  # which forces quorum itself, and only once (decision 0036)
+        if self._plan.creation:  # forced quorum is the one way to get two clusters
+            self._schedule.extend(ScheduledAction(*timed) for timed in creations(self._seed, self._cluster, end))
+        elif not self._plan.disk_work:  # which forces quorum itself, and only once (decision 0036)
             self._administrator(end)
         self._adapters(end)
         self._racks(end)

@@ -306,7 +306,7 @@ class Machine(SimulatedHost):
 
     def _record(self, effect: ef.RecordFact) -> None:
         fact = effect.fact
-        self._world.record(Fact(fact.kind, self._world.now, fact.node, fact.reason, fact.about))
+        self._world.record(Fact(fact.kind, self._world.now, fact.node, fact.reason, fact.about, fact.hidden))
 
     def _cancel_timer(self, effect: ef.CancelTimer) -> None:
         self._timers.pop(effect.name, None)

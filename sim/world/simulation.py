@@ -107,5 +107,6 @@ class Simulation:
         self.run_until(self.now + us)
 
     def record(self, fact: Fact) -> None:
-        self.facts.append(fact)
+        if not fact.hidden:
+            self.facts.append(fact)
         self.watcher.fact(fact)

@@ -25,7 +25,7 @@ from orchestrator.operate.guest_lab import guest_labs
 from tests.docker import engine
 from tests.wheels import install_wheels
 
-LABS = sorted(file.stem for file in (engine.ROOT / "examples" / "labs").glob("*.toml"))
+LABS = sorted(file.stem for file in (engine.ROOT / "examples" / "labs").glob("*.toml") if file.stem != "bare-hosts")
 WAIT_S = 60.0
 
 pytestmark = pytest.mark.system
@@ -105,3 +105,16 @@ def test_two_projects_run_side_by_side_and_stop_separately(folder: UserFolder) -
     folder.hvc("down", "--compose", "--lab", "TWO-NODES")
     assert folder.projects[0] not in folder.hvc("labs").split()
     assert "EAST-1" in folder.hvc("status", "--compose", "--wait", str(WAIT_S))
+
+
+@pytest.mark.nightly
+def test_cluster_that_is_built_from_bare_hosts_survives_a_restart_and_can_be_replaced(folder: UserFolder) -> None:
+    folder.projects.append(f"{engine.PREFIX}-bare-hosts")
+    project = ("--compose", "--project", folder.projects[0])
+    assert "without a cluster" in folder.hvc("up", "bare-hosts", *project)
+    folder.hvc("add", "cluster", "First", *project)
+    folder.hvc("down", *project)
+    assert "cluster First" in folder.hvc("up", "bare-hosts", *project)
+    folder.hvc("remove", "cluster", *project)
+    folder.hvc("add", "cluster", "Second", *project)
+    assert folder.hvc("status", "--check", *project).startswith("Second is healthy")

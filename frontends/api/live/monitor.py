@@ -114,10 +114,11 @@ class LiveLab:
         return self._definition
 
     def _show(self, snapshot: Snapshot, status: json_models.Status) -> None:
-        """Store a snapshot. If VMs or volumes were added, removed or moved, rebuild `scene` and replace `fact_log`."""
+        """Store a snapshot. If the cluster, its VMs or its volumes changed, rebuild `scene` and replace `fact_log`."""
         self.snapshot, self.status = snapshot, status
         self._lab_state, self.snapshot_us = snapshot.lab_state(), _now_us()
-        if _places(snapshot.definition) != _places(self._definition):
+        is_other_cluster = snapshot.definition.record != self._definition.record
+        if is_other_cluster or _places(snapshot.definition) != _places(self._definition):
             self._definition = snapshot.definition
             self.fact_log = self.fact_log.redefined(snapshot.definition)
             self._live.redefine(snapshot.definition, from_snapshot(snapshot, status))

@@ -85,14 +85,29 @@ class Playback:
     def _started(self, fact: RecordedFact, me: str) -> None:
         node = self.scene["nodes"][me]
         node["process"] = "running"
+        if fact.number("bare") and not self.scene["cluster"]["quorum"]:
+            self._destroyed(fact, me)
         if node["state"] == "Down":
-            node["state"] = "Joining"
+            node["state"] = "Bare" if self.scene["cluster"]["bare"] else "Joining"
         for group in self.scene["groups"].values():
             if group["owner"] == me and group["state"] == "Online":  # it ended with the previous incarnation
                 group["state"] = "Pending"
         self._routes_down[me].clear()
         self._links_down[me].clear()
         self._update_cut_links(me)
+
+    def _created(self, fact: RecordedFact, me: str) -> None:
+        members = fact.about["members"].split(",")
+        for node in self.scene["nodes"].values():
+            node["state"] = "Up" if str(node["id"]) in members else "Evicted"
+        self._leader_elected(fact, me if str(fact.node) in members else "")
+        self._votes(fact, me)
+
+    def _destroyed(self, fact: RecordedFact, _: str) -> None:
+        self._paused.clear()
+        for node in self.scene["nodes"].values():
+            node.update({"state": "Bare" if node["process"] == "running" else "Down", "vote": 0})
+        self.scene["cluster"].update({"bare": True, "leader": "", "quorum": False, "witness_holder": ""})
 
     def _stopped(self, fact: RecordedFact, me: str) -> None:
         if self.scene["nodes"][me]["state"] != "Evicted":
@@ -108,7 +123,7 @@ class Playback:
             cluster["witness_holder"] = ""
 
     def _leader_elected(self, fact: RecordedFact, me: str) -> None:
-        self.scene["cluster"].update({"leader": me, "term": fact.number("term"), "quorum": True})
+        self.scene["cluster"].update({"leader": me, "term": fact.number("term"), "quorum": True, "bare": False})
 
     def _resigned(self, fact: RecordedFact, me: str) -> None:
         if self.scene["cluster"]["leader"] == me:
@@ -280,6 +295,8 @@ _Handler = Callable[[Playback, RecordedFact, str], None]
 _HANDLERS: Final[dict[str, _Handler]] = {
     PROCESS: Playback._process_state,
     "SERVICE_STARTED": Playback._started,
+    "CLUSTER_CREATED": Playback._created,
+    "CLUSTER_DESTROYED": Playback._destroyed,
     "SERVICE_STOPPED": Playback._stopped,
     "QUORUM_LOST": Playback._stopped,
     "QUORUM_YIELDED": Playback._stopped,

@@ -24,10 +24,11 @@ GUEST_NODE = "guest node"
 class ClusterSummary(TypedDict):
     """The cluster. `witness` is the kind of witness in use, or "". Quorum takes `needed` out of `votes` votes.
 
-    `paths` are each node's paths to the array, and `networks` are the VM networks.
+    `paths` are each node's paths to the array, and `networks` are the VM networks. With `bare`, there is no cluster.
     """
 
     name: str
+    bare: bool
     profile: str
     quorum: bool
     forced: bool
@@ -126,6 +127,7 @@ def empty(definition: ClusterDefinition) -> Scene:
     return {
         "cluster": {
             "name": definition.name,
+            "bare": definition.bare,
             "profile": definition.properties.profile,
             "quorum": False,
             "forced": False,
@@ -149,7 +151,7 @@ def empty(definition: ClusterDefinition) -> Scene:
                 "rack": node.rack,
                 "state": "Evicted" if node.outside else "Down",
                 "process": UNKNOWN,
-                "vote": 0 if node.outside else node.weight,
+                "vote": 0 if node.outside or definition.bare else node.weight,
                 "cut": [],
                 "injected": [],
                 "no_switch": [*node.missing_switches],

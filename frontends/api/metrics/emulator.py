@@ -32,9 +32,9 @@ def up(lab: bool) -> GaugeMetricFamily:
 def from_snapshot(snapshot: Snapshot) -> Iterator[Metric]:
     """Yield the gauges derived from a snapshot."""
     cluster = snapshot.definition.name
-    best = snapshot.best
+    best = None if snapshot.definition.bare else snapshot.best
     yield _one("healthy", "1 if `hvc status --check` finds no problem.", cluster, int(not snapshot.unhealthy()))
-    yield _one("quorum_held", "1 if any node reports quorum.", cluster, int(snapshot.quorum))
+    yield _one("quorum_held", "1 if any node reports quorum.", cluster, int(best is not None and snapshot.quorum))
     if best is not None:
         yield _one("votes", "Current number of votes.", cluster, best.votes)
         yield _one("votes_needed", "Number of votes required for quorum.", cluster, best.needed)
@@ -56,7 +56,7 @@ def _nodes(snapshot: Snapshot) -> Iterator[Metric]:
     leads = _gauge("node_leads", "1 if the node is the leader.")
     lag = _gauge("node_log_lag_entries", "Number of committed database entries that the node is missing.")
     routes = _gauge("route_up", "1 if the node receives heartbeats from the peer on this network.", "peer", "network")
-    best = snapshot.best
+    best = None if snapshot.definition.bare else snapshot.best
     for node in members(snapshot):
         leads.add_metric((node.name,), int(snapshot.quorum and best is not None and best.leader == node.id))
         reply = snapshot.replies.get(node.id)

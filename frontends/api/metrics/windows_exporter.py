@@ -47,6 +47,8 @@ RESOURCE_CLASSES: Final = {PHYSICAL_DISK: 1, "IP Address": 2, "Network Name": 2}
 
 def families(snapshot: Snapshot) -> Iterator[GaugeMetricFamily]:
     """Yield every series that can be derived from the snapshot."""
+    if snapshot.definition.bare:
+        return
     cluster = {"name": snapshot.definition.name}
     yield from gauges(f"{PREFIX}_cluster", "cluster", [(cluster, property_values(snapshot))])
     yield from gauges(f"{PREFIX}_network", "cluster network", _networks(snapshot))

@@ -248,8 +248,11 @@ def check(file: Path) -> None:
         quorum += f", witness LUN {lab.witness_lun} (vote {witness})"
     elif file_witness_kind is not None:
         quorum += f", {file_witness_kind.value} witness (vote {witness})"
-    click.echo(f"{file}: valid; cluster {lab.name}, {count(len(lab.nodes), 'node')}, {format_contents(lab)}")
-    click.echo(f"  {quorum}")
+    if lab.bare:
+        click.echo(f"{file}: valid; lab {lab.name}, {count(len(lab.nodes), 'bare host')}, {format_contents(lab)}")
+    else:
+        click.echo(f"{file}: valid; cluster {lab.name}, {count(len(lab.nodes), 'node')}, {format_contents(lab)}")
+        click.echo(f"  {quorum}")
     if server := lab.witness_server:
         click.echo(f"  note: the witness share is on {server}, which is part of this cluster and fails with it")
     if names := unportable_names(lab):

@@ -45,6 +45,7 @@ _DEFAULT = Plan()
 @click.option("--lab", "lab_file", type=FileOrExample("labs"), metavar="FILE", help="Use the cluster in this lab file.")
 @click.option("--random-lab", is_flag=True, help="Generate a different lab from each seed.")
 @click.option("--disks", is_flag=True, help="Generate a small lab from each seed, and work on its virtual disks.")
+@click.option("--creation", is_flag=True, help="Generate a small lab from each seed, and create and remove clusters.")
 @click.option("--nested", is_flag=True, help="Generate a host cluster with a guest cluster from each seed.")
 @click.option("--nodes", type=click.IntRange(1, 64), default=_DEFAULT.nodes, metavar="N", help="Number of nodes.")
 @click.option("--vms", type=click.IntRange(0, 200), default=_DEFAULT.vms, metavar="N", help="Number of VMs.")
@@ -116,7 +117,9 @@ def command(
     """
     if lab["disks"] and (nested or random_lab):
         raise click.UsageError("--disks generates its own labs; remove --nested and --random-lab")
-    random_lab = random_lab or lab["disks"]
+    if lab["creation"] and (nested or random_lab or lab["disks"]):
+        raise click.UsageError("--creation generates its own labs; remove --nested, --random-lab and --disks")
+    random_lab = random_lab or lab["disks"] or lab["creation"]
     if lab["paths"] == 0 and lab["vms"] > 0 and not random_lab:
         raise click.UsageError("VMs cannot run without an array path; add --vms 0")
     if facts and seeds != 1:
@@ -153,6 +156,7 @@ def _plan(lab: dict[str, Any]) -> Plan:
     return replace(
         _DEFAULT,
         disk_work=lab["disks"],
+        creation=lab["creation"],
         nodes=lab["nodes"],
         vms=lab["vms"],
         volumes=lab["volumes"],

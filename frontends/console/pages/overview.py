@@ -125,6 +125,12 @@ def tiles(lab: LiveLab, clock: Clock) -> str:
         quorum: ("/quorum", votes if cluster["quorum"] else _without_quorum(lab)),
         f"Failover of {vm}" if vm else "Latest failover": ("/timeline", clock.duration(took_s) if vm else "None"),
     }
+    if cluster["bare"]:
+        figures = {
+            "Hosts up": ("/nodes", f"{nodes.count('Bare')} of {len(nodes)}"),
+            "VMs online": figures[f"{noun} online"],
+            "Cluster": ("/nodes", "None"),
+        }
     return "".join(
         f'<a class="panel tile" href="{link}"><span class="dim">{html.escape(name)}</span> '
         f'<span class="big">{value}</span></a>'

@@ -9,7 +9,7 @@ const MAX_DISKS = 48; // with more disks than this, only those of the selected i
 const MOVE_MS = 1100;
 const WITNESSES = { disk: "Disk witness", "file-share": "File share witness", cloud: "Cloud witness" };
 const CHIPS = { "Paused-Critical": "failed", "Not running": "unknown", "Partial online": "partial" };
-const TONES = { Up: "good", Paused: "wait", Joining: "wait", Isolated: "wait", Evicted: "plain" };
+const TONES = { Up: "good", Paused: "wait", Joining: "wait", Isolated: "wait", Evicted: "plain", Bare: "plain" };
 
 const stopped = (process) => process === "dead" || process === "frozen";
 const attached = (host, rail) => rail.kind !== "network" || !host.no_switch.includes(rail.name);
@@ -71,7 +71,7 @@ const Host = {
     facts() {
       const { host, diagram } = this;
       const gib = (mb) => +(mb / 1024).toFixed(1);
-      const parts = [host.vote ? "1 vote" : "no vote"];
+      const parts = [diagram.now.cluster.bare ? "not in a cluster" : host.vote ? "1 vote" : "no vote"];
       if (stopped(host.process)) parts.push(`process ${host.process}`);
       else {
         if (diagram.now.cluster.leader === this.name) parts.push("leader");
@@ -205,7 +205,7 @@ export default {
     },
     witness() {
       const { cluster, processes } = this.now;
-      if (!cluster.witness) return { title: "No witness", facts: "Only the nodes vote" };
+      if (!cluster.witness) return { title: "No witness", facts: cluster.bare ? "There is no cluster" : "Only the nodes vote" };
       const process = processes[cluster.witness === "disk" ? "san" : "witness"];
       const place = cluster.witness === "disk" ? `LUN ${cluster.witness_lun}` : cluster.witness_site && `Site ${cluster.witness_site}`;
       const [state, tone] = stopped(process) ? ["Unreachable", "bad"] : cluster.witness_holder ? ["Online", "good"] : ["Offline", "wait"];

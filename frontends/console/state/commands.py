@@ -11,7 +11,7 @@ from typing import Any, Final
 from frontends.api.live.actions import ACTIONS
 from frontends.api.live.monitor import LiveLab
 from frontends.api.live.scene import Scene
-from frontends.console.state.items import STOPPED, level_of, title
+from frontends.console.state.items import NOT_IN_CLUSTER, STOPPED, level_of, title
 from model import operations as op
 from model.cluster.hardware import processors_differ
 from model.cluster.identity import vhd_path
@@ -69,6 +69,27 @@ class Command:
 def commands_for(lab: LiveLab, kind: str, name: str) -> dict[str, list[Command]]:
     """Return all commands for an item, possible or not, under their headings."""
     lab = level_of(lab, kind, name)
+    found = _commands_of(lab, kind, name)
+    if lab.scene["cluster"]["bare"]:
+        return {heading: [*map(_on_bare_hosts, commands)] for heading, commands in found.items()}
+    return found
+
+
+def _on_bare_hosts(offered: Command) -> Command:
+    """Refuse a command if it needs a cluster. The others need no quorum."""
+    kind = op.OPERATIONS.get(offered.action)
+    needs_cluster = kind is not None and (kind is op.AddVm or not kind.SPEC.on_bare_hosts)  # a new VM is clustered
+    if needs_cluster or offered.body.get("mode") == "force-quorum":
+        return replace(offered, refusal=NOT_IN_CLUSTER)
+    return replace(offered, refusal="") if offered.refusal == NO_QUORUM else offered
+
+
+def new_cluster(lab: LiveLab) -> Command:
+    """Return the command that creates a cluster from all bare hosts."""
+    return _operation(lab, "Create a cluster", op.NewCluster("Cluster1"))
+
+
+def _commands_of(lab: LiveLab, kind: str, name: str) -> dict[str, list[Command]]:
     scene = lab.scene
     match kind:
         case "node":

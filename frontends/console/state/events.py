@@ -27,6 +27,8 @@ SAME_EVENT_US: Final = 5_000_000
 _IDENTITY: Final = ("peer", "group", "resource", "volume", "lun", "route", "path", "network", "fencing_token", "owner")
 """The attributes that distinguish events of the same kind."""
 _HEADLINES: Final = {
+    "CLUSTER_CREATED": "A cluster was created",
+    "CLUSTER_DESTROYED": "The cluster was destroyed",
     "NODE_DOWN": "{peer} was removed from membership",
     "NODE_UP": "{peer} joined the cluster",
     "NODE_ISOLATED": "{peer} is isolated",

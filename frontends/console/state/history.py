@@ -28,12 +28,20 @@ _SERVICES: Final = {
     "bus-B": "Cluster Network B",
     "witness": "Witness",
 }
-_NODE_TONES: Final = {"Up": "good", "Paused": "move", "Joining": "wait", "Isolated": "wait", "Evicted": "plain"}
+_NODE_TONES: Final = {
+    "Up": "good",
+    "Paused": "move",
+    "Joining": "wait",
+    "Isolated": "wait",
+    "Evicted": "plain",
+    "Bare": "plain",
+}
 _NODE_VERBS: Final = {
     "Down": "left the cluster",
     "Isolated": "isolated",
     "Paused": "paused",
     "Evicted": "evicted",
+    "Bare": "",
     "Quarantined": "quarantined",
 }
 _PROCESS_VERBS: Final = {"dead": "stopped", "frozen": "froze"}
@@ -114,6 +122,8 @@ class StateHistory:
         elif fact.kind in ("WITNESS_OFFLINE", "WITNESS_HELD"):
             self._update_service("witness", "running" if fact.kind == "WITNESS_HELD" else "dead", fact.wall_us)
         nodes = () if "group" in fact.about else {me, peer, process} & self._playback.scene["nodes"].keys()
+        if fact.kind in ("CLUSTER_CREATED", "CLUSTER_DESTROYED"):
+            nodes = set(self._names.values())
         self._update_rows(fact.wall_us, sorted(nodes), changes)
 
     def _update_service(self, process: str, state: str, at_us: int) -> None:
@@ -141,6 +151,8 @@ class StateHistory:
     def _quorum_state(self) -> BarState:
         scene = self._playback.scene
         cluster = scene["cluster"]
+        if cluster["bare"]:
+            return BarState("No cluster", "plain")
         if cluster["quorum"] and cluster["forced"]:
             return BarState("Forced", "wait")
         if cluster["quorum"]:
@@ -178,6 +190,8 @@ def _node_state(view: SceneNode) -> tuple[BarState, str]:
     state, process = view["state"], view["process"]
     if process in _PROCESS_VERBS and state in ("Up", "Paused"):
         return BarState(f"{process.capitalize()}, not detected yet", "bad"), _PROCESS_VERBS[process]
+    if process in _PROCESS_VERBS and state == "Bare":
+        return BarState(process.capitalize(), "bad"), _PROCESS_VERBS[process]
     if view["cut"] and state == "Up":
         return BarState(f"Up, link down: {link_titles(view['cut'])}", "wait"), "lost a link"
     return BarState(state, _NODE_TONES.get(state, "bad")), _NODE_VERBS.get(state, "rejoined")

@@ -18,6 +18,7 @@ from model.scenario.fault_domains import RACK, SITE, rack_name
 
 STOPPED: Final = ("dead", "frozen")
 """The states of a process that does no work."""
+NOT_IN_CLUSTER: Final = "The hosts are not in a cluster."
 ACTIVE: Final = ("Up", "Paused")
 """The states of a node that counts as up."""
 _GUEST_SWITCH: Final = "switch-"
@@ -32,7 +33,7 @@ _TONES: Final = {
         ("Down", "Dead", "Frozen", "Failed", "Quarantined", "Critical", "Error", "Fault", "Paused-Critical", "Full"),
         "bad",
     ),
-    **dict.fromkeys(("Offline", "Evicted", "Information", "Not reserved"), "plain"),
+    **dict.fromkeys(("Offline", "Evicted", "Bare", "Information", "Not reserved"), "plain"),
 }
 
 
@@ -137,7 +138,7 @@ def tone_of(state: str) -> str:
 
 def node_state(node: SceneNode) -> str:
     """Return a node's state in the cluster, or the state of its process until the cluster notices that it stopped."""
-    unnoticed = node["process"] in STOPPED and node["state"] in ("Up", "Paused", "Joining")
+    unnoticed = node["process"] in STOPPED and node["state"] in ("Up", "Paused", "Joining", "Bare")
     return node["process"].capitalize() if unnoticed else node["state"]
 
 
@@ -202,7 +203,8 @@ def _describe_node(name: str, scene: Scene) -> str:
         parts.append(f"its process is {node['process']}")
     if scene["cluster"]["leader"] == name:
         parts.append("it is the leader")
-    parts.append("it has a vote" if node["vote"] else "it has no vote")
+    vote = "it has a vote" if node["vote"] else "it has no vote"
+    parts.append("it is not in a cluster" if scene["cluster"]["bare"] else vote)
     if node["cut"]:
         parts.append(f"links down: {link_titles(node['cut'])}")
     if node["no_switch"]:
@@ -232,6 +234,8 @@ def _describe_site(name: str, scene: Scene) -> str:
 
 
 def _describe_votes(nodes: list[SceneNode], scene: Scene) -> str:
+    if scene["cluster"]["bare"]:
+        return NOT_IN_CLUSTER
     up = sum(node_state(node) in ACTIVE for node in nodes)
     votes = count(sum(node["vote"] for node in nodes), "vote")
     return f"Nodes up: {up} of {len(nodes)}. They have {votes}; quorum needs {scene['cluster']['needed']}."
@@ -239,6 +243,8 @@ def _describe_votes(nodes: list[SceneNode], scene: Scene) -> str:
 
 def _describe_witness(scene: Scene) -> str:
     cluster = scene["cluster"]
+    if cluster["bare"]:
+        return NOT_IN_CLUSTER
     if not cluster["witness"]:
         return "The cluster has no witness, so only its nodes vote."
     holder = cluster["witness_holder"] or "no node"

@@ -10,8 +10,9 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from frontends.api.live.monitor import LiveLab
-from frontends.console.state.commands import Command, command, restarts
-from frontends.console.state.items import STOPPED, link_titles, node_state, title
+from frontends.console.state.commands import Command, command, new_cluster, restarts
+from frontends.console.state.items import NOT_IN_CLUSTER, STOPPED, link_titles, node_state, title
+from model.cluster.creation import CONTACT_REMEDY, HOSTS_DISAGREE
 from model.cluster.properties import resiliency_us
 from model.formats.counts import count
 from model.formats.wording import name_list
@@ -28,6 +29,7 @@ _EFFECTS: Final = {
     "witness": "The cluster cannot use its vote.",
     "switch": "Clients cannot reach any VM.",
 }
+_UNTROUBLED: Final = ("Up", "Evicted", "Bare")
 
 
 @dataclass(frozen=True, slots=True)
@@ -51,7 +53,8 @@ def notices(lab: LiveLab) -> list[Notice]:
     state = lab.lab_state
     if state is None:
         return []
-    found = [*_quorum(lab, state), *_nodes(lab), *_processes(lab), *_links(lab), *_volumes(lab), *_groups(lab)]
+    cluster = _bare_hosts(lab, state) if lab.scene["cluster"]["bare"] else _quorum(lab, state)
+    found = [*cluster, *_nodes(lab), *_processes(lab), *_links(lab), *_volumes(lab), *_groups(lab)]
     explained = _explained_subjects(lab, state)
     rest = [problem for problem in health.problems(state) if problem.subject not in explained]
     if rest and health.verdict(state) is not health.Health.DOWN:
@@ -71,7 +74,7 @@ def notices(lab: LiveLab) -> list[Notice]:
 def _explained_subjects(lab: LiveLab, state: health.LabState) -> set[str]:
     """Return the names of the objects whose problems already have a specific notice."""
     scene = lab.scene
-    troubled_nodes = {name for name, node in scene["nodes"].items() if node_state(node) not in ("Up", "Evicted")}
+    troubled_nodes = {name for name, node in scene["nodes"].items() if node_state(node) not in _UNTROUBLED}
     subjects = troubled_nodes | _stopped_processes(lab).keys()
     subjects.update(name for name, node in scene["nodes"].items() if node["cut"])
     subjects.update(name for name, group in scene["groups"].items() if group["owner"] in troubled_nodes)
@@ -114,6 +117,14 @@ def _remedy(
     return f"{verb or label} {target}", tuple(commands)
 
 
+def _bare_hosts(lab: LiveLab, state: health.LabState) -> Iterator[Notice]:
+    if health.verdict(state) is health.Health.DOWN:
+        yield Notice("bad", NOT_IN_CLUSTER, f"{HOSTS_DISAGREE.capitalize()}; {CONTACT_REMEDY}.")
+    else:
+        create = new_cluster(lab)
+        yield Notice("plain", NOT_IN_CLUSTER, "No VM can fail over.", remedy=create.label, commands=(create,))
+
+
 def _quorum(lab: LiveLab, state: health.LabState) -> Iterator[Notice]:
     if health.verdict(state) is not health.Health.DOWN:
         return
@@ -133,7 +144,7 @@ def _nodes(lab: LiveLab) -> Iterator[Notice]:
     """Yield one notice for each set of nodes that are in the same state."""
     alike: dict[tuple[str, str], list[str]] = {}
     for name, node in lab.scene["nodes"].items():
-        if node_state(node) not in ("Up", "Evicted"):
+        if node_state(node) not in _UNTROUBLED:
             alike.setdefault((node_state(node), node["process"]), []).append(name)
     for (state, process), names in sorted(alike.items(), key=lambda entry: entry[0][1] not in STOPPED):
         if state == "Quarantined":

@@ -49,6 +49,8 @@ def _shared_view(definition: ClusterDefinition, scene: Scene) -> View:
         ids[node.name] = node.id
         shown = nodes[node.name]
         node_state = NodeState.__members__.get(shown["state"].upper(), NodeState.DOWN)
+        if shown["state"] == "Bare":
+            node_state = NodeState.UP
         is_evicted = shown["state"] == "Evicted"
         members.append(
             NodeView(
@@ -62,7 +64,7 @@ def _shared_view(definition: ClusterDefinition, scene: Scene) -> View:
         groups.append(GroupView(name, state, owner, desired_online=group["state"] != "Offline"))
     return View(
         NO_NODE,
-        quorum=cluster["quorum"],
+        quorum=cluster["quorum"] or cluster["bare"],
         nodes=tuple(members),
         groups=tuple(groups),
         witness_lun=definition.witness_lun if cluster["witness"] else None,

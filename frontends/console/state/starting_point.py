@@ -13,6 +13,7 @@ from frontends.console.state.recordings import Recording
 from frontends.console.state.viewable import Viewable
 from frontends.running_lab import SERVICE_FAULTS, lab_to_assess, read_running_lab
 from model import operations as op
+from model.cluster.creation import no_cluster
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure
 from model.lab.lab import Lab
@@ -45,6 +46,8 @@ def recorded_lab(definition: ClusterDefinition, scene: Scene) -> tuple[Lab, Star
     groups = scene["groups"]
     cluster = scene["cluster"]
     up = [name for name, node in nodes.items() if node_state(node) in ACTIVE]
+    if cluster["bare"]:
+        raise no_cluster()
     if not cluster["quorum"] or not up:
         raise Failure(Exit.REFUSED, "the cluster had no quorum at that time", "choose another point on the timeline")
     current = _with_members_and_owners(definition, scene)

@@ -160,7 +160,7 @@ class Database:
         members = tuple(
             Member(
                 n.id, n.name, n.weight, initial_store_id(definition.id, n.id), Incarnation(0), False, False,
-                outside=n.outside,
+                outside=n.outside, bare=definition.bare,
             )
             for n in definition.nodes
         )  # fmt: skip
@@ -570,7 +570,7 @@ class Database:
         member, evicts = self.members.get(command.node), isinstance(command, EvictMember)
         if member is None or member.outside is evicts or (evicts and not self.has_other_member(member.id)):
             return False
-        self.members[member.id] = replace(member, outside=False) if member.outside else member.evicted()
+        self.members[member.id] = replace(member, outside=False, bare=False) if member.outside else member.evicted()
         self._change_settings(self.settings.with_object(NodeSettings(member.id)))
         return True
 

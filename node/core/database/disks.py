@@ -213,6 +213,8 @@ class Disks:
             self._retired = max(self._retired, user.fencing_token)
             if location.extent is None:
                 self.available = tuple(sorted({*self.available, location.lun}))
+                if not self._database.record.exists:  # bare hosts have no Available Storage
+                    self._forget(location.lun)
             self._remember(location)
         if any(location.extent is not None for location in locations):
             self._database.retire_key(user.owner)

@@ -28,7 +28,8 @@ def _create(database: Database, command: CreateCluster) -> bool:
         return False
     database.record = ClusterRecord(True, command.name, command.address, ObjectId(database.disks.next_token()))
     for member in tuple(database.members.values()):
-        database.members[member.id] = replace(member, outside=member.id not in command.nodes, losses=0)
+        left_out = member.id not in command.nodes
+        database.members[member.id] = replace(member, outside=left_out, bare=left_out, losses=0)
     database.layout_changed()
     return True
 
@@ -38,7 +39,7 @@ def _destroy(database: Database) -> bool:
         return False
     database.record = ClusterRecord(exists=False)
     for member in tuple(database.members.values()):
-        database.members[member.id] = replace(member.evicted(), outside=False, weight=1, recalls=False)
+        database.members[member.id] = replace(member.evicted(), outside=False, bare=True, weight=1, recalls=False)
     database.rules = ()
     database.sets = ()
     database.changes = ()

@@ -77,6 +77,7 @@ class Member(Value):
             one of its VMs on a volume is reassigned, so a key never outlives a VM instance that used it.
         outside: The node was evicted or has not been added yet.
         recalls: The node was resumed with immediate failback, so drained groups return as soon as they can.
+        bare: There is no cluster, or it was created without this host, which has not been added since.
     """
 
     id: NodeId
@@ -95,6 +96,7 @@ class Member(Value):
     admission: FencingToken = NEVER_ADMITTED
     outside: bool = False
     recalls: bool = False
+    bare: bool = False
 
     @property
     def has_vote(self) -> bool:

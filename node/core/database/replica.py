@@ -116,8 +116,6 @@ def note_request(out: Outbox, command: Command) -> None:
             fact(
                 FactKind.QUORUM_CHANGED, f"an operator set the NodeWeight of {out.name(node)}", peer=node, weight=weight
             )
-        case CreateCluster(name, nodes):
-            fact(FactKind.CLUSTER_CREATED, f"an operator created {name} from {', '.join(map(out.name, nodes))}")
         case DestroyCluster(name):
             fact(FactKind.CLUSTER_DESTROYED, f"an operator removed {name}; its nodes are bare hosts")
         case EvictMember(node):
@@ -234,6 +232,7 @@ class Replica:
             self.database = Database.decode(saved.snapshot.database)
             self.applied = saved.snapshot.index
         settings.follow(self.database.changes)
+        self._follow_bare_hosts()
         self.changed = False
         self.member = False
         """Whether the database lists this incarnation as up."""
@@ -253,6 +252,7 @@ class Replica:
         except Malformed:
             return False
         self.applied = 0  # `apply` takes the index from the log's new snapshot
+        self._follow_bare_hosts()
         self._on_change()
         return True
 
@@ -271,14 +271,28 @@ class Replica:
                     continue
                 if isinstance(command, CreateCluster | DestroyCluster):
                     self.record_changed_at = self.applied
+                if isinstance(command, CreateCluster | DestroyCluster | AddMember):
+                    self._follow_bare_hosts()
                 if state.leads and (self.member or entry.term == state.term):
                     self._note(state.term, command)  # skipped for old entries that are replayed after a restart
                     note_virtual_disks(self._out, self.database, command, ending)
+                    if isinstance(command, CreateCluster):
+                        self._note_creation(command, state)
                     if cleared:
                         reason = "a request to start or stop it ended its Failed state"
                         self._out.fact(FactKind.GROUP_CHANGED, reason, group=cleared, state=GroupState.OFFLINE.name)
                 elif self.member and not state.leads:
                     self._record_loss(command)
+
+    def _follow_bare_hosts(self) -> None:
+        self._out.bare_hosts = frozenset(member.id for member in self.database.members.values() if member.bare)
+
+    def _note_creation(self, command: CreateCluster, state: RaftState) -> None:
+        """Record a new cluster with its members and voters, because the facts that led to them were hidden."""
+        reason = f"an operator created {command.name} from {', '.join(map(self._out.name, command.nodes))}"
+        members = ",".join(map(str, command.nodes))
+        voters = ",".join(str(voter.node) for voter in state.log.configuration.voters if voter.node in command.nodes)
+        self._out.fact(FactKind.CLUSTER_CREATED, reason, members=members, nodes=voters, term=state.term)
 
     def _failure_cleared_by(self, command: Command) -> str:
         """Return the Failed group that a command is about to make Offline, or "". No owner reports that change."""

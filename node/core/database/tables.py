@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Protocol
 
-from model.cluster.definition import Role
+from model.cluster.definition import ClusterRecord, Role
 from model.cluster.vocabulary import LunId, NodeId
 
 from .records import Group, Member, Volume
@@ -18,6 +18,7 @@ class Tables(Protocol):
     volumes: dict[str, Volume]
     definitions: tuple[Role, ...]
     epoch: int
+    record: ClusterRecord
     witness_lun: LunId | None
     former_witness_luns: tuple[LunId, ...]
 

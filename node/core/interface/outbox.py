@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Mapping, Sequence
 
 from model.cluster.vocabulary import Incarnation, Instant, NodeId, StoreId
-from model.history.facts import Fact, FactKind, FactValue
+from model.history.facts import MEMBERSHIP_FACTS, Fact, FactKind, FactValue
 
 from .effects import CancelTimer, Effect, RecordFact, Save, Send, SetTimer
 from .messages import Entry, Message
@@ -23,6 +23,8 @@ class Outbox:
         self._node = node
         self._names = names or {}
         self.now = Instant(0)
+        self.bare_hosts: frozenset[NodeId] = frozenset()
+        """The hosts that have never been in the current cluster, or all if there is none."""
         self._effects: list[Effect] = []
         self._clear_save()
 
@@ -54,7 +56,9 @@ class Outbox:
 
     def fact(self, kind: FactKind, reason: str, **about: FactValue) -> None:
         """Record a fact with its reason. The attributes are recorded in the order given."""
-        self._effects.append(RecordFact(Fact(kind, self.now, self._node, reason, tuple(about.items()))))
+        is_of_bare_host = self._node in self.bare_hosts or about.get("peer") in self.bare_hosts
+        hidden = is_of_bare_host and kind in MEMBERSHIP_FACTS
+        self._effects.append(RecordFact(Fact(kind, self.now, self._node, reason, tuple(about.items()), hidden)))
 
     def save_identity(self, store: StoreId, incarnation: Incarnation) -> None:
         self._identity = (store, incarnation)

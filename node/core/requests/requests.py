@@ -16,7 +16,7 @@ from functools import partial
 from typing import Final
 
 from model import operations as op
-from model.cluster.creation import HOSTS_DISAGREE, no_cluster
+from model.cluster.creation import CONTACT_REMEDY, HOSTS_DISAGREE, no_cluster
 from model.cluster.definition import ClusterDefinition, WitnessResource
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from model.errors import Exit, Failure
@@ -58,7 +58,7 @@ MAY_LEAVE: Final = Outcome(True, "leave", "")
 NO_LEADER: Final = failed(
     "the cluster has no leader: it has no quorum, or an election is in progress; see `hvc status`", "no-leader"
 )
-TOO_FEW_HOSTS: Final = failed(f"{HOSTS_DISAGREE}; start or reconnect the others (see `hvc status`)", NO_LEADER.code)
+TOO_FEW_HOSTS: Final = failed(f"{HOSTS_DISAGREE}; {CONTACT_REMEDY}", NO_LEADER.code)
 INTERRUPTED: Final = failed("the leader changed before the request finished; it may have taken effect", "interrupted")
 TIMED_OUT: Final = failed("the request timed out; it may still take effect", "timeout")
 EXPIRED: Final = failed("the request is too old for the cluster to know whether it took effect", "expired")
