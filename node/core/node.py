@@ -226,7 +226,8 @@ class NodeCore(Parts):
         self.replication.commit_to(beat.commit)
 
     def _follower_beat(self, now: Instant, peer: Peer, old: msg.Heartbeat | None, beat: msg.Heartbeat) -> None:
-        if beat.last_index < self.state.log.last_index or old is None:
+        misses_cluster = beat.commit < self.replica.record_changed_at  # a host that was left out, and has restarted
+        if beat.last_index < self.state.log.last_index or old is None or misses_cluster:
             self.replication.send(now, peer.id, peer.store)
         if old is None or not beat.member or planning_inputs(old) != planning_inputs(beat):
             self._dirty = True

@@ -26,11 +26,16 @@ async def _new_cluster(operation: op.NewCluster, caller: Caller) -> OperationRes
     if snapshot.definition.bare:
         with contextlib.suppress(Failure):  # the refusal of the hosts says more than a timeout
             snapshot = await observer.until(_knows_hosts, "the hosts to find each other", START_S)
-    if snapshot.definition.bare and not operation.no_storage:
-        sizes = luns.sizes(snapshot)
-        operation = replace(operation, lun_blocks={str(row.lun): sizes[row.lun] for row in snapshot.addable_luns()})
-    text = await send(observer, operation)
+    text = await send(observer, with_luns(operation, snapshot))
     return await _settled(observer, text, f"{operation.name} to form")
+
+
+def with_luns(operation: op.NewCluster, snapshot: Snapshot) -> op.NewCluster:
+    """Return the operation with the LUNs that the cluster may take. Raises Failure if the array did not reply."""
+    if operation.no_storage:
+        return operation
+    sizes = luns.sizes(snapshot)
+    return replace(operation, lun_blocks={str(row.lun): sizes[row.lun] for row in snapshot.addable_luns()})
 
 
 @run.register

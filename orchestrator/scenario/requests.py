@@ -19,6 +19,7 @@ from model.scenario.scenario import OK
 from orchestrator.disks.journals import records_at
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.operate import checkpoints, faults, layout, luns
+from orchestrator.operate.lifetime import with_luns
 from orchestrator.operate.quorum import provide_witness
 from orchestrator.operate.requests import UNANSWERED, OutgoingRequest
 from orchestrator.operate.vm import state
@@ -71,6 +72,8 @@ class StepRequests:
         observer = self._observer
         if isinstance(operation, op.SetQuorum):
             return (await provide_witness(observer, operation))[0]
+        if isinstance(operation, op.NewCluster):
+            return with_luns(operation, await observer.poll_all())
         if isinstance(operation, op.RemoveVm):
             await self._clients.removing(operation.name, await layout.current(observer))
         if not isinstance(operation, op.LunOperation):

@@ -14,8 +14,10 @@ from frontends.api.metrics import emulator
 from frontends.api.metrics.counters import FactCounters
 from frontends.console.pages.clock import Clock
 from frontends.console.pages.overview import latest_failover, tiles
+from frontends.console.state.commands import command
 from frontends.console.state.history import history_of
 from frontends.console.state.items import as_shown
+from frontends.console.state.notices import notices
 from frontends.console.state.recordings import recorded
 from frontends.console.state.rows import group_rows, lun_rows, node_rows
 from frontends.console.state.scene_health import lab_state_of
@@ -123,3 +125,21 @@ def test_overview_timeline_and_metrics_show_the_same_failover(case: str, failove
     assert counters.failovers.total() == failovers
     assert sum(phase.sum_s for phase in counters.phases.values()) == pytest.approx(seconds)
     assert latest_failover(lab) == ("OnA" if failovers else "", seconds)
+
+
+def test_screens_show_bare_hosts_without_leader_or_votes() -> None:
+    lab, snapshot = monitored(Submit(op.RemoveCluster(force=True)), 20)
+    status = as_json(snapshot, Addresses())
+    lab._show(snapshot, status)
+    assert (status["bare"], status["healthy"], status["leader"], status["quorum"]) == (True, True, None, None)
+    assert {(node["state"], node["vote"]) for node in status["nodes"]} == {("BARE", 0)}
+    assert "3 of 3 hosts up, no cluster" in format_status(snapshot, 200)
+    for scene in (lab.scene, from_snapshot(snapshot, status)):
+        lab._live.replace_scene(scene)
+        assert set(states_of(node_rows(lab)).values()) == {"Bare"}
+        assert "Quorum" not in tiles(lab, Clock())
+        assert notices(lab)[0].commands[0].action == "new-cluster"
+        drain = command(lab, "node", "A", "Drain")
+        assert drain is not None
+        assert "not in a cluster" in drain.refusal
+    assert history_of(lab.fact_log).rows["cluster Quorum"].bars[-1].state.label == "No cluster"
