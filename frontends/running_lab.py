@@ -7,7 +7,6 @@ from typing import Final
 
 from analysis.assess.start_state import StartState
 from model import operations as op
-from model.cluster.creation import require_cluster
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.policy import Priority
 from model.cluster.properties import with_changes
@@ -19,6 +18,7 @@ from model.lab.guest_clusters import combine_labs
 from model.lab.lab import BUS_NAMES, Assumption, Lab, LabNode
 from model.lab.lab_document import lab_of
 from model.links.names import describe_links
+from model.operations.cluster import require_cluster
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import CutArray, Fault, HideLun, KillArray, KillBus, KillProcess, KillWitness, target_of
 from model.scenario.link_changes import cuts_of

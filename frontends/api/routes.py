@@ -19,13 +19,13 @@ from typing_extensions import TypedDict
 
 from frontends.api.live.actions import ACTIONS, Action
 from frontends.api.live.monitor import LabMonitor, LiveLab
-from model.cluster.creation import require_cluster
 from model.cluster.vocabulary import NO_NODE, NodeId
 from model.errors import Exit, Failure, find
 from model.formats.control_characters import escape_controls
 from model.history.facts import FactKind
 from model.history.recorded import RecordedFact
 from model.lab.lab import BUS_NAMES
+from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole
 from orchestrator.observe import array_status, explanation, json_models, json_views, logs, records

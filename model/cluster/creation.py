@@ -8,8 +8,6 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from typing import Final
 
-from model.errors import Exit, Failure
-
 from .definition import ClusterDefinition
 from .vocabulary import BLOCK_BYTES, LunId
 
@@ -20,17 +18,6 @@ HOSTS_DISAGREE: Final = "too few of the hosts are in contact to agree on a chang
 """What bare hosts lack if their log has no quorum."""
 CONTACT_REMEDY: Final = "start or reconnect the others (unlike in Windows Server, bare hosts need a majority)"
 MIN_WITNESS_MIB: Final = 512
-
-
-def no_cluster() -> Failure:
-    """Return the failure for something that needs a cluster."""
-    return Failure(Exit.REFUSED, "the hosts are not in a cluster", CREATE_REMEDY, code=NO_CLUSTER)
-
-
-def require_cluster(definition: ClusterDefinition) -> None:
-    """Raise Failure (REFUSED) if the hosts are bare."""
-    if definition.bare:
-        raise no_cluster()
 
 
 def unused_luns(definition: ClusterDefinition, luns: Iterable[int]) -> list[LunId]:

@@ -8,6 +8,7 @@ from dataclasses import dataclass, field
 from ipaddress import IPv4Address
 from typing import Annotated, Final, Literal, TypeAlias
 
+from model.cluster.creation import CREATE_REMEDY, NO_CLUSTER
 from model.cluster.definition import (
     COMPUTER_NAME,
     COMPUTER_NAME_RULE,
@@ -16,6 +17,7 @@ from model.cluster.definition import (
     WitnessResource,
 )
 from model.cluster.properties import CHANGEABLE
+from model.errors import Exit, Failure
 from model.formats.suggestions import suggest
 
 from .definition import MEASURED, Cli, Operation, Ref, Spec, usage
@@ -25,6 +27,17 @@ MAX_PROPERTY_VALUE: Final = 10**9
 """No cluster property accepts a larger value."""
 DEFAULT_WITNESS_NAME: Final = "default"
 WitnessChoice: TypeAlias = Literal["none", "configured", "disk", "disk-only", "file-share", "cloud"]
+
+
+def no_cluster() -> Failure:
+    """Return the failure for something that needs a cluster."""
+    return Failure(Exit.REFUSED, "the hosts are not in a cluster", CREATE_REMEDY, code=NO_CLUSTER)
+
+
+def require_cluster(definition: ClusterDefinition) -> None:
+    """Raise Failure (REFUSED) if the hosts are bare."""
+    if definition.bare:
+        raise no_cluster()
 
 
 @dataclass(frozen=True)

@@ -11,12 +11,12 @@ from typing import Final
 
 import psutil
 
-from model.cluster.creation import require_cluster
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.formats.junit import JunitCase, JunitOutcome
 from model.formats.wording import listed
 from model.links.names import describe_links
+from model.operations.cluster import require_cluster
 from model.status.health import summarize
 from orchestrator.clients.probe import REQUEST_S, Gap
 from orchestrator.observe.snapshot import Snapshot

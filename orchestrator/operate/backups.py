@@ -16,7 +16,6 @@ from pathlib import Path
 from typing import Final, Literal
 
 from model import operations as op
-from model.cluster.creation import require_cluster
 from model.cluster.definition import ClusterDefinition, DiskDefinition, Role, WitnessResource
 from model.cluster.policy import AffinityRule, GroupSet
 from model.cluster.properties import CHANGEABLE, Changes, Properties
@@ -25,6 +24,7 @@ from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.formats import canonical_json
 from model.formats.toml_groups import POLICY_KEYS, policy_values
+from model.operations.cluster import require_cluster
 from model.status.view import View
 from model.values import Value, replace
 from model.vms import unclustered, vm_rules

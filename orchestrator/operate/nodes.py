@@ -10,9 +10,9 @@ from collections.abc import Collection
 from typing import Annotated, Final
 
 from model import operations as op
-from model.cluster.creation import require_cluster
 from model.cluster.vocabulary import GroupState, NodeId, NodeState
 from model.errors import Exit, Failure
+from model.operations.cluster import require_cluster
 from model.status.view import GroupView
 from orchestrator.driver.driver import Driver, LabMember, StartMode, member
 from orchestrator.driver.state import ProcessRole, ProcessState

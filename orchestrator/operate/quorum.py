@@ -9,13 +9,13 @@ from __future__ import annotations
 from typing import Final
 
 from model import operations as op
-from model.cluster.creation import require_cluster
 from model.cluster.definition import FileWitnessKind, WitnessResource
 from model.cluster.properties import PROFILES
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.errors import Exit, Failure
 from model.lab.short_form import LARGE_LUN_BYTES
 from model.lab.witness import CLOUD_SINCE
+from model.operations.cluster import require_cluster
 from model.status import health
 from orchestrator.driver.local import Local
 from orchestrator.launch import witness_servers

@@ -9,11 +9,11 @@ from collections.abc import Sequence
 from typing import Annotated, Final
 
 from model import operations as op
-from model.cluster.creation import require_cluster
 from model.cluster.definition import NodeDefinition
 from model.cluster.vocabulary import GroupState, NodeState, ServiceState
 from model.errors import Exit, Failure
 from model.formats.counts import count
+from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.json_views import members

@@ -8,9 +8,9 @@ from collections.abc import Sequence
 from typing import Annotated, TypeAlias
 
 from model import operations as op
-from model.cluster.creation import require_cluster
 from model.cluster.vocabulary import GroupState, NodeState, NodeStatus
 from model.errors import Exit, Failure, find
+from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.inventory import witness_name

@@ -13,8 +13,9 @@ from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.options import LabSelector, lab_options
 from frontends.cli.terminal.output import FORMS, render
-from model.cluster.creation import HOSTS_DISAGREE, require_cluster
+from model.cluster.creation import HOSTS_DISAGREE
 from model.errors import Exit, Failure, find
+from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import Addresses, Driver
 
 from . import logs

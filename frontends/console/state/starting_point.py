@@ -13,10 +13,10 @@ from frontends.console.state.recordings import Recording
 from frontends.console.state.viewable import Viewable
 from frontends.running_lab import SERVICE_FAULTS, lab_to_assess, read_running_lab
 from model import operations as op
-from model.cluster.creation import no_cluster
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure
 from model.lab.lab import Lab
+from model.operations.cluster import no_cluster
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import CutArray, CutBuses, CutNetwork, KillProcess
 from model.values import replace

@@ -6,24 +6,43 @@ every reservation and every delayed write of this one.
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from typing import Protocol
 
-from model.cluster.definition import NO_WITNESS, ClusterRecord
+from model.cluster.definition import NO_WITNESS, ClusterRecord, WitnessResource
+from model.cluster.policy import AffinityRule, GroupSet
+from model.cluster.properties import Changes
 from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import ObjectId
 from model.values import replace
 from node.core.interface.commands import CreateCluster, DestroyCluster
 
-if TYPE_CHECKING:
-    from .database import Database
+from .disks import Disks
+from .tables import Tables
 
 
-def apply(database: Database, command: CreateCluster | DestroyCluster) -> bool:
+class ClusterTables(Tables, Protocol):
+    """The parts of the database that begin or end with a cluster. `Database` implements this."""
+
+    disks: Disks
+    rules: tuple[AffinityRule, ...]
+    sets: tuple[GroupSet, ...]
+    changes: Changes
+    settings: ClusterSettings
+
+    @property
+    def has_witness(self) -> bool:
+        """Whether the quorum configuration uses a witness."""
+
+    def replace_witness(self, new: WitnessResource) -> None:
+        """Configure another witness, or NO_WITNESS."""
+
+
+def apply(database: ClusterTables, command: CreateCluster | DestroyCluster) -> bool:
     """Apply a command, and return False if it had no effect."""
     return _create(database, command) if isinstance(command, CreateCluster) else _destroy(database)
 
 
-def _create(database: Database, command: CreateCluster) -> bool:
+def _create(database: ClusterTables, command: CreateCluster) -> bool:
     if database.record.exists or database.members.keys().isdisjoint(command.nodes):
         return False
     database.record = ClusterRecord(True, command.name, command.address, ObjectId(database.disks.next_token()))
@@ -34,7 +53,7 @@ def _create(database: Database, command: CreateCluster) -> bool:
     return True
 
 
-def _destroy(database: Database) -> bool:
+def _destroy(database: ClusterTables) -> bool:
     if not database.record.exists or database.has_witness or any(role.clustered for role in database.definitions):
         return False
     database.record = ClusterRecord(exists=False)

@@ -9,7 +9,6 @@ from itertools import count
 from typing import Final
 
 from model import operations as op
-from model.cluster.creation import no_cluster
 from model.cluster.definition import (
     FIRST_DRIVE,
     MAX_VMS,
@@ -24,6 +23,7 @@ from model.cluster.real_policy import with_real_defaults
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import NO_NODE, LunId
 from model.errors import Exit, Failure
+from model.operations.cluster import no_cluster
 from model.storage.orders import OrderKind
 from model.values import replace
 from model.vms import real_settings, unclustered, vm_rules, vm_settings

@@ -16,11 +16,12 @@ from functools import partial
 from typing import Final
 
 from model import operations as op
-from model.cluster.creation import CONTACT_REMEDY, HOSTS_DISAGREE, no_cluster
+from model.cluster.creation import CONTACT_REMEDY, HOSTS_DISAGREE
 from model.cluster.definition import ClusterDefinition, WitnessResource
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from model.errors import Exit, Failure
 from model.history.facts import FactKind
+from model.operations.cluster import no_cluster
 from model.values import replace
 from node.core.database.context import NodeContext
 from node.core.database.database import Database
