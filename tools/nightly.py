@@ -23,6 +23,7 @@ from tools.bench.harness import ROOT, SKIPPED, option, table
 OUTPUT: Final = ROOT / "build" / "nightly"
 PARTS: Final = (
     "tests",
+    "pacemaker",
     "campaign",
     "disks",
     "nested",
@@ -34,14 +35,17 @@ PARTS: Final = (
     "docker-chaos",
     "swarm",
 )
-_JUNIT: Final = "tests.xml"
+_PACEMAKER: Final = "tests/docker/test_pacemaker_example.py"
+"""These tests run alone, because starved guests miss Pacemaker's timeouts."""
 
 
 def commands(first: int, seeds: int) -> dict[str, list[str]]:
     """Return the arguments of Python for each part."""
     explore = ["-m", "hvcluster", "sim", "explore", "--minutes=3", f"--first={first}", f"--findings={OUTPUT}"]
+    pytest = ["-m", "pytest", "-m", "not system or nightly"]
     return {
-        "tests": ["-m", "pytest", "-n", "2", "-m", "not system or nightly", f"--junit-xml={OUTPUT / _JUNIT}"],
+        "tests": [*pytest, "-n", "2", f"--ignore={_PACEMAKER}", f"--junit-xml={OUTPUT / 'tests.xml'}"],
+        "pacemaker": [*pytest, "-x", "-s", _PACEMAKER, f"--junit-xml={OUTPUT / 'pacemaker.xml'}"],
         "campaign": [*explore, "--random-lab", f"--seeds={seeds}"],
         "disks": [*explore, "--disks", f"--seeds={seeds}"],
         "creation": [*explore, "--creation", "--minutes=3", f"--seeds={seeds}"],
@@ -59,17 +63,20 @@ def commands(first: int, seeds: int) -> dict[str, list[str]]:
 def run_parts(parts: Mapping[str, Sequence[str]], output: Path) -> bool:
     """Run every part, even after a failure, and print a summary. Return True if none failed."""
     output.mkdir(parents=True, exist_ok=True)
-    (output / _JUNIT).unlink(missing_ok=True)
     earlier = {file: file.stat().st_mtime_ns for file in output.glob("finding-*")}
     rows, notes = [("part", "result", "seconds")], list[str]()
     for name, arguments in parts.items():
         log, part_began = output / f"{name}.log", time.monotonic()
+        junit = output / f"{name}.xml"
+        junit.unlink(missing_ok=True)
         status, last_line = _run(arguments, log)
+        if not status and _all_skipped(junit):
+            status = SKIPPED
         result = {0: "passed", SKIPPED: "skipped"}.get(status, "FAILED")
         rows.append((name, result, f"{time.monotonic() - part_began:.0f}"))
         if status:
             notes.append(f"{result}: {name}: {last_line if status == SKIPPED else f'status {status}; see {log}'}")
-    notes += _skipped_tests(output / _JUNIT)
+        notes += _skipped_tests(junit)
     for file in sorted(file for file in output.glob("finding-*") if file.stat().st_mtime_ns != earlier.get(file)):
         if file.suffix == ".toml":
             notes.append(f"{file} reproduces a failure; name it after the bug and put it in tests/scenarios/<subject>/")
@@ -94,6 +101,12 @@ def _run(arguments: Sequence[str], log: Path) -> tuple[int, str]:
             print(last, end="", flush=True)
             file.write(last)
     return part.returncode, last.strip()
+
+
+def _all_skipped(junit: Path) -> bool:
+    if not junit.is_file():
+        return False
+    return all(case.find("skipped") is not None for case in ElementTree.parse(junit).iter("testcase"))
 
 
 def _skipped_tests(junit: Path) -> Iterator[str]:

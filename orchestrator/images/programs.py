@@ -43,6 +43,8 @@ def run(goal: str, *command: str | Path, folder: Path | None = None, given: byte
     environment = os.environ | {"PATH": _search_path()}
     done = subprocess.run(command, cwd=folder, input=given, env=environment, capture_output=True, check=False)
     if done.returncode:
-        lines = (done.stderr or done.stdout).decode(errors="replace").strip().splitlines()[-ERROR_LINES:]
+        # Docker's legacy builder prints the failed step's messages on standard output.
+        output = b"" if b"\0" in done.stdout else done.stdout
+        lines = (output + done.stderr).decode(errors="replace").strip().splitlines()[-ERROR_LINES:]
         raise Failure(Exit.FAILED, "\n".join([f"cannot {goal}; {command[0]} reports:", *lines]))
     return done.stdout

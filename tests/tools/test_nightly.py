@@ -33,4 +33,6 @@ def test_skipped_parts_and_tests_are_named_with_their_reasons(
 ) -> None:
     parts = {"tests": writes(tmp_path / "tests.xml", JUNIT, 0), "soak": ["-c", f"print('no wrk'); exit({SKIPPED})"]}
     assert nightly.run_parts(parts, tmp_path)
-    assert capsys.readouterr().out.endswith("skipped: soak: no wrk\nskipped: 1 of the tests: no Chromium\n")
+    summary = capsys.readouterr().out.partition("== summary")[2]
+    assert summary.endswith("skipped: 1 of the tests: no Chromium\nskipped: soak: no wrk\n")
+    assert "passed" not in summary

@@ -7,6 +7,9 @@
 chroot /root /dev/busybox sh -c '
     mkdir -p /run "$2"
     mount -t tmpfs -o mode=755,nosuid,nodev tmpfs /run
+    # Without this mark, systemd fails to unmount the modules at shutdown, because udev still uses them.
+    mkdir /run/mount
+    echo "SRC=$1 TARGET=$(realpath "$2") ROOT=/ OPTS=x-initrd.mount" > /run/mount/utab
     mount -t ext4 -o noatime "$1" "$2"' sh "${partition%2}3" "/lib/modules/$(uname -r)"
 chroot /root /dev/busybox modprobe -a ata_piix sr_mod  # cloud-init looks for its CD before udev loads any driver
 hostname > /root/etc/hostname  # init would restore the name of the machine that built the image

@@ -29,6 +29,11 @@ def test_modules_are_loaded_once_and_after_their_dependencies(tmp_path: Path) ->
     assert debian.load_order(debian.modules_in(tmp_path), ["net", "disk"]) == ["core", "ring", "net", "disk"]
 
 
+def test_error_of_a_failed_program_has_both_of_its_outputs() -> None:
+    with pytest.raises(Failure, match="the cause\nthe step failed"):
+        programs.run("build", "sh", "-c", "echo the cause; echo the step failed >&2; false")
+
+
 def test_root_file_system_needs_a_command(tmp_path: Path) -> None:
     with pytest.raises(Failure) as refused:
         resolve(str(tmp_path), Application(), tmp_path, print)
