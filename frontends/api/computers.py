@@ -14,6 +14,7 @@ from frontends.api.windows.view import host_view, last_facts
 from model.cluster import identity
 from model.cluster.vocabulary import NodeId
 from model.errors import find
+from model.lab.windows import local_drives
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.json_models import Doc
 
@@ -27,6 +28,7 @@ class Computer(BaseModel):
     address: Annotated[str, Doc("Its emulated IP address. Nothing listens on it.")]
     version: Annotated[str, Doc("The Windows version of the lab's profile, such as 6.3.9600.")]
     running: Annotated[bool, Doc("False if its process is dead or frozen.")]
+    drives: Annotated[list[str], Doc("The letters of its own drives.")]
 
 
 class HostPower(BaseModel):
@@ -50,6 +52,7 @@ async def host_power(lab: LiveLab, name: str) -> HostPower:
 
 async def _computers(lab: LiveLab) -> dict[NodeId, Computer]:
     definition = lab.definition
+    declared = lab.driver.host_data.declared()
     return {
         member.node: Computer(
             name=member.name,
@@ -58,6 +61,7 @@ async def _computers(lab: LiveLab) -> dict[NodeId, Computer]:
             address=identity.node_address(identity.CLIENT_BUS, member.node),
             version=".".join(map(str, VERSIONS[definition.properties.profile])),
             running=member.state is ProcessState.RUNNING,
+            drives=[drive.letter for drive in local_drives(declared, member.name)],
         )
         for member in await lab.driver.members()
         if member.role is ProcessRole.NODE

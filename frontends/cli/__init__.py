@@ -45,7 +45,7 @@ SECTIONS: Final[dict[str, tuple[str, ...]]] = {
         "cluster.nodes:drain", "cluster.nodes:resume", "cluster.nodes:stop", "cluster.nodes:update",
         "cluster.settings:set_", "cluster.nodes:add", "cluster.nodes:remove", "cluster.checkpoints:checkpoint",
         "cluster.checkpoints:restore", "cluster.volumes:volume", "cluster.volumes:storage", "cluster.vhd:vhd",
-        "lab.pwsh:pwsh",
+        "cluster.vm:vm", "lab.pwsh:pwsh",
     ),
     "Analyse": (
         "lab.assess:assess", "lab.scenarios:run", "sim:sim", "lab.explain:explain", "lab.importer:import_",
@@ -85,6 +85,7 @@ file; 7 port in use; 8 unreachable; 130 interrupted.
 
 _EQUIVALENTS: Final = {
     "version": "--version", "list": "get", "ls": "get", "show": "get", "pause": "drain", "migrate": "move",
+    "export": "vm export", "rename": "vm rename",
     "failover": "move", "evict": "remove node", "restart": "kill NAME && hvc start NAME",
 }  # fmt: skip
 """Commands that people know from other tools, and what to type instead."""

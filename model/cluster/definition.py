@@ -165,7 +165,7 @@ class VirtualDisk(Value):
 
     - `extent`: its anchor and base layer if `lun` is a Cluster Shared Volume; None if it has the whole LUN.
     - `dynamic`: the VHD on a volume is dynamically expanding: it takes only the space that the VM has written.
-    - `file`: its path below the root of the volume or LUN, or "" for the default of `file_of`.
+    - `file`: its path below the root of the volume or LUN, or "" for the default of `file_of`. See `is_external`.
     - `drive`: the id of its drive. It is "" if the disk is detached or hidden. A first disk is hidden if its VM has no
       HardDrive0, and a further hidden disk holds UEFI variables.
     - `serial`: its `id`, or 0 for a disk of the lab file that has not changed.
@@ -204,6 +204,11 @@ class VirtualDisk(Value):
         """The size of the VHD with its footer. It is 0 if the VHD takes all of its LUN after the anchor."""
         return self.measured_blocks if self.extent is None else self.extent.disk_blocks
 
+    @property
+    def is_external(self) -> bool:
+        """Whether `file` is a UNC path: the disk is on a share or a host's drive, and `lun` only keeps its data."""
+        return self.file.startswith("\\\\")
+
     def file_of(self, vm: str) -> str:
         """Return the disk's path below the root of its volume or LUN, while the VM of this name has it."""
         return self.file or f"{vm}\\{vm}.vhd"
@@ -218,6 +223,8 @@ class Role(Value):
     - `id`: the fencing token with which the database created the group.
     - `clustered`: False for a VM that the cluster does not manage. Its host is its only possible owner.
     - `data_disks`: a VM's other virtual disks. It boots from `disk`.
+    - `first_key`: the `key` that a renamed VM had, or "".
+    - `vm_id`: the GUID that an imported VM brought with it, or "".
     """
 
     name: str
@@ -233,6 +240,13 @@ class Role(Value):
     settings: GroupSettings = GroupSettings()
     clustered: bool = True
     data_disks: tuple[VirtualDisk, ...] = ()
+    first_key: str = ""
+    vm_id: str = ""
+
+    @property
+    def key(self) -> str:
+        """The text from which the role's GUIDs and MAC addresses follow. It never changes."""
+        return self.first_key or f"{self.name}/{self.id}"
 
     @property
     def disks(self) -> tuple[VirtualDisk, ...]:

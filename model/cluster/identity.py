@@ -2,7 +2,7 @@
 
 A VM, volume or disk is identified by its name and its id. The objects of the lab file have the id 0, and the cluster
 database gives each later one an id that it has never used. A GUID follows from both, so it stays the same through moves
-and restarts, and an object that is removed and created again gets a new one.
+and renaming, and an object that is removed and created again gets a new one.
 
 The addresses are from the documentation ranges of RFC 5737: nothing listens on them.
 """
@@ -19,6 +19,9 @@ from .definition import ClusterDefinition, Role, VirtualDisk, VolumeDefinition
 
 VOLUMES_ROOT: Final = "C:\\ClusterStorage"
 VOLUME_PATH: Final = re.compile(r"[A-Za-z]:[\\/]ClusterStorage[\\/]([^\\/]+).*", re.IGNORECASE)
+UNC_PATH: Final = re.compile(r"\\\\[\w.-]+\\[^\\]+\\.+")
+ADMIN_SHARE_PATH: Final = re.compile(r"\\\\([\w.-]+)\\([A-Za-z])\$(\\.*)")
+"""The groups are the host, its drive's letter, and the path on that drive."""
 SUBNET_MASK: Final = "255.255.255.0"
 CLIENT_BUS: Final = "A"
 """The network that has the cluster's own address."""
@@ -31,6 +34,11 @@ def guid(definition: ClusterDefinition, kind: str, *key: object) -> str:
     """Return the GUID of the object of this `kind` that `key` identifies, in lower case and without braces."""
     digits = hashlib.sha256("/".join(map(str, (definition.id, kind, *key))).encode()).hexdigest()
     return f"{digits[:8]}-{digits[8:12]}-8{digits[13:16]}-8{digits[17:20]}-{digits[20:32]}"  # RFC 9562, version 8
+
+
+def vm_guid(definition: ClusterDefinition, vm: Role) -> str:
+    """Return the id that Hyper-V shows for a VM."""
+    return vm.vm_id or guid(definition, "vm", vm.key)
 
 
 def network_address(bus: str) -> str:
@@ -56,14 +64,22 @@ def disk_path(definition: ClusterDefinition, lun: int) -> str:
 
 def vhd_path(definition: ClusterDefinition, disk: VirtualDisk, vm_name: str = "") -> str:
     """Return the full path of a virtual disk. `vm_name` is needed unless the disk is detached."""
-    return f"{disk_path(definition, disk.lun)}\\{disk.file_of(vm_name)}"
+    return disk.file if disk.is_external else f"{disk_path(definition, disk.lun)}\\{disk.file_of(vm_name)}"
+
+
+def path_on_host(definition: ClusterDefinition, vm: Role, path: str) -> str:
+    """Return a path as the VM's host writes it: with a drive letter in place of that host's administrative share."""
+    match = ADMIN_SHARE_PATH.fullmatch(path)
+    if match is None or vm.clustered or match[1].lower() != definition.node_name(vm.possible[0]).lower():
+        return path
+    return f"{match[2].upper()}:{match[3]}"
 
 
 def find_vhd(definition: ClusterDefinition, path: str) -> tuple[Role | None, VirtualDisk] | None:
     """Return the virtual disk at a full path, with its VM unless it is detached. Return None if there is none."""
     wanted = ntpath.normpath(path).lower()
     for vm, disk, file in vhd_files(definition):
-        if wanted.endswith(file.lower()) and wanted == f"{disk_path(definition, disk.lun)}\\{file}".lower():
+        if wanted.endswith(file.lower()) and wanted == vhd_path(definition, disk, vm.name if vm else "").lower():
             return vm, disk
     return None
 
@@ -96,3 +112,8 @@ def volume_guid(definition: ClusterDefinition, lun: int) -> str:
 def volume_name(definition: ClusterDefinition, lun: int) -> str:
     """Return the volume GUID path of the file system on a LUN."""
     return f"\\\\?\\Volume{{{volume_guid(definition, lun)}}}\\"
+
+
+def witness_share(definition: ClusterDefinition) -> str:
+    """Return the UNC path of the file share witness."""
+    return definition.settings.share_path or f"\\\\witness.{definition.domain}\\{definition.name}"

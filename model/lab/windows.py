@@ -11,7 +11,7 @@ import math
 import re
 import tomllib
 from collections.abc import Callable, Collection, Mapping
-from typing import Any, Final, TypeAlias
+from typing import Any, Final, NamedTuple, TypeAlias
 
 from model.formats.sizes import SIZE, parse_size
 from model.formats.suggestions import suggest
@@ -30,12 +30,24 @@ LEVELS: Final = {"Critical": 1, "Error": 2, "Warning": 3, "Information": 4, "Ver
 HIVES: Final = {"HKLM": "HKEY_LOCAL_MACHINE", "HKCU": "HKEY_CURRENT_USER"}
 COUNTER_PATH: Final = re.compile(r"\\([^\\(]+)(?:\((.+)\))?\\([^\\]+)")
 """The groups are the counter set, the instance and the counter."""
+SHARE_PATH: Final = re.compile(r"\\\\(\w[\w.-]{0,252})\\(?![A-Za-z]\$$)(\w[\w .$-]{0,79})")
+"""The groups are the server and the share, which is not the administrative share of a drive."""
 
+_DRIVE_SIZE: Final = "1 TiB"
 _TEXT: Final = (re.compile(r"\S.{0,255}"), "a name of up to 256 characters")
 _SIZE: Final = (SIZE, 'a number and a unit, such as "128 GiB"')
 _DAY: Final = (re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}"), 'a date in quotes, such as "2024-01-09"')
 _REGISTRY_KEY: Final = re.compile(rf"(?:(?:{'|'.join(HIVES)}):?|{'|'.join(HIVES.values())})(?:\\[^\\]+){{0,32}}")
 _NODES: Final = Key(str, (), "The hosts that have this entry.", many=True, unique=True, default_text="all hosts")
+
+
+class LocalDrive(NamedTuple):
+    """A host's own drive. Sizes are in bytes."""
+
+    letter: str
+    label: str
+    size: int
+    free: int
 
 
 def _name(description: str, pattern: tuple[re.Pattern[str], str] = _TEXT) -> Key:
@@ -57,6 +69,18 @@ WINDOWS_KEYS: Final[Schema] = {
     ),
     "link_speed_gbps": Key(int, 10, "The speed that network adapters report. It limits nothing.", (1, 1600)),
     "processor_mhz": Key(int, 2000, "The speed that processors report. It limits nothing.", (1, 100_000)),
+    "drive": _entries(
+        "A further local drive of the hosts. Each host has its own files on it.",
+        letter=_name("The drive letter.", (re.compile(r"[D-Z]"), 'a capital letter from "D" to "Z"')),
+        label=Key(str, "", "The volume label."),
+        size=Key(str, _DRIVE_SIZE, "The size.", pattern=_SIZE),
+        free=Key(str, None, "The free space. Files do not change it.", pattern=_SIZE, default_text="the size"),
+    ),
+    "share": _entries(
+        "A file share. If its server has the name of a node, a VM, a role or the server of the file share witness, the "
+        "share is unavailable when that is. Any other server is outside the lab, and never fails.",
+        path=_name("The share's UNC path.", (SHARE_PATH, r"a path such as '\\nas\backup'")),
+    ),
     "service": _entries(
         "A service, for `Get-Service` and `Win32_Service`. If the host has it already, the given keys change it.",
         name=_name("The service's name."),
@@ -166,6 +190,21 @@ def system_drive(windows: Windows) -> tuple[int, int]:
     return size, size * 3 // 4 if free is None else free
 
 
+def local_drives(windows: Windows, host: str) -> list[LocalDrive]:
+    """Return a host's own drives by letter, starting with C:. Of two entries for a letter, the later one counts."""
+    drives = {"C": LocalDrive("C", "", *system_drive(windows))}
+    for entry in windows.get("drive", ()):
+        if not entry.get("nodes") or host in entry["nodes"]:
+            drives[entry["letter"]] = _drive_of(entry)
+    return sorted(drives.values())
+
+
+def _drive_of(entry: Entry) -> LocalDrive:
+    size = parse_size(entry.get("size", _DRIVE_SIZE)) or 0
+    free = parse_size(entry.get("free", ""))
+    return LocalDrive(entry["letter"], entry.get("label", ""), size, size if free is None else free)
+
+
 def _read_entry(table: Table, check: Callable[[Table, Entry], None] | None, nodes: Collection[str]) -> Entry:
     values = {
         name: table.get(name, choices=nodes) if name == "nodes" else table.get(name)
@@ -178,6 +217,14 @@ def _read_entry(table: Table, check: Callable[[Table, Entry], None] | None, node
     if check is not None:
         check(table, entry)
     return entry
+
+
+def _check_drive(table: Table, entry: Entry) -> None:
+    drive = _drive_of(entry)
+    if not drive.size:
+        table.error("size", f"{drive.letter}: has no size", 'use a size such as "128 GiB"')
+    elif drive.free > drive.size:
+        table.error("free", f"{drive.letter}: has more free space than its size", "raise size")
 
 
 def _check_service(table: Table, entry: Entry) -> None:
@@ -243,6 +290,7 @@ def _date(value: Any) -> dict[str, str] | None:
 
 
 _CHECKS: Final[Mapping[str, Callable[[Table, Entry], None]]] = {
+    "drive": _check_drive,
     "service": _check_service,
     "hotfix": _check_hotfix,
     "registry": _check_registry,

@@ -16,7 +16,7 @@ from model.values import replace
 
 from .definition import Ref
 from .storage import NEW_LUN, AddDisk, AddVm, AddVolume, MoveStorage, blocks_of, lun_of, size_of, vhd_named
-from .vhds import AddVhd, MoveVhd, vhd_blocks
+from .vhds import AddVhd, MoveVhd, is_external_path, vhd_blocks
 
 LunOperation: TypeAlias = AddVm | AddDisk | AddVolume | AddVhd | MoveStorage | MoveVhd
 """The operations that may need a LUN which does not exist yet."""
@@ -36,6 +36,8 @@ def lun_wanted(operation: LunOperation, cluster: ClusterDefinition) -> tuple[Lun
             return lun_of(cluster, operation.storage or NEW_LUN), blocks_of(operation.size)
         case AddVhd():
             return lun_of(cluster, operation.path), HEADER_BLOCKS + vhd_blocks(operation.size)
+        case MoveVhd() if is_external_path(operation.to):
+            return None
         case MoveStorage() | MoveVhd():
             return lun_of(cluster, operation.to), HEADER_BLOCKS + operation.blocks
         case _:
@@ -55,7 +57,7 @@ def measured(operation: LunOperation, cluster: ClusterDefinition, sizes: Mapping
     """
     if isinstance(operation, AddVolume) and (lun := lun_of(cluster, operation.disk)) is not None and lun in sizes:
         return replace(operation, size=size_of(sizes[lun]))
-    if isinstance(operation, MoveVhd):
+    if isinstance(operation, MoveVhd) and not is_external_path(operation.to):
         _, disk = vhd_named(cluster, operation.path)
         blocks = _blocks_to_move(cluster, sizes, disk, operation.to, operation.path)
         return replace(operation, source_lun=disk.lun, blocks=blocks)

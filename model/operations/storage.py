@@ -27,6 +27,7 @@ from .definition import MEASURED, SET, Cli, GroupName, Operation, Ref, Spec, VmN
 NEW_LUN: Final = "new"
 MIN_DISK_BYTES: Final = 1 << 20
 _PORT: Final = re.compile(r"[1-9][0-9]{0,4}")
+_GUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _LUN: Final = re.compile(r"\s*(?:cluster disk|lun)?\s*([0-9]+)\s*", re.IGNORECASE)
 
 _NewDisk: TypeAlias = Annotated[
@@ -139,6 +140,7 @@ class AddVm(Operation):
     setup: Annotated[Mapping[str, Any], MEASURED, "The fields of a real VM's GuestSetup."] = field(
         default_factory=dict, hash=False
     )
+    vm_id: Annotated[str, MEASURED, "The GUID of an imported VM, in lower case."] = ""
 
     SPEC = Spec(
         "group",
@@ -156,6 +158,8 @@ class AddVm(Operation):
         blocks_of(self.size)
         vm_settings.parsed({"Memory.Startup": self.memory})
         vm_settings.parsed(self.settings)
+        if self.vm_id and not _GUID.fullmatch(self.vm_id):
+            raise usage(f"the VM's id {self.vm_id[:80]!r} is not a GUID in lower case", "import it with a new id")
         if self.image and not self.disk:
             raise usage("a VM with an image needs its disk", "leave out --no-disk")
         if real_settings.parsed_setup(self.setup) != GuestSetup() and not self.image:

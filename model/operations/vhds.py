@@ -5,12 +5,19 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
-from .definition import MEASURED, Cli, Operation, Ref, Spec
+from model.cluster.identity import UNC_PATH
+
+from .definition import MEASURED, Cli, Operation, Ref, Spec, usage
 from .storage import blocks_of
 
 _Vhd: TypeAlias = Annotated[
     str, Ref.VHD, "The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself."
 ]
+
+
+def is_external_path(path: str) -> bool:
+    """Return True for the UNC path of a .vhd or .vhdx file."""
+    return UNC_PATH.fullmatch(path) is not None and path.lower().endswith((".vhd", ".vhdx"))
 
 
 def vhd_blocks(size: str) -> int:
@@ -35,6 +42,9 @@ class AddVhd(Operation):
         str, Ref.SIZE, 'The size, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.'
     ] = "64 MiB"
     dynamic: Annotated[bool, "On a volume, take only the space that has been written."] = False
+    external_path: Annotated[
+        str, "The disk's UNC path, if it is on a file share or a host's drive. `path` then only keeps its data."
+    ] = ""
 
     SPEC = Spec(
         "volume",
@@ -46,6 +56,8 @@ class AddVhd(Operation):
 
     def _check_combination(self) -> None:
         blocks_of(self.size)
+        if self.external_path and not is_external_path(self.external_path):
+            raise usage(f"{self.external_path!r} is not a UNC path of a disk", r"write it as \\HOST\d$\data.vhdx")
 
 
 @dataclass(frozen=True)
@@ -84,7 +96,7 @@ class MoveVhd(Operation):
         str,
         Ref.DISK,
         Cli(metavar="TARGET"),
-        "The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`.",
+        "The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames the disk.",
     ]
     source_lun: Annotated[int | None, MEASURED, "The LUN that had the disk when it was measured."] = None
     blocks: Annotated[int, MEASURED, "The size of the disk."] = 0

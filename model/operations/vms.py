@@ -113,11 +113,30 @@ class SetVm(Operation):
 
 
 @dataclass(frozen=True)
+class RenameVm(Operation):
+    """Rename a VM that is off or saved, together with its role (Rename-VM).
+
+    It keeps its id, MAC addresses, files, checkpoints, affinity rules and group sets. Clients get a new address for it,
+    and its history stays under the old name.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM.
+        REFUSED: The name is invalid or taken, the VM runs, its disks are busy, it is a node of a guest cluster, or the
+            cluster has no quorum.
+    """
+
+    vm: VmName
+    new_name: Annotated[str, Ref.NEW, "The new name."]
+
+    SPEC = Spec("group", "vm rename", {"vm": "D1", "new_name": "Shop"}, ("hvc power D1 save", "hvc vm rename D1 Shop"))
+
+
+@dataclass(frozen=True)
 class AddDevice(Operation):
     """Add a hard drive, DVD drive or network adapter to a VM.
 
     The result names the device, such as HardDrive1. A hard drive's `Path` attaches a virtual disk from `hvc add vhd`.
-    A path on a local drive or a share is only stored, and a real VM cannot have one.
+    Any other path on a local drive or a share is only stored, and a real VM cannot have one.
 
     Raises:
         NOT_FOUND: The lab has no such VM, virtual disk or virtual switch.

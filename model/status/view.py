@@ -108,6 +108,7 @@ class CheckpointView(Value):
     blocks: int = 0
     holder: str = ""  # set if the checkpoint ends with this holder's hold
     disks: tuple[int, ...] = ()  # the ids of its disks
+    settings_differ: bool = False  # the VM's settings or devices have changed since
 
 
 class VhdView(Value):

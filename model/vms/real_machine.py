@@ -44,7 +44,7 @@ class RealMachine(Value):
 
 def mac_address(role: Role, adapter: str) -> str:
     """Return an adapter's static MAC address, or else one from Hyper-V's range that the VM keeps for life."""
-    digest = hashlib.sha256(f"{role.name}/{role.id}/{adapter}".encode()).hexdigest()
+    digest = hashlib.sha256(f"{role.key}/{adapter}".encode()).hexdigest()
     return str(vm_settings.value(role, f"{adapter}.MacAddress") or f"00155D{digest[:6]}").upper()
 
 

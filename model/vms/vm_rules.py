@@ -12,14 +12,14 @@ from typing import Any, Final
 
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.hardware import is_local
-from model.cluster.identity import is_on_cluster_storage
+from model.cluster.identity import ADMIN_SHARE_PATH, find_vhd
 from model.errors import Exit, Failure, find, not_emulated
 
 from . import vm_settings
 from .vm_settings import ADAPTER, DISK, DVD, HARD_DRIVE, MAX_DEVICES, devices, setting_of, value
 
 _SLOT: Final = ("ControllerType", "ControllerNumber", "ControllerLocation")
-_DYNAMIC_ONLY: Final = ("Memory.Minimum", "Memory.Maximum", "Memory.Buffer")
+DYNAMIC_ONLY: Final = ("Memory.Minimum", "Memory.Maximum", "Memory.Buffer")
 _TURN_OFF: Final = "turn it off first (Stop-VM)"
 
 
@@ -68,7 +68,7 @@ def changes_to_restore(saved: Role, current: Role) -> dict[str, Any]:
     if differing_devices:
         skipped.add("Firmware.BootOrder")
     if not value(saved, "Memory.DynamicMemoryEnabled"):
-        skipped.update(_DYNAMIC_ONLY)
+        skipped.update(DYNAMIC_ONLY)
     changes = {}
     for key in sorted({*vm_settings.given_keys(saved), *vm_settings.given_keys(current)} - skipped):
         wanted = value(saved, key)
@@ -85,7 +85,7 @@ def _check_change(old: Role, new: Role, key: str, *, is_off: bool) -> None:
     dynamic = value(new, "Memory.DynamicMemoryEnabled")
     if key == "Generation":
         raise Failure(Exit.REFUSED, f"the generation of {old.name} cannot change", "create another VM")
-    if key in _DYNAMIC_ONLY and not dynamic:
+    if key in DYNAMIC_ONLY and not dynamic:
         raise Failure(Exit.REFUSED, f"{key} needs Dynamic Memory", "set Memory.DynamicMemoryEnabled too")
     if is_off:
         return
@@ -117,12 +117,12 @@ def added(
 ) -> tuple[Role, str]:
     """Return the VM with one more device, and the id of that. A drive gets the first free location that fits.
 
-    With `as_first`, a hard drive with a disk on cluster storage becomes HardDrive0 if the VM has none.
+    With `as_first`, a hard drive with one of the cluster's virtual disks becomes HardDrive0 if the VM has none.
     """
     if len(devices(role, kind)) >= MAX_DEVICES[kind]:
         raise Failure(Exit.REFUSED, f"{role.name} has the maximum of {MAX_DEVICES[kind]} such devices", "remove one")
     paths = (str(given) for name, given in settings.items() if name.lower() == "path")
-    used = devices(role) if as_first and any(map(is_on_cluster_storage, paths)) else (DISK, *devices(role))
+    used = devices(role) if as_first and any(find_vhd(cluster, path) for path in paths) else (DISK, *devices(role))
     device = next(f"{kind}{number}" for number in count() if f"{kind}{number}" not in used)
     changes = vm_settings.parsed({f"{device}.{name}": given for name, given in settings.items()})
     if kind != ADAPTER:
@@ -156,7 +156,9 @@ def removed(role: Role, name: str, *, is_off: bool) -> tuple[Role, str]:
 
 def local_disk(role: Role) -> str:
     """Return the path of a hard disk that only the VM's host can open, or ""."""
-    return next(filter(is_local, (value(role, f"{device}.Path") for device in devices(role, HARD_DRIVE))), "")
+    paths = [value(role, f"{device}.Path") for device in devices(role, HARD_DRIVE)]
+    paths += [disk.file for disk in role.disks if disk.is_external]
+    return next((path for path in paths if is_local(path) or ADMIN_SHARE_PATH.fullmatch(path)), "")
 
 
 def _possible_slots(role: Role, kind: str) -> Iterator[tuple[str, int, int]]:

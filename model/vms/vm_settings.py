@@ -43,8 +43,8 @@ DVD_PATH: Final = f"{DVD}.Path"
 _SWITCH: Final = f"{FIRST_ADAPTER}.SwitchName"
 _DEVICES: Final = "Devices"
 """The stored key for the ids of the devices, if they are not those of a new VM of generation 1."""
-_FOLDERS: Final = ("Path", "SnapshotFileLocation", "SmartPagingFilePath")
-COMPUTED_DEFAULTS: Final = ("Version", "CheckpointType", "Firmware.BootOrder", *_FOLDERS)
+FOLDERS: Final = ("Path", "SnapshotFileLocation", "SmartPagingFilePath")
+COMPUTED_DEFAULTS: Final = ("Version", "CheckpointType", "Firmware.BootOrder", *FOLDERS)
 """The settings that are empty until they are set, and whose default `values` computes."""
 VERSIONS: Final = {"ws2012r2": "5.0", "ws2016": "8.0", "ws2019": "9.0", "ws2022": "10.0", "ws2025": "12.0"}
 
@@ -329,11 +329,12 @@ def values(cluster: ClusterDefinition, role: Role) -> dict[str, dict[str, Any]]:
     own, folder = found[""], f"{identity.disk_path(cluster, role.disk.lun)}\\{role.name}"
     own["Version"] = own["Version"] or VERSIONS.get(cluster.properties.profile, "")
     own["CheckpointType"] = own["CheckpointType"] or ("Production" if float(own["Version"] or 0) >= 6 else "Standard")
-    for name in _FOLDERS:
+    for name in FOLDERS:
         own[name] = own[name] or own["Path"] or folder
     for disk in role.disks:
         if disk.drive and disk.drive in found and stored_path(role, disk.drive) is None:
-            found[disk.drive]["Path"] = identity.vhd_path(cluster, disk, role.name)
+            path = identity.vhd_path(cluster, disk, role.name)
+            found[disk.drive]["Path"] = identity.path_on_host(cluster, role, path)
     if generation == 2 and "Firmware.BootOrder" not in dict(role.vm.stored):
         found["Firmware"]["BootOrder"] = devices(role)
     return {part: settings for part, settings in found.items() if settings}

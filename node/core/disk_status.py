@@ -37,7 +37,16 @@ def checkpoint_views(virtual: VirtualDisks, group: Group) -> tuple[CheckpointVie
             if not layer.is_base:
                 blocks[tree.layer(layer.parent).checkpoint] += space
     return tuple(
-        CheckpointView(taken.id, taken.name, taken.parent, taken.created_s, blocks[taken.id], taken.holder, taken.disks)
+        CheckpointView(
+            id=taken.id,
+            name=taken.name,
+            parent=taken.parent,
+            created_s=taken.created_s,
+            blocks=blocks[taken.id],
+            holder=taken.holder,
+            disks=taken.disks,
+            settings_differ=taken.vm != group.definition.vm,
+        )
         for taken in checkpoints
     )
 

@@ -101,9 +101,7 @@ async def export(
     """
     choice = await choose_disks(observer, source)
     options = output_options(file)
-    converts = options not in (TO_FIXED, TO_RAW)
-    if converts and shutil.which("qemu-img") is None:
-        raise Failure(Exit.REFUSED, f"writing {file} needs qemu-img", "install qemu-utils, or export to a .vhd file")
+    _require_writer(file)
     _require_free([file], force=force)
     if options == TO_FIXED and choice.vm is not None and checkpoint is None:
         # Refuse before the temporary checkpoint, for which a disk this large may have no room.
@@ -116,13 +114,37 @@ async def export(
             files = files_for(file, tuple(readers))
             _require_free(files, force=force)
             parts += [_new_part(stack, other) for other in files[1:]]
-            sizes = await _copy(readers, parts, percent, as_vhd=options == TO_FIXED)
-        if converts:
-            parts = [await _convert(part, _new_part(stack, file), file) for part in parts]
+            sizes = await _copy(readers, parts, files, percent)
+        parts = [await _convert(stack, part, file) for part in parts]
         _require_free(files, force=force)  # check again, because the copy can take minutes
         for part, target in zip(parts, files, strict=True):
             part.replace(target)
     return list(map(ExportedDisk, files, sizes))
+
+
+async def export_drives(observer: Observer, choice: DiskChoice, files: dict[str, Path], percent: Percent) -> None:
+    """Export the disks in a VM's drives, all of one moment. `files` has a new file for each drive. Raises Failure."""
+    for file in files.values():
+        _require_writer(file)
+    with contextlib.ExitStack() as stack:
+        async with unchanging(observer, choice) as all_readers:
+            readers = {disk: reader for disk, reader in all_readers.items() if disk.definition.drive in files}
+            if len(readers) < len(files):
+                raise Failure(Exit.REFUSED, f"the disks of {choice.name} have just changed", "export it again")
+            targets = [files[disk.definition.drive] for disk in readers]
+            parts = [_new_part(stack, target) for target in targets]
+            await _copy(readers, parts, targets, percent)
+        for part, target in zip(parts, targets, strict=True):
+            (await _convert(stack, part, target)).replace(target)
+
+
+def _needs_conversion(file: Path) -> bool:
+    return output_options(file) not in (TO_FIXED, TO_RAW)
+
+
+def _require_writer(file: Path) -> None:
+    if _needs_conversion(file) and shutil.which("qemu-img") is None:
+        raise Failure(Exit.REFUSED, f"writing {file} needs qemu-img", "install qemu-utils, or export to a .vhd file")
 
 
 def _require_vhd_size(title: str, size: int) -> None:
@@ -144,12 +166,13 @@ def _new_part(stack: contextlib.ExitStack, file: Path) -> Path:
     return part
 
 
-async def _copy(readers: dict[VmDisk, DiskReader], parts: list[Path], percent: Percent, *, as_vhd: bool) -> list[int]:
-    """Write each disk to its file, as a fixed VHD or raw. Return the disks' sizes in bytes."""
+async def _copy(readers: dict[VmDisk, DiskReader], parts: list[Path], files: list[Path], percent: Percent) -> list[int]:
+    """Write each disk to its part, as a fixed VHD if its file is one, or else raw. Return the disks' sizes in bytes."""
     meter = PercentMeter(sum(reader.tree.blocks for reader in readers.values()), percent)
     sizes = []
     done = 0
-    for (disk, reader), part in zip(readers.items(), parts, strict=True):
+    for (disk, reader), part, file in zip(readers.items(), parts, files, strict=True):
+        as_vhd = output_options(file) == TO_FIXED
         size = -(-reader.tree.blocks * BLOCK_BYTES // MIB) * MIB
         if as_vhd:
             _require_vhd_size(disk.title, size)
@@ -173,8 +196,11 @@ async def _copy(readers: dict[VmDisk, DiskReader], parts: list[Path], percent: P
     return sizes
 
 
-async def _convert(raw: Path, part: Path, file: Path) -> Path:
-    """Write the disk in `raw` to `part`, in the format of `file`, and return `part`."""
+async def _convert(stack: contextlib.ExitStack, raw: Path, file: Path) -> Path:
+    """Return a part with the disk that `_copy` wrote to `raw`, in the format of `file`."""
+    if not _needs_conversion(file):
+        return raw
+    part = _new_part(stack, file)
     command = ("qemu-img", "convert", "-t", "writeback", "-f", "raw", *output_options(file))
     with waiting_for(f"qemu-img to write {file}"):
         await asyncio.to_thread(programs.run, f"write {file}", *command, raw.absolute(), part.absolute())

@@ -5,29 +5,34 @@ from __future__ import annotations
 from collections.abc import Iterator
 from dataclasses import dataclass
 from datetime import UTC, datetime
+from typing import Final
 
 from model.cluster import identity
 from model.cluster.definition import Role, VirtualDisk
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.status.view import GroupView, VhdView
+from model.storage.file_sizes import file_length
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.space import CLUSTER_BLOCKS
 
 from .snapshot import Snapshot
+
+_EMPTY_BYTES: Final = HEADER_BLOCKS * BLOCK_BYTES
+"""The space of a dynamic disk without data."""
 
 
 @dataclass(frozen=True, slots=True)
 class ListedVhd:
     """A virtual disk that is visible as a file. Sizes are in bytes, and None if they are unknown.
 
-    `file_size` is the space of the base layer, and `checkpoint_size` that of the differencing layers.
+    `allocated` is the space of the base layer, and `checkpoint_size` that of the differencing layers.
     """
 
     vm: Role | None
     disk: VirtualDisk
     path: str
     size: int | None
-    file_size: int | None
+    allocated: int | None
     checkpoint_size: int | None
     layers: int | None
 
@@ -35,6 +40,14 @@ class ListedVhd:
     def is_dynamic(self) -> bool:
         """Whether the disk takes only the space that was written."""
         return self.disk.dynamic and self.disk.extent is not None
+
+    @property
+    def file_size(self) -> int | None:
+        """The length of its file, which has headers and grows in whole blocks."""
+        if self.size is None or self.allocated is None:
+            return None
+        written = max(0, self.allocated - _EMPTY_BYTES) if self.is_dynamic else None
+        return file_length(self.path, self.size, written)
 
 
 def vhd_blocks(snapshot: Snapshot, disk: VirtualDisk) -> int | None:
@@ -61,8 +74,8 @@ def _listed(snapshot: Snapshot, vm: Role | None, disk: VirtualDisk, view: VhdVie
         size = (blocks if blocks % CLUSTER_BLOCKS == 0 else blocks - 1) * BLOCK_BYTES
     if view is None:
         return ListedVhd(vm, disk, path, size, None, None, None)
-    file_size = view.base * BLOCK_BYTES if disk.blocks else size
-    return ListedVhd(vm, disk, path, size, file_size, (view.used - view.base) * BLOCK_BYTES, view.layers)
+    allocated = view.base * BLOCK_BYTES if disk.blocks else size
+    return ListedVhd(vm, disk, path, size, allocated, (view.used - view.base) * BLOCK_BYTES, view.layers)
 
 
 def disk_job(snapshot: Snapshot, group: GroupView) -> str | None:
@@ -82,6 +95,7 @@ def vhd_rows(snapshot: Snapshot) -> list[dict[str, str | int | None]]:
             "VhdType": "Dynamic" if listed.is_dynamic else "Fixed",
             "Size": listed.size,
             "FileSize": listed.file_size,
+            "Allocated": listed.allocated,
             "Drive": listed.disk.drive or None,
             "Lun": listed.disk.lun,
             "Layers": listed.layers,

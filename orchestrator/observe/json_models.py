@@ -151,7 +151,8 @@ class Vhd(TypedDict):
     lun: Annotated[int, Doc("The LUN that holds it.")]
     dynamic: Annotated[bool, Doc("Whether it takes only the space that was written.")]
     size: Annotated[int | None, Doc("The size of the disk.")]
-    file_size: Annotated[int | None, Doc("The space that it takes without its checkpoints.")]
+    file_size: Annotated[int | None, Doc("The length of its file, as Get-VHD shows it.")]
+    allocated: Annotated[int | None, Doc("The space that it takes without its checkpoints.")]
     checkpoint_size: Annotated[int | None, Doc("The space that its differencing disks take.")]
 
 

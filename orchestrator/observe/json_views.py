@@ -98,6 +98,7 @@ def _vhd(listed: ListedVhd) -> models.Vhd:
         "dynamic": listed.is_dynamic,
         "size": listed.size,
         "file_size": listed.file_size,
+        "allocated": listed.allocated,
         "checkpoint_size": listed.checkpoint_size,
     }
 

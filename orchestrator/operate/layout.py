@@ -105,14 +105,31 @@ async def _change_vhd(operation: op.GrowVhd | op.MoveVhd, caller: Caller) -> Ope
     return OperationResult(text or f"{operation.NAME} has started; see `hvc get vhd`")
 
 
+def _require_no_guest_node(observer: Observer, vm: str) -> None:
+    if guest_lab_of(observer.driver, vm) is not None:
+        raise Failure(Exit.REFUSED, f"{vm} is a node of a guest cluster", "change the lab file instead")
+
+
+@run.register
+async def _rename_vm(operation: op.RenameVm, caller: Caller) -> OperationResult:
+    observer = caller.observer
+    await current(observer)
+    _require_no_guest_node(observer, operation.vm)
+    text = await send(observer, operation)
+    if operation.new_name not in (await observer.poll_all()).definition.real_vms:
+        return OperationResult(text)
+    warning = f"what the lab file gives {operation.vm} by name, such as a readiness probe, does not follow it"
+    return OperationResult(text, warnings=(warning,))
+
+
 @run.register
 async def _remove(
     operation: op.RemoveVm | op.RemoveVhd | op.RemoveDisk | op.RemoveVolume, caller: Caller
 ) -> OperationResult:
-    observer, driver = caller.observer, caller.observer.driver
+    observer = caller.observer
     await current(observer)
-    if isinstance(operation, op.RemoveVm) and guest_lab_of(driver, operation.name) is not None:
-        raise Failure(Exit.REFUSED, f"{operation.name} is a node of a guest cluster", "change the lab file instead")
+    if isinstance(operation, op.RemoveVm):
+        _require_no_guest_node(observer, operation.name)
     text = await send(observer, operation)
     await observer.poll_all()
     return OperationResult(text)

@@ -76,6 +76,10 @@ class StepRequests:
             return with_luns(operation, await observer.poll_all())
         if isinstance(operation, op.RemoveVm):
             await self._clients.removing(operation.name, await layout.current(observer))
+        if isinstance(operation, op.RenameVm):
+            snapshot = await layout.current(observer)
+            await self._clients.removing(operation.vm, snapshot)
+            self._clients.adding(operation.new_name, snapshot)
         if not isinstance(operation, op.LunOperation):
             return operation
         snapshot = await layout.current(observer)

@@ -54,6 +54,7 @@ _CHANGE_LAYOUT: Final = (
     op.MoveStorage,
     op.RemoveVhd,
     op.RemoveVm,
+    op.RenameVm,
     op.RemoveDisk,
     op.RemoveVolume,
     op.RemoveCluster,

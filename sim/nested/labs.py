@@ -110,7 +110,7 @@ class NestedPlan:
         Raft's guarantees do not hold if saved state is discarded.
         """
         match action:
-            case Submit(op.RemoveVm(vm) | op.RestoreCheckpoint(vm)):
+            case Submit(op.RemoveVm(vm) | op.RenameVm(vm) | op.RestoreCheckpoint(vm)):
                 return vm not in self._vms()
             case Submit(op.SetCluster(settings)):
                 return self.has_host_per_guest or ENFORCED_ANTI_AFFINITY not in settings

@@ -36,6 +36,7 @@ public static class Lab
     static readonly TimeSpan MaxAge = TimeSpan.FromSeconds(1);
     static readonly ConcurrentDictionary<string, Listing> Listings = new();
     static readonly Lazy<HttpMessageInvoker> Http = new(NewClient, LazyThreadSafetyMode.PublicationOnly);
+    static readonly ManualResetEventSlim Connected = new();
     static int changes;
 
     /// <summary>The number of actions that this process has sent.</summary>
@@ -49,7 +50,19 @@ public static class Lab
     {
         try { List("computers"); }
         catch (Exception) { } // the first cmdlet meets the same error, and reports it
+        Connected.Set();
     }) { IsBackground = true }.Start();
+
+    /// <summary>The reply to that request, or nothing if the API is silent.</summary>
+    internal static List<JsonElement> Computers
+    {
+        get
+        {
+            Connected.Wait(TimeSpan.FromSeconds(30));
+            Connected.Set();
+            return Last("computers")?.Rows ?? [];
+        }
+    }
 
     /// <summary>Returns `path` with query parameters, given as name, value, name, value. Null values are left out.</summary>
     public static string Query(string path, params object[] pairs)

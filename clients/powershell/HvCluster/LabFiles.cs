@@ -1,6 +1,7 @@
 using System;
 using System.Collections.Generic;
 using System.IO;
+using System.IO.Enumeration;
 using System.Linq;
 using System.Security.Cryptography;
 using System.Text;
@@ -14,6 +15,9 @@ namespace HvCluster;
 /// The array stores the data of each virtual disk. Its file here has the same format and size, and gets the data when a
 /// script copies or reads it. Each file that this class creates is noted in a folder, so that any session can remove it
 /// once the lab no longer has it.
+///
+/// A disk file on a host's drive or a share is an ordinary file until a VM boots from it. It is then *external*: the array keeps its
+/// data, so that the guest can use it, and gives it back when the VM lets go of it.
 /// </summary>
 public static class LabFiles
 {
@@ -23,9 +27,9 @@ public static class LabFiles
         public string this[string field] => Row.GetProperty(field).ToString();
         public string Kind => this["kind"];
         public bool InUse => Row.GetProperty("InUse").GetBoolean();
+        public bool IsExternal => Kind == "disk" && Row.GetProperty("external").GetBoolean();
     }
 
-    const string ConfigurationText = "This is not a Hyper-V configuration file. hvcluster keeps the configuration in the cluster database.\n";
     static readonly object Updating = new();
     static Lab.Listing applied;
     static Dictionary<string, Entry> entries = new();
@@ -50,32 +54,42 @@ public static class LabFiles
             Directory.CreateDirectory(Notes);
             var found = new Dictionary<string, Entry>(StringComparer.OrdinalIgnoreCase);
             var all = listing.Rows.ConvertAll(row => new Entry(LocalOf(row, node), row));
-            foreach (var entry in all.Where(each => each.Local != null))
+            foreach (var entry in all.Where(entry => entry.Local != null).OrderBy(entry => entry.Kind == "attached"))
             {
                 if (!found.TryAdd(entry.Local, entry) && entry.InUse && entry.Kind == found[entry.Local].Kind) found[entry.Local] = entry;
                 if (entry.Kind != "attached") Create(entry);
+                if (entry.Kind == "disk" && entry["IsFixed"] == "False" && long.TryParse(entry["FileSize"], out long length)) VirtualDisk.Extend(entry.Local, length);
             }
             foreach (string note in Directory.GetFiles(Notes).Except(found.Keys.Select(NoteOf))) Remove(note);
             (applied, entries, listed) = (listing, found, all);
         }
     }
 
-    /// <summary>Returns the real path of a row, or null if it is on a share or drive that the lab does not have.</summary>
+    /// <summary>Brings the files up to date if `node` can reach the cluster, which its own drives and the shares do not need.</summary>
+    public static bool TryUpdate(string node)
+    {
+        try { Update(node); }
+        catch (IOException) { return false; }
+        return true;
+    }
+
+    /// <summary>Returns the real path of a row, or null if it is on a host or drive that the lab does not have.</summary>
     static string LocalOf(JsonElement row, string node)
     {
         string path = row.GetProperty("Path").GetString(), host = row.GetProperty("ComputerName").GetString() ?? node;
-        bool exists = path.StartsWith("C:", StringComparison.OrdinalIgnoreCase) || path.StartsWith(@"\\?\Volume{");
-        return exists ? WindowsPath.Canonical(WindowsPath.InStoredCase(WindowsPath.Place(path, host))) : null;
+        if (!FileSystems.HasDrive(host, path)) return null;
+        try { return WindowsPath.Canonical(WindowsPath.InStoredCase(WindowsPath.Place(path, host))); }
+        catch (IOException) { return null; }
     }
 
     static void Create(Entry entry)
     {
         string note = NoteOf(entry.Local), identity = $"{Path.GetRelativePath(WindowsPath.Root, entry.Local)}\n{entry["Id"]}";
-        if (entry.Kind == "disk") identity += $"\n{entry["Size"]}";
+        if (entry.Kind != "volume") identity += $"\n{entry[entry.Kind == "disk" ? "Size" : "text"]}";
         if (Path.Exists(entry.Local) && File.Exists(note) && File.ReadAllText(note) == identity) return;
         Directory.CreateDirectory(entry.Kind == "volume" ? entry.Local : Path.GetDirectoryName(entry.Local));
-        if (entry.Kind == "configuration") File.WriteAllText(entry.Local, ConfigurationText);
-        if (entry.Kind == "disk") DiskOf(entry).Write(entry.Local);
+        if (entry.Kind == "configuration") File.WriteAllText(entry.Local, entry["text"]);
+        if (entry.Kind == "disk" && !(entry.IsExternal && File.Exists(entry.Local))) DiskOf(entry).Write(entry.Local);
         File.WriteAllText(note, identity);
     }
 
@@ -95,6 +109,7 @@ public static class LabFiles
     /// <summary>Describes a disk on the array. Only its file has the block and sector sizes that a script chose.</summary>
     static VirtualDisk DiskOf(Entry disk)
     {
+        if (disk.IsExternal && VirtualDisk.TryRead(disk.Local) is { } own) return own with { Size = Math.Max(own.Size, long.Parse(disk["Size"])) };
         var id = Guid.Parse(disk["Id"]);
         var earlier = listed.Find(entry => entry.Kind == "disk" && entry["Id"] == disk["Id"]) ?? disk;
         var format = VirtualDisk.For(disk.Local, 0);
@@ -105,12 +120,72 @@ public static class LabFiles
     /// <summary>Returns what the lab knew about a real path at the last update, or null.</summary>
     public static Entry At(string local) => entries.GetValueOrDefault(WindowsPath.Canonical(local));
 
-    /// <summary>Returns the entries at or below a real path.</summary>
-    public static List<Entry> Below(string local)
+    /// <summary>Returns the current entries at or below a real path. Throws IOException if it has files of a cluster that is down.</summary>
+    static List<Entry> Below(string local, string node = null)
     {
-        string prefix = WindowsPath.Canonical(local) + "/";
-        return entries.Values.Where(each => (each.Local + "/").StartsWith(prefix, StringComparison.OrdinalIgnoreCase)).ToList();
+        if (local == null || !WindowsPath.IsOnDrives(local)) return [];
+        string prefix = WindowsPath.Canonical(local);
+        bool hasLabFiles = File.Exists(NoteOf(prefix));
+        bool hasDisks = VirtualDisk.HasExtension(local);
+        if (Directory.Exists(local))
+            foreach (string file in Directory.EnumerateFiles(prefix, "*", SearchOption.AllDirectories))
+            {
+                hasLabFiles |= File.Exists(NoteOf(file));
+                hasDisks |= VirtualDisk.HasExtension(file);
+            }
+        node ??= WindowsPath.Locate(local).Host ?? Lab.Node;
+        if (hasLabFiles) Update(node);
+        else if (!hasDisks || !TryUpdate(node)) return [];
+        return entries.Values.Where(entry => (entry.Local + "/").StartsWith(prefix + "/", StringComparison.OrdinalIgnoreCase)).ToList();
     }
+
+    /// <summary>Returns what the lab knows now about the file at a real path, or null. Throws as `Below` does.</summary>
+    public static Entry Current(string local, string node = null) => Directory.Exists(local) ? null : Below(local, node).FirstOrDefault();
+
+    /// <summary>Returns the array's disks at or below a real path that is about to be changed. Throws if anything there is in use.</summary>
+    static List<Entry> UnusedDisks(string local)
+    {
+        var found = Below(local);
+        if (found.Find(entry => entry.InUse) is { } used)
+            throw new IOException($"The process cannot access the file '{WindowsPath.FromLocal(used.Local)}' because it is being used by another process.");
+        return found.FindAll(entry => entry.Kind == "disk");
+    }
+
+    /// <summary>Returns the real path of a file, folder or pattern that is about to be read, and gives the disks there their data.</summary>
+    public static string ForReading(string path)
+    {
+        string local = WindowsPath.ToLocal(path);
+        if (local == null || !WindowsPath.IsOnDrives(local)) return local;
+        int wildcard = local.AsSpan().IndexOfAny('*', '?');
+        foreach (var entry in Below(wildcard < 0 ? local : local[..local.LastIndexOf('/', wildcard)]))
+            if (wildcard < 0 || FileSystemName.MatchesSimpleExpression(WindowsPath.Canonical(local), entry.Local)) Fill(entry.Local);
+        return local;
+    }
+
+    /// <summary>Returns the real path of a file that is about to be written. Throws if it is in use or is a disk, or its volume is full.</summary>
+    public static string ForWriting(string path)
+    {
+        string local = WindowsPath.ToLocal(path);
+        if (local == null || !WindowsPath.IsOnDrives(local)) return local;
+        FileSystems.Require(local, Lab.Node, needsSpace: true);
+        if (File.Exists(local) && UnusedDisks(local) is [var disk, ..])
+            throw LabException.NotEmulated($"Writing to the virtual disk '{disk["Path"]}' as a file", "remove it first");
+        return local;
+    }
+
+    /// <summary>Runs `change`, which may delete an item or move it to `target`, and makes the array's disks follow their files.</summary>
+    public static void Relocate(string local, string target, Action change)
+    {
+        var disks = UnusedDisks(local);
+        if (File.Exists(target)) ForWriting(target);
+        if (target != null) disks.ForEach(disk => Fill(disk.Local));
+        change();
+        disks.FindAll(disk => !File.Exists(disk.Local)).ForEach(Release);
+        if (target != null && !Path.Exists(local)) StoreAll(target);
+    }
+
+    /// <summary>Deletes the file at a real path, if there is one, and its disk on the array.</summary>
+    public static void Delete(string local) => Relocate(local, null, () => File.Delete(local));
 
     /// <summary>Writes disks of one VM to files, with their data of one moment or of a checkpoint. Throws LabException.</summary>
     public static void Download(List<(Entry Disk, string Target)> copies, Guid? checkpoint = null)
@@ -127,13 +202,20 @@ public static class LabFiles
     /// <summary>Gives the file at a real path its data, if the array stores that. Throws LabException.</summary>
     public static void Fill(string local)
     {
-        if (At(local) is { Kind: "disk" } disk) Download([(disk, disk.Local)]);
+        if (Current(local) is { Kind: "disk" } disk) Download([(disk, disk.Local)]);
     }
 
     /// <summary>Copies a file with its current data. Unlike File.Copy, this keeps a large empty disk from taking real space.</summary>
-    public static void Copy(string source, string target)
+    public static void Copy(string source, string target, bool overwrite = false)
     {
+        bool isDiskCopy = File.Exists(source) && (VirtualDisk.HasExtension(source) || VirtualDisk.HasExtension(target));
+        if (!isDiskCopy || (File.Exists(target) && !overwrite) || WindowsPath.Canonical(source) == WindowsPath.Canonical(target))
+        {
+            File.Copy(ForReading(source), ForWriting(target), overwrite); // which also has .NET's errors
+            return;
+        }
         Fill(source);
+        UnusedDisks(target).ForEach(Release);
         using var copy = System.Diagnostics.Process.Start(
             new System.Diagnostics.ProcessStartInfo("cp", new[] { "-p", source, target }) { RedirectStandardError = true });
         string error = copy.StandardError.ReadToEnd();
@@ -164,15 +246,45 @@ public static class LabFiles
         }
     }
 
+    /// <summary>
+    /// Has the array store the file from which a VM is about to boot, and returns its path for the cluster. Returns null for a file that
+    /// is outside the lab's drives, or is external for another VM. Throws LabException.
+    /// </summary>
+    public static string StoreForBoot(string local)
+    {
+        if (!WindowsPath.IsOnDrives(local) || Path.GetExtension(local).ToLowerInvariant() is not (".vhd" or ".vhdx")) return null;
+        Update(Lab.Node);
+        Store(local, SharedPath(local) ?? FileSystems.AvailableVolume() ?? "new");
+        var disk = At(local);
+        return disk.IsExternal && disk["VMName"] != "" ? null : disk["Path"];
+    }
+
+    /// <summary>Makes an external disk that no VM has any more an ordinary file again, with its data. Throws LabException.</summary>
+    public static void Reclaim(string local)
+    {
+        if (Current(local) is not { IsExternal: true } disk || disk["VMName"] != "") return;
+        // Any session deletes the file as soon as the lab no longer lists the disk.
+        string part = Path.Join(WindowsPath.Root, $".{Guid.NewGuid()}.part");
+        Download([(disk, part)]);
+        try { Release(disk); }
+        finally { File.Move(part, local, overwrite: true); }
+    }
+
     /// <summary>Turns an ordinary disk file on a shared volume into a disk on the array. Throws LabException, and then keeps the file.</summary>
     public static void Store(string local)
     {
-        if (SharedPath(local) is not string path) return;
+        if (SharedPath(local) is string path) Store(local, path);
+    }
+
+    /// <summary>Stores a disk file at `path`, which is as for `add-vhd`.</summary>
+    static void Store(string local, string path)
+    {
         Update(Lab.Node);
         if (At(local)?.Kind == "disk") return;
         var disk = VirtualDisk.Read(local);
         using var data = Lab.TemporaryFile();
         WriteExtents(local, new BinaryWriter(data));
+        long length = data.Length == 0 ? 0 : new FileInfo(local).Length;
         // Any session replaces the file as soon as the lab lists the disk.
         string original = Path.Join(WindowsPath.Root, $".{Guid.NewGuid()}.part");
         File.Move(local, original);
@@ -182,15 +294,22 @@ public static class LabFiles
             File.Move(original, local, overwrite: true);
             throw;
         }
+        if (disk.LogicalSector != 512) Gaps.Report("sector-size", Path.GetFileName(local));
+        if (At(local).IsExternal)
+        {
+            File.Move(original, local, overwrite: true);
+            return;
+        }
         File.Delete(original);
         (disk with { Id = Guid.Parse(At(local)["Id"]), Parent = "", ParentId = Guid.Empty }).Write(local);
+        VirtualDisk.Extend(local, length);
         if (disk.Parent != "") Gaps.Report("differencing-disk-merged", Path.GetFileName(local));
-        if (disk.LogicalSector != 512) Gaps.Report("sector-size", Path.GetFileName(local));
     }
 
     static void Upload(string path, string local, VirtualDisk disk, Stream data)
     {
-        Lab.Post("add-vhd", Lab.Body("path", path, "size", $"{disk.Size} B", "dynamic", !disk.IsFixed));
+        string external = SharedPath(local) == null ? WindowsPath.ForAllHosts(local) : null;
+        Lab.Post("add-vhd", Lab.Body("path", path, "size", $"{disk.Size} B", "dynamic", !disk.IsFixed || external != null, "external_path", external));
         Update(Lab.Node);
         if (data.Length == 0) return;
         data.Position = 0;
@@ -206,7 +325,7 @@ public static class LabFiles
     {
         Fill(local);
         var disk = VirtualDisk.Read(local);
-        if (disk.Parent != "") WriteExtents(WindowsPath.ToLocal(disk.Parent), writer);
+        if (disk.Parent != "") WriteExtents(WindowsPath.ToLocal(disk.Parent, WindowsPath.IsOnDrives(local) ? WindowsPath.Locate(local).Host : null), writer);
         foreach (var (offset, data) in disk.Extents(local))
         {
             writer.Write(offset);
@@ -220,7 +339,7 @@ public static class LabFiles
     {
         string path = WindowsPath.Canonical(local);
         bool isOnVolume = listed.Exists(entry => entry.Kind == "volume" && (path + "/").StartsWith(entry.Local + "/", StringComparison.Ordinal));
-        return isOnVolume ? "C:" + path[WindowsPath.Root.Length..].Replace('/', '\\') : null;
+        return isOnVolume ? WindowsPath.FromLocal(path) : null;
     }
 
     /// <summary>Removes a disk from the array. If its file still exists, that becomes an ordinary one. Throws LabException.</summary>

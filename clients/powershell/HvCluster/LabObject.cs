@@ -64,12 +64,24 @@ public abstract class LabObject : IComparable
         try
         {
             var latest = Lab.Recent(Route + view);
+            if (FollowsId && row.ValueKind == JsonValueKind.Object) name = NameIn(latest);
             if (!latest.TryFind(name, out var found))
                 throw new LabException($"'{name}' no longer exists.", null, ErrorCategory.ObjectNotFound);
             listing = latest;
             return row = found;
         }
         catch (LabException) when (KeepsLastValues) { return row; }
+    }
+
+    /// <summary>Whether the object can be renamed, and is then found by its Id.</summary>
+    protected virtual bool FollowsId => false;
+
+    string NameIn(Lab.Listing latest)
+    {
+        string id = row.GetProperty("Id").GetString();
+        if (latest.TryFind(name, out var same) && same.GetProperty("Id").ValueEquals(id)) return same.GetProperty("Name").GetString();
+        int position = latest.Rows.FindIndex(other => other.GetProperty("Id").ValueEquals(id));
+        return position < 0 ? name : latest.Rows[position].GetProperty("Name").GetString();
     }
 
     /// <summary>Returns the current JSON of an object whose type has no route.</summary>
@@ -81,6 +93,7 @@ public abstract class LabObject : IComparable
     /// <summary>Returns a property. One that the API does not report is not emulated.</summary>
     protected T Read<T>(string property)
     {
+        if (FollowsId && listing is { IsUnchanged: false }) Current();
         if (property == "Name" && name != null && (Route != null || row.ValueKind != JsonValueKind.Object)) return (T)(object)name;
         var current = Current();
         if (current.ValueKind != JsonValueKind.Object || !current.TryGetProperty(property, out var value))

@@ -45,7 +45,7 @@ namespace HvCluster
         void Write(PSDriveInfo drive)
         {
             var result = PSObject.AsPSObject(drive);
-            if (drive.Name == "C" && new Windows.DriveInfo("C") is var size)
+            if (FileSystems.OwnLetters.Contains(drive.Name) && new Windows.DriveInfo(drive.Name) is var size)
             {
                 result.Properties.Add(new PSNoteProperty("Used", size.TotalSize - size.TotalFreeSpace), preValidated: true);
                 result.Properties.Add(new PSNoteProperty("Free", size.TotalFreeSpace), preValidated: true);
@@ -89,7 +89,7 @@ namespace HvCluster.Windows
     {
         public static DriveInfo[] GetDrives() => Machine.Instances("Win32_LogicalDisk").Select(row => new DriveInfo($"{row.GetProperty("DeviceID")}")).ToArray();
 
-        public string Name { get; } = path == System.Environment.GetEnvironmentVariable("HVC_DRIVE") ? @"C:\" : $@"{char.ToUpperInvariant(path[0])}:\";
+        public string Name { get; } = $@"{char.ToUpperInvariant(WindowsPath.FromLocal(path)[0])}:\";
         public bool IsReady => Machine.Instances("Win32_LogicalDisk").Any(IsThis);
         public DriveType DriveType => IsReady ? DriveType.Fixed : DriveType.NoRootDirectory;
         public string DriveFormat => Read("FileSystem").GetString();

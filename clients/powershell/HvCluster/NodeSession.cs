@@ -41,9 +41,10 @@ static class NodeSession
             if (loaded.LoadedAssembly.FullName.StartsWith(Management + ",", StringComparison.Ordinal))
                 OrExit(() => PrepareManagement(loaded.LoadedAssembly));
             else if (loaded.LoadedAssembly.FullName.StartsWith(Utility + ",", StringComparison.Ordinal))
-                OrExit(() => Replace(CmdletsOf(loaded.LoadedAssembly), "Get-Uptime", typeof(GetUptimeCommand)));
+                OrExit(() => PrepareUtility(loaded.LoadedAssembly));
         };
         RemoteProcess.LeadProcessGroup();
+        PathArguments.WatchTheRest();
         Gaps.Start();
         ReportExitCode();
         Lab.ConnectInBackground();
@@ -97,6 +98,7 @@ static class NodeSession
         AddTypeName("IO.Directory", typeof(WindowsIO.Directory));
         AddTypeName("IO.Path", typeof(WindowsIO.Path));
         AddTypeName("IO.Compression.ZipFile", typeof(WindowsIO.ZipFile));
+        PathArguments.Translate(Assembly.Load("Microsoft.PowerShell.ConsoleHost"));
         var providers = (Dictionary<string, SessionStateProviderEntry>)Table("s_providerCache")[Engine];
         providers["Registry"] = new SessionStateProviderEntry("Registry", typeof(Windows.RegistryProvider), null);
         providers["HvCluster"] = new SessionStateProviderEntry("HvCluster", typeof(SystemDriveProvider), null);
@@ -115,6 +117,12 @@ static class NodeSession
     {
         Helpers.GetMethod("AnalyzePSSnapInAssembly", Internal).Invoke(null, new object[] { assembly, assembly.Location, null, null, null, null, null, null });
         return (Dictionary<string, Entry>)Table("s_cmdletCache")[assembly];
+    }
+
+    static void PrepareUtility(Assembly assembly)
+    {
+        Replace(CmdletsOf(assembly), "Get-Uptime", typeof(GetUptimeCommand));
+        PathArguments.Translate(assembly);
     }
 
     static void PrepareManagement(Assembly assembly)
@@ -140,7 +148,7 @@ static class NodeSession
         cmdlets[name] = new Entry(new SessionStateCmdletEntry(name, replacement, cmdlets[name].Item1.HelpFileName), cmdlets[name].Item2);
 }
 
-/// <summary>Adds the drive C:, at the folder $env:HVC_DRIVE, to each runspace that opens, and lets scripts resize its console.</summary>
+/// <summary>Adds the node's drives to each runspace that opens, and lets scripts resize its console.</summary>
 [CmdletProvider("HvCluster", ProviderCapabilities.None)]
 sealed class SystemDriveProvider : DriveCmdletProvider
 {
@@ -152,9 +160,9 @@ sealed class SystemDriveProvider : DriveCmdletProvider
         string root = Environment.GetEnvironmentVariable("HVC_DRIVE");
         if (root != null)
         {
-            WindowsPath.Drive(Lab.Node);
             foreach (string folder in Folders) Directory.CreateDirectory(Path.Combine(root, folder));
-            SessionState.Drive.New(new PSDriveInfo("C", SessionState.Provider.GetOne("FileSystem"), root, "", null), "global");
+            foreach (string letter in FileSystems.OwnLetters)
+                SessionState.Drive.New(new PSDriveInfo(letter, SessionState.Provider.GetOne("FileSystem"), WindowsPath.Drive(Lab.Node, letter), "", null), "global");
         }
         return new Collection<PSDriveInfo>();
     }

@@ -97,18 +97,18 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
         };
     }
 
-    /// <summary>Yields the parts of the file that `Read` described which are not zero, each with its offset on the disk.</summary>
+    /// <summary>Yields the parts of the file that `Read` described which are not zero or hide its parent, each with its offset on the disk.</summary>
     public IEnumerable<(long Offset, byte[] Data)> Extents(string path)
     {
         using var file = File.OpenRead(path);
         for (long block = 0; block < Blocks; block++)
         {
             long at = BlockAt(file, block), start = block * BlockSize, length = Math.Min(BlockSize, Size - start);
-            if (at < 0 || IsHole(file, at, length)) continue;
+            if (at < 0 || (Parent == "" && IsHole(file, at, length))) continue;
             for (long done = 0; done < length; done += MiB)
             {
                 byte[] data = Get(file, at + done, (int)Math.Min(MiB, length - done));
-                if (data.AsSpan().ContainsAnyExcept((byte)0)) yield return (start + done, data);
+                if (Parent != "" || data.AsSpan().ContainsAnyExcept((byte)0)) yield return (start + done, data);
             }
         }
     }
@@ -131,8 +131,17 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
         if (!IsVhdx && IsFixed) return block * BlockSize;
         long entry = IsVhdx ? BitConverter.ToInt64(Get(file, Table + 8 * (block + block / ChunkRatio), 8)) : Big(Get(file, Table + 4 * block, 4), 0, 4);
         if (IsVhdx ? (entry & 7) is not (FullyPresent or PartlyPresent) : entry == uint.MaxValue) return -1;
-        if (Parent != "") throw LabException.NotEmulated("Rewriting a differencing disk that holds data", "merge it with qemu-img first");
+        if (Parent != "" && (IsVhdx ? (entry & 7) == PartlyPresent : Get(file, entry * Sector, BlockSize / Sector / 8).AsSpan().ContainsAnyExcept((byte)0xFF)))
+            throw LabException.NotEmulated("Reading a differencing disk with partly written blocks", "merge it with qemu-img first");
         return IsVhdx ? entry & -MiB : entry * Sector + BitmapSize;
+    }
+
+    /// <summary>Makes the file of a dynamic disk at least `length` bytes long, without changing its data.</summary>
+    public static void Extend(string path, long length)
+    {
+        if (new FileInfo(path) is not { Exists: true } info || info.Length >= length || TryRead(path) is not { IsFixed: false } disk) return;
+        using var file = File.Open(path, FileMode.Open, FileAccess.ReadWrite, FileShare.ReadWrite);
+        if (file.Length < length) Put(file, length - Sector, disk.IsVhdx ? new byte[Sector] : Get(file, 0, Sector)); // a VHD ends with its footer
     }
 
     /// <summary>Creates or atomically replaces a file. `extents` may be read from the file that is replaced.</summary>

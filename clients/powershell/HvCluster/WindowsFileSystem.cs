@@ -83,7 +83,7 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
 
     public static string FullNameOf(PSObject item) => Reported(((FileSystemInfo)item.BaseObject).FullName);
 
-    public static string PathOf(PSObject location) => $"{location.BaseObject}" is var path && path.StartsWith("C:/") ? path.Replace('/', '\\') : path;
+    public static string PathOf(PSObject location) => $"{location.BaseObject}" is var path && WindowsPath.IsRooted(path) ? path.Replace('/', '\\') : path;
 
     public static string DirectoryNameOf(PSObject item) => Reported(((FileInfo)item.BaseObject).DirectoryName);
 
@@ -91,51 +91,16 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
     static string Reported(string local) =>
         local.StartsWith(Environment.GetEnvironmentVariable("TEMP") ?? "\0", StringComparison.Ordinal) ? local : WindowsPath.FromLocal(local);
 
-    /// <summary>Returns the array's disks at or below a real path that is about to be changed. Throws if anything there is in use.</summary>
-    static List<LabFiles.Entry> UnusedDisks(string local)
-    {
-        var entries = WindowsPath.IsOnDrives(local) ? LabFiles.Below(local) : [];
-        if (entries.Find(entry => entry.InUse) is { } used)
-            throw new IOException($"The process cannot access the file '{used["Path"]}' because it is being used by another process.");
-        return entries.FindAll(entry => entry.Kind == "disk");
-    }
-
-    /// <summary>Returns the real path of a file that is about to be written. Throws if it is in use or is a disk on the array.</summary>
-    string Unused(string path)
-    {
-        string local = Local(path);
-        if (UnusedDisks(local) is [var disk, ..])
-            throw LabException.NotEmulated($"Writing to the virtual disk '{disk["Path"]}' as a file", "remove it first");
-        return local;
-    }
-
-    /// <summary>Runs `change`, which may delete an item or move it to `target`, and makes the array's disks follow their files.</summary>
-    static void Relocate(string local, string target, Action change)
-    {
-        var disks = UnusedDisks(local);
-        if (target != null) disks.ForEach(disk => LabFiles.Fill(disk.Local));
-        change();
-        disks.FindAll(disk => !File.Exists(disk.Local)).ForEach(LabFiles.Release);
-        if (target != null && !Path.Exists(local)) LabFiles.StoreAll(target);
-    }
-
-    string Filled(string path)
-    {
-        string local = Local(path);
-        LabFiles.Fill(local);
-        return local;
-    }
+    string Writable(string path) => LabFiles.ForWriting(Local(path));
 
     /// <summary>Returns false for an item on a share or volume that cannot be reached, as Windows does.</summary>
     bool Test(string path, [CallerMemberName] string name = null)
     {
-        // Other commands would hand the name of the share to .NET, which takes it for a file in the current folder.
-        if (path.StartsWith(@"\\") && Caller?.GetType().Name.Split("Command")[0]
-            is "OutFile" or "ExportCsv" or "ImportCsv" or "ExportClixml" or "ImportClixml" or "TeeObject" or "StartTranscript")
-            throw LabException.NotEmulated("A UNC path in this cmdlet", "use Set-Content, Get-Content or Copy-Item");
+        // These only work on the text of a path, so its share need not exist.
+        if (Caller?.GetType().Name is "JoinPathCommand" or "SplitPathCommand" && Member(Caller, "Resolve") is SwitchParameter { IsPresent: false }
+            && path.StartsWith(@"\\") && !WildcardPattern.ContainsWildcardCharacters(string.Concat((string[])Member(Caller, "Path")))) return false;
         try { path = Local(path); }
         catch (IOException) { return false; }
-        if (LabFiles.At(path) != null && Caller?.GetType().Name == "GetFileHashCommand") LabFiles.Fill(path);
         return (bool)Pass([path], name);
     }
 
@@ -171,7 +136,7 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
         bool hasDisks = (WindowsPath.IsOnDrives(path) || WindowsPath.IsOnDrives(copyPath)) && (Directory.Exists(path)
             ? recurse && Directory.EnumerateFiles(path, "*", SearchOption.AllDirectories).Any(VirtualDisk.HasExtension) : VirtualDisk.HasExtension(path));
         if (hasDisks) CopyTree(path, Inside(copyPath, path), recurse);
-        else Pass([path, File.Exists(copyPath) ? Unused(copyPath) : copyPath, recurse]);
+        else Pass([path, Writable(copyPath), recurse]);
     }
 
     string Inside(string target, string source) => Directory.Exists(target) ? Local(Path.Join(target, Path.GetFileName(source.TrimEnd('/')))) : target;
@@ -181,20 +146,16 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
         string name = Path.GetFileName(source);
         bool Matches(string pattern) => WildcardPattern.Get(pattern, WildcardOptions.IgnoreCase).IsMatch(name);
         bool isFolder = Directory.Exists(source);
-        if (Exclude?.Any(Matches) == true || (!isFolder && !string.IsNullOrEmpty(Filter) && !Matches(Filter))) return;
+        if (Exclude?.Any(Matches) == true || (!isFolder && !PassesFilter(source))) return;
         if ((WindowsPath.Canonical(target) + "/").StartsWith(WindowsPath.Canonical(source) + "/", StringComparison.Ordinal))
             throw new IOException($"Cannot overwrite the item {Reported(source)} with itself.");
         if (!ShouldProcess($"Item: {Reported(source)} Destination: {Reported(target)}", isFolder ? "Copy Directory" : "Copy File")) return;
         if (isFolder) Directory.CreateDirectory(target);
-        else if (Directory.Exists(Path.GetDirectoryName(target)))
-        {
-            UnusedDisks(target).ForEach(LabFiles.Release);
-            LabFiles.Copy(source, target);
-        }
+        else if (Directory.Exists(Path.GetDirectoryName(target))) LabFiles.Copy(source, target, overwrite: true);
         else throw new DirectoryNotFoundException($"Could not find a part of the path '{Reported(target)}'.");
         WriteItemObject(isFolder ? new DirectoryInfo(target) : new FileInfo(target), target, isFolder);
         if (isFolder && recurse)
-            foreach (string child in Directory.GetFileSystemEntries(source)) CopyTree(child, Inside(target, child), recurse);
+            foreach (string child in Directory.GetFileSystemEntries(source)) CopyTree(Local(child), Inside(target, child), recurse);
     }
 
     protected override ProviderInfo Start(ProviderInfo providerInfo)
@@ -215,8 +176,34 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
         Pass([path]);
     }
 
-    protected override void GetChildItems(string path, bool recurse, uint depth) => Pass([Local(path), recurse, depth]);
-    protected override void GetChildNames(string path, ReturnContainers returnContainers) => Pass([Local(path), returnContainers]);
+    /// <summary>C:\ClusterStorage lists only the volumes that are available.</summary>
+    protected override void GetChildItems(string path, bool recurse, uint depth)
+    {
+        path = Local(path);
+        string[] volumes = VolumesIn(path);
+        if (volumes.All(FileSystems.IsAvailable)) Pass([path, recurse, depth]);
+        else
+            foreach (string volume in volumes.Where(FileSystems.IsAvailable))
+            {
+                if (PassesFilter(volume)) GetItem(volume);
+                if (recurse && depth > 0) Pass([volume, recurse, depth - 1]);
+            }
+    }
+
+    protected override void GetChildNames(string path, ReturnContainers returnContainers)
+    {
+        path = Local(path);
+        string[] volumes = VolumesIn(path);
+        if (volumes.All(FileSystems.IsAvailable)) Pass([path, returnContainers]);
+        else
+            foreach (string volume in volumes.Where(FileSystems.IsAvailable))
+                if (returnContainers == ReturnContainers.ReturnAllContainers || PassesFilter(volume)) WriteItemObject(Path.GetFileName(volume), volume, true);
+    }
+
+    static string[] VolumesIn(string local) => WindowsPath.ForAllHosts(local) == @"C:\ClusterStorage" ? Directory.GetDirectories(local).Order().ToArray() : [];
+
+    bool PassesFilter(string local) => string.IsNullOrEmpty(Filter) || WildcardPattern.Get(Filter, WildcardOptions.IgnoreCase).IsMatch(Path.GetFileName(local));
+
     protected override bool ItemExists(string path) => Test(path);
     protected override bool IsItemContainer(string path) => Test(path);
     protected override bool HasChildItems(string path) => Test(path);
@@ -224,14 +211,14 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
     protected override string GetChildName(string path) => (string)Pass([path]);
     protected override string NormalizeRelativePath(string path, string basePath) => path.StartsWith(@"\\") ? path : (string)Pass([Local(path), basePath]);
     protected override void InvokeDefaultAction(string path) => Pass([Local(path)]);
-    protected override void NewItem(string path, string type, object value) => Pass([File.Exists(Local(path)) ? Unused(path) : Local(path), type, value]);
-    protected override void RemoveItem(string path, bool recurse) => Relocate(path = Local(path), null, () => Pass([path, recurse]));
+    protected override void NewItem(string path, string type, object value) => Pass([Writable(path), type, value]);
+    protected override void RemoveItem(string path, bool recurse) => LabFiles.Relocate(path = Local(path), null, () => Pass([path, recurse]));
     protected override void RenameItem(string path, string newName) =>
-        Relocate(path = Local(path), Path.Combine(Path.GetDirectoryName(path), newName), () => Pass([path, newName]));
+        LabFiles.Relocate(path = Local(path), Path.Combine(Path.GetDirectoryName(path), newName), () => Pass([path, newName]));
     protected override void MoveItem(string path, string destination)
     {
-        destination = File.Exists(Local(destination)) ? Unused(destination) : Local(destination);
-        Relocate(path = Local(path), Inside(destination, path), () => Pass([path, destination]));
+        destination = Local(destination);
+        LabFiles.Relocate(path = Local(path), Inside(destination, path), () => Pass([path, destination]));
     }
     protected override Collection<PSDriveInfo> InitializeDefaultDrives() => (Collection<PSDriveInfo>)Pass([]);
     protected override PSDriveInfo RemoveDrive(PSDriveInfo drive) => (PSDriveInfo)Pass([drive]);
@@ -243,9 +230,9 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
     protected override object ItemExistsDynamicParameters(string path) => Pass([path]);
     protected override object CopyItemDynamicParameters(string path, string destination, bool recurse) => Pass([path, destination, recurse]);
     protected override object RemoveItemDynamicParameters(string path, bool recurse) => Pass([path, recurse]);
-    public IContentReader GetContentReader(string path) => (IContentReader)Pass([Filled(path)]);
-    public IContentWriter GetContentWriter(string path) => (IContentWriter)Pass([Unused(path)]);
-    public void ClearContent(string path) => Pass([Unused(path)]);
+    public IContentReader GetContentReader(string path) => (IContentReader)Pass([LabFiles.ForReading(Local(path))]);
+    public IContentWriter GetContentWriter(string path) => (IContentWriter)Pass([Writable(path)]);
+    public void ClearContent(string path) => Pass([Writable(path)]);
     public object GetContentReaderDynamicParameters(string path) => Pass([path]);
     public object GetContentWriterDynamicParameters(string path) => Pass([path]);
     public object ClearContentDynamicParameters(string path) => Pass([path]);

@@ -24,11 +24,24 @@ foreach ($class in [IO.File], [IO.Directory], [IO.Path], [IO.Compression.ZipFile
         $parameters = $method.GetParameters()
         if ($parameters.ParameterType.Where({ $_.IsByRefLike -or $_.IsByRef }) -or $method.Name -eq 'GetPathRoot') { continue }
         $onlyText = $class -eq [IO.Path] -and $method.Name -notin 'GetFullPath', 'Exists'
-        $arguments = foreach ($each in $parameters) {
-            $isPath = $each.ParameterType -in [string], [string[]] -and $each.Name -match 'path|Name$|relativeTo'
-            -not $isPath ? "@$($each.Name)" : $onlyText ? "ToUnix(@$($each.Name))" : "WindowsPath.ToLocal(@$($each.Name))"
+        $translate = switch -Regex ("$($class.Name).$($method.Name)") {
+            { $onlyText } { 'ToUnix'; break }
+            '^File\.(Write|Append|Create|OpenWrite|Replace)' { 'LabFiles.ForWriting'; break }
+            '^File\.(Read|Open)|^ZipFile\.' { 'LabFiles.ForReading'; break }
+            default { 'WindowsPath.ToLocal' }
         }
+        $arguments = @(foreach ($parameter in $parameters) {
+            $isPath = $parameter.ParameterType -in [string], [string[]] -and $parameter.Name -match 'path|Name$|relativeTo'
+            $isPath ? "$translate(@$($parameter.Name))" : "@$($parameter.Name)"
+        })
         $call = "$real.$($method.Name)($($arguments -join ', '))"
+        $call = switch ($method.Name) {
+            Exists { "FileSystems.IsAvailable(@path) && $call" }
+            Copy { "LabFiles.Copy($($arguments -join ', '))" }
+            Delete { "LabFiles.Relocate($($arguments[0]), null, () => $call)" }
+            Move { "LabFiles.Relocate($($arguments[0]), $($arguments[1]), () => $call)" }
+            default { $call }
+        }
         if ($onlyText -and $method.ReturnType -eq [string]) { $call = "FromUnix($call)" }
         "public static $(Format-Type $method.ReturnType) $($method.Name)($($parameters.ForEach({ Format-Parameter $_ }) -join ', ')) => $call;"
     }

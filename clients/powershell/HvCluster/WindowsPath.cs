@@ -6,12 +6,17 @@ using System.Text.RegularExpressions;
 namespace HvCluster;
 
 /// <summary>
-/// Translates between Windows paths and the folder that holds the lab's drives. That folder has one folder for each
-/// node's C:, and ClusterStorage, to which each node's C:\ClusterStorage is a link.
+/// Translates between Windows paths and the folder that holds the lab's files. `FileSystems` says whether they are available.
+///
+///   C:\x, \\HOST\c$\x        HOST/x
+///   D:\x, \\HOST\d$\x        .drives/HOST/D/x
+///   C:\ClusterStorage\x      ClusterStorage/x, through the link HOST/ClusterStorage
+///   \\?\Volume{ID}\x         .volumes/Volume{ID}/x
+///   \\SERVER\SHARE\x         .shares/SERVER/SHARE/x
 /// </summary>
 public static class WindowsPath
 {
-    const string Shared = "ClusterStorage", Volumes = ".volumes", VolumePrefix = @"\\?\";
+    const string Shared = "ClusterStorage", Volumes = ".volumes", Drives = ".drives", Shares = ".shares", VolumePrefix = @"\\?\";
     const StringComparison AnyCase = StringComparison.OrdinalIgnoreCase;
 
     /// <summary>The folder with all drives, or null outside a session.</summary>
@@ -25,9 +30,10 @@ public static class WindowsPath
     /// <summary>Returns true for a Windows path on a Cluster Shared Volume.</summary>
     public static bool IsShared(string path) => path.Replace('/', '\\').StartsWith($@"C:\{Shared}\", AnyCase);
 
-    /// <summary>Returns the folder that is the drive C: of `node`, and creates it if needed.</summary>
-    public static string Drive(string node)
+    /// <summary>Returns the folder that is a drive of `node`, and creates it if needed.</summary>
+    public static string Drive(string node, string letter = "C")
     {
+        if (letter != "C") return Directory.CreateDirectory(Path.Join(Root, Drives, node, letter)).FullName;
         string drive = Path.Join(Root, node), link = Path.Join(drive, Shared);
         if (Directory.Exists(link)) return drive;
         Directory.CreateDirectory(drive);
@@ -38,29 +44,45 @@ public static class WindowsPath
     }
 
     /// <summary>
-    /// Returns the real path of a path on C: or on an administrative share, as `node` means it. The parts that exist get
-    /// their stored case. Any other path is returned as it is. Throws IOException if the share or volume is unreachable.
+    /// Returns the real path of a Windows path, as `node` means it. The parts that exist get their stored case. Any other path is
+    /// returned as it is. Throws IOException if the drive, volume or share does not exist or is unavailable.
     /// </summary>
     public static string ToLocal(string path, string node = null)
     {
         if (Root == null || string.IsNullOrEmpty(path)) return path;
         string local = Place(path, node ?? Lab.Node);
         if (!IsOnDrives(local)) return local;
-        string[] parts = local[(Root.Length + 1)..].Split('/', 3);
-        if (parts[0] == Volumes || (parts.Length > 1 && parts[1].Equals(Shared, AnyCase)))
-            LabFiles.Update(parts[0] == Volumes ? node ?? Lab.Node : parts[0]);
+        FileSystems.Require(local, node ?? Lab.Node);
         return InStoredCase(local);
+    }
+
+    /// <summary>
+    /// Returns the Windows path of a real path on the lab's drives, and the host that writes it so, or null if every host does.
+    /// </summary>
+    internal static (string Host, string Path) Locate(string local)
+    {
+        static string Joined(string[] parts) => string.Join('\\', parts);
+        return local[(Root.Length + 1)..].Split('/') switch
+        {
+            [Volumes, .. var rest] => (null, VolumePrefix + Joined(rest)),
+            [Shares, .. var rest] => (null, $@"\\{Joined(rest)}"),
+            [Drives, var host, var letter, .. var rest] => (host, $@"{letter}:\{Joined(rest)}"),
+            [Shared, ..] all => (null, $@"C:\{Joined(all)}"),
+            [var host, .. var rest] when host != "" && host[0] != '.' => (host, $@"C:\{Joined(rest)}"),
+            _ => (null, local),
+        };
     }
 
     /// <summary>Returns the Windows path of a real path, as `node` would write it. Any other path is returned as it is.</summary>
     public static string FromLocal(string local, string node = null)
     {
         if (!IsOnDrives(local)) return local;
-        string[] parts = local[(Root.Length + 1)..].Split('/', 2);
-        string rest = parts.Length > 1 ? parts[1].Replace('/', '\\') : "";
-        return parts[0] == Volumes ? VolumePrefix + rest
-            : parts[0].Equals(node ?? Lab.Node, AnyCase) ? $@"C:\{rest}" : $@"\\{parts[0]}\c$\{rest}";
+        var (host, path) = Locate(local);
+        return host == null || host.Equals(node ?? Lab.Node, AnyCase) ? path : $@"\\{host}\{char.ToLowerInvariant(path[0])}${path[2..]}";
     }
+
+    /// <summary>Returns the Windows path of a real path that means the same on every host, as the cluster stores it.</summary>
+    public static string ForAllHosts(string local) => FromLocal(Canonical(local), node: "");
 
     /// <summary>Returns the one name of a real path on a shared volume, which each node reaches through its own link.</summary>
     internal static string Canonical(string local)
@@ -69,26 +91,27 @@ public static class WindowsPath
         return (parts.Length > 1 && parts[1].Equals(Shared, AnyCase) ? $"{Root}/{string.Join('/', parts[1..])}" : local).TrimEnd('/');
     }
 
-    /// <summary>Returns where a path belongs, without a look at the files.</summary>
+    /// <summary>Returns where a path belongs, even if that is unavailable. Throws IOException if the lab has no such drive or host.</summary>
     internal static string Place(string path, string node)
     {
-        if (path.StartsWith("C:", AnyCase)) return Under(Drive(InStoredCase(Path.Join(Root, node))[(Root.Length + 1)..]), path[2..]);
+        if (!IsRooted(path)) return IsOnDrives(path) ? path.Replace('\\', '/') : path;
+        if (path[1] == ':') return Under(FileSystems.DriveOf(node, path[..1].ToUpperInvariant()), path[2..]);
         if (path.StartsWith(VolumePrefix + "Volume{", AnyCase)) return Under(Path.Join(Root, Volumes), path[VolumePrefix.Length..]);
-        if (!path.StartsWith(@"\\")) return IsOnDrives(path) ? path.Replace('\\', '/') : path;
-        var share = Regex.Match(path, @"^\\\\([^\\/]+)[\\/](c|ClusterStorage)\$($|[\\/].*)", RegexOptions.IgnoreCase);
-        if (!share.Success)
-            throw new IOException(LabException.NotEmulated($"The share '{path}'", "a node shares only c$ and ClusterStorage$").Message);
-        string folder = share.Groups[2].Length == 1 ? "" : Shared;
-        return Under(Drive(Reach(share.Groups[1].Value)), folder + share.Groups[3].Value);
+        if (path.StartsWith(VolumePrefix + @"UNC\", AnyCase)) return Place(@"\\" + path[(VolumePrefix.Length + 4)..], node);
+        if (path.StartsWith(VolumePrefix) && IsRooted(path[VolumePrefix.Length..])) return Place(path[VolumePrefix.Length..], node);
+        var unc = Regex.Match(path, @"^\\\\([^\\/.][^\\/]*)[\\/]([^\\/.][^\\/]*)(.*)");
+        if (!unc.Success) throw new IOException($"The specified path is invalid: '{path}'.");
+        string server = Computer.Resolve(unc.Groups[1].Value), share = unc.Groups[2].Value, rest = unc.Groups[3].Value;
+        return share.ToUpperInvariant() switch
+        {
+            [>= 'A' and <= 'Z', '$'] => Place($"{share[0]}:{rest}", server),
+            "CLUSTERSTORAGE$" => Place($@"C:\{Shared}{rest}", server),
+            "ADMIN$" => Place($@"C:\Windows{rest}", server),
+            _ => Under(Path.Join(Root, Shares, server, share), rest),
+        };
     }
 
     static string Under(string folder, string rest) => folder + Path.GetFullPath("/" + rest.Replace('\\', '/'));
-
-    static string Reach(string computer)
-    {
-        try { return Lab.Recent("computers/" + Uri.EscapeDataString(Computer.Resolve(computer))).Rows[0].GetProperty("name").GetString(); }
-        catch (LabException error) { throw new IOException($"The network path was not found. hvcluster: {error.Message}"); }
-    }
 
     internal static string InStoredCase(string local)
     {

@@ -96,5 +96,6 @@ partial class ExportVMSnapshot
     protected override void Run() => Each(Snapshots, snapshot =>
     {
         foreach (var machine in Find(snapshot)) Export(machine, Path, snapshot.Id);
+        if (LabObject.Field(Current(snapshot), "settings_differ") == "True") Gaps.Report("checkpoint-export-settings", snapshot.Name);
     });
 }

@@ -32,7 +32,7 @@ public abstract class DiskCmdlet : VMCmdlet
         {
             ["ComputerName"] = host, ["Path"] = path, ["VhdFormat"] = disk.IsVhdx ? VhdFormat.VHDX : VhdFormat.VHD,
             ["VhdType"] = disk.IsFixed ? VhdType.Fixed : disk.Parent == "" ? VhdType.Dynamic : VhdType.Differencing,
-            ["FileSize"] = use?.Kind == "disk" && !disk.IsFixed ? long.Parse(use["FileSize"]) : new FileInfo(local).Length,
+            ["FileSize"] = new FileInfo(local).Length,
             ["Size"] = disk.Size, ["MinimumSize"] = null,
             ["LogicalSectorSize"] = disk.LogicalSector, ["PhysicalSectorSize"] = disk.PhysicalSector, ["BlockSize"] = disk.IsFixed ? 0 : disk.BlockSize,
             ["ParentPath"] = disk.Parent, ["DiskIdentifier"] = disk.Id.ToString().ToUpperInvariant(), ["FragmentationPercentage"] = 0,
@@ -108,8 +108,9 @@ partial class ResizeVHD
         if (use is { InUse: true } && !(disk.IsVhdx && use["ControllerType"] == "SCSI")) throw InUse(path);
         if ((long)SizeBytes < disk.Size) throw LabException.NotEmulated("Shrinking a disk", "the lab does not read its partitions");
         var grown = Checked(disk with { Size = (long)SizeBytes });
-        if (use?.Kind == "disk") Post("grow-vhd", "path", use["Path"], "size", $"{grown.Size} B");
-        else grown.Write(Local(path, host), disk.Extents(Local(path, host)));
+        if (use is { IsExternal: true } && use["fills_lun"] == "True") Gaps.Report("guest-sees-old-size", path);
+        else if (use?.Kind == "disk") Post("grow-vhd", "path", use["Path"], "size", $"{grown.Size} B");
+        if (use?.Kind != "disk" || use.IsExternal) grown.Write(Local(path, host), disk.Extents(Local(path, host)));
         return path;
     });
 }

@@ -4,38 +4,60 @@ using System.Collections;
 using System.Collections.Generic;
 using System.IO;
 using System.Linq;
-using System.Text.Json;
+using System.Text.Json.Nodes;
 using HvCluster;
 
 namespace Microsoft.HyperV.PowerShell.Commands;
 
 partial class VMCmdlet
 {
-    protected const string DiskFolder = "Virtual Hard Disks";
+    protected const string DiskFolder = "Virtual Hard Disks", ConfigurationFolder = "Virtual Machines";
 
     /// <summary>Writes a VM's settings and disks, or those of a checkpoint, to a new folder in `path` on its host.</summary>
     protected void Export(VirtualMachine machine, string path, Guid? checkpoint = null)
     {
         string host = machine.ComputerName, folder = Join(Full(path), machine.Name), local = Local(folder, host);
-        string settings = Local(Join(folder, "Virtual Machines"), host);
+        string settings = Local(Join(folder, ConfigurationFolder), host);
         if (Directory.Exists(settings) && Directory.EnumerateFiles(settings).Any()) throw Exists(folder);
+        var original = ConfigurationOf(machine);
+        var configuration = JsonNode.Parse(original["text"]);
         var sources = new List<string>();
         bool IsNewer(HardDiskDrive drive) => checkpoint != null && drive.Path != null
             && UseOf(drive.Path, host) is { Kind: "disk" } disk && !disk["CheckpointIds"].Contains($"{checkpoint}");
+        foreach (var drive in machine.HardDrives.Where(IsNewer)) configuration["devices"].AsObject().Remove(LabObject.Field(drive, "device"));
+        // Without their old folders, an import cannot mistake the VM's own disks for missing copies.
+        foreach (var (device, values) in configuration["devices"].AsObject())
+            if (device.StartsWith("HardDrive")) values["Path"] = Leaf($"{values["Path"]}");
+        if (checkpoint != null) configuration["checkpoints"] = new JsonArray();
         foreach (var drive in machine.HardDrives.Where(drive => !IsNewer(drive)))
             for (string source = drive.Path ?? ""; source != ""; source = OpenDisk(source, host).Parent) sources.Add(source);
         var copies = sources.Distinct().Select(source => (source, target: NewDiskFile(Join(folder, DiskFolder, Leaf(source)), host))).ToList();
         if (copies.DistinctBy(each => each.target).Count() < copies.Count) throw Invalid($"Two disks of '{machine.Name}' have the same file name.");
         var stored = copies.FindAll(copy => UseOf(copy.source, host)?.Kind == "disk");
-        foreach (var ofOneVm in stored.GroupBy(copy => UseOf(copy.source, host)["VMName"] == machine.Name ? "" : copy.source))
-            LabFiles.Download(ofOneVm.Select(copy => (UseOf(copy.source, host), copy.target)).ToList(), ofOneVm.Key == "" ? checkpoint : null);
-        foreach (var (source, target) in copies.Except(stored)) LabFiles.Copy(Local(source, host), target);
+        try
+        {
+            foreach (var ofOneVm in stored.GroupBy(copy => UseOf(copy.source, host)["VMName"] == machine.Name ? "" : copy.source))
+                LabFiles.Download(ofOneVm.Select(copy => (UseOf(copy.source, host), copy.target)).ToList(), ofOneVm.Key == "" ? checkpoint : null);
+            foreach (var (source, target) in copies.Except(stored)) LabFiles.Copy(Local(source, host), target);
+            copies.ForEach(copy => LabFiles.StoreAll(copy.target));
+        }
+        catch (Exception error) when (error is LabException or IOException)
+        {
+            copies.ForEach(copy => LabFiles.Delete(copy.target));
+            throw;
+        }
         Directory.CreateDirectory(System.IO.Path.Join(local, "Snapshots"));
         Directory.CreateDirectory(settings);
-        File.WriteAllText(System.IO.Path.Join(settings, Leaf(ConfigurationOf(machine)["Path"])), JsonSerializer.Serialize(
-            new { Note = "This is not a Hyper-V configuration file. It lists the settings of a VM of hvcluster.", VM = LabObject.Row(machine) }));
-        if (checkpoint == null && machine.ParentSnapshotId != null) Gaps.Report("export-without-checkpoints", machine.Name);
-        LabFiles.StoreAll(local);
+        // The configuration comes last, so that an incomplete export cannot be imported.
+        File.WriteAllText(System.IO.Path.Join(settings, Leaf(original["Path"])), configuration.ToString());
+        ReportLosses(configuration);
+    }
+
+    /// <summary>Reports what a VM had that its exported files lack.</summary>
+    protected static void ReportLosses(JsonNode configuration)
+    {
+        if (configuration["checkpoints"] is JsonArray { Count: > 0 }) Gaps.Report("export-without-checkpoints", $"{configuration["name"]}");
+        foreach (var omitted in configuration["omitted"] as JsonArray ?? []) Gaps.Report("export-incomplete", $"{configuration["name"]}, {omitted}");
     }
 
     static LabFiles.Entry ConfigurationOf(VirtualMachine machine)
@@ -63,8 +85,6 @@ partial class VMCmdlet
         var moves = wanted.Where(move => !IsSame(move.Drive.Path, move.To)).ToList();
         foreach (var (drive, to) in moves)
         {
-            if (UseOf(drive.Path, host)?.Kind == "disk" && VolumeOf(to) == "")
-                throw LabException.NotEmulated($"Moving a disk from the array to '{to}'", @"use a path in C:\ClusterStorage");
             if (!System.IO.Path.GetExtension(to).Equals(System.IO.Path.GetExtension(drive.Path), StringComparison.OrdinalIgnoreCase))
                 throw Invalid($"'{to}' must have the extension of '{drive.Path}'.");
             OpenDisk(drive.Path, host);
@@ -72,7 +92,7 @@ partial class VMCmdlet
         }
         // The array has data of every VM. Without a first disk, that data follows the configuration.
         string volume = VolumeOf((string)settings.GetValueOrDefault("Path", ""));
-        bool movesAll = all != null || !machine.HardDrives.Any(drive => WindowsPath.IsShared(drive.Path ?? ""));
+        bool movesAll = all != null || !machine.HardDrives.Any(drive => drive.Path != null && (WindowsPath.IsShared(drive.Path) || UseOf(drive.Path, host) is { IsExternal: true }));
         MoveDisks(machine, moves);
         if (movesAll && volume != "" && !IsSame(volume, ConfigurationOf(machine)["Volume"])) Post("move-storage", "vm", machine.Name, "to", volume);
         if (settings.Count > 0) Post("set-vm", "name", machine.Name, "settings", settings);
@@ -104,7 +124,12 @@ partial class VMCmdlet
         string host = machine.ComputerName, from = drive.Path;
         if (UseOf(from, host)?.Kind == "disk")
         {
-            Post("move-vhd", "path", from, "to", to);
+            var before = OpenDisk(from, host);
+            Post("move-vhd", "path", UseOf(from, host)["Path"], "to", WindowsPath.ForAllHosts(Local(to, host)));
+            LabFiles.Update(host);
+            if (!IsOnCluster(to)) before.Write(Local(to, host)); // the file of an external disk has its type and its parent
+            if (!IsOnCluster(to) && IsOnCluster(from)) Gaps.Report("moved-disk-keeps-space", to);
+            if (IsOnCluster(to) && !IsOnCluster(from) && (before.IsFixed || before.Parent != "")) Gaps.Report("moved-disk-dynamic", to);
             return;
         }
         LabFiles.Copy(Local(from, host), Local(to, host));
@@ -112,8 +137,7 @@ partial class VMCmdlet
         try { Post("set-vm", "name", machine.Name, "settings", Lab.Body($"{LabObject.Field(drive, "device")}.Path", to)); }
         catch (LabException)
         {
-            if (UseOf(to, host) is { Kind: "disk" } copy) LabFiles.Release(copy);
-            File.Delete(Local(to, host));
+            LabFiles.Delete(Local(to, host));
             throw;
         }
         File.Delete(Local(from, host));

@@ -74,15 +74,23 @@ namespace Microsoft.HyperV.PowerShell.Commands
             if (IsOn("ManagementOS")) EachHost(host => Fetch<VMHost>("vm-host", host)); // a host has no virtual adapters
             else if (Verb == "Get") foreach (var (_, part) in Selected()) WriteObject(Shown(part));
             else if (Verb == "Add")
-                foreach (var machine in Machines.Where(each => ShouldProcess(each.Name))) Work(machine, () => Passed(Add(machine)));
+                foreach (var machine in Machines.Where(each => ShouldProcess(each.Name))) Work(machine, () => Passed(Changing(machine, () => Add(machine))));
             else
                 foreach (var (machine, part) in Selected().Where(each => ShouldProcess(each.Machine.Name)))
-                    Work(part, () =>
+                    Work(part, () => Changing(machine, () =>
                     {
                         if (Verb == "Remove") Change(machine, "remove-device", "device", LabObject.Field(part, "device"));
                         else Set(machine, part);
                         return Passed(Shown(part));
-                    });
+                    }));
+        }
+
+        object Changing(VirtualMachine machine, Func<object> change)
+        {
+            if (Subject != "HardDrive") return change();
+            object result = null;
+            ChangeDisks(machine.Name, () => result = change());
+            return result;
         }
 
         /// <summary>Returns the object that the cmdlet outputs for a part.</summary>
@@ -130,6 +138,7 @@ namespace Microsoft.HyperV.PowerShell.Commands
             var changes = Prepared(machine, part);
             string prefix = Subject == "VM" ? "" : $"{LabObject.Field(part, "device") ?? Subject}.";
             if (changes.Count > 0) Change(machine, "set-vm", "settings", changes.ToDictionary(each => prefix + each.Key, each => each.Value));
+            if (Bound("NewVMName") is string name) Rename(machine, name);
         }
 
         protected virtual object Add(VirtualMachine machine)
@@ -148,7 +157,12 @@ namespace Microsoft.HyperV.PowerShell.Commands
                 else if (key == "MacAddress") changes[key] = string.Concat(((string)value).Where(char.IsLetterOrDigit));
             if (part == null && Items(Given).FirstOrDefault() is VMDriveController controller)
                 (changes["ControllerType"], changes["ControllerNumber"]) = (controller is VMScsiController ? "SCSI" : "IDE", controller.ControllerNumber);
-            if (changes.GetValueOrDefault("Path") is string { Length: > 0 } path && !IsOn("AllowUnverifiedPaths")) Verify(path, machine);
+            if (changes.GetValueOrDefault("Path") is string { Length: > 0 } path && !IsOn("AllowUnverifiedPaths"))
+            {
+                Verify(path, machine);
+                bool isFirst = part == null ? machine.HardDrives.Length == 0 : LabObject.Field(part, "device") == "HardDrive0";
+                if (Subject == "HardDrive" && isFirst) changes["Path"] = BootDisk(path, machine.ComputerName) ?? path;
+            }
             Complete(changes, machine, part);
             return changes;
         }
@@ -160,7 +174,7 @@ namespace Microsoft.HyperV.PowerShell.Commands
                 if (!OpenDisk(path, machine.ComputerName).IsVhdx && machine.Generation == 2) throw Invalid("A generation 2 virtual machine needs a disk in the VHDX format.");
                 LabFiles.Store(Local(path, machine.ComputerName));
             }
-            else if (!path.StartsWith("C:", StringComparison.OrdinalIgnoreCase) || !File.Exists(Local(path, machine.ComputerName)))
+            else if (!FileSystems.IsAvailable(path, machine.ComputerName) || !File.Exists(Local(path, machine.ComputerName)))
                 Gaps.Report("missing-iso", path);
         }
 

@@ -1,5 +1,6 @@
 // The cmdlets that create, remove and move VMs, and that change their state.
 using System;
+using System.Collections.Generic;
 using System.IO;
 using System.Linq;
 using System.Management.Automation;
@@ -26,27 +27,34 @@ partial class NewVM
         if (path != null && Generation == 2 && !VirtualDisk.For(path, 0).IsVhdx) throw Invalid("A generation 2 virtual machine needs a disk in the VHDX format.");
         var created = NewVHDPath == null ? null : Checked(VirtualDisk.For(path, (long)NewVHDSizeBytes));
         string file = created == null ? null : NewDiskFile(path, host);
-        bool onArray = path != null && WindowsPath.IsShared(path);
-        if (VHDPath != null) LabFiles.Store(Local(path, host));
         var settings = Lab.Body("Generation", Generation, "Path", folder, "Version", Version?.ToString(2), "NetworkAdapter0.SwitchName", SwitchName ?? "",
             "NetworkAdapter0.IsLegacy", BootDevice == PowerShell.BootDevice.LegacyNetworkAdapter ? true : null);
-        string storage = onArray ? path : new[] { VolumeOf(path ?? ""), VolumeOf(folder) }.FirstOrDefault(each => each != "", "");
-        Post("add-vm", "name", name, "node", host, "clustered", false, "start", false, "settings", settings, "memory", $"{MemoryStartupBytes ?? 1 << 30} B",
-            "disk", onArray, "storage", storage, "size", $"{(onArray && created != null ? created.Size : 64 << 20)} B", "dynamic_disk", true);
-        VirtualMachine Created() => All<VirtualMachine>(ViewOn(host)).Find(each => each.Name == name);
-        try
+        created?.Write(file);
+        try { ChangeDisks(name, () => Add(name, host, path, settings)); }
+        catch (Exception error) when (created != null && error is LabException or IOException)
         {
-            if (path != null && !onArray) Post("add-device", "vm", name, "kind", "HardDrive", "settings", Lab.Body("Path", path));
-            if (BootDevice != null) BootFrom(Created(), BootDevice.Value);
-            if (!onArray) created?.Write(file);
-        }
-        catch (Exception error) when (error is LabException or IOException)
-        {
-            Post("remove-vm", "name", name, "keep_disks", VHDPath != null);
+            LabFiles.Delete(file);
             throw;
         }
         LabFiles.Update(host);
-        return Created();
+        return Named(name, host);
+    }
+
+    void Add(string name, string host, string path, Dictionary<string, object> settings)
+    {
+        string disk = path == null ? null : BootDisk(path, host);
+        Post("add-vm", "name", name, "node", host, "clustered", false, "start", false, "settings", settings, "memory", $"{MemoryStartupBytes ?? 1 << 30} B",
+            "disk", disk != null, "storage", disk ?? VolumeOf((string)settings["Path"]), "dynamic_disk", true);
+        try
+        {
+            if (path != null && disk == null) Post("add-device", "vm", name, "kind", "HardDrive", "settings", Lab.Body("Path", path));
+            if (BootDevice != null) BootFrom(Named(name, host), BootDevice.Value);
+        }
+        catch (LabException)
+        {
+            Post("remove-vm", "name", name, "keep_disks", true);
+            throw;
+        }
     }
 
     void BootFrom(VirtualMachine machine, BootDevice device)
@@ -71,10 +79,45 @@ partial class RemoveVM
         if (!Force && !ShouldContinue($"Are you sure you want to remove virtual machine \"{machine.Name}\"?", "")) return;
         bool isClustered = machine.IsClustered;
         if (machine.State is not (VMState.Off or VMState.Saved)) throw WrongState(machine);
-        Post("remove-vm", "name", machine.Name, "keep_disks", true);
+        ChangeDisks(machine.Name, () => Post("remove-vm", "name", machine.Name, "keep_disks", true));
         LabFiles.Update(machine.ComputerName);
         if (isClustered) Gaps.Report("role-removed-with-vm", machine.Name);
     });
+}
+
+partial class VMCmdlet
+{
+    protected VirtualMachine Named(string name, string host) => All<VirtualMachine>(ViewOn(host)).Find(machine => machine.Name == name);
+
+    /// <summary>Renames a VM. The lab renames only one that is off or saved, so any other is saved meanwhile.</summary>
+    protected void Rename(VirtualMachine machine, string newName)
+    {
+        var state = machine.State;
+        string name = machine.Name;
+        if (name == newName) return;
+        LabFiles.Update(machine.ComputerName);
+        if (!IsSame(name, newName) && LabFiles.Entries.Any(entry => entry.Kind == "configuration" && IsSame(entry["VMName"], newName)))
+            throw LabException.NotEmulated($"A second VM named '{newName}'", "choose another name");
+        bool isOn = state is not (VMState.Off or VMState.Saved);
+        if (isOn) Post("power-vm", "vm", name, "action", "save");
+        try
+        {
+            Post("rename-vm", "vm", name, "new_name", newName);
+            name = newName;
+        }
+        finally
+        {
+            if (isOn) Gaps.Report("saved-for-rename", name);
+            if (isOn) Post("power-vm", "vm", name, "action", "start");
+            if (state == VMState.Paused) Post("power-vm", "vm", name, "action", "pause");
+        }
+        if (machine.IsClustered) Gaps.Report("role-renamed-with-vm", name);
+    }
+}
+
+partial class RenameVM
+{
+    protected override void Run() => EachMachine(machine => Rename(machine, NewName));
 }
 
 partial class MoveVM
@@ -86,11 +129,12 @@ partial class MoveVM
         if (IsSame(to, machine.ComputerName)) throw Invalid($"The virtual machine '{machine.Name}' is on {to} already.");
         if (machine.IsClustered) Gaps.Report("move-of-clustered-vm", machine.Name);
         if (IncludeStorage && DestinationStoragePath == null) throw LabException.NotEmulated("Move-VM -IncludeStorage without -DestinationStoragePath");
-        if (!WindowsPath.IsShared(DestinationStoragePath == null ? machine.Path : Full(DestinationStoragePath)))
+        string folder = DestinationStoragePath == null ? machine.Path : Full(DestinationStoragePath);
+        if (!WindowsPath.IsShared(folder) && !IsOnShare(folder))
             throw LabException.NotEmulated("Moving a VM whose files are on a local drive", @"give -DestinationStoragePath a path in C:\ClusterStorage");
         MoveStorage(machine);
         Post("move", "vm", machine.Name, "to", to, "type", machine.State == VMState.Running ? "live" : null);
-        return All<VirtualMachine>(ViewOn(to)).Find(each => each.Name == machine.Name);
+        return Named(machine.Name, to);
     });
 }
 
@@ -103,10 +147,12 @@ public abstract class PowerCmdlet : VMCmdlet
     {
         string action = (string)Changes()["action"];
         if (action == "start" && machine.State is (VMState.Off or VMState.Saved))
-            foreach (var drive in machine.HardDrives.Where(each => each.Path?.StartsWith("C:") == true && !WindowsPath.IsShared(each.Path)))
+            foreach (var drive in machine.HardDrives.Where(drive => drive.Path != null && !IsOnCluster(drive.Path)))
             {
                 OpenDisk(drive.Path, machine.ComputerName);
-                if (UseOf(drive.Path, machine.ComputerName) is { InUse: true } other && drive.SupportPersistentReservations != true)
+                if (IsOnShare(drive.Path)) Gaps.Report("vm-outlives-share", machine.Name);
+                string file = UseOf(drive.Path, machine.ComputerName)?.Local;
+                if (LabFiles.Entries.FirstOrDefault(entry => file != null && entry.Local == file && entry.InUse) is { } other && drive.SupportPersistentReservations != true)
                     throw new LabException($"'{machine.Name}' failed to start, because {other["VMName"]} uses '{drive.Path}'.", "ObjectInUse", ErrorCategory.ResourceBusy);
             }
         if (action == "resume" && machine.State == VMState.PausedCritical) Post("resume-vm", "vm", machine.Name);

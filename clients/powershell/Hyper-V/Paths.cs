@@ -1,5 +1,7 @@
 // How the cmdlets find the files that their parameters name.
+using System.Collections.Generic;
 using System.IO;
+using System.Linq;
 using System.Management.Automation;
 using HvCluster;
 
@@ -7,30 +9,56 @@ namespace Microsoft.HyperV.PowerShell.Commands;
 
 partial class VMCmdlet
 {
+    readonly List<string> external = [];
+
     /// <summary>Returns the full Windows path for a parameter. A path outside the lab's drives stays a real one.</summary>
     protected string Full(string path)
     {
         if (path.StartsWith(@"\\")) return path;
-        if (path.StartsWith("C:", System.StringComparison.OrdinalIgnoreCase))
-            return "C:" + System.IO.Path.GetFullPath("/" + path[2..].Replace('\\', '/').Trim('/')).Replace('/', '\\');
+        // A drive may exist only on the VM's host, or be one that this session has mapped.
+        bool isMapped = SessionState.Drive.GetAll().Any(drive => path.StartsWith(drive.Name + ":", System.StringComparison.OrdinalIgnoreCase)
+            && !IsSame(WindowsPath.FromLocal(drive.Root), drive.Name + @":\"));
+        if (WindowsPath.IsRooted(path) && !isMapped)
+            return path[..2].ToUpperInvariant() + System.IO.Path.GetFullPath("/" + path[2..].Replace('\\', '/').Trim('/')).Replace('/', '\\');
         try { return WindowsPath.FromLocal(GetUnresolvedProviderPathFromPSPath(path)); }
-        catch (System.Management.Automation.DriveNotFoundException error)
+        catch (System.Management.Automation.DriveNotFoundException error) { throw NotFound(error.Message); }
+    }
+
+    /// <summary>Returns the real path of a file or folder as `host` finds it. Throws if its drive, volume or share is unavailable.</summary>
+    protected string Local(string path, string host)
+    {
+        try { return WindowsPath.ToLocal(Full(path), host); }
+        catch (DirectoryNotFoundException error) { throw NotFound(error.Message); }
+    }
+
+    /// <summary>Runs `change`, after which the external disks that a VM has lost, or has failed to get, are ordinary files again.</summary>
+    protected void ChangeDisks(string name, System.Action change)
+    {
+        LabFiles.TryUpdate(Lab.Node);
+        external.AddRange(LabFiles.Entries.Where(entry => entry.IsExternal && entry["VMName"] == name).Select(entry => entry.Local));
+        try { change(); }
+        finally
         {
-            throw LabException.NotEmulated($"The drive {error.ItemName}:", @"a node has only C:, with the shared volumes in C:\ClusterStorage");
+            string[] files = external.ToArray();
+            external.Clear();
+            foreach (string file in files) LabFiles.Reclaim(file);
         }
     }
 
-    /// <summary>Returns the real path of a file or folder as `host` finds it. Throws if it is on a volume that does not exist.</summary>
-    protected string Local(string path, string host)
+    /// <summary>Within `ChangeDisks`, does what `LabFiles.StoreForBoot` does.</summary>
+    protected string BootDisk(string path, string host)
     {
-        string full = Full(path), local = WindowsPath.ToLocal(full, host);
-        if (WindowsPath.IsShared(full) && LabFiles.At(WindowsPath.ToLocal(VolumeOf(full), host)) == null)
-            throw NotFound($@"'{full}' is not on a Cluster Shared Volume. Get-ClusterSharedVolume lists their folders.");
-        return local;
+        external.Add(Local(path, host));
+        return LabFiles.StoreForBoot(external[^1]);
     }
 
     /// <summary>Returns the folder of the shared volume that a path is on, or "".</summary>
     protected static string VolumeOf(string path) => WindowsPath.IsShared(path) ? string.Join('\\', path.Split('\\')[..3]) : "";
+
+    protected static bool IsOnShare(string path) => path.StartsWith(@"\\") && !IsOnCluster(path);
+
+    /// <summary>Returns true for a path on a shared volume, or on the LUN of one VM.</summary>
+    protected static bool IsOnCluster(string path) => WindowsPath.IsShared(path) || path.StartsWith(@"\\?\Volume{");
 
     protected static string Join(params string[] parts) => string.Join(parts[0].StartsWith('/') ? '/' : '\\', System.Array.ConvertAll(parts, each => each.TrimEnd('\\')));
 
@@ -62,11 +90,7 @@ partial class VMCmdlet
     }
 
     /// <summary>Returns what the lab knows about a disk file, or null if no VM has it.</summary>
-    protected LabFiles.Entry UseOf(string path, string host)
-    {
-        LabFiles.Update(host);
-        return LabFiles.At(Local(path, host));
-    }
+    protected LabFiles.Entry UseOf(string path, string host) => LabFiles.Current(Local(path, host), host);
 
     protected static VirtualDisk Checked(VirtualDisk disk) =>
         disk.Size >= 3 << 20 && disk.Size <= disk.MaxSize && disk.Size % disk.LogicalSector == 0 ? disk

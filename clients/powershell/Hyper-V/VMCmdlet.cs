@@ -13,6 +13,7 @@ namespace Microsoft.HyperV.PowerShell
     partial class VirtualMachine
     {
         protected override bool KeepsLastValues => true;
+        protected override bool FollowsId => true;
     }
 
     /// <summary>The job of a cmdlet with -AsJob. The cmdlet does the work before it returns the job.</summary>

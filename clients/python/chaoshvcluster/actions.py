@@ -64,6 +64,7 @@ __all__ = [
     "remove_vm",
     "remove_volume",
     "rename_checkpoint",
+    "rename_vm",
     "reset_lab",
     "restart",
     "restore_checkpoint",
@@ -1165,7 +1166,12 @@ def add_switch(name: str, *, node: str, configuration: Configuration = None) -> 
 
 
 def add_vhd(
-    path: str, *, size: str = "64 MiB", dynamic: bool = False, configuration: Configuration = None
+    path: str,
+    *,
+    size: str = "64 MiB",
+    dynamic: bool = False,
+    external_path: str = "",
+    configuration: Configuration = None,
 ) -> dict[str, Any]:
     """Create an empty virtual disk that no VM uses yet (New-VHD).
 
@@ -1173,6 +1179,8 @@ def add_vhd(
         path: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`.
         size: The size, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.
         dynamic: On a volume, take only the space that has been written.
+        external_path: The disk's UNC path, if it is on a file share or a host's drive. `path` then only keeps its
+            data.
 
     Returns:
         The fields of `ActionResult`.
@@ -1185,7 +1193,7 @@ def add_vhd(
         func: add_vhd
         arguments: {"path": "C:/ClusterStorage/Volume1/data.vhdx", "size": "16 MiB", "dynamic": true}
     """
-    return asdict(lab(configuration).add_vhd(path=path, size=size, dynamic=dynamic))
+    return asdict(lab(configuration).add_vhd(path=path, size=size, dynamic=dynamic, external_path=external_path))
 
 
 def grow_vhd(
@@ -1218,7 +1226,8 @@ def move_vhd(path: str, *, to: str, wait_s: float | None = None, configuration: 
 
     Args:
         path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
-        to: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`.
+        to: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames the
+            disk.
         wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
             Default: wait until it ends.
 
@@ -1733,6 +1742,27 @@ def set_vm(name: str, *, settings: Mapping[str, Any], configuration: Configurati
         arguments: {"name": "D1", "settings": {"Notes": "payroll"}}
     """
     return asdict(lab(configuration).set_vm(name=name, settings=settings))
+
+
+def rename_vm(vm: str, *, new_name: str, configuration: Configuration = None) -> dict[str, Any]:
+    """Rename a VM that is off or saved, together with its role (Rename-VM).
+
+    Args:
+        vm: A VM's name (case-insensitive).
+        new_name: The new name.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.rename_vm`.
+
+    Example::
+
+        func: rename_vm
+        arguments: {"vm": "Draft", "new_name": "Shop"}
+    """
+    return asdict(lab(configuration).rename_vm(vm=vm, new_name=new_name))
 
 
 def add_device(

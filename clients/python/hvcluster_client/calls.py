@@ -1643,7 +1643,9 @@ class Calls(ABC):
         """
         return self._send(ActionResult, "POST", "/add-switch", body={"name": name, "node": node})
 
-    def add_vhd(self, path: str, *, size: str = "64 MiB", dynamic: bool = False) -> ActionResult:
+    def add_vhd(
+        self, path: str, *, size: str = "64 MiB", dynamic: bool = False, external_path: str = ""
+    ) -> ActionResult:
         """Create an empty virtual disk that no VM uses yet (New-VHD).
 
         Attach it with `hvc add device VM HardDrive --set Path=PATH`.
@@ -1652,6 +1654,8 @@ class Calls(ABC):
             path: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`.
             size: The size, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.
             dynamic: On a volume, take only the space that has been written.
+            external_path: The disk's UNC path, if it is on a file share or a host's drive. `path` then only keeps
+                its data.
 
         Returns:
             What happened, and a suggested next step.
@@ -1672,7 +1676,12 @@ class Calls(ABC):
             [32]
             >>> result = cluster.remove_vhd("old.vhdx")
         """
-        return self._send(ActionResult, "POST", "/add-vhd", body={"path": path, "size": size, "dynamic": dynamic})
+        return self._send(
+            ActionResult,
+            "POST",
+            "/add-vhd",
+            body={"path": path, "size": size, "dynamic": dynamic, "external_path": external_path},
+        )
 
     def grow_vhd(self, path: str, *, size: str, wait_s: float | None = None) -> ActionResult:
         """Grow a virtual disk on a volume (Resize-VHD). Its VM may keep running if the disk is on a SCSI controller.
@@ -1709,7 +1718,8 @@ class Calls(ABC):
 
         Args:
             path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
-            to: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`.
+            to: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames
+                the disk.
             wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
                 Default: wait until it ends.
 
@@ -2323,6 +2333,34 @@ class Calls(ABC):
             >>> result = cluster.set_vm(name='D1', settings={'Notes': 'payroll'})
         """
         return self._send(ActionResult, "POST", "/set-vm", body={"name": name, "settings": settings})
+
+    def rename_vm(self, vm: str, *, new_name: str) -> ActionResult:
+        """Rename a VM that is off or saved, together with its role (Rename-VM).
+
+        It keeps its id, MAC addresses, files, checkpoints, affinity rules and group sets. Clients get a new address
+        for it, and its history stays under the old name.
+
+        Args:
+            vm: A VM's name (case-insensitive).
+            new_name: The new name.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM.
+            RefusedError: The name is invalid or taken, the VM runs, its disks are busy, it is a node of a guest
+                cluster, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.add_vm("Draft", storage="Volume1", size="8 MiB", start=False)
+            >>> cluster.rename_vm("Draft", new_name="Shop").message
+            'Draft is now named Shop'
+            >>> result = cluster.remove_vm("Shop")
+        """
+        return self._send(ActionResult, "POST", "/rename-vm", body={"vm": vm, "new_name": new_name})
 
     def add_device(
         self, vm: str, *, kind: Literal["HardDrive", "DvdDrive", "NetworkAdapter"], settings: Mapping[str, Any] = {}
@@ -3047,9 +3085,16 @@ class AsyncCalls(ABC):
         """See `Lab.add_switch`."""
         return await self._send(ActionResult, "POST", "/add-switch", body={"name": name, "node": node})
 
-    async def add_vhd(self, path: str, *, size: str = "64 MiB", dynamic: bool = False) -> ActionResult:
+    async def add_vhd(
+        self, path: str, *, size: str = "64 MiB", dynamic: bool = False, external_path: str = ""
+    ) -> ActionResult:
         """See `Lab.add_vhd`."""
-        return await self._send(ActionResult, "POST", "/add-vhd", body={"path": path, "size": size, "dynamic": dynamic})
+        return await self._send(
+            ActionResult,
+            "POST",
+            "/add-vhd",
+            body={"path": path, "size": size, "dynamic": dynamic, "external_path": external_path},
+        )
 
     async def grow_vhd(self, path: str, *, size: str, wait_s: float | None = None) -> ActionResult:
         """See `Lab.grow_vhd`."""
@@ -3222,6 +3267,10 @@ class AsyncCalls(ABC):
     async def set_vm(self, name: str, *, settings: Mapping[str, Any]) -> ActionResult:
         """See `Lab.set_vm`."""
         return await self._send(ActionResult, "POST", "/set-vm", body={"name": name, "settings": settings})
+
+    async def rename_vm(self, vm: str, *, new_name: str) -> ActionResult:
+        """See `Lab.rename_vm`."""
+        return await self._send(ActionResult, "POST", "/rename-vm", body={"vm": vm, "new_name": new_name})
 
     async def add_device(
         self, vm: str, *, kind: Literal["HardDrive", "DvdDrive", "NetworkAdapter"], settings: Mapping[str, Any] = {}

@@ -243,7 +243,8 @@ class Vhd:
         lun: The LUN that holds it.
         dynamic: Whether it takes only the space that was written.
         size: The size of the disk.
-        file_size: The space that it takes without its checkpoints.
+        file_size: The length of its file, as Get-VHD shows it.
+        allocated: The space that it takes without its checkpoints.
         checkpoint_size: The space that its differencing disks take.
     """
 
@@ -253,6 +254,7 @@ class Vhd:
     dynamic: bool
     size: int | None
     file_size: int | None
+    allocated: int | None
     checkpoint_size: int | None
 
 
@@ -509,6 +511,7 @@ class Computer:
         address: Its emulated IP address. Nothing listens on it.
         version: The Windows version of the lab's profile, such as 6.3.9600.
         running: False if its process is dead or frozen.
+        drives: The letters of its own drives.
     """
 
     name: str
@@ -517,6 +520,7 @@ class Computer:
     address: str
     version: str
     running: bool
+    drives: list[str]
 
 
 @dataclass(frozen=True, slots=True)

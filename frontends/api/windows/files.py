@@ -18,15 +18,17 @@ from model.cluster.vocabulary import BLOCK_BYTES, GroupState
 from model.errors import Exit, Failure
 from model.status.view import GroupView
 from model.values import replace
-from model.vms import vm_settings
+from model.vms import configuration, vm_settings
 from orchestrator.disks import exports, imports
 from orchestrator.disks.holds import holding
 from orchestrator.disks.percent import no_percent
 from orchestrator.images.vhd_file import as_fixed_vhd
 from orchestrator.observe import inventory
 from orchestrator.observe.disk_tables import ListedVhd, listed_vhds
+from orchestrator.operate.register_vm import free_name, register
 from orchestrator.operate.vm_disk import choose_disks
 
+from .file_systems import file_systems
 from .view import Object, WindowsView
 
 MAX_EXTENT_BYTES: Final = 1 << 20
@@ -66,12 +68,18 @@ def _files(view: WindowsView) -> list[Object]:
 
 
 def _files_of(view: WindowsView, vm: Role, row: GroupView, disks: list[ListedVhd]) -> Iterator[Object]:
-    vm_id, extension = view.group_guid("vm", vm.name), "xml" if view.properties.profile == "ws2012r2" else "vmcx"
-    parts = vm_settings.values(view.definition, vm)
+    cluster = view.definition
+    parts = vm_settings.values(cluster, vm)
+    names = tuple(checkpoint.name for checkpoint in row.checkpoints if not checkpoint.holder)
+    # Viewers may read this collection.
+    contents = configuration.configuration_of(cluster, vm, names, saved=row.saved, with_secrets=False)
     yield {
         "kind": "configuration",
-        "Path": ntpath.join(parts[""]["Path"], "Virtual Machines", f"{vm_id.upper()}.{extension}"),
-        "Id": vm_id,
+        "Path": ntpath.join(
+            parts[""]["Path"], configuration.CONFIGURATION_FOLDER, configuration.file_name(cluster, vm)
+        ),
+        "Id": contents.id,
+        "text": contents.encode().decode(),
         "InUse": True,
         "Volume": identity.disk_path(view.definition, vm.disk.lun),
     }
@@ -97,6 +105,8 @@ def _disk(view: WindowsView, listed: ListedVhd) -> Object:
         "Size": listed.size,
         "FileSize": listed.file_size,
         "IsFixed": not listed.is_dynamic,
+        "external": listed.disk.is_external,
+        "fills_lun": listed.disk.extent is None,
     }
 
 
@@ -149,6 +159,14 @@ async def write_disk(view: WindowsView, guid: str, extents: AsyncIterator[bytes]
             await imports.overwrite(observer, disk, held.hold, image, no_percent)
 
 
+async def import_vm(view: WindowsView, contents: bytes) -> str:
+    """Register a VM on the host from a configuration whose disks exist, and return its name. Raises Failure."""
+    vm = configuration.decode(contents, "the file")
+    name = free_name(view.definition, vm.name)
+    await register(view.lab.observer, replace(vm, name=name), view.host.name)
+    return name
+
+
 async def _unpack(extents: AsyncIterator[bytes], descriptor: int, max_blocks: int) -> int:
     """Write each extent at its offset in a file. Return the number of blocks up to the last one, at least 1."""
     pending = bytearray()
@@ -169,4 +187,4 @@ async def _unpack(extents: AsyncIterator[bytes], descriptor: int, max_blocks: in
     return -(-end // BLOCK_BYTES)
 
 
-COLLECTIONS: Final[dict[str, Callable[[WindowsView], list[Object]]]] = {"files": _files}
+COLLECTIONS: Final[dict[str, Callable[[WindowsView], list[Object]]]] = {"files": _files, "file-systems": file_systems}

@@ -248,6 +248,7 @@ def _snapshot(view: WindowsView, vm: Role, row: GroupView, checkpoint: Checkpoin
         "SnapshotType": _RECOVERY if checkpoint.holder else 0,
         "CreationTime": history.timestamp(checkpoint.created_s * US_PER_S),
         "IsAutomaticCheckpoint": False,
+        "settings_differ": checkpoint.settings_differ,
         "Path": vm_settings.values(view.definition, vm)[""]["SnapshotFileLocation"],
         **_parent(view, row, checkpoint.parent),
     }

@@ -85,5 +85,4 @@ def _of_core_resource(view: WindowsView, kind: str) -> dict[str, str | int]:
     delay: dict[str, str | int] = {"ArbitrationDelay": view.properties.arbitration_delay_ms // 1000}
     if kind == "Cloud Witness":
         return {"AccountName": cluster.witness_name or cluster.name.lower(), "EndpointInfo": cluster.domain, **delay}
-    path = cluster.settings.share_path or f"\\\\witness.{cluster.domain}\\{cluster.name}"
-    return {"SharePath": path, **delay}
+    return {"SharePath": identity.witness_share(cluster), **delay}

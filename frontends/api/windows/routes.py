@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Sequence
 from typing import Annotated, Any, Final, Literal
 
@@ -102,6 +103,15 @@ def _add_disk_routes(api: APIRouter, monitor: LabMonitor) -> None:
         """Replace the data of a virtual disk that is not in use with the extents in the body, each of up to 1 MiB."""
         await files.write_disk(await host_view(monitor.require_lab(), as_node), id, request.stream())
         return {}
+
+    @api.post("/windows/import-vm", tags=["windows"])
+    async def windows_import_vm(configuration: Annotated[dict[str, Any], Body()], as_node: AsNode = None) -> Object:
+        """Create a VM from the contents of a configuration file, whose disks must exist, and return its `Name`.
+
+        An empty `id` gives the VM a new one. A name that is taken gets a number.
+        """
+        view = await host_view(monitor.require_lab(), as_node)
+        return {"Name": await files.import_vm(view, json.dumps(configuration).encode())}
 
 
 def _add_host_routes(api: APIRouter, monitor: LabMonitor) -> None:

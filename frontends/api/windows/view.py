@@ -97,7 +97,10 @@ class WindowsView:
 
     def group_guid(self, kind: str, group: str, *part: object) -> str:
         """Return the GUID of a group or of something that it owns. A later group of the same name has other GUIDs."""
-        return self.guid(kind, group, self.groups[group].id if group in self.groups else INITIAL_ID, *part)
+        role = self.groups.get(group)
+        if role is None:
+            return self.guid(kind, group, INITIAL_ID, *part)
+        return identity.vm_guid(self.definition, role) if kind == "vm" else self.guid(kind, role.key, *part)
 
     def disk_of(self, group: str, resource: str) -> DiskDefinition:
         """Return the disk of a Physical Disk resource. That of the core group is the witness."""

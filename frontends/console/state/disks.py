@@ -40,8 +40,8 @@ def _attributes(disk: Vhd) -> Iterator[str]:
     yield "dynamic" if disk["dynamic"] else "fixed"
     if disk["size"]:
         yield describe_size(disk["size"])
-    if disk["dynamic"] and disk["file_size"]:
-        yield f"{describe_size(disk['file_size'])} used"
+    if disk["dynamic"] and disk["allocated"]:
+        yield f"{describe_size(disk['allocated'])} used"
     if disk["checkpoint_size"]:
         yield f"{describe_size(disk['checkpoint_size'])} in checkpoints"
     if disk["vm"] is None:

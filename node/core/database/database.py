@@ -284,15 +284,18 @@ class Database:
         self._unsettled.add(group.name)
         self.layout_changed()
 
-    def drop(self, group: Group) -> None:
-        """Delete a group, along with its place in affinity rules and group sets."""
+    def drop(self, group: Group, successor: str = "") -> None:
+        """Delete a group. Its place in affinity rules and group sets goes to `successor`, if one is named."""
         self.group_index.remove(self.groups.pop(group.name))
-        self._leave_rules_and_sets(group.name)
+        self._leave_rules_and_sets(group.name, successor)
         self.layout_changed()
 
-    def _leave_rules_and_sets(self, name: str) -> None:
-        self.rules = tuple(replace(r, groups=tuple(g for g in r.groups if g != name)) for r in self.rules)
-        self.sets = tuple(replace(s, groups=tuple(g for g in s.groups if g != name)) for s in self.sets)
+    def _leave_rules_and_sets(self, name: str, successor: str = "") -> None:
+        def remaining(groups: tuple[str, ...]) -> tuple[str, ...]:
+            return tuple(filter(None, (successor if group == name else group for group in groups)))
+
+        self.rules = tuple(replace(rule, groups=remaining(rule.groups)) for rule in self.rules)
+        self.sets = tuple(replace(group_set, groups=remaining(group_set.groups)) for group_set in self.sets)
 
     def apply(self, command: Command) -> bool:
         """Apply a committed command. Return False if it had no effect on the database."""

@@ -31,6 +31,7 @@ from node.core.interface.disk_commands import (
     NameCheckpoint,
     PutHold,
     PutVhd,
+    RenameGroup,
     RenameVhd,
 )
 
@@ -78,6 +79,8 @@ class DiskChanges:
                 return command.created == self._disks.created(user.name) and self._drop(
                     user, keep_disks=command.keep_disks
                 )
+            case RenameGroup():
+                return self._rename_group(user, command.definition)
             case DropVhd():
                 return user.name in self._virtual.stand_ins and self._drop(user, keep_disks=False)
             case RenameVhd():
@@ -129,6 +132,17 @@ class DiskChanges:
         role = replace(vm, id=ObjectId(token), disk=replace(vm.disk, serial=vm.disk.serial or token))
         group = _new_group(role, vm.owner, token)
         self._database.add(replace(group, desired=command.online, power=PowerState(discards=exists)))
+        return True
+
+    def _rename_group(self, group: Group, role: Role) -> bool:
+        if not group.is_off or role.name in self._database.groups or self._virtual.busy_with(group.name) is not None:
+            return False
+        self._database.retire_volume_key(group)
+        token = self._disks.next_token(group.fencing_token)
+        self._virtual.uses[role.name] = replace(self._virtual.of(group.name), orders=(), gave_up=None)
+        self._forget_user(group.name)
+        self._database.add(replace(group, definition=replace(role, id=ObjectId(token)), fencing_token=token))
+        self._database.drop(group, successor=role.name)
         return True
 
     def _create(self, disk: VirtualDisk) -> bool:

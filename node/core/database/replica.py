@@ -62,6 +62,7 @@ from node.core.interface.disk_commands import (
     DropDisk,
     DropGroup,
     PutDisk,
+    RenameGroup,
     UnshareVolume,
 )
 from node.core.interface.outbox import Outbox
@@ -198,6 +199,10 @@ def note_disks(out: Outbox, database: Database, command: Command) -> None:
             out.fact(FactKind.VM_CREATED, "an operator created it", group=vm.name, owner=vm.owner or 0, lun=vm.disk.lun)
         case DropGroup(name):
             out.fact(FactKind.GROUP_REMOVED, "an operator removed it", group=name)
+        case RenameGroup(name, vm):
+            owner = database.groups[vm.name].owner
+            out.fact(FactKind.GROUP_REMOVED, f"an operator renamed it to {vm.name}", group=name)
+            out.fact(FactKind.VM_CREATED, f"an operator renamed {name}", group=vm.name, owner=owner, lun=vm.disk.lun)
         case PutDisk(lun, volume):
             how = f"as the shared volume {volume}" if volume else "to Available Storage"
             out.fact(FactKind.STORAGE_CHANGED, f"an operator added LUN {lun} {how}", lun=lun)

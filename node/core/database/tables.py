@@ -31,8 +31,8 @@ class Tables(Protocol):
     def add(self, group: Group) -> None:
         """Add a new group."""
 
-    def drop(self, group: Group) -> None:
-        """Delete a group."""
+    def drop(self, group: Group, successor: str = "") -> None:
+        """Delete a group. The group `successor` takes its place in affinity rules and group sets."""
 
     def retire_key(self, node: NodeId) -> None:
         """Give a node a new key on the shared volumes."""

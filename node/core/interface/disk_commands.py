@@ -29,6 +29,16 @@ class DropGroup(Tagged):
     keep_disks: bool = False
 
 
+class RenameGroup(Tagged):
+    """Replace a VM that is off with `definition`, which has another name and the same disks.
+
+    To the nodes it is a new VM with a new creation token, so nothing that they keep under either name applies to it.
+    """
+
+    group: str
+    definition: Role
+
+
 class PutDisk(Tagged):
     """Add an unused LUN to Available Storage or, if `volume` is a name, as a Cluster Shared Volume of `blocks`."""
 
@@ -143,6 +153,15 @@ class DropHolds(Tagged):
 
 LunCommand: TypeAlias = PutDisk | DropDisk | UnshareVolume | DescribeDisk
 DiskUserCommand: TypeAlias = (
-    DropGroup | RenameVhd | DropVhd | BeginOrder | CancelOrder | NameCheckpoint | DropCheckpoints | PutHold | DropHolds
+    DropGroup
+    | RenameGroup
+    | RenameVhd
+    | DropVhd
+    | BeginOrder
+    | CancelOrder
+    | NameCheckpoint
+    | DropCheckpoints
+    | PutHold
+    | DropHolds
 )
 DiskCommand: TypeAlias = LunCommand | AddGroup | PutVhd | ReportDisks | DiskUserCommand

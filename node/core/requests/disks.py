@@ -5,6 +5,8 @@ The error codes are those that Windows Server reports in the same situation.
 
 from __future__ import annotations
 
+import ntpath
+import shlex
 from itertools import count
 from typing import Final
 
@@ -14,11 +16,12 @@ from model.cluster.definition import (
     MAX_VMS,
     OBJECT_NAME,
     OBJECT_NAME_RULE,
+    ClusterDefinition,
     FileWitnessKind,
     Role,
     VirtualDisk,
 )
-from model.cluster.identity import find_vhd
+from model.cluster.identity import find_vhd, vm_guid
 from model.cluster.real_policy import with_real_defaults
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import NO_NODE, LunId
@@ -35,6 +38,7 @@ from node.core.interface.disk_commands import (
     DropGroup,
     PutDisk,
     PutVhd,
+    RenameGroup,
     UnshareVolume,
 )
 from node.core.interface.requests import GroupRef, GroupSettles
@@ -48,6 +52,7 @@ from .decision import (
     state_of,
 )
 from .drives import detached_disk, hidden_file, with_firmware_disk, with_system_of_disk
+from .names import fixed_resources
 from .orders import (
     EXISTS,
     IN_USE,
@@ -59,6 +64,7 @@ from .orders import (
     lun_named,
     require_no_order,
     require_not_held,
+    require_verified,
 )
 
 _CORE_NAMES: Final = (
@@ -105,6 +111,9 @@ def _add_vm(operation: op.AddVm, cluster: Cluster) -> Decision:
         raise no_cluster()
     if (refusal := _refuse_name(database, name)) is not None:
         return refusal
+    for other in database.definitions if operation.vm_id else ():
+        if vm_guid(cluster.definition, other) == operation.vm_id:
+            return refused("exists", f"{other.name} has the same id: {EXISTS}; remove it, or import with a new id")
     if len(database.groups) >= MAX_VMS:
         return refused("refused", f"the cluster has the maximum of {MAX_VMS} VMs and roles; remove one first")
     owner = cluster.node_id(operation.node) or min(loads, key=lambda node: (loads[node], node), default=NO_NODE)
@@ -113,7 +122,8 @@ def _add_vm(operation: op.AddVm, cluster: Cluster) -> Decision:
     if database.members[owner].outside:
         return refused("unknown-node", f"{operation.node} is not in the cluster; add it with `hvc add node`")
     allocation = Allocation(cluster)
-    role = with_system_of_disk(Role(name, _first_disk(operation, cluster, allocation), owner=owner))
+    disk = _first_disk(operation, cluster, allocation)
+    role = with_system_of_disk(Role(name, disk, owner=owner, vm_id=operation.vm_id))
     if operation.image:
         ports = tuple(map(int, operation.ports))
         vm = replace(role.vm, image=operation.image, ports=ports, setup=real_settings.parsed_setup(operation.setup))
@@ -151,6 +161,39 @@ def _remove_vm(operation: op.RemoveVm, cluster: Cluster) -> Decision:
         require_no_order(cluster, name)
     text = f"{name} is removed, and its disks are kept" if keeps else f"{name} is removed"
     return done(text, DropGroup(name, cluster.database.disks.created(name), keeps))
+
+
+def _renamed(cluster: ClusterDefinition, vm: Role, name: str) -> Role:
+    """Return a VM with another name. The ids and the visible paths that followed from its name stay."""
+    folder = vm_settings.values(cluster, vm)[""]["Path"]
+    new = vm_settings.with_values(replace(vm, name=name, first_key=vm.key), {"Path": folder})
+    disks = []
+    for disk in vm.disks:
+        # A later VM with the old name needs the paths of the hidden disks.
+        hidden = f"{name}\\{name}{ntpath.splitext(disk.file)[1]}"
+        disks.append(replace(disk, file=disk.file_of(vm.name) if disk.drive else hidden))
+    resources = dict(zip(fixed_resources(vm), fixed_resources(new), strict=True))
+    descriptions = tuple((resources.get(old, old), text) for old, text in vm.settings.resource_descriptions)
+    return replace(new.with_disks(disks), settings=replace(vm.settings, resource_descriptions=descriptions))
+
+
+@decide.register
+def _rename_vm(operation: op.RenameVm, cluster: Cluster) -> Decision:
+    group = cluster.database.groups[operation.vm]
+    name = operation.new_name
+    if name == group.name:
+        return done(f"{name} has that name already")
+    changes_case = name.isascii() and name.lower() == group.name.lower()
+    if not changes_case and (refusal := _refuse_name(cluster.database, name)) is not None:
+        return refusal
+    if not group.is_off:
+        remedy = f"run `hvc power {shlex.quote(group.name)} {'save' if group.runs else 'turn-off'}` first"
+        return refused("refused", f"{group.name} is not off or saved: {INVALID_STATE}; {remedy}")
+    require_not_held(cluster, group.name)
+    require_no_order(cluster, group.name)
+    require_verified(cluster, group.name)
+    renamed = _renamed(cluster.definition, group.definition, name)
+    return done(f"{group.name} is now named {name}", RenameGroup(group.name, renamed))
 
 
 @decide.register

@@ -83,7 +83,7 @@ def _disks_by_drive(cluster: Cluster, vm: Role) -> tuple[Role, dict[str, Virtual
             disks[drive] = attached[drive]
         elif path and drive in dvd and found is None:
             raise not_emulated(f"a host's ISO file for the real VM {vm.name}", real_settings.ISO_REMEDY)
-        elif path and identity.is_on_cluster_storage(path):
+        elif path and (found is not None or identity.is_on_cluster_storage(path)):
             disks[drive] = replace(detached_disk(cluster, path), drive=drive)
         elif path and (vm.vm.is_real or drive == FIRST_DRIVE):
             what = "a disk of a real VM" if vm.vm.is_real else "a first disk"

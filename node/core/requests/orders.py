@@ -50,12 +50,12 @@ def lun_named(cluster: Cluster, disk: str) -> LunId:
 
 
 def file_named(path: str) -> str:
-    """Return the part of a .vhd or .vhdx file's path below its volume, or "" for other text. Raises Failure USAGE."""
+    """Return the `VirtualDisk.file` for a .vhd or .vhdx file's path, or "" for other text. Raises Failure USAGE."""
     path = ntpath.normpath(path)
     match = identity.VOLUME_PATH.fullmatch(path)
-    if match is None or not path.lower().endswith((".vhd", ".vhdx")):
+    if not (match or identity.UNC_PATH.fullmatch(path)) or not path.lower().endswith((".vhd", ".vhdx")):
         return ""
-    file = path[match.end(1) + 1 :]
+    file = path if match is None else path[match.end(1) + 1 :]
     if not _FILE.fullmatch(file):
         raise Failure(Exit.USAGE, f"{path!r} is not a valid path", 'leave out the characters <>:"|?*')
     return file
@@ -181,6 +181,7 @@ class Allocation:
         if volume is None:
             if (problem := disks.lun_problem(disk.lun, shared=False)) is not None:
                 raise Failure(Exit.REFUSED, problem, "add a disk with `hvc add disk`", code="in-use")
+            self.require_free_path(disk, vm)
             return replace(disk, extent=None)
         if down := disks.volume_problem(disk.lun):
             raise Failure(Exit.REFUSED, down)
@@ -199,7 +200,10 @@ class Allocation:
 
     def require_free_path(self, disk: VirtualDisk, vm: str) -> None:
         """Check that no other disk has the path of `disk`, or is moving to it."""
-        if any(other.file_of(user).lower() == disk.file_of(vm).lower() for user, other in self._others(disk)):
+        others = self._others(disk)
+        if disk.is_external:  # its path does not depend on the LUN
+            others = [("", other) for _, other in self._cluster.definition.virtual_disks() if other.id != disk.serial]
+        if any(other.file_of(user).lower() == disk.file_of(vm).lower() for user, other in others):
             text = f"{identity.vhd_path(self._cluster.definition, disk, vm)} exists: the file exists (0x80070050)"
             raise Failure(Exit.REFUSED, text, "choose another name, or delete it with `hvc remove vhd`", code="exists")
 

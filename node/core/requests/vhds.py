@@ -8,7 +8,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import VirtualDisk
-from model.cluster.identity import vhd_path
+from model.cluster.identity import ADMIN_SHARE_PATH, vhd_path
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.errors import Exit, Failure
 from model.formats.wording import describe_size
@@ -49,7 +49,7 @@ def _add(operation: op.AddVhd, cluster: Cluster) -> Decision:
     if len(virtual.stand_ins) >= MAX_DETACHED_DISKS:
         return refused("refused", f"the cluster has {MAX_DETACHED_DISKS} detached disks; remove or attach one first")
     lun = lun_named(cluster, operation.path)
-    file = file_named(operation.path)
+    file = file_named(operation.external_path or operation.path)
     if not file and ntpath.isabs(operation.path):
         raise Failure(Exit.USAGE, f"{operation.path} is not the path of a virtual disk", "end it with .vhd or .vhdx")
     taken = {disk.file.lower() for _, disk in (*cluster.definition.virtual_disks(), *virtual.disks_on(lun))}
@@ -145,7 +145,9 @@ def _blocks(cluster: Cluster, user: Group, disk: VirtualDisk, operation: op.Move
 @decide.register
 def _move_vhd(operation: op.MoveVhd, cluster: Cluster) -> Decision:
     user, disk = user_of(cluster, operation.path)
-    lun = lun_named(cluster, operation.to)
+    lun = disk.lun if op.is_external_path(operation.to) else lun_named(cluster, operation.to)
+    if disk.drive and user.definition.clustered and ADMIN_SHARE_PATH.fullmatch(operation.to):
+        return refused("refused", f"{user.name} is clustered, but not all nodes share {operation.to}; use a volume")
     file = file_named(operation.to) or disk.file
     path = vhd_path(cluster.definition, disk, user.name)
     renamed = replace(disk, serial=disk.id, file=file)
@@ -172,6 +174,8 @@ def _move_storage(operation: op.MoveStorage, cluster: Cluster) -> Decision:
     subject = f"the disks of {vm.name} are" if vm.definition.data_disks else f"the disk of {vm.name} is"
     disks = [disk for disk in vm.definition.disks if disk.lun != lun]
     if not disks:
+        if external := [disk.file for disk in vm.definition.disks if disk.is_external]:
+            return refused("refused", f"give {external[0]} a path on the volume with `hvc vhd move`")
         return refused("refused", f"{subject} already on {describe(database, lun)}")
     if vm.definition.data_disks and database.disks.volume_on(lun) is None:
         return refused("refused", f"a LUN holds one disk, but {vm.name} has several; use a volume, or `hvc vhd move`")

@@ -88,6 +88,7 @@ class Operation(_message.Message):
     REMOVE_VM_FIELD_NUMBER: _builtins.int
     REMOVE_VOLUME_FIELD_NUMBER: _builtins.int
     RENAME_CHECKPOINT_FIELD_NUMBER: _builtins.int
+    RENAME_VM_FIELD_NUMBER: _builtins.int
     RESTORE_CHECKPOINT_FIELD_NUMBER: _builtins.int
     RESUME_FIELD_NUMBER: _builtins.int
     SET_AFFINITY_RULE_FIELD_NUMBER: _builtins.int
@@ -192,6 +193,8 @@ class Operation(_message.Message):
     @_builtins.property
     def rename_checkpoint(self) -> Global___RenameCheckpoint: ...
     @_builtins.property
+    def rename_vm(self) -> Global___RenameVm: ...
+    @_builtins.property
     def restore_checkpoint(self) -> Global___RestoreCheckpoint: ...
     @_builtins.property
     def resume(self) -> Global___Resume: ...
@@ -268,6 +271,7 @@ class Operation(_message.Message):
         remove_vm: Global___RemoveVm | None = ...,
         remove_volume: Global___RemoveVolume | None = ...,
         rename_checkpoint: Global___RenameCheckpoint | None = ...,
+        rename_vm: Global___RenameVm | None = ...,
         restore_checkpoint: Global___RestoreCheckpoint | None = ...,
         resume: Global___Resume | None = ...,
         set_affinity_rule: Global___SetAffinityRule | None = ...,
@@ -284,11 +288,11 @@ class Operation(_message.Message):
         stop: Global___Stop | None = ...,
         take_checkpoint: Global___TakeCheckpoint | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "rename_vm", b"rename_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "rename_vm", b"rename_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_device", "add_disk", "add_node", "add_role", "add_switch", "add_vhd", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fail_volume", "fill_volume", "grow_vhd", "grow_volume", "hold_disk", "move", "move_csv", "move_storage", "move_vhd", "new_cluster", "offline", "offline_volume", "online", "online_volume", "pause", "power_vm", "redirect_volume", "release_disk", "remove_affinity_rule", "remove_checkpoint", "remove_cluster", "remove_device", "remove_disk", "remove_group_set", "remove_node", "remove_role", "remove_vhd", "remove_vm", "remove_volume", "rename_checkpoint", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_network", "set_node", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
+    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_device", "add_disk", "add_node", "add_role", "add_switch", "add_vhd", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fail_volume", "fill_volume", "grow_vhd", "grow_volume", "hold_disk", "move", "move_csv", "move_storage", "move_vhd", "new_cluster", "offline", "offline_volume", "online", "online_volume", "pause", "power_vm", "redirect_volume", "release_disk", "remove_affinity_rule", "remove_checkpoint", "remove_cluster", "remove_device", "remove_disk", "remove_group_set", "remove_node", "remove_role", "remove_vhd", "remove_vm", "remove_volume", "rename_checkpoint", "rename_vm", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_network", "set_node", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
     _WhichOneofArgType_operation: _TypeAlias = _typing.Literal["operation", b"operation"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_operation) -> _WhichOneofReturnType_operation | None: ...
 
@@ -456,31 +460,39 @@ class AddVhd(_message.Message):
     PATH_FIELD_NUMBER: _builtins.int
     SIZE_FIELD_NUMBER: _builtins.int
     DYNAMIC_FIELD_NUMBER: _builtins.int
+    EXTERNAL_PATH_FIELD_NUMBER: _builtins.int
     path: _builtins.str
     """The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`."""
     size: _builtins.str
     """The size, such as "64 MiB". It is ignored for an existing LUN, which the disk fills."""
     dynamic: _builtins.bool
     """On a volume, take only the space that has been written."""
+    external_path: _builtins.str
+    """The disk's UNC path, if it is on a file share or a host's drive. `path` then only keeps its data."""
     def __init__(
         self,
         *,
         path: _builtins.str | None = ...,
         size: _builtins.str | None = ...,
         dynamic: _builtins.bool | None = ...,
+        external_path: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_dynamic", b"_dynamic", "_path", b"_path", "_size", b"_size", "dynamic", b"dynamic", "path", b"path", "size", b"size"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_dynamic", b"_dynamic", "_external_path", b"_external_path", "_path", b"_path", "_size", b"_size", "dynamic", b"dynamic", "external_path", b"external_path", "path", b"path", "size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_dynamic", b"_dynamic", "_path", b"_path", "_size", b"_size", "dynamic", b"dynamic", "path", b"path", "size", b"size"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_dynamic", b"_dynamic", "_external_path", b"_external_path", "_path", b"_path", "_size", b"_size", "dynamic", b"dynamic", "external_path", b"external_path", "path", b"path", "size", b"size"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__dynamic: _TypeAlias = _typing.Literal["dynamic"]  # noqa: Y015
     _WhichOneofArgType__dynamic: _TypeAlias = _typing.Literal["_dynamic", b"_dynamic"]  # noqa: Y015
+    _WhichOneofReturnType__external_path: _TypeAlias = _typing.Literal["external_path"]  # noqa: Y015
+    _WhichOneofArgType__external_path: _TypeAlias = _typing.Literal["_external_path", b"_external_path"]  # noqa: Y015
     _WhichOneofReturnType__path: _TypeAlias = _typing.Literal["path"]  # noqa: Y015
     _WhichOneofArgType__path: _TypeAlias = _typing.Literal["_path", b"_path"]  # noqa: Y015
     _WhichOneofReturnType__size: _TypeAlias = _typing.Literal["size"]  # noqa: Y015
     _WhichOneofArgType__size: _TypeAlias = _typing.Literal["_size", b"_size"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__dynamic) -> _WhichOneofReturnType__dynamic | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__external_path) -> _WhichOneofReturnType__external_path | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__path) -> _WhichOneofReturnType__path | None: ...
     @_typing.overload
@@ -507,6 +519,7 @@ class AddVm(_message.Message):
     DISK_FIELD_NUMBER: _builtins.int
     SETTINGS_FIELD_NUMBER: _builtins.int
     SETUP_FIELD_NUMBER: _builtins.int
+    VM_ID_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The name of the new VM."""
     storage: _builtins.str
@@ -529,6 +542,8 @@ class AddVm(_message.Message):
     """Give the VM a cluster role, so that it fails over."""
     disk: _builtins.bool
     """Give the VM a hard drive. Without one, its journal still takes `size` on the storage."""
+    vm_id: _builtins.str
+    """The GUID of an imported VM, in lower case."""
     @_builtins.property
     def ports(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The TCP ports of a real VM's guest."""
@@ -557,10 +572,11 @@ class AddVm(_message.Message):
         disk: _builtins.bool | None = ...,
         settings: _abc.Iterable[Global___Setting] | None = ...,
         setup: _abc.Iterable[Global___Setting] | None = ...,
+        vm_id: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_clustered", b"_clustered", "_disk", b"_disk", "_dynamic_disk", b"_dynamic_disk", "_image", b"_image", "_memory", b"_memory", "_name", b"_name", "_node", b"_node", "_size", b"_size", "_start", b"_start", "_storage", b"_storage", "clustered", b"clustered", "disk", b"disk", "dynamic_disk", b"dynamic_disk", "image", b"image", "memory", b"memory", "name", b"name", "node", b"node", "size", b"size", "start", b"start", "storage", b"storage"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_clustered", b"_clustered", "_disk", b"_disk", "_dynamic_disk", b"_dynamic_disk", "_image", b"_image", "_memory", b"_memory", "_name", b"_name", "_node", b"_node", "_size", b"_size", "_start", b"_start", "_storage", b"_storage", "_vm_id", b"_vm_id", "clustered", b"clustered", "disk", b"disk", "dynamic_disk", b"dynamic_disk", "image", b"image", "memory", b"memory", "name", b"name", "node", b"node", "size", b"size", "start", b"start", "storage", b"storage", "vm_id", b"vm_id"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_clustered", b"_clustered", "_disk", b"_disk", "_dynamic_disk", b"_dynamic_disk", "_image", b"_image", "_memory", b"_memory", "_name", b"_name", "_node", b"_node", "_size", b"_size", "_start", b"_start", "_storage", b"_storage", "clustered", b"clustered", "disk", b"disk", "dynamic_disk", b"dynamic_disk", "image", b"image", "memory", b"memory", "name", b"name", "node", b"node", "ports", b"ports", "settings", b"settings", "setup", b"setup", "size", b"size", "start", b"start", "storage", b"storage"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_clustered", b"_clustered", "_disk", b"_disk", "_dynamic_disk", b"_dynamic_disk", "_image", b"_image", "_memory", b"_memory", "_name", b"_name", "_node", b"_node", "_size", b"_size", "_start", b"_start", "_storage", b"_storage", "_vm_id", b"_vm_id", "clustered", b"clustered", "disk", b"disk", "dynamic_disk", b"dynamic_disk", "image", b"image", "memory", b"memory", "name", b"name", "node", b"node", "ports", b"ports", "settings", b"settings", "setup", b"setup", "size", b"size", "start", b"start", "storage", b"storage", "vm_id", b"vm_id"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__clustered: _TypeAlias = _typing.Literal["clustered"]  # noqa: Y015
     _WhichOneofArgType__clustered: _TypeAlias = _typing.Literal["_clustered", b"_clustered"]  # noqa: Y015
@@ -582,6 +598,8 @@ class AddVm(_message.Message):
     _WhichOneofArgType__start: _TypeAlias = _typing.Literal["_start", b"_start"]  # noqa: Y015
     _WhichOneofReturnType__storage: _TypeAlias = _typing.Literal["storage"]  # noqa: Y015
     _WhichOneofArgType__storage: _TypeAlias = _typing.Literal["_storage", b"_storage"]  # noqa: Y015
+    _WhichOneofReturnType__vm_id: _TypeAlias = _typing.Literal["vm_id"]  # noqa: Y015
+    _WhichOneofArgType__vm_id: _TypeAlias = _typing.Literal["_vm_id", b"_vm_id"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__clustered) -> _WhichOneofReturnType__clustered | None: ...
     @_typing.overload
@@ -602,6 +620,8 @@ class AddVm(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__start) -> _WhichOneofReturnType__start | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__storage) -> _WhichOneofReturnType__storage | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__vm_id) -> _WhichOneofReturnType__vm_id | None: ...
 
 Global___AddVm: _TypeAlias = AddVm  # noqa: Y015
 
@@ -1100,7 +1120,7 @@ class MoveVhd(_message.Message):
     path: _builtins.str
     """The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself."""
     to: _builtins.str
-    """The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`."""
+    """The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames the disk."""
     source_lun: _builtins.int
     """The LUN that had the disk when it was measured."""
     blocks: _builtins.int
@@ -1827,6 +1847,39 @@ class RenameCheckpoint(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__vm) -> _WhichOneofReturnType__vm | None: ...
 
 Global___RenameCheckpoint: _TypeAlias = RenameCheckpoint  # noqa: Y015
+
+@_typing.final
+class RenameVm(_message.Message):
+    """Rename a VM that is off or saved, together with its role (Rename-VM)."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VM_FIELD_NUMBER: _builtins.int
+    NEW_NAME_FIELD_NUMBER: _builtins.int
+    vm: _builtins.str
+    """A VM's name (case-insensitive)."""
+    new_name: _builtins.str
+    """The new name."""
+    def __init__(
+        self,
+        *,
+        vm: _builtins.str | None = ...,
+        new_name: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_new_name", b"_new_name", "_vm", b"_vm", "new_name", b"new_name", "vm", b"vm"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_new_name", b"_new_name", "_vm", b"_vm", "new_name", b"new_name", "vm", b"vm"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__new_name: _TypeAlias = _typing.Literal["new_name"]  # noqa: Y015
+    _WhichOneofArgType__new_name: _TypeAlias = _typing.Literal["_new_name", b"_new_name"]  # noqa: Y015
+    _WhichOneofReturnType__vm: _TypeAlias = _typing.Literal["vm"]  # noqa: Y015
+    _WhichOneofArgType__vm: _TypeAlias = _typing.Literal["_vm", b"_vm"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__new_name) -> _WhichOneofReturnType__new_name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__vm) -> _WhichOneofReturnType__vm | None: ...
+
+Global___RenameVm: _TypeAlias = RenameVm  # noqa: Y015
 
 @_typing.final
 class RestoreCheckpoint(_message.Message):

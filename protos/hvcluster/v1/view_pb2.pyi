@@ -782,12 +782,14 @@ class CheckpointView(_message.Message):
     BLOCKS_FIELD_NUMBER: _builtins.int
     HOLDER_FIELD_NUMBER: _builtins.int
     DISKS_FIELD_NUMBER: _builtins.int
+    SETTINGS_DIFFER_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     name: _builtins.str
     parent: _builtins.int
     created_s: _builtins.int
     blocks: _builtins.int
     holder: _builtins.str
+    settings_differ: _builtins.bool
     @_builtins.property
     def disks(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
@@ -800,10 +802,11 @@ class CheckpointView(_message.Message):
         blocks: _builtins.int = ...,
         holder: _builtins.str = ...,
         disks: _abc.Iterable[_builtins.int] | None = ...,
+        settings_differ: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocks", b"blocks", "created_s", b"created_s", "disks", b"disks", "holder", b"holder", "id", b"id", "name", b"name", "parent", b"parent"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocks", b"blocks", "created_s", b"created_s", "disks", b"disks", "holder", b"holder", "id", b"id", "name", b"name", "parent", b"parent", "settings_differ", b"settings_differ"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -8,12 +8,11 @@ from frontends.api.windows.view import Object, WindowsView
 from model.cluster import identity
 from model.cluster.settings import NETWORK_PREFIX
 from model.lab.lab import BUS_NAMES
-from model.lab.windows import setting
+from model.lab.windows import local_drives, setting
 from orchestrator.observe import inventory
 
 _SHARES: Final = (
     ("ADMIN$", "C:\\Windows", "Remote Admin", 0x80000000),
-    ("C$", "C:\\", "Default share", 0x80000000),
     ("IPC$", "", "Remote IPC", 0x80000003),
 )
 
@@ -107,17 +106,22 @@ def configurations(view: WindowsView) -> list[Object]:
     return found
 
 
-def smb_shares(_: WindowsView) -> list[Object]:
+def _shares(view: WindowsView) -> list[tuple[str, str, str, int]]:
+    letters = [drive.letter for drive in local_drives(view.declared, view.host.name)]
+    return sorted([*_SHARES, *((f"{letter}$", f"{letter}:\\", "Default share", 0x80000000) for letter in letters)])
+
+
+def smb_shares(view: WindowsView) -> list[Object]:
     """Return the instances of MSFT_SmbShare: the administrative shares."""
     return [
         {"Name": name, "ScopeName": "*", "Path": path, "Description": text, "Special": True}
-        for name, path, text, _ in _SHARES
+        for name, path, text, _ in _shares(view)
     ]
 
 
-def win32_shares(_: WindowsView) -> list[Object]:
+def win32_shares(view: WindowsView) -> list[Object]:
     """Return the instances of Win32_Share."""
     return [
         {"Name": name, "Path": path, "Description": text, "Caption": text, "Type": kind, "Status": "OK"}
-        for name, path, text, kind in _SHARES
+        for name, path, text, kind in _shares(view)
     ]

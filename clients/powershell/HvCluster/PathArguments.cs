@@ -1,0 +1,100 @@
+using System;
+using System.Collections;
+using System.IO;
+using System.Linq;
+using System.Management.Automation;
+using System.Reflection;
+
+namespace HvCluster;
+
+/// <summary>
+/// Handles the Windows paths that bypass the FileSystem provider and reach .NET, which takes them for names in the current folder.
+///
+/// Cmdlets such as Out-File, which also does redirection, open files themselves. PowerShell keeps a table of the functions that set
+/// each cmdlet's parameters, so this class adds functions that translate the path. What cannot be translated is reported.
+/// </summary>
+static class PathArguments
+{
+    const string Namespace = "Microsoft.PowerShell.Commands";
+    static readonly string[] Writers = ["OutFile", "ExportCsv", "ExportClixml", "StartTranscript"];
+    static readonly string[] Readers = ["ImportCsv", "ImportClixml", "ImportPowerShellDataFile", "GetFileHash", "SelectString", "SelectXml"];
+    static readonly string[] Parameters = ["Path", "FilePath", "LiteralPath", "OutputDirectory"];
+
+    static IDictionary Setters => (IDictionary)typeof(PSObject).Assembly.GetType("System.Management.Automation.ReflectionParameterBinder", true)
+        .GetField("s_setterMethods", BindingFlags.NonPublic | BindingFlags.Static).GetValue(null);
+
+    /// <summary>Makes the cmdlets of one of PowerShell's assemblies translate their paths.</summary>
+    internal static void Translate(Assembly assembly)
+    {
+        foreach (string name in Writers) Translate(assembly.GetType($"{Namespace}.{name}Command"), LabFiles.ForWriting);
+        foreach (string name in Readers) Translate(assembly.GetType($"{Namespace}.{name}Command"), LabFiles.ForReading);
+        if (assembly.GetType($"{Namespace}.NewObjectCommand") is { } type)
+            foreach (string parameter in new[] { "TypeName", "ArgumentList" })
+                Setters[Tuple.Create(type, parameter)] = (Action<object, object>)((cmdlet, value) => SetForNewObject(cmdlet, parameter, value));
+    }
+
+    static void Translate(Type type, Func<string, string> open)
+    {
+        foreach (string parameter in Parameters)
+            if (type?.GetProperty(parameter) is { } property)
+                Setters[Tuple.Create(type, parameter)] = (Action<object, object>)((cmdlet, value) => property.SetValue(cmdlet, value switch
+                {
+                    string path => Resolve((PSCmdlet)cmdlet, path, open),
+                    string[] paths => Array.ConvertAll(paths, path => Resolve((PSCmdlet)cmdlet, path, open)),
+                    _ => value,
+                }));
+    }
+
+    static string Resolve(PSCmdlet cmdlet, string path, Func<string, string> open)
+    {
+        if (string.IsNullOrEmpty(path)) return path;
+        string resolved;
+        try { resolved = cmdlet.GetUnresolvedProviderPathFromPSPath(path); }
+        catch (SessionStateException) { return path; } // the cmdlet reports the missing drive
+        string local = open(resolved);
+        return resolved.StartsWith(@"\\") ? local : path;
+    }
+
+    /// <summary>Translates the path for a constructor of System.IO, once New-Object has both the type and the arguments.</summary>
+    static void SetForNewObject(object cmdlet, string parameter, object value)
+    {
+        var type = cmdlet.GetType();
+        type.GetProperty(parameter).SetValue(cmdlet, value);
+        if (type.GetProperty("ArgumentList").GetValue(cmdlet) is not object[] { Length: > 0 } arguments) return;
+        if ((arguments[0] is PSObject wrapped ? wrapped.BaseObject : arguments[0]) is not string path || !WindowsPath.IsRooted(path)) return;
+        string local = $"{type.GetProperty("TypeName").GetValue(cmdlet)}".ToLowerInvariant().Replace("system.", "") switch
+        {
+            "io.streamwriter" => LabFiles.ForWriting(path),
+            "io.streamreader" or "io.filestream" => LabFiles.ForReading(path),
+            "io.fileinfo" or "io.directoryinfo" => WindowsPath.ToLocal(path),
+            _ => null,
+        };
+        if (local != null) type.GetProperty("ArgumentList").SetValue(cmdlet, arguments.Skip(1).Prepend(local).ToArray());
+    }
+
+    /// <summary>Reports missing drives, and the Windows paths that other .NET code has read or written. Call this before `Gaps.Start`.</summary>
+    internal static void WatchTheRest()
+    {
+        var started = DateTime.UtcNow;
+        AppDomain.CurrentDomain.FirstChanceException += (_, thrown) =>
+        {
+            if (thrown.Exception is FileNotFoundException { FileName: string file }) ReportIfUntranslated(file);
+            if (thrown.Exception is System.Management.Automation.DriveNotFoundException { ItemName: [var letter] } && char.IsAsciiLetter(letter))
+                FileSystems.MissingDrive($"{letter}");
+        };
+        AppDomain.CurrentDomain.ProcessExit += (_, _) =>
+        {
+            try
+            {
+                foreach (string file in Directory.EnumerateFileSystemEntries("."))
+                    if (file.Contains('\\') && File.GetLastWriteTimeUtc(file) >= started) ReportIfUntranslated(file);
+            }
+            catch (Exception error) when (error is IOException or UnauthorizedAccessException) { } // the folder is gone or closed to us
+        };
+    }
+
+    static void ReportIfUntranslated(string file)
+    {
+        if (WindowsPath.IsRooted(Path.GetFileName(file))) Gaps.Report("path-unknown-to-dotnet", Path.GetFileName(file));
+    }
+}

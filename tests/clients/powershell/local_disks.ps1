@@ -1,0 +1,16 @@
+# In a lab without a shared volume, imports the export of D1 in $Folder, and exports the copy there.
+param([string] $Folder)
+. "$PSScriptRoot/Assert.ps1"
+. "$PSScriptRoot/Records.ps1"
+
+$file = Get-Item "$Folder/D1/Virtual Machines/*"
+$vm = Import-VM $file -Copy -GenerateNewId | Rename-VM -NewName Twin -Passthru
+Assert-Reported guest-sees-old-size { Resize-VHD $vm.HardDrives.Path 1GB }
+Assert-Equal 1073741824 (Get-VHD $vm.Id).Size
+Add-Record Twin two
+Export-VM Twin $Folder
+Remove-Machine Twin
+$null = New-VM Large 64MB -NewVHDPath large.vhdx -NewVHDSizeBytes 127GB
+Start-VM Large
+Remove-Machine Large
+'done'

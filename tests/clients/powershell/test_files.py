@@ -1,0 +1,47 @@
+"""Where files live, and the recovery of VMs from their files, with real PowerShell."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import httpx2
+import pytest
+
+from frontends.cli import run
+from hvcluster_client import Lab
+from model.errors import Exit
+from tests.clients.powershell.test_failover_clusters import HERE, assert_passes
+from tests.clients.powershell.test_hosts import powershell  # noqa: F401  a fixture
+
+pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
+
+
+@pytest.mark.parametrize("script", ["file_systems.ps1", "import.ps1", "checkpoint_guide.ps1"])
+def test_script_on_drives_volumes_and_shares_passes(script: str) -> None:
+    """See the first line of each script."""
+    with Lab.up(HERE / "file_systems.toml", timeout=120) as lab:
+        assert_passes(lab.run_powershell(HERE / script, node="HV1", timeout=280))
+        assert not [disk.path for disk in lab.status().vhds if disk.path.startswith("\\\\")]
+
+
+def test_hvc_and_powershell_import_the_exports_of_each_other(tmp_path: Path) -> None:
+    """See local_disks.ps1."""
+    file = tmp_path / "lab.toml"
+    file.write_text('node = [{ name = "HV1" }]\nlun = [{ id = 1, size = "8 MiB" }]\nvm = [{ name = "D1", lun = 1 }]\n')
+    with Lab.up(file, timeout=120) as lab, httpx2.Client(trust_env=False, timeout=30) as client:
+
+        def hvc(*arguments: object) -> int:
+            return run([*map(str, arguments), "--state", str(lab.state_dir)])
+
+        client.post(f"http://{lab.vm('D1').address}/append", content="one").raise_for_status()
+        assert hvc("vm", "export", "D1", tmp_path) == 0
+        assert hvc("vm", "export", "D1", tmp_path) == Exit.REFUSED
+        assert hvc("vm", "import", tmp_path / "D1", "--name", "Other") == Exit.REFUSED
+        assert_passes(lab.run_powershell(HERE / "local_disks.ps1", str(tmp_path), timeout=240))
+        assert hvc("vm", "import", tmp_path / "Twin", "--node", "Nowhere") == Exit.NOT_FOUND
+        assert [disk.vm for disk in lab.status().vhds] == ["D1"]
+        assert hvc("vm", "import", tmp_path / "Twin") == 0
+        assert hvc("vm", "rename", "Twin", "Shop") == 0
+        assert hvc("power", "Shop", "start") == 0
+        records = client.get(f"http://{lab.wait_until_online('Shop').address}/records").json()
+        assert [record["payload"] for record in records if record["kind"].lower() == "data"] == ["one", "two"]

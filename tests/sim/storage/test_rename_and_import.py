@@ -1,0 +1,66 @@
+"""Renaming and importing VMs, and disks outside the volumes, in a simulated cluster."""
+
+from __future__ import annotations
+
+import pytest
+
+from model import operations as op
+from model.cluster.identity import vm_guid
+from model.values import replace
+from model.vms import configuration, vm_settings
+from model.vms.real_machine import mac_address
+from orchestrator.operate.register_vm import operations_for
+from tests.sim.storage.test_checkpoints_and_space import Operator
+from tests.sim.storage.test_layout_changes import database_of
+from tests.sim.storage.test_vhd_operations import ATTACH, DATA
+
+
+def described(lab: Operator) -> tuple[object, ...]:
+    """Return the id and all settings of the only VM."""
+    cluster = lab.world.definition
+    (vm,) = cluster.groups
+    return vm_guid(cluster, vm), vm_settings.values(cluster, vm)
+
+
+@pytest.mark.parametrize("volumes", [0, 1])
+def test_renamed_vm_keeps_its_ids_files_rules_checkpoints_and_records(volumes: int) -> None:
+    lab = Operator(volumes)
+    before = described(lab)
+    address = mac_address(lab.world.definition.groups[0], "NetworkAdapter0")
+    assert lab.send(op.RenameVm("D1", "Shop"), 1).code == "refused"
+    lab.perform(op.SetGroupSet("Tier", ("D1",)), op.TakeCheckpoint("D1"), op.PowerVm("D1", "save"))
+    records = lab.disk().current.records
+    assert lab.send(op.RenameVm("D1", "hyperv-1"), 1).code == "exists"
+    lab.perform(op.RenameVm("D1", "Shop"), op.PowerVm("Shop", "start"))
+    assert lab.disk().current.records >= records > 0
+    assert described(lab) == before
+    assert mac_address(lab.world.definition.groups[0], "NetworkAdapter0") == address
+    assert database_of(lab).sets[0].groups == ("Shop",)
+    lab.perform(op.RestoreCheckpoint("Shop", start=False), op.RenameVm("Shop", "D1"), op.PowerVm("D1", "start"))
+
+
+def test_imported_vm_has_the_id_settings_and_devices_of_its_configuration() -> None:
+    lab = Operator(2)
+    swapped = {"HardDrive0.ControllerNumber": 1, "DvdDrive0.ControllerNumber": 0, "Memory.Startup": "64 MiB"}
+    lab.perform(op.AddVhd(DATA, "1 MiB"), ATTACH, op.PowerVm("D1", "turn-off"), op.SetVm("D1", swapped))
+    before = described(lab)
+    cluster = lab.world.definition
+    file = configuration.configuration_of(cluster, cluster.groups[0], (), saved=False, with_secrets=True).encode()
+    vm = configuration.decode(file, "the file")
+    assert "same id" in lab.send(operations_for(cluster, replace(vm, name="Twin"), None)[0], 1).text
+    lab.perform(op.RemoveVm("D1", keep_disks=True), *operations_for(cluster, vm, None))
+    assert described(lab) == before
+    assert lab.world.definition.groups[0].vm.adapter_connected
+
+
+def test_disk_on_a_drive_of_a_host_is_unique_and_keeps_its_vm_out_of_the_cluster() -> None:
+    lab = Operator(2)
+    path = r"\\HyperV-2\d$\local.vhdx"
+    lab.perform(op.AddVhd("Volume1", "1 MiB", external_path=path))
+    assert lab.send(op.AddVhd("Volume2", "1 MiB", external_path=path.upper()), 1).code == "exists"
+    lab.perform(op.AddVm("Local", path, node="HyperV-2", clustered=False))
+    cluster = lab.world.definition
+    assert vm_settings.values(cluster, cluster.groups[-1])["HardDrive0"]["Path"] == r"D:\local.vhdx"
+    assert not lab.send(op.AddRole("Local"), 1).ok
+    lab.perform(op.MoveVhd(path, r"\\nas\vms\local.vhdx"), op.AddRole("Local"))
+    assert not lab.send(op.MoveVhd("local.vhdx", path), 1).ok
