@@ -2,7 +2,7 @@
 param([string] $Root, [string] $Modules)
 
 $ErrorActionPreference = 'Stop'
-$references = @((Get-ChildItem "$PSHOME/ref" -Filter *.dll).FullName) + [psobject].Assembly.Location
+$references = @((Get-ChildItem "$PSHOME/ref" -Filter *.dll).FullName) + [psobject].Assembly.Location + "$PSHOME/Microsoft.PowerShell.Commands.Management.dll"
 foreach ($module in $Modules.Split(',')) {
     foreach ($script in Get-ChildItem -LiteralPath "$Root/$module" -Filter *.cs.ps1) {
         & $script.FullName | Set-Content -LiteralPath ($script.FullName -replace 'cs\.ps1$', 'Generated.cs')

@@ -36,7 +36,7 @@ public static class FileSystems
 
     /// <summary>Records that a drive is missing, and returns the error.</summary>
     public static LabException MissingDrive(string letter) =>
-        LabException.NotEmulated($"The drive {letter.ToUpperInvariant()}:", "add it to the lab file as [[windows.drive]]");
+        LabException.NotEmulated($"The drive {letter.ToUpperInvariant()}", "add it to the lab file as [[windows.drive]]");
 
     /// <summary>Returns the real folder of a host's drive. Throws IOException if there is no such host or drive.</summary>
     internal static string DriveOf(string host, string letter)

@@ -180,7 +180,7 @@ public static class LabFiles
         if (File.Exists(target)) ForWriting(target);
         if (target != null) disks.ForEach(disk => Fill(disk.Local));
         change();
-        disks.FindAll(disk => !File.Exists(disk.Local)).ForEach(Release);
+        Release([.. disks.Where(disk => !File.Exists(disk.Local))]);
         if (target != null && !Path.Exists(local)) StoreAll(target);
     }
 
@@ -215,7 +215,7 @@ public static class LabFiles
             return;
         }
         Fill(source);
-        UnusedDisks(target).ForEach(Release);
+        Release([.. UnusedDisks(target)]);
         using var copy = System.Diagnostics.Process.Start(
             new System.Diagnostics.ProcessStartInfo("cp", new[] { "-p", source, target }) { RedirectStandardError = true });
         string error = copy.StandardError.ReadToEnd();
@@ -342,16 +342,18 @@ public static class LabFiles
         return isOnVolume ? WindowsPath.FromLocal(path) : null;
     }
 
-    /// <summary>Removes a disk from the array. If its file still exists, that becomes an ordinary one. Throws LabException.</summary>
-    public static void Release(Entry disk)
+    /// <summary>Removes disks from the array, and their files if those still exist. Throws LabException.</summary>
+    public static void Release(params Entry[] disks)
     {
-        if (disk["VMName"] != "")
+        foreach (var disk in disks)
         {
-            Lab.Post("remove-device", Lab.Body("vm", disk["VMName"], "device", disk["device"]));
-            Gaps.Report("drive-removed-with-file", disk["VMName"]);
+            if (disk["VMName"] != "")
+            {
+                Lab.Post("remove-device", Lab.Body("vm", disk["VMName"], "device", disk["device"]));
+                Gaps.Report("drive-removed-with-file", disk["VMName"]);
+            }
+            Lab.Post("remove-vhd", Lab.Body("path", disk["Path"]));
         }
-        File.Delete(NoteOf(disk.Local));
-        Lab.Post("remove-vhd", Lab.Body("path", disk["Path"]));
-        Update(Lab.Node);
+        if (disks.Length > 0) Update(Lab.Node); // any earlier, it would create the files of the other disks again
     }
 }

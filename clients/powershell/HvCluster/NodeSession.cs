@@ -128,9 +128,11 @@ static class NodeSession
     static void PrepareManagement(Assembly assembly)
     {
         var cmdlets = CmdletsOf(assembly);
+        PathArguments.Translate(assembly);
         Replace(cmdlets, "Get-Process", typeof(GetProcessCommand));
         Replace(cmdlets, "Get-PSDrive", typeof(GetPSDriveCommand));
         Replace(cmdlets, "Restart-Computer", typeof(RestartComputerCommand));
+        Replace(cmdlets, "Split-Path", typeof(SplitPathCommand));
         Replace(cmdlets, "Stop-Computer", typeof(StopComputerCommand));
         Replace(cmdlets, "Test-Connection", typeof(TestConnectionCommand));
         // A script can still create the original classes. They run the program that this field names.

@@ -28,6 +28,9 @@ static class PathArguments
     {
         foreach (string name in Writers) Translate(assembly.GetType($"{Namespace}.{name}Command"), LabFiles.ForWriting);
         foreach (string name in Readers) Translate(assembly.GetType($"{Namespace}.{name}Command"), LabFiles.ForReading);
+        // The engine loses the server's name when it resolves a path relative to a UNC location.
+        foreach (string name in new[] { "SetLocation", "PushLocation" })
+            Translate(assembly.GetType($"{Namespace}.{name}Command"), path => path.StartsWith(@"\\") && FileSystems.IsAvailable(path) ? WindowsPath.ToLocal(path) : path);
         if (assembly.GetType($"{Namespace}.NewObjectCommand") is { } type)
             foreach (string parameter in new[] { "TypeName", "ArgumentList" })
                 Setters[Tuple.Create(type, parameter)] = (Action<object, object>)((cmdlet, value) => SetForNewObject(cmdlet, parameter, value));
@@ -79,6 +82,7 @@ static class PathArguments
         AppDomain.CurrentDomain.FirstChanceException += (_, thrown) =>
         {
             if (thrown.Exception is FileNotFoundException { FileName: string file }) ReportIfUntranslated(file);
+            if (thrown.Exception is CommandNotFoundException { CommandName: ['\\', '\\', ..] script }) ReportIfUntranslated(script);
             if (thrown.Exception is System.Management.Automation.DriveNotFoundException { ItemName: [var letter] } && char.IsAsciiLetter(letter))
                 FileSystems.MissingDrive($"{letter}");
         };

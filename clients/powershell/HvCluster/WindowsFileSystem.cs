@@ -83,7 +83,7 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
 
     public static string FullNameOf(PSObject item) => Reported(((FileSystemInfo)item.BaseObject).FullName);
 
-    public static string PathOf(PSObject location) => $"{location.BaseObject}" is var path && WindowsPath.IsRooted(path) ? path.Replace('/', '\\') : path;
+    public static string PathOf(PSObject location) => $"{location.BaseObject}" is var path && WindowsPath.IsRooted(path) ? path.Replace('/', '\\') : Reported(path);
 
     public static string DirectoryNameOf(PSObject item) => Reported(((FileInfo)item.BaseObject).DirectoryName);
 
@@ -96,9 +96,6 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
     /// <summary>Returns false for an item on a share or volume that cannot be reached, as Windows does.</summary>
     bool Test(string path, [CallerMemberName] string name = null)
     {
-        // These only work on the text of a path, so its share need not exist.
-        if (Caller?.GetType().Name is "JoinPathCommand" or "SplitPathCommand" && Member(Caller, "Resolve") is SwitchParameter { IsPresent: false }
-            && path.StartsWith(@"\\") && !WildcardPattern.ContainsWildcardCharacters(string.Concat((string[])Member(Caller, "Path")))) return false;
         try { path = Local(path); }
         catch (IOException) { return false; }
         return (bool)Pass([path], name);
@@ -109,6 +106,10 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
 
     protected override string MakePath(string parent, string child)
     {
+        // On Linux, the engine takes a UNC path for one with a drive, and fails to qualify the result without one.
+        object context = ContextOf.GetValue(this);
+        if (parent?.StartsWith(@"\\") == true && Caller?.GetType().Name == "JoinPathCommand" && Member(context, "Drive") == null)
+            context.GetType().GetProperty("Drive", Any).SetValue(context, SessionState.Drive.Get("/"));
         if (parent != null && HasBackslashes(parent)) return $@"{parent.TrimEnd('\\')}\{child?.Replace('/', '\\').TrimStart('\\')}";
         string path = base.MakePath(parent, child);
         try { return WindowsPath.IsOnDrives(path) ? Local(path) : path; }
@@ -253,5 +254,23 @@ public class StartJobCommand : Builtin.StartJobCommand
         if (FilePath != null) FilePath = GetUnresolvedProviderPathFromPSPath(FilePath);
         if (WorkingDirectory != null) WorkingDirectory = GetUnresolvedProviderPathFromPSPath(WorkingDirectory);
         WindowsFileSystem.WithBuiltin(this, base.BeginProcessing);
+    }
+}
+
+/// <summary>On Linux, the engine gives the parent of a UNC path slashes. This class is not public, so that its base loads only on use.</summary>
+[Cmdlet("Split", "Path", DefaultParameterSetName = "ParentSet")]
+sealed class SplitPathCommand : Builtin.SplitPathCommand
+{
+    protected override void ProcessRecord()
+    {
+        string[] paths = Path;
+        foreach (string path in paths)
+        {
+            Path = [path];
+            if (path.StartsWith(@"\\") && !Resolve && ParameterSetName is "ParentSet" or "LiteralPathSet")
+                WriteObject(string.Join('\\', path.TrimEnd('\\', '/').Split('\\', '/') is { Length: > 4 } parts ? parts[..^1] : []));
+            else base.ProcessRecord();
+        }
+        Path = paths;
     }
 }

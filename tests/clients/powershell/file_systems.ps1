@@ -32,6 +32,10 @@ Assert-Equal '' (Get-Reported {
 Assert-Equal 'False,theirs' @(Test-Path D:\note.txt; Get-Content \\HV2\d$\note.txt)
 Assert-Equal 'D:\a.txt,\\HV2\d$\a.txt,\\nas\backup\a.txt' (Get-Item d:\A.txt, \\HV2\D$\a.txt, \\nas\backup\a.txt).FullName
 Assert-Equal 'x' (Invoke-Command HV2 { Get-Content \\nas\backup\a.txt })
+Push-Location \\nas\backup\e
+'x' > relative.txt
+Assert-Equal '\\nas\backup\e,x' @($PWD.Path; Get-Content \\nas\backup\e\relative.txt)
+Pop-Location
 $null = Start-Transcript \\nas\backup\log.txt; $null = Stop-Transcript
 Assert-Equal 'True' (Test-Path \\nas\backup\log.txt)
 Assert-Equal '' (Get-Reported { New-PSDrive Z FileSystem \\Filer\docs -Scope Global })
@@ -45,7 +49,7 @@ Assert-Equal '' (Get-Reported {
 })
 Assert-Equal '' $LastSwallowed
 Assert-Equal 'True' ("$(Get-Reported { 'x' > \\other\share\a.txt })" -like '*\\other\share*windows.share*')
-Assert-Equal 'True' ("$(Get-Reported { Set-Content E:\a.txt x })" -like '*E:*windows.drive*')
+Assert-Equal 'True' ("$(Get-Reported { Set-Content E:\a.txt x })" -like '*drive E:*windows.drive*')
 Assert-Equal '' (Get-Working C:\ClusterStorage\Volume9)
 Assert-Reported path-unknown-to-dotnet { [IO.StreamReader]::new('D:\a.txt') }
 Assert-Error '*used by another process*' { 'x' > $one\Web\Web.vhd }

@@ -36,6 +36,7 @@ Remove-Machine Trial
 # A restore to a local drive, after the VM and its files are lost
 Remove-Machine Shop
 Remove-Item $root\Shop -Recurse
+Assert-Equal 'False' (Test-Path $root\Shop)
 Assert-Equal '' (Get-Reported { $script:vm = Import-VM -Path $file -Copy -VhdDestinationPath 'D:\My VMs\Shop' -VirtualMachinePath 'D:\My VMs\Shop' })
 Assert-Equal "$id,D:\My VMs\Shop,$hardware" @($vm.Id; $vm.Path; Get-Hardware $vm)
 Add-Record Shop two
