@@ -38,12 +38,14 @@ public static class FileSystems
     public static LabException MissingDrive(string letter) =>
         LabException.NotEmulated($"The drive {letter.ToUpperInvariant()}", "add it to the lab file as [[windows.drive]]");
 
+    static DirectoryNotFoundException AsIOError(LabException missing) => new(missing.Message, missing);
+
     /// <summary>Returns the real folder of a host's drive. Throws IOException if there is no such host or drive.</summary>
     internal static string DriveOf(string host, string letter)
     {
         if (letter == "C" && host.Equals(Lab.Node, AnyCase)) return WindowsPath.Drive(Lab.Node);
         var computer = Known(host) ?? Reach(host);
-        if (!LettersOf(computer).Contains(letter)) throw new DirectoryNotFoundException(MissingDrive(letter).Message);
+        if (!LettersOf(computer).Contains(letter)) throw AsIOError(MissingDrive(letter));
         return WindowsPath.Drive(Text(computer, "name"), letter);
     }
 
@@ -95,8 +97,7 @@ public static class FileSystems
 
     static void RequireShare(string root, string node)
     {
-        var share = Find(root, node, NoNetworkPath) ?? throw new IOException(
-            $"{NoNetworkPath}. {LabException.NotEmulated($"The share {root}", "add it to the lab file as [[windows.share]]").Message}");
+        var share = Find(root, node, NoNetworkPath) ?? throw AsIOError(LabException.NotEmulated($"The share {root}", "add it to the lab file as [[windows.share]]"));
         if (Text(share, "problem") != "") throw new IOException($"{NoNetworkPath}: '{root}'. hvcluster: {Text(share, "problem")}");
         if (Text(share, "host") is string host) Reach(host);
         Directory.CreateDirectory(WindowsPath.InStoredCase(WindowsPath.Place(Text(share, "Path"), node)));
@@ -105,7 +106,7 @@ public static class FileSystems
     static void RequireVolume(string root, string node, bool needsSpace)
     {
         JsonElement Current() => Find(root, node, NotReady)
-            ?? throw new DirectoryNotFoundException($"'{root}' is not a Cluster Shared Volume. Get-ClusterSharedVolume lists their folders.");
+            ?? throw new DirectoryNotFoundException($"'{root}' is not on a Cluster Shared Volume. Get-ClusterSharedVolume lists their folders.");
         long start = Environment.TickCount64;
         bool hasJustWaited = GaveUpAt.TryGetValue(root, out long gaveUp) && start - gaveUp < MaxPauseMs;
         var volume = Current();

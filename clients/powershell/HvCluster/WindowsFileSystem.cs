@@ -83,7 +83,8 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
 
     public static string FullNameOf(PSObject item) => Reported(((FileSystemInfo)item.BaseObject).FullName);
 
-    public static string PathOf(PSObject location) => $"{location.BaseObject}" is var path && WindowsPath.IsRooted(path) ? path.Replace('/', '\\') : Reported(path);
+    public static string PathOf(PSObject location) => $"{location.BaseObject}" is var path && WindowsPath.IsRooted(path) ? path.Replace('/', '\\')
+        : Reported(path) is ['\\', ..] unc ? unc : path;
 
     public static string DirectoryNameOf(PSObject item) => Reported(((FileInfo)item.BaseObject).DirectoryName);
 

@@ -28,7 +28,7 @@ partial class VMCmdlet
     protected string Local(string path, string host)
     {
         try { return WindowsPath.ToLocal(Full(path), host); }
-        catch (DirectoryNotFoundException error) { throw NotFound(error.Message); }
+        catch (DirectoryNotFoundException error) { throw error.InnerException ?? NotFound(error.Message); }
     }
 
     /// <summary>Runs `change`, after which the external disks that a VM has lost, or has failed to get, are ordinary files again.</summary>

@@ -15,6 +15,13 @@ from tests.clients.powershell.test_hosts import powershell  # noqa: F401  a fixt
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
 
+WITHOUT_VOLUMES = """
+cluster = { name = "PS", timing = "lab" }
+node = [{ name = "HV1" }]
+lun = [{ id = 1, size = "8 MiB" }]
+vm = [{ name = "D1", lun = 1 }]
+"""
+
 
 @pytest.mark.parametrize("script", ["file_systems.ps1", "import.ps1", "checkpoint_guide.ps1"])
 def test_script_on_drives_volumes_and_shares_passes(script: str) -> None:
@@ -27,7 +34,7 @@ def test_script_on_drives_volumes_and_shares_passes(script: str) -> None:
 def test_hvc_and_powershell_import_the_exports_of_each_other(tmp_path: Path) -> None:
     """See local_disks.ps1."""
     file = tmp_path / "lab.toml"
-    file.write_text('node = [{ name = "HV1" }]\nlun = [{ id = 1, size = "8 MiB" }]\nvm = [{ name = "D1", lun = 1 }]\n')
+    file.write_text(WITHOUT_VOLUMES)
     with Lab.up(file, timeout=120) as lab, httpx2.Client(trust_env=False, timeout=30) as client:
 
         def hvc(*arguments: object) -> int:

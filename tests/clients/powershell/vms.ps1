@@ -17,7 +17,7 @@ Assert-Equal '' (Get-ClusterResource *App)
 Assert-Error '*already exists*' { New-VM app }
 Assert-Error 'ObjectExists,*' { New-VM Other -NewVHDPath $system -NewVHDSizeBytes 1GB }
 Assert-Error 'ObjectNotFound,*not on a Cluster Shared Volume*' { New-VM Other -Path C:\ClusterStorage\Volume9 }
-Assert-Error 'NotEmulated,*drive D:*' { New-VM Other -Path D:\VMs }
+Assert-Error 'NotEmulated,*drive D *windows.drive*' { New-VM Other -Path D:\VMs }
 Assert-Error '*cannot boot from Floppy*' { New-VM Other -Generation 2 -BootDevice Floppy }
 Assert-Equal '' (Get-VM Other*)
 
