@@ -2368,7 +2368,7 @@ class Calls(ABC):
         """Add a hard drive, DVD drive or network adapter to a VM.
 
         The result names the device, such as HardDrive1. A hard drive's `Path` attaches a virtual disk from `hvc add
-        vhd`. A path on a local drive or a share is only stored, and a real VM cannot have one.
+        vhd`. Any other path on a local drive or a share is only stored, and a real VM cannot have one.
 
         Args:
             vm: A VM's name (case-insensitive).
