@@ -9,9 +9,9 @@ from collections.abc import Iterator
 
 from model.cluster import identity
 from model.cluster.definition import FileWitnessKind
-from model.cluster.vocabulary import LunId, ResourceState, VolumeState
+from model.cluster.vocabulary import LunId, VolumeState
 from model.lab.windows import SHARE_PATH
-from node.core.owner.volume_state import NO_PATH
+from model.storage.volume_resource import DOWN_STATES, NO_PATH
 from orchestrator.driver.state import ProcessRole, ProcessState
 
 from .host.entries import entries
@@ -58,7 +58,7 @@ def _shared_volume(view: WindowsView, lun: LunId) -> Object:
         return _row(path, problem)
     reply = view.snapshot.replies[view.node]
     volume = next((volume for volume in reply.volumes if volume.lun == lun), None)
-    if volume is not None and volume.resource in (ResourceState.OFFLINE, ResourceState.FAILED):
+    if volume is not None and volume.resource in DOWN_STATES:
         return _row(path, f"the volume is {volume.resource.name.lower()}")
     if not reply.quorum:
         is_mounted = volume is not None and volume.state is not VolumeState.UNAVAILABLE

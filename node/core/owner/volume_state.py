@@ -19,6 +19,7 @@ from enum import Enum
 from typing import Final
 
 from model.cluster.vocabulary import Instant, ResourceState
+from model.storage.volume_resource import NO_PATH
 from node.core.database.context import NodeContext
 from node.core.database.database import Volume
 from node.core.membership.node_status import NodeStatusTracker
@@ -56,8 +57,6 @@ TRANSITIONS: Final = {
     (MountState.PAUSED, MountInput.TIMED_OUT): MountState.INIT,  # event 5142
     (MountState.PAUSED, MountInput.WITHDRAWN): MountState.INIT,  # event 5142
 }
-
-NO_PATH: Final = "no path to the array works, directly or through another node"
 
 
 @dataclass(slots=True)

@@ -25,6 +25,7 @@ from model.history.facts import FactKind
 from model.status.view import VolumeView
 from model.storage.scsi import Keys, Status
 from model.storage.space import Space
+from model.storage.volume_resource import NO_PATH
 from node.core.database.context import NodeContext
 from node.core.database.database import Volume
 from node.core.database.records import NEVER_ADMITTED
@@ -48,7 +49,7 @@ from node.core.interface.procedure import Paths, Procedures, Steps, send_on_any_
 
 from .group_run import Phase, Run
 from .redirected_io import is_redirected
-from .volume_state import NO_PATH, MountRules, MountState, VolumeMount
+from .volume_state import MountRules, MountState, VolumeMount
 
 _NOTES = {
     VolumeState.DIRECT: (FactKind.VOLUME_DIRECT, "the volume is active, and a direct path is registered"),
