@@ -42,7 +42,8 @@ COMMIT_US: Final = 6_000
 """Roughly how long a request takes to be forwarded and committed."""
 NUMBERS: Final = (0, 0, 1, 1, 2, 3, 5, 3001, -1)
 DATA_DISK: Final = "C:/ClusterStorage/Volume1/data.vhdx"
-TEXTS: Final = ("", "text", LOCAL_ISO, DATA_DISK)
+EXTERNAL_DISK: Final = r"\\nas\vms\outside.vhdx"
+TEXTS: Final = ("", "text", LOCAL_ISO, DATA_DISK, EXTERNAL_DISK)
 WRONG_NAMES: Final = ("", "Nothing", " ", "a/b", "999")
 _CHANGE_LAYOUT: Final = (
     op.AddVm,
@@ -129,7 +130,7 @@ def _pools(cluster: ClusterDefinition) -> dict[op.Ref, Sequence[str]]:
         op.Ref.GROUP_SET: [*NEW_VMS, *(group_set.name for group_set in cluster.sets)],
         op.Ref.NEW: [*NEW_VMS, *NEW_VMS, *names[:1]],
         op.Ref.CHECKPOINT: ["", "monday", "friday"],
-        op.Ref.DISK: [*map(str, luns), *volumes, op.NEW_LUN, DATA_DISK],
+        op.Ref.DISK: [*map(str, luns), *volumes, op.NEW_LUN, DATA_DISK, EXTERNAL_DISK],
         op.Ref.VHD: [DATA_DISK, *map(str, SPARE_LUNS), *(f"{name}.vhd" for name in names)],
         op.Ref.DEVICE: [f"{kind}{number}" for kind in vm_settings.MAX_DEVICES for number in (0, 1)],
         op.Ref.SIZE: ["1 MiB", "2 MiB", "32 MiB", "8 GiB"],
