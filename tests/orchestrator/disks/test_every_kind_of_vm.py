@@ -162,9 +162,40 @@ def full_volume(lab: DiskLab) -> None:
     assert written(lab.contents())
 
 
+def recovery_from_export(lab: DiskLab) -> None:
+    if isinstance(lab, GuestNodeLab):  # only the lab file adds, removes or names such a VM
+        assert "guest cluster" in lab.run("vm", "rename", "X", "Z").stderr
+        return
+    attach_data_disk(lab)
+    lab.ok("checkpoint", "vm", "X", "--name", "lost")
+    written = lab.write()
+    assert "checkpoints (lost)" in lab.ok("vm", "export", "X", "backup")
+    lab.ok("remove", "vm", "X", "--force")
+    lab.ok("vm", "import", "backup/X", "--volume", "Volume1", "--name", "Recovered")
+    assert written(lab.contents("Recovered"))
+    assert lab.contents("data.vhdx") == PATTERN
+    lab.ok("add", "role", "Recovered")
+    lab.ok("power", "Recovered", "start")
+    lab.ok("power", "Recovered", "save")
+    restores = lab.starts(VM_RESTORED_FROM_SAVE)
+    lab.ok("vm", "rename", "Recovered", "X")
+    lab.ok("power", "X", "start")
+    assert lab.starts(VM_RESTORED_FROM_SAVE) == restores + 1
+    remove_data_disk(lab)
+
+
 @pytest.mark.parametrize(
     "feature",
-    [second_disk, checkpoint_tree, storage_migration, saved_state, quick_migration, export_while_running, full_volume],
+    [
+        second_disk,
+        checkpoint_tree,
+        storage_migration,
+        saved_state,
+        quick_migration,
+        export_while_running,
+        full_volume,
+        recovery_from_export,
+    ],
 )
 def test_feature_works_and_the_guest_continues(lab: DiskLab, feature: Callable[[DiskLab], None]) -> None:
     feature(lab)
