@@ -77,9 +77,7 @@ class StepRequests:
         if isinstance(operation, op.RemoveVm):
             await self._clients.removing(operation.name, await layout.current(observer))
         if isinstance(operation, op.RenameVm):
-            snapshot = await layout.current(observer)
-            await self._clients.removing(operation.vm, snapshot)
-            self._clients.adding(operation.new_name, snapshot)
+            self._clients.adding(operation.new_name, await layout.current(observer), old_name=operation.vm)
         if not isinstance(operation, op.LunOperation):
             return operation
         snapshot = await layout.current(observer)

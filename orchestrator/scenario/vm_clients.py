@@ -20,17 +20,24 @@ class VmClients:
         self._waiting: dict[str, asyncio.Task[None]] = {}
         self._removed: list[JournalVerdict] = []
 
-    def adding(self, vm: str, snapshot: Snapshot) -> None:
-        """Start a client as soon as a VM that is about to be added runs. Does nothing if the name is in use."""
-        if self.probe is not None and snapshot.group(vm) is None and vm not in self._waiting:
-            self._waiting[vm] = asyncio.create_task(self._start(self.probe, vm), name=f"wait for {vm}")
+    def adding(self, vm: str, snapshot: Snapshot, old_name: str = "") -> None:
+        """Start a client as soon as a VM that is about to be added runs. Does nothing if the name is in use.
 
-    async def _start(self, probe: Probe, vm: str) -> None:
+        If the VM is about to be renamed from `old_name`, the client takes over the writes to verify.
+        """
+        if self.probe is not None and snapshot.group(vm) is None and vm not in self._waiting:
+            self._waiting[vm] = asyncio.create_task(self._start(self.probe, vm, old_name), name=f"wait for {vm}")
+
+    async def _start(self, probe: Probe, vm: str, old_name: str) -> None:
         while True:
-            group = (await self._observer.poll()).group(vm)
+            snapshot = await self._observer.poll()
+            group = snapshot.group(vm)
             address = (await self._observer.driver.addresses()).vms.get(vm)
             if group is not None and group.state is GroupState.ONLINE and address is not None:
                 probe.add(vm, address)
+                if old_name in probe.stats and snapshot.group(old_name) is None:
+                    probe.stats[vm].acknowledged.update(probe.stats[old_name].acknowledged)
+                    await probe.remove(old_name)
                 return
             await asyncio.sleep(POLL_S)
 
