@@ -11,6 +11,7 @@ from fastapi.responses import JSONResponse
 from pydantic import BaseModel, Field
 from starlette.exceptions import HTTPException
 
+from frontends.api.script_session import for_caller
 from frontends.api.windows.errors import ACCESS_DENIED, WindowsError, windows_error
 from model.errors import NOT_EMULATED, Exit, Failure
 from runtime.process import origin
@@ -55,6 +56,7 @@ def _response(
     *,
     code: str = "",
 ) -> JSONResponse:
+    detail = for_caller(detail)
     slug = exit_status.name.lower().replace("_", "-")
     problem = ProblemDetails(
         type=f"urn:hvcluster:{slug}",
@@ -62,7 +64,7 @@ def _response(
         status=status,
         detail=detail,
         instance=request.url.path,
-        remedy=remedy,
+        remedy=for_caller(remedy),
         exit_code=exit_status,
     )
     if "as_node" in request.query_params or request.url.path.startswith("/api/v1/windows") or code == NOT_EMULATED:

@@ -35,7 +35,9 @@ from orchestrator.observe.observer import Observer
 
 from . import computers, reference, shutdowns, validation
 from .problems import MEDIA_TYPE, ProblemDetails
+from .script_session import for_caller
 from .windows import routes as windows
+from .windows.differences.actions import reporting
 from .windows.view import AsNode, cluster_view
 
 PREFIX: Final = "/api/v1"
@@ -397,8 +399,10 @@ def _add_action_route(api: APIRouter, monitor: LabMonitor, action: Action) -> No
     async def act(body: Any, as_node: AsNode = None) -> ActionResult:
         if as_node is not None:
             await cluster_view(monitor.require_lab(), as_node)
-        done = await monitor.require_lab().run(action, body)
-        return ActionResult(message=done.text, hint=done.then, command=done.command, warning="\n".join(done.warnings))
+        async with reporting(monitor.require_lab(), action.name, dict(body)):
+            done = await monitor.require_lab().run(action, body)
+        warnings = map(for_caller, done.warnings)
+        return ActionResult(message=done.text, hint=done.then, command=done.command, warning="\n".join(warnings))
 
     act.__annotations__["body"] = action.model
     endpoint: Callable[[Any], Awaitable[ActionResult]] = act

@@ -9,6 +9,8 @@ from typing import Final
 from starlette.datastructures import Headers, MutableHeaders
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
+from frontends.api.remedies import for_powershell
+
 USER_AGENT: Final = "hvcluster-powershell"
 HEADER: Final = "Hvc-Differences"
 """The response header. Its value is a JSON list of `[id, subject]`."""
@@ -22,6 +24,11 @@ _reported: ContextVar[list[tuple[str, str]] | None] = ContextVar("differences", 
 def is_script() -> bool:
     """Return whether the current request comes from a PowerShell session."""
     return _reported.get() is not None
+
+
+def for_caller(message: str) -> str:
+    """Return a message as it is, or with cmdlets in place of `hvc` commands if the caller is a PowerShell session."""
+    return for_powershell(message) if is_script() else message
 
 
 def report_difference(difference: str, subject: str) -> None:

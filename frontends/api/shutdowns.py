@@ -14,6 +14,7 @@ from pydantic import BaseModel, ConfigDict, Field
 
 from frontends.api.computers import host_power
 from frontends.api.live.monitor import LabMonitor, LiveLab
+from frontends.api.windows.differences.actions import reporting
 from model.errors import Exit, Failure
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole, ProcessState
@@ -98,7 +99,8 @@ def add_routes(api: APIRouter, monitor: LabMonitor) -> None:
             REFUSED: The node is dead or frozen, or already has a scheduled shutdown.
         """
         lab = monitor.require_lab()
-        name = await running_node(lab, body.name)
+        async with reporting(lab, "schedule-shutdown", dict(body)):
+            name = await running_node(lab, body.name)
         if await _is_scheduled(lab, name):
             raise Failure(Exit.REFUSED, "A system shutdown has already been scheduled.(1190)", "abort it first")
         timer = asyncio.create_task(_shut_down_later(lab, name, body), name=f"shutdown of {name}")

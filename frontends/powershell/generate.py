@@ -36,12 +36,12 @@ def files(module: Module) -> dict[str, str]:
 
 def _shared_files() -> dict[str, str]:
     """Return the files from which the shared base learns what to report."""
-    commands = "".join(f"{name}\n" for names in reference.read().commands.values() for name in names.split())
+    names = "".join(f"{kind} {name}\n" for kind, name in differences.windows_names())
     cases = "".join(f'"{name}" => {json.dumps(text)},\n' for name, text in differences.texts().items())
     # The API may be of a later version, which knows more differences.
     method = f'public static string Text(string id) => id switch {{\n{cases}_ => "differs from Windows Server" }};'
     code = f"namespace HvCluster;\nstatic class Differences {{ {method} }}"
-    return {"commands.txt": commands, "Differences.Generated.cs": code}
+    return {"names.txt": names, "Differences.Generated.cs": code}
 
 
 def _code(module: Module) -> Iterator[str]:

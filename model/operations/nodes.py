@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 from typing import Annotated, Literal, TypeAlias
 
-from .definition import Cli, NodeName, Operation, Ref, Spec, usage
+from .definition import MEASURED, Cli, NodeName, Operation, Ref, Spec, usage
 
 FailbackType: TypeAlias = Literal["none", "immediate", "policy"]
 
@@ -84,6 +84,7 @@ class Shutdown(Operation):
     """
 
     name: NodeName
+    service_only: Annotated[bool, MEASURED, "The host stays on, as when the whole cluster stops."] = False
 
     SPEC = Spec("node", "stop", {"name": "HyperV-3"}, flags=("--shutdown",), receiver="name", on_bare_hosts=True)
 

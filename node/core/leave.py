@@ -60,6 +60,7 @@ class Leaving:
         self._stuck_since: Instant | None = None
         self.ticket: int | None = None  # the ticket of the pending stop request
         self.ended = False
+        self._cause = "an operator stopped it"
         self.host = False  # the host is shutting down, so the node leaves regardless of what happens to its VMs
         self.alone = False  # the node leaves without the cluster's agreement
         self.rules = rules  # describes the affinity rules that pin its groups here
@@ -101,16 +102,21 @@ class Leaving:
         self._until = Instant(now + self._timeout_us)
         self._out.fact(FactKind.NODE_LEAVING, "an operator is stopping it; its groups will move first", node=self._me)
 
-    def shut_down(self, now: Instant, ticket: int, limit_us: int) -> None:
-        """Start leaving for a host shutdown. If the cluster needs this node's vote, only take the VMs offline."""
-        refusal = self.refusal(self._me)
+    def shut_down(self, now: Instant, ticket: int, limit_us: int, *, service_only: bool) -> None:
+        """Start leaving for a host shutdown. If the cluster needs this node's vote, only take the VMs offline.
+
+        With `service_only`, the whole cluster stops or has no quorum, so no other node can take the VMs.
+        """
+        refusal = "the cluster is stopping" if service_only else self.refusal(self._me)
         self.host = True
+        if not service_only:
+            self._cause = "its host is shutting down"
         self.ticket = ticket
         self._until = Instant(now + limit_us)
         drained = self._settings.now.drain_on_shutdown
         how = "its VMs will be migrated first" if drained else "its VMs will be saved and moved"
         reason = how if refusal is None else f"its VMs will be taken offline: {refusal}"
-        self._out.fact(FactKind.NODE_LEAVING, f"its host is shutting down; {reason}", node=self._me)
+        self._out.fact(FactKind.NODE_LEAVING, f"{self._cause}; {reason}", node=self._me)
         self.alone = refusal is not None
 
     def give_up(self, now: Instant) -> bool:
@@ -253,9 +259,8 @@ class Leaving:
 
     def _end(self) -> None:
         assert self.ticket is not None, "no stop request is pending"
-        cause = "its host is shutting down" if self.host else "an operator stopped it"
         outcome = "its VMs were taken offline" if self.alone else "its groups were moved first"
-        self._out.fact(FactKind.SERVICE_STOPPED, f"{cause}; {outcome}", node=self._me)
+        self._out.fact(FactKind.SERVICE_STOPPED, f"{self._cause}; {outcome}", node=self._me)
         result = "has stopped" if self._me in self._out.bare_hosts else "has left the cluster"
         self._out.add(Reply(self.ticket, True, "ok", f"{self._out.name(self._me)} {result}"))
         self._out.add(EndProcess())

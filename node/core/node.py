@@ -389,7 +389,7 @@ class NodeCore(Parts):
         elif self.leaving.requested:
             raise Failure(Exit.REFUSED, "this node is already being stopped", code="busy")
         elif isinstance(operation, op.Shutdown):
-            self._shut_down(now, ticket)
+            self._shut_down(now, ticket, operation)
         else:
             self.requests.requested(now, ticket, request)
 
@@ -560,8 +560,8 @@ class NodeCore(Parts):
         self.leaving.begin(now, ticket)
         self._is_leaving(now)
 
-    def _shut_down(self, now: Instant, ticket: int) -> None:
-        self.leaving.shut_down(now, ticket, self.timing.shutdown)
+    def _shut_down(self, now: Instant, ticket: int, operation: op.Shutdown) -> None:
+        self.leaving.shut_down(now, ticket, self.timing.shutdown, service_only=operation.service_only)
         self._is_leaving(now)
 
     def _is_leaving(self, now: Instant) -> None:

@@ -6,6 +6,7 @@ Every function resolves all names before it changes anything, and raises Failure
 
 from __future__ import annotations
 
+import contextlib
 import shlex
 from collections.abc import Sequence
 from contextlib import AbstractAsyncContextManager, nullcontext
@@ -256,11 +257,20 @@ async def restart(observer: Observer, name: Node) -> OperationResult:
     return OperationResult(f"{found.name} restarted")
 
 
+async def end_service(observer: Observer, node: LabMember) -> None:
+    """Stop a node's cluster service whether or not the cluster can spare it. Its host stays on."""
+    from .requests import send  # imports gRPC, which would slow down `hvc --help`
+
+    with contextlib.suppress(Failure):  # a service that does not stop by itself is ended below
+        await send(observer, op.Shutdown(node.name, service_only=True), node.node)
+    await observer.driver.end(node.name, node.pid or 0)
+
+
 async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shutdown: bool = False) -> LabMember:
     """Stop a node's cluster service gracefully, then end its process. Raises Failure.
 
     `via` is the node that receives the request (default: the node itself). `shutdown` applies the host shutdown policy.
-    If there is no quorum and the node runs no VM, the process is ended without a request.
+    If there is no quorum and the node runs no VM, it stops without the cluster's agreement.
     """
     from .requests import send  # imports gRPC, which would slow down `hvc --help`
 
@@ -270,7 +280,10 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
     before = await observer.poll()
     reply = before.replies.get(found.node)
     if not before.quorum and reply is not None and not any(vm.phase is RunPhase.RUNNING for vm in reply.runs):
-        await observer.driver.end(found.name, found.pid or 0)
+        if shutdown:
+            await observer.driver.end(found.name, found.pid or 0)
+        else:
+            await end_service(observer, found)
         return found
     await send(observer, (op.Shutdown if shutdown else op.Stop)(found.name), via or found.node)
 

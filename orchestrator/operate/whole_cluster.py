@@ -46,7 +46,7 @@ async def stop_cluster(observer: Observer) -> OperationResult:
         raise Failure(Exit.REFUSED, "no node is running", "start one with `hvc start NODE`")
     require_cluster((await observer.poll()).definition)
     await shut_down_guests(observer)
-    await asyncio.gather(*(observer.driver.end(process.name, process.pid) for process in running))
+    await asyncio.gather(*(faults.end_service(observer, process) for process in running))
     return OperationResult(f"stopped {', '.join(process.name for process in running)}")
 
 

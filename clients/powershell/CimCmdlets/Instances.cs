@@ -78,7 +78,9 @@ public static class Instances
         var (instance, about) = (new PSObject(), row.GetProperty("about"));
         foreach (var field in row.EnumerateObject())
             if (field.Name != "about" && (wmi || field.Name[0] != '_'))
-                instance.Properties.Add(new PSNoteProperty(field.Name, Value(field.Name, field.Value, wmi)));
+                instance.Properties.Add(Gaps.IsMarked(about, field.Name, out _)
+                    ? new DifferingProperty(field.Name, Value(field.Name, field.Value, wmi), () => Gaps.ReportMarked(about, field.Name))
+                    : new PSNoteProperty(field.Name, Value(field.Name, field.Value, wmi)));
         var shown = instance.Properties.Select(each => each.Name).ToList();
         if (whole)
             foreach (string missing in about.GetProperty("lacks").GetString().Split(' ', StringSplitOptions.RemoveEmptyEntries))
@@ -113,9 +115,12 @@ public static class Instances
         void Add(string method, string call) =>
             instance.Methods.Add(new PSScriptMethod(method, ScriptBlock.Create($"[{typeof(Instances).FullName}]::{call}")));
         Add("GetRelated", "Associated($this, \"$($args[0])\", \"$($args[1])\", $true)");
+        Add("GetPropertyValue", "PropertyValue($this, $args[0])");
         Add("ConvertToDateTime", "FromDmtf($args[0])");
         foreach (string method in methods.Where(each => Regex.IsMatch(each, @"^\w+\z"))) Add(method, $"Call($this, '{method}', $args, $true)");
     }
+
+    public static object PropertyValue(PSObject instance, string name) => (instance.Properties[name] ?? throw new ArgumentException("Not found")).Value;
 
     public static DateTime FromDmtf(string text) => ManagementDateTimeConverter.ToDateTime(text);
 

@@ -22,6 +22,7 @@ partial class GetClusterLogCommand
                     : Path.Combine(GetUnresolvedProviderPathFromPSPath(Destination), $"{node}_cluster.log"));
                 file.Directory.Create();
                 File.WriteAllText(file.FullName, text);
+                Gaps.Report("own-messages", "The cluster log");
                 WriteAll(InvokeProvider.Item.Get(new[] { file.FullName }, force: true, literalPath: true));
             });
     }

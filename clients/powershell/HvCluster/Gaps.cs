@@ -6,6 +6,7 @@ using System.Management.Automation;
 using System.Management.Automation.Runspaces;
 using System.Reflection;
 using System.Runtime.CompilerServices;
+using System.Text.Json;
 using System.Text.RegularExpressions;
 
 namespace HvCluster;
@@ -21,15 +22,11 @@ public static class Gaps
 {
     internal const string Variable = "HVC_GAPS";
     const string Heading = "WARNING: The script used what hvcluster does not emulate, so it may behave differently on Windows Server:";
-    const int MaxGaps = 1000;
+    const int MaxGaps = 1000, MaxSubjects = 4;
     const BindingFlags Internal = BindingFlags.NonPublic | BindingFlags.Public | BindingFlags.Instance;
 
     static readonly HashSet<string> Recorded = new();
     static readonly ConditionalWeakTable<object, HashSet<string>> Warned = new();
-    static readonly Lazy<HashSet<string>> WindowsCommands = new(() => new(
-        File.ReadLines(Path.Combine(Path.GetDirectoryName(typeof(Gaps).Assembly.Location), "commands.txt")), StringComparer.OrdinalIgnoreCase));
-
-    static readonly Lazy<Regex> WindowsType = new(() => new(@"^Unable to find type \[(Microsoft\.(?:HyperV|FailoverClusters|Vhd)\.[\w.]+)\]", RegexOptions.IgnoreCase));
 
     internal static string Folder { get; private set; }
 
@@ -39,10 +36,22 @@ public static class Gaps
     /// <summary>Reports that the script has met a difference of differences.toml. `subject` names the object concerned.</summary>
     public static void Report(string difference, string subject)
     {
-        string line = $"{subject}: {Differences.Text(difference)} [{difference}]";
+        string line = Line(difference, subject);
         Save(line, null);
         Warn($"Not emulated by hvcluster: {line}", always: true);
     }
+
+    /// <summary>Reports the difference, if any, with which the API has marked a property of `row`.</summary>
+    public static void ReportMarked(JsonElement row, string property)
+    {
+        if (IsMarked(row, property, out var mark)) Report(mark[0].GetString(), mark[1].GetString());
+    }
+
+    public static bool IsMarked(JsonElement row, string property, out JsonElement mark) =>
+        row.TryGetProperty("differs", out mark) && mark.TryGetProperty(property, out mark);
+
+    /// <summary>Whether one of our cmdlets is running. What it reads for its own use, the script does not see.</summary>
+    public static bool IsInCmdlet => Hidden(Runspace.DefaultRunspace, "ExecutionContext", "CurrentCommandProcessor", "Command") is LabCmdlet;
 
     /// <summary>Records a parameter or property that the tables list as not emulated, such as "Stop-VM -AsJob".</summary>
     internal static void Record(string what, string reason = null)
@@ -66,11 +75,13 @@ public static class Gaps
         Warn(text, always: false);
     }
 
+    static string Line(string difference, string subject) => $"{subject}: {Differences.Text(difference)} [{difference}]";
+
     public static string Sentence(string what, string reason) => $"{what} is not emulated by hvcluster{(reason == null ? "" : ": " + reason)}.";
 
     internal static void Start()
     {
-        AppDomain.CurrentDomain.FirstChanceException += (_, thrown) => Notice(thrown.Exception);
+        AppDomain.CurrentDomain.FirstChanceException += (_, thrown) => MissingNames.Notice(thrown.Exception);
         if (!string.IsNullOrEmpty(Folder = Environment.GetEnvironmentVariable(Variable))) return;
         Folder = Path.Combine(Path.GetTempPath(), "hvcluster-gaps-" + Path.GetRandomFileName());
         GoToClient = IsServer();
@@ -99,15 +110,11 @@ public static class Gaps
         return gaps.Distinct().Order(StringComparer.OrdinalIgnoreCase).ToList();
     }
 
-    /// <summary>Records the commands, drives and types of Windows that PowerShell does not find, even if it then handles the exception.</summary>
-    static void Notice(Exception error)
+    /// <summary>Follows a chain of properties that PowerShell does not make public. Returns null if one is null.</summary>
+    internal static object Hidden(object source, params string[] names)
     {
-        if (error is CommandNotFoundException { CommandName: string name } && WindowsCommands.Value.TryGetValue(name[(name.LastIndexOf('\\') + 1)..], out name))
-            RecordError(name, null);
-        else if (error is System.Management.Automation.DriveNotFoundException { ItemName: string drive } && drive.ToUpperInvariant() is "CERT" or "WSMAN")
-            RecordError($"The drive {drive.ToUpperInvariant()}:", null);
-        else if (error is RuntimeException and not ParseException && WindowsType.Value.Match(error.Message) is { Success: true } type)
-            RecordError($"The type {type.Groups[1]}", null);
+        foreach (string name in names) source = source?.GetType().GetProperty(name, Internal)?.GetValue(source);
+        return source;
     }
 
     static bool IsServer()
@@ -137,12 +144,11 @@ public static class Gaps
     /// </summary>
     static void Warn(string text, bool always)
     {
-        static object Get(object source, string name) => source?.GetType().GetProperty(name, Internal)?.GetValue(source);
         var runspace = Runspace.DefaultRunspace;
-        if (Get(Get(Get(runspace, "ExecutionContext"), "CurrentCommandProcessor"), "CommandRuntime") is not ICommandRuntime command) return;
+        if (Hidden(runspace, "ExecutionContext", "CurrentCommandProcessor", "CommandRuntime") is not ICommandRuntime command) return;
         object reader = GoToClient
             ? runspace.GetType().GetMethod("GetCurrentlyRunningPipeline", Internal).Invoke(runspace, null)
-            : always ? Get(command, "WarningOutputPipe") : null;
+            : always ? Hidden(command, "WarningOutputPipe") : null;
         if (reader != null && Warned.GetOrCreateValue(reader).Add(text)) command.WriteWarning(text);
     }
 
@@ -152,6 +158,15 @@ public static class Gaps
         Directory.Delete(Folder, recursive: true);
         if (gaps.Count == 0) return;
         Console.Error.WriteLine(Heading);
+        var differences = gaps.Select(gap => Regex.Match(gap, @"\[([a-z-]+)\]$")).Where(found => found.Success).Select(found => found.Groups[1].Value);
+        foreach (string difference in differences.Distinct().ToList())
+        {
+            string ending = Line(difference, "");
+            var subjects = gaps.FindAll(gap => gap.EndsWith(ending)).ConvertAll(gap => gap[..^ending.Length]);
+            if (gaps.RemoveAll(gap => gap.EndsWith(ending)) == 0) continue;
+            string more = subjects.Count > MaxSubjects ? " and others" : "";
+            Console.Error.WriteLine($"  {string.Join(", ", subjects.Take(MaxSubjects))}{more}{ending}");
+        }
         foreach (var group in gaps.GroupBy(gap => Regex.Match(gap, @"^The property (\w+)\.\w+$") is { Success: true } found ? found.Groups[1].Value : gap))
             Console.Error.WriteLine(group.Count() == 1 ? $"  {group.First()}"
                 : $"  The properties of {group.Key}: {string.Join(", ", group.Select(gap => gap.Split('.')[1]))}");
@@ -159,4 +174,19 @@ public static class Gaps
         Console.Error.WriteLine("  This is a failure, because the session is strict.");
         if (Environment.ExitCode == 0) Environment.ExitCode = 1;
     }
+}
+
+/// <summary>A property whose value differs from that on Windows. `report` is called when a script reads it.</summary>
+public sealed class DifferingProperty(string name, object initial, Action report) : PSNoteProperty(name, initial)
+{
+    public override object Value
+    {
+        get
+        {
+            if (!Gaps.IsInCmdlet) report();
+            return base.Value;
+        }
+    }
+
+    public override PSMemberInfo Copy() => new DifferingProperty(Name, base.Value, report);
 }

@@ -47,6 +47,7 @@ public abstract class LabCmdlet : PSCmdlet
             else if (WhyNotEmulated(name) is string reason)
                 ThrowTerminatingError(Translate(LabException.NotEmulated($"{MyInvocation.MyCommand.Name} -{name}", reason == "" ? null : reason), null));
             else if (WhyIgnored(name) is string why) Gaps.Record($"{MyInvocation.MyCommand.Name} -{name}", why);
+        if (RemoteProcess.HasOutlivedNode) Gaps.Report("script-outlives-node", Lab.Node);
         if (HasKnownMachine()) Try(null, Run);
     }
 

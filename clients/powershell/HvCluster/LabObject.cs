@@ -98,6 +98,7 @@ public abstract class LabObject : IComparable
         var current = Current();
         if (current.ValueKind != JsonValueKind.Object || !current.TryGetProperty(property, out var value))
             return Absent<T>(current, property);
+        if (Gaps.IsMarked(current, property, out _) && !Gaps.IsInCmdlet) Gaps.ReportMarked(current, property);
         return (T)Convert(value, typeof(T), view);
     }
 

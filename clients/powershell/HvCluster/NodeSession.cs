@@ -159,6 +159,7 @@ sealed class SystemDriveProvider : DriveCmdletProvider
     protected override Collection<PSDriveInfo> InitializeDefaultDrives()
     {
         ResizableConsole.Install(Host);
+        SessionState.InvokeCommand.PostCommandLookupAction = MissingNames.AfterLookup;
         string root = Environment.GetEnvironmentVariable("HVC_DRIVE");
         if (root != null)
         {

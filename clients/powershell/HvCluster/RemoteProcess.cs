@@ -64,7 +64,11 @@ sealed class RemoteProcess
         Allow(TimeSpan.FromHours(1));
         try { action(); }
         finally { Allow(Grace); }
+        HasOutlivedNode |= node.Equals(Lab.Node, StringComparison.OrdinalIgnoreCase);
     }
+
+    /// <summary>Whether this session has shut down or restarted its own node.</summary>
+    public static bool HasOutlivedNode { get; private set; }
 
     public void Kill()
     {

@@ -23,6 +23,7 @@ public class InvokeCommandCommand : Builtin.InvokeCommandCommand, IDisposable
 
     protected override void BeginProcessing()
     {
+        NodeConnection.CheckParameters(this);
         if (ParameterSetName is "ComputerName" or "FilePathComputerName")
         {
             Session = temporary = NodeConnection.Open(this, ComputerName ?? new[] { "localhost" });
@@ -68,6 +69,7 @@ public class NewPSSessionCommand : Builtin.NewPSSessionCommand
 
     protected override void ProcessRecord()
     {
+        NodeConnection.CheckParameters(this);
         if (ParameterSetName != "ComputerName") base.ProcessRecord();
         else foreach (var session in NodeConnection.Open(this, ComputerName ?? new[] { "localhost" }))
         {
@@ -95,6 +97,22 @@ sealed class NodeConnection : RunspaceConnectionInfo
 
     public override BaseClientSessionTransportManager CreateClientSessionTransportManager(
         Guid instanceId, string sessionName, PSRemotingCryptoHelper cryptoHelper) => new NodeTransport(node, instanceId, cryptoHelper);
+
+    /// <summary>Refuses PowerShell Direct, and records the parameters that a session ignores.</summary>
+    public static void CheckParameters(PSCmdlet cmdlet)
+    {
+        foreach (string parameter in cmdlet.MyInvocation.BoundParameters.Keys)
+        {
+            string what = $"{cmdlet.MyInvocation.MyCommand.Name} -{parameter}";
+            if (parameter is "VMName" or "VMId")
+            {
+                var error = LabException.NotEmulated(what, "a guest has no PowerShell");
+                cmdlet.ThrowTerminatingError(new ErrorRecord(error, error.Id, error.Category, null));
+            }
+            else if (parameter is "Credential" or "CertificateThumbprint") Gaps.Record(what, "a lab has no accounts");
+            else if (parameter is "ConfigurationName") Gaps.Record(what, "a node has only the default endpoint");
+        }
+    }
 
     /// <summary>Opens a session to each computer that responds, and reports an error for each of the others.</summary>
     public static PSSession[] Open(PSCmdlet cmdlet, string[] computers)

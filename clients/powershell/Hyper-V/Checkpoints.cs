@@ -63,7 +63,9 @@ partial class RestoreVMSnapshot
     {
         // Hyper-V gives the VM the state of the checkpoint, but starts none that was stopped.
         bool wasRunning = Find(snapshot).Exists(machine => machine.State == VMState.Running), isOff = File.Exists(OffNote(snapshot));
-        Post("restore-checkpoint", "vm", snapshot.VMName, "name", Current(snapshot).Name, "start", !isOff);
+        var result = Post("restore-checkpoint", "vm", snapshot.VMName, "name", Current(snapshot).Name, "start", !isOff);
+        if (!isOff) Gaps.Report("checkpoint-without-memory", snapshot.VMName);
+        if (result.GetProperty("message").GetString().Contains("not restored")) Gaps.Report("devices-are-not-restored", snapshot.VMName);
         if (!isOff && !wasRunning) Post("power-vm", "vm", snapshot.VMName, "action", "save");
     });
 }

@@ -165,6 +165,7 @@ public abstract class PowerCmdlet : VMCmdlet
     {
         if ($"{Bound("For")}" is not ("" or "Heartbeat"))
             throw LabException.NotEmulated($"Waiting for {Bound("For")}", "a guest reports only its heartbeat");
+        Gaps.ReportMarked(LabObject.Row(machine), "Heartbeat");
         if (!WaitUntil(() => $"{machine.Heartbeat}".StartsWith("Ok"), Bound("Timeout") is int seconds and >= 0 ? seconds : null))
             throw new LabException($"'{machine.Name}' had no heartbeat within the timeout.", "OperationTimeout", ErrorCategory.OperationTimeout);
     }

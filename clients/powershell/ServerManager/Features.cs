@@ -11,7 +11,13 @@ partial class Feature
 
 partial class GetWindowsFeatureCommand
 {
-    protected override void Run() => EachHost(host => WriteObject(Match(Fetch<Feature>("features", host), Name, Feature.Unknown), true));
+    protected override void Run() => EachHost(host =>
+    {
+        var features = Fetch<Feature>("features", host);
+        foreach (string name in Name ?? ["*"])
+            if (name == "*" || (name.Contains('*') && !features.Exists(feature => Like(feature.Name, name)))) Gaps.Report("short-list", "Features");
+        WriteObject(Match(features, Name, Feature.Unknown), true);
+    });
 }
 
 partial class InstallWindowsFeatureCommand

@@ -20,6 +20,19 @@ public abstract class EventCmdlet : HostCmdlet
             WriteError(Translate(LabException.NotEmulated($"The event log {pattern}", "add it to the lab file as [[windows.log]]"), pattern));
         return logs.FindAll(each => Like(each.LogName, patterns));
     }
+
+    /// <summary>Reports a search of Windows' own events, unless it is limited to ids that the lab logs.</summary>
+    protected void ReportMissingEvents(string host, object logNames, object providers, object ids)
+    {
+        foreach (var log in Logs(host, null).Where(log => Like(log.LogName, logNames)))
+        {
+            var row = LabObject.Row(log);
+            if (!row.GetProperty("built_in_sources").EnumerateArray().Any(source => Like(source, providers))) continue;
+            var logged = row.GetProperty("logged_ids").EnumerateArray().Select(id => $"{id}");
+            if (!Items(ids).Any()) Gaps.Report("missing-events", log.LogName);
+            foreach (string id in Items(ids).Select(id => $"{id}").Except(logged)) Gaps.Report("missing-events", $"Event {id}");
+        }
+    }
 }
 
 partial class GetWinEventCommand
@@ -31,11 +44,14 @@ partial class GetWinEventCommand
     {
         if (ListLog != null)
         {
+            if (ListLog.Any(WildcardPattern.ContainsWildcardCharacters)) Gaps.Report("short-list", "Event logs");
             WriteObject(Logs(host, ListLog), true);
             return;
         }
         var filters = Filters().Where(filter => HasLogs(host, filter)).ToList();
         if (filters.Count == 0) return;
+        var queriedIds = Regex.Matches(FilterXPath ?? FilterXml?.OuterXml ?? "", @"(?<=EventID\s*=\s*['""]?)\d+");
+        foreach (var filter in filters) ReportMissingEvents(host, filter["LogName"], filter["ProviderName"], filter["Id"] ?? queriedIds);
         var found = Fetch<EventLogRecord>("events", host).FindAll(each => filters.Any(filter => Matches(each, filter)));
         if (found.Count == 0)
             throw new LabException("No events were found that match the specified selection criteria.", "NoMatchingEventsFound", ErrorCategory.ObjectNotFound);
@@ -129,10 +145,13 @@ partial class GetEventLogCommand
     {
         if (List)
         {
+            Gaps.Report("short-list", "Event logs");
             WriteObject(Logs(host, null, classic: true).Select(each => new { Log = each.LogName, LogDisplayName = each.LogName }), true);
             return;
         }
         if (Logs(host, LogName, classic: true).Count == 0) return;
+        ReportMissingEvents(host, LogName, Source, InstanceId);
+        if (Message != null) Gaps.Report("own-messages", LogName);
         var found = Fetch<EventLogEntry>("events", host).FindAll(each => Like(LabObject.Field(each, "LogName"), LogName)
             && Like(each.InstanceId, InstanceId) && Like(each.Index, Index) && Like(each.EntryType, EntryType)
             && Like(each.Source, Source) && Like(each.Message, Message)

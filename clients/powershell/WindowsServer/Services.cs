@@ -48,9 +48,10 @@ public abstract class ServiceCmdlet : HostCmdlet
     {
         bool exact = !WildcardPattern.ContainsWildcardCharacters(name), byTitle = Has("DisplayName");
         var found = All<ServiceController>(ViewOn(host)).FindAll(each => (!byTitle && Like(each.Name, name)) || ((byTitle || exact) && Like(each.DisplayName, name)));
-        if (found.Count > 0 || !exact) return found;
-        try { Get($"windows/services/{Uri.EscapeDataString(name)}{ViewOn(host)}"); } // fails as not emulated if Windows has it
+        if (found.Count > 0 && exact) return found;
+        try { Get($"windows/services/{Uri.EscapeDataString(name)}{ViewOn(host)}"); } // reports what only Windows has
         catch (LabException error) when (error.Status == 404) { }
+        if (!exact) return found;
         throw new LabException(
             $"Cannot find any service with {(byTitle ? "display" : "service")} name '{name}'.\n    hvcluster: to give the host one, add it to the lab file as [[windows.service]]",
             byTitle ? "NoServiceFoundForGivenDisplayName" : "NoServiceFoundForGivenName", ErrorCategory.ObjectNotFound);

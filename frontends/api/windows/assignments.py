@@ -13,8 +13,8 @@ from model.cluster.vocabulary import MoveKind, OfflineAction
 from model.errors import Exit, Failure, not_emulated
 from model.formats.toml_groups import to_toml
 from orchestrator.operate import faults
-from orchestrator.operate.operations import perform
 
+from .differences.actions import perform_reporting, reporting
 from .enums import NETWORK_ROLES, NONE
 from .host.software import CLUSTER_SERVICE, RUNNING, START_TYPES, STOPPED, change_service
 from .hyperv import INTEGRATION_SERVICES
@@ -138,7 +138,7 @@ async def assign(view: WindowsView, collection: str, target: Object, values: Map
     for operation in operations:
         operation.check()
     for operation in operations:
-        await perform(view.lab.observer, operation)
+        await perform_reporting(view.lab, operation)
 
 
 def _operation(view: WindowsView, collection: str, target: Object, values: Mapping[str, Any]) -> op.Operation | None:
@@ -182,4 +182,5 @@ async def _assign_service(view: WindowsView, target: Object, values: Mapping[str
     has_process = view.node in view.snapshot.replies or view.host.name in view.snapshot.silent
     if "status" in changes and (changes["status"] == RUNNING) != has_process:
         observer = view.lab.observer
-        await (faults.stop if has_process else faults.start_and_report)(observer, view.host.name)
+        async with reporting(view.lab, "stop" if has_process else "start", {"name": view.host.name}):
+            await (faults.stop if has_process else faults.start_and_report)(observer, view.host.name)

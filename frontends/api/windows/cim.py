@@ -6,16 +6,18 @@ from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 from frontends.api.live.monitor import LiveLab
+from frontends.api.script_session import report_difference
 from model import operations as op
 from model.errors import NOT_EMULATED, Exit, Failure, not_emulated
 from model.lab import cim_schema
 from model.lab.cim_schema import DEFAULT_NAMESPACE, CimClass
 from model.operations.vms import PowerAction
-from orchestrator.operate.operations import perform
 
 from . import cim_classes, cluster, hyperv, wql
 from .assignments import assign
 from .cim_classes import ASSOCIATIONS, CLUSTER_NAMESPACE, HYPER_V_NAMESPACE, path
+from .differences.actions import perform_reporting
+from .differences.objects import marked
 from .errors import INVALID_NAMESPACE
 from .host import classes, software
 from .host.entries import built_in, entries, how_to_add, lacks
@@ -97,6 +99,8 @@ class Namespace:
     def _class(self, name: str) -> CimClass:
         if name.lower() not in self._classes:
             raise lacks(f"the class {name} in {self._name}", "cim")
+        if name.lower() == "msvm_guestnetworkadapterconfiguration":
+            report_difference("no-guest-address", name)
         return self._classes[name.lower()]
 
     def _rows(self, of: CimClass) -> list[Object]:
@@ -140,7 +144,7 @@ class Namespace:
             lacking = " ".join(sorted(windows - row.keys()))
             about = {key: row[key] for key in _HIDDEN if key in row} | {"methods": list(_METHODS.get(of.name, ()))}
             found.append({**system, **properties, "about": about | {"lacks": lacking}})
-        return found
+        return marked(self._view, "cim", found)
 
     def _instances(self, class_name: str) -> list[Object]:
         """Return all instances as WMI has them: with numbers where cmdlets show text."""
@@ -176,6 +180,8 @@ class Namespace:
             if query.condition(lowered):
                 keep = (*query.selected, of.key.lower(), "about") if query.selected else ()
                 found.append({key: row[key] for key in row if not keep or key[0] == "_" or key.lower() in keep})
+        if of.name == "Win32_Service" and len(found) > len(query.compared):
+            report_difference("short-list", "Services")
         if not found and of.name == "Win32_Service":
             for failure in (software.missing_service(self._view, name) for name in sorted(query.compared)):
                 if failure.code == NOT_EMULATED:
@@ -217,7 +223,8 @@ class Namespace:
         return {**await self._call(instance, name, arguments), "ReturnValue": 0}
 
     async def _call(self, instance: Object, method: str, arguments: Mapping[str, Any]) -> Object:
-        view, name, observer = self._view, instance.get("Name", ""), self._view.lab.observer
+        view = self._view
+        name = instance.get("Name", "")
         is_group = instance["__CLASS"] == "MSCluster_ResourceGroup"
         if method.endswith("Owners"):
             collections = ("groups",) if is_group else ("resources", "shared-volumes")
@@ -231,19 +238,19 @@ class Namespace:
                 return {"NodeNames": target["owner_nodes"]}
             await assign(view, "groups", target, {"owner_nodes": arguments.get("nodenames")})
         elif method == "MoveToNewNode":
-            await perform(observer, op.Move(name, str(arguments.get("nodename")), "offline-action"))
+            await perform_reporting(view.lab, op.Move(name, str(arguments.get("nodename")), "offline-action"))
         elif method in ("BringOnline", "TakeOffline"):
             change = op.Online if method == "BringOnline" else op.Offline
-            await perform(observer, change(name, "group" if is_group else "resource"))
+            await perform_reporting(view.lab, change(name, "group" if is_group else "resource"))
         elif method in ("Pause", "Resume"):
-            await perform(observer, (op.Pause if method == "Pause" else op.Resume)(name))
+            await perform_reporting(view.lab, (op.Pause if method == "Pause" else op.Resume)(name))
         elif method in ("RequestStateChange", "InitiateShutdown"):
             state = "4" if method == "InitiateShutdown" else str(arguments.get("requestedstate"))
             names = {summary["Name"]: summary["ElementName"] for summary in cim_classes.summaries(view)}
             vm = names.get(instance.get("SystemName", name))
             if vm is None or state not in _REQUESTED_STATES:
                 raise not_emulated(f"the requested state {state} for {instance['ElementName']}")
-            await perform(observer, op.PowerVm(vm, _REQUESTED_STATES[state]))
+            await perform_reporting(view.lab, op.PowerVm(vm, _REQUESTED_STATES[state]))
             return {"Job": None} if method == "RequestStateChange" else {}
         else:
             settings = str(arguments.get("settingdata") or "").upper()

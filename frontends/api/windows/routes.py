@@ -15,6 +15,7 @@ from model.errors import Exit, Failure, find
 
 from . import cim, cluster, files, hyperv
 from .assignments import assign
+from .differences.objects import marked
 from .host import classes, counters, entries, registry, software
 from .view import AsNode, Object, WindowsView, cluster_view, host_view
 
@@ -151,7 +152,7 @@ def _add_host_routes(api: APIRouter, monitor: LabMonitor) -> None:
 
 
 def _objects(view: WindowsView, collection: str) -> list[Object]:
-    return COLLECTIONS[collection](view)
+    return marked(view, collection, COLLECTIONS[collection](view))
 
 
 def _one(view: WindowsView, collection: str, name: str) -> Object:

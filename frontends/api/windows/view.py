@@ -11,6 +11,7 @@ from typing import Annotated, Any, TypeAlias
 from fastapi import Query
 
 from frontends.api.live.monitor import LiveLab
+from frontends.api.script_session import report_difference
 from model.cluster import identity
 from model.cluster.definition import ClusterDefinition, DiskDefinition, NodeDefinition, Role
 from model.cluster.properties import Properties
@@ -118,6 +119,9 @@ def _resolve(definition: ClusterDefinition, name: str | None, code: str) -> Node
             return node.id
     if host in (definition.name.lower(), identity.cluster_address(definition)):
         return NO_NODE
+    for role in definition.groups:
+        if host == role.name.lower() or any(host == resource.name.lower() for resource in role.resources):
+            report_difference("guest-is-no-computer", role.name)
     known = ", ".join(node.name for node in definition.nodes[:10])
     raise Failure(Exit.UNREACHABLE, f"there is no computer {name!r}", f"use {definition.name}, {known}", code=code)
 

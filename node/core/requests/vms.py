@@ -66,10 +66,9 @@ def require_host(cluster: Cluster, group: Group) -> None:
     """Raise Failure (REFUSED) unless the VM's host is an active member."""
     host = cluster.database.members[group.owner]
     if not host.up or host.isolated or host.outside:
-        state, command = ("is not in the cluster", "add node") if host.outside else ("is down", "start")
-        raise Failure(
-            Exit.REFUSED, f"the host of {group.name}, {host.name}, {state}", f"run `hvc {command} {host.name}`"
-        )
+        state = "is not in the cluster" if host.outside else "is down"
+        remedy = f"run `hvc add node {host.name}`" if host.outside else f"run `hvc start {host.name}`"
+        raise Failure(Exit.REFUSED, f"the host of {group.name}, {host.name}, {state}", remedy)
 
 
 def require_role(cluster: Cluster, *names: str) -> None:

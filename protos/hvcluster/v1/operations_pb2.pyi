@@ -2423,20 +2423,29 @@ class Shutdown(_message.Message):
     DESCRIPTOR: _descriptor.Descriptor
 
     NAME_FIELD_NUMBER: _builtins.int
+    SERVICE_ONLY_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """A node's name (case-insensitive) or id."""
+    service_only: _builtins.bool
+    """The host stays on, as when the whole cluster stops."""
     def __init__(
         self,
         *,
         name: _builtins.str | None = ...,
+        service_only: _builtins.bool | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "name", b"name"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_service_only", b"_service_only", "name", b"name", "service_only", b"service_only"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "name", b"name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_service_only", b"_service_only", "name", b"name", "service_only", b"service_only"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
     _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
+    _WhichOneofReturnType__service_only: _TypeAlias = _typing.Literal["service_only"]  # noqa: Y015
+    _WhichOneofArgType__service_only: _TypeAlias = _typing.Literal["_service_only", b"_service_only"]  # noqa: Y015
+    @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__service_only) -> _WhichOneofReturnType__service_only | None: ...
 
 Global___Shutdown: _TypeAlias = Shutdown  # noqa: Y015
 

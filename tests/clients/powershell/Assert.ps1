@@ -41,6 +41,13 @@ function Assert-Reported([string[]] $Ids, [scriptblock] $Block) {
     }
 }
 
+# Checks all that a block adds to the closing warning, without the reasons. If that is nothing, the block must succeed.
+function Assert-Gaps([string] $Expected, [scriptblock] $Block, [switch] $MayFail) {
+    $found = (@(Get-Reported $Block) -replace ': .*') -join ','
+    $hasFailed = $LastSwallowed -and -not $Expected -and -not $MayFail
+    if ($found -cne $Expected -or $hasFailed) { Write-Failure "expected the gaps '$Expected', got '$found' $LastSwallowed" }
+}
+
 function Wait-Until([scriptblock] $Condition) {
     $deadline = (Get-Date).AddSeconds(60)
     while (-not (& $Condition)) {

@@ -147,7 +147,9 @@ def test_remote_command_that_restarts_its_own_node_returns_before_its_session_en
     """Scripts use `Invoke-Command NODE { Restart-Computer }`, which succeeds on Windows."""
     before = lab.node("HV3").incarnation
     script = f""". '{HERE}/Assert.ps1'; $session = New-PSSession HV3
-        Invoke-Command $session {{ Restart-Computer -Force; 'returned' }}
+        Assert-Reported script-outlives-node {{
+            Invoke-Command $session {{ Restart-Computer -Force; $null = New-PSSessionOption; 'returned' }} | Out-Host
+        }}
         Wait-Until {{ $session.State -eq 'Broken' }}"""
     with sandboxed(lab, "HV3", "-Command", script) as process:
         assert process.communicate(timeout=120) == ("returned\n", "")

@@ -8,12 +8,14 @@ from typing import Final, NamedTuple
 
 from frontends.api.windows import history
 from frontends.api.windows.view import Object, WindowsView
+from model.cluster.properties import PROFILES
 from model.cluster.vocabulary import US_PER_S
+from model.history.event_ids import EVENTS
 from model.history.facts import VM_BOOTED, VM_RESTORED_FROM_SAVE
 from model.lab.windows import LEVELS, WINDOWS_KEYS
 from orchestrator.observe import logs
 
-from .entries import entries
+from .entries import built_in, entries
 
 
 class _Event(NamedTuple):
@@ -23,6 +25,7 @@ class _Event(NamedTuple):
     id: int
     level: str
     message: str
+    is_built_in: bool = True
 
 
 _LIFE: Final = {
@@ -57,7 +60,13 @@ def _events(view: WindowsView) -> Iterator[_Event]:
         configured = defaults | given
         at_us = configured.get("at_us") or log.origin_us - configured["age_s"] * US_PER_S
         yield _Event(
-            at_us, configured["log"], configured["source"], configured["id"], configured["level"], configured["message"]
+            at_us,
+            configured["log"],
+            configured["source"],
+            configured["id"],
+            configured["level"],
+            configured["message"],
+            is_built_in=False,
         )
     for at_us, what in history.life(log.facts, view.node):
         yield from (_Event(at_us, "System", *event) for event in _LIFE[what])
@@ -88,10 +97,20 @@ def events(view: WindowsView) -> list[Object]:
                 "ProviderName": event.source,
                 "LogName": event.log,
                 "MachineName": f"{view.host.name}.{view.definition.domain}",
+                "is_built_in": event.is_built_in,
                 "RecordId": numbers[event.log.lower()],
             }
         )
     return found[::-1]
+
+
+def _logged_ids(view: WindowsView) -> list[int]:
+    """Return the ids of the events that the host can have."""
+    ids = {*EVENTS, *(number for number, _ in _POWER.values())}
+    ids.update(entry["id"] for entry in entries(view, "event") if "id" in entry)
+    for life_events in _LIFE.values():
+        ids.update(number for _, number, _, _ in life_events)
+    return sorted(ids)
 
 
 def event_logs(view: WindowsView) -> list[Object]:
@@ -109,4 +128,8 @@ def event_logs(view: WindowsView) -> list[Object]:
         row = log(event.log)
         row["ProviderNames"][event.source] = None
         row |= {"RecordCount": row["RecordCount"] + 1, "LastWriteTime": history.timestamp(event.at_us)}
+    sources = {entry["name"]: entry["sources"] for entry in built_in()[PROFILES[0]]["log"]}
+    logged_ids = _logged_ids(view)
+    for row in found.values():
+        row |= {"built_in_sources": sources.get(row["LogName"], []), "logged_ids": logged_ids}
     return [row | {"ProviderNames": list(row["ProviderNames"])} for _, row in sorted(found.items())]

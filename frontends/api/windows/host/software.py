@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import fnmatch
 from typing import Final
 
+from frontends.api.script_session import report_difference
 from frontends.api.windows.view import Object, WindowsView
 from model.errors import Exit, Failure, not_emulated
 from model.lab.windows import ESSENTIAL_SERVICES, Entry
@@ -13,6 +15,8 @@ from .entries import add, boot_us, built_in, entries, how_to_add, lacks, merged
 CLUSTER_SERVICE: Final = "ClusSvc"
 STOPPED, START_PENDING, STOP_PENDING, RUNNING = 1, 2, 3, 4
 START_TYPES: Final = {"Automatic": 2, "Manual": 3, "Disabled": 4}
+_NEEDED_ON_WINDOWS: Final = ("MSiSCSI", "LanmanWorkstation", "Netlogon", "DcomLaunch", "RemoteRegistry")
+"""Services that are only data here, although a real node loses storage or remote access without them."""
 
 
 def _cluster_service_status(view: WindowsView) -> int:
@@ -56,8 +60,11 @@ def services(view: WindowsView) -> list[Object]:
 
 def missing_service(view: WindowsView, name: str) -> Failure:
     """Return the failure for a service that the host lacks. It is "not found" unless Windows Server has the service."""
-    if name.lower() in built_in()["other_services"].lower().split():
+    others = built_in()["other_services"].lower().split()
+    if name.lower() in others:
         return lacks(f"the service {name}", "service")
+    if fnmatch.filter(others, name.lower()):
+        report_difference("short-list", "Services")
     return Failure(Exit.NOT_FOUND, f"{view.host.name} has no service {name!r}", how_to_add("service"))
 
 
@@ -74,6 +81,8 @@ def change_service(view: WindowsView, service: Object, status: int | None, start
     if start_type is not None:
         change["start_type"] = next(word for word, number in START_TYPES.items() if number == start_type)
     add(view, "service", change)
+    if status == STOPPED and name in _NEEDED_ON_WINDOWS:
+        report_difference("service-stored", name)
 
 
 def win32_services(view: WindowsView) -> list[Object]:

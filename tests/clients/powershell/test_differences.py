@@ -1,0 +1,60 @@
+"""Each known difference is documented, reported and shown by a test. The system tests share a lab, and run in order."""
+
+from __future__ import annotations
+
+import re
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from frontends.powershell import build, differences
+from hvcluster_client import Lab
+from hvcluster_client.process import find_hvc
+from tests.clients.powershell.test_failover_clusters import HERE, PWSH, assert_passes
+from tests.frontends.test_difference_rules import SHOWN
+from tests.repo.tree import ROOT
+
+IDS = set(differences.texts())
+
+
+def text_of(folder: Path, pattern: str) -> str:
+    return "".join(file.read_text() for file in folder.rglob(pattern))
+
+
+def test_code_reports_the_ids_of_the_catalogue() -> None:
+    code = text_of(build.SOURCES, "*.cs") + text_of(ROOT / "frontends/api", "*.py")
+    assert {name for name in IDS if f'"{name}"' not in code} == set()
+    assert set(re.findall(r'(?:\bReport\(|report_difference\(|@_after\(|_mark\(\w+, )"([^"]*)"', code)) <= IDS
+
+
+def test_each_difference_is_triggered_by_a_test() -> None:
+    lists = re.findall(r"Assert-Reported ([a-z0-9, -]+) [{$]", text_of(HERE, "*.ps1") + text_of(HERE, "*.py"))
+    assert {*" ".join(lists).replace(",", " ").split(), *SHOWN} == IDS
+
+
+@pytest.fixture(scope="module")
+def lab() -> Iterator[Lab]:
+    if PWSH is None:
+        pytest.skip("PowerShell (pwsh) is not installed")
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("HVC_PWSH", PWSH)
+        with Lab.up(HERE / "differences.toml", trust=True, timeout=120) as started:
+            yield started
+
+
+@pytest.mark.system
+def test_strict_session_lists_each_difference_once_and_fails(lab: Lab) -> None:
+    script = "$null = Test-Connection Web, Solo -Quiet; exit 0"
+    command = [find_hvc(), "pwsh", "--state", str(lab.state_dir), "--strict", "-c", script]
+    done = subprocess.run(command, input="", capture_output=True, text=True, timeout=240, check=False)
+    listed = re.findall(r"^  (.*?): .*\[(.*)\]$", done.stderr, re.MULTILINE)
+    assert listed == [("Solo, Web", "guest-is-no-computer")]
+    assert (done.returncode, done.stdout) == (1, "")
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("subject", ["session", "vms", "cluster"])
+def test_script_is_told_of_the_differences_that_it_meets_and_of_no_others(lab: Lab, subject: str) -> None:
+    assert_passes(lab.run_powershell(HERE / f"differences_{subject}.ps1", node="HV1", timeout=280))

@@ -1,0 +1,73 @@
+"""An error in PowerShell suggests cmdlets, and no command or option of `hvc`."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from frontends.api import remedies
+from tests.repo.tree import ROOT
+
+PACKAGES = ("model", "node/core", "frontends/api", "orchestrator/disks", "orchestrator/observe", "orchestrator/operate")
+NOT_FOR_SESSIONS = (
+    "model/formats/", "model/lab/", "model/links/impairment", "frontends/api/guard", "frontends/api/live/monitor",
+    "frontends/api/metrics/", "frontends/api/service", "frontends/api/remedies",
+)  # fmt: skip
+WITHOUT_CMDLET = (
+    "add vm --", "checkpoint settings", "down", "security", "set network --help", "storage cancel", "storage release",
+    "up", "volume clean", "volume grow",
+)  # fmt: skip
+"""The commands that are left out of a remedy."""
+UNREACHABLE = {"use either --name or --all", "add --image"}
+"""The remedies for requests that no cmdlet sends."""
+OF_HVC = re.compile(r"`hvc | --[a-z]")
+
+
+def texts(file: Path) -> Iterator[str]:
+    """Yield the strings of a module, with X for each value, except for docstrings and the descriptions of fields."""
+    source = file.read_text()
+    pending: list[ast.AST] = [ast.parse(source)] if OF_HVC.search(source) else []
+    while pending:
+        match node := pending.pop():
+            case ast.Expr(ast.Constant()) | ast.Subscript(ast.Name("Annotated")):
+                pass
+            case ast.Constant(str(text)):
+                yield text
+            case ast.JoinedStr(parts):
+                yield "".join(str(part.value) if isinstance(part, ast.Constant) else "X" for part in parts)
+            case _:
+                pending.extend(ast.iter_child_nodes(node))
+
+
+def test_every_remedy_of_the_api_has_a_cmdlet_or_is_known_to_have_none() -> None:
+    """If this fails, add the new command or option to frontends/api/remedies.py, or to WITHOUT_CMDLET."""
+    messages: set[str] = set()
+    for package in PACKAGES:
+        for file in (ROOT / package).rglob("*.py"):
+            if not file.relative_to(ROOT).as_posix().startswith(NOT_FOR_SESSIONS):
+                # A text that is only a command is the next step after a success, which a session does not show.
+                messages.update(text for text in texts(file) if OF_HVC.search(text) and not text.startswith("hvc "))
+    assert messages > UNREACHABLE
+    assert {text for text in messages if OF_HVC.search(remedies.for_powershell(text))} == UNREACHABLE
+    left_out = re.findall(r"`hvc ([^`]*)`", "\n".join(map(remedies.with_cmdlets, messages)))
+    assert [command for command in left_out if not command.startswith(WITHOUT_CMDLET)] == []
+
+
+@pytest.mark.parametrize(
+    ("message", "expected"),
+    [
+        ("start it: `hvc start HV2 --state /tmp/a b`", "start it: `Start-ClusterNode HV2`"),
+        ("start it with `hvc start san`", "start it with `Start-HvcProcess san`"),
+        ("run `hvc move 'SQL [1]' --to HV2`", "run `Move-ClusterGroup 'SQL [1]' -Node HV2`"),
+        ("run `hvc online Bob's VM`", "run `Start-ClusterGroup 'Bob''s VM'`"),
+        ("it is being moved; wait, or end that with `hvc storage cancel Web`", "it is being moved; wait"),
+        ("it is dead (start it with `hvc up`)", "it is dead"),
+        ("there is no VM 'a--force'; use --force", "there is no VM 'a--force'; use -Force"),
+    ],
+)
+def test_message_keeps_its_names_and_its_cause(message: str, expected: str) -> None:
+    assert remedies.for_powershell(message) == expected
