@@ -29,6 +29,7 @@ class Computer(BaseModel):
     version: Annotated[str, Doc("The Windows version of the lab's profile, such as 6.3.9600.")]
     running: Annotated[bool, Doc("False if its process is dead or frozen.")]
     drives: Annotated[list[str], Doc("The letters of its own drives.")]
+    processors: Annotated[int, Doc("Its logical processors, or 0 if the lab file does not give them.")]
 
 
 class HostPower(BaseModel):
@@ -52,6 +53,7 @@ async def host_power(lab: LiveLab, name: str) -> HostPower:
 
 async def _computers(lab: LiveLab) -> dict[NodeId, Computer]:
     definition = lab.definition
+    processors = {node.id: node.processors for node in definition.nodes}
     declared = lab.driver.host_data.declared()
     return {
         member.node: Computer(
@@ -62,6 +64,7 @@ async def _computers(lab: LiveLab) -> dict[NodeId, Computer]:
             version=".".join(map(str, VERSIONS[definition.properties.profile])),
             running=member.state is ProcessState.RUNNING,
             drives=[drive.letter for drive in local_drives(declared, member.name)],
+            processors=processors[member.node],
         )
         for member in await lab.driver.members()
         if member.role is ProcessRole.NODE

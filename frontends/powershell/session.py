@@ -44,6 +44,7 @@ def session(api: str, node: str, drives: Path, *, domain: str = "", token: str |
         "UserName": "Administrator",
         "UserDomain": domain.partition(".")[0].upper() or node,
         "UserDnsDomain": domain.upper(),
+        "OS": "Windows_NT",
         "SystemDrive": "C:",
         "SystemRoot": str(drive / "Windows"),
         "WinDir": str(drive / "Windows"),

@@ -24,7 +24,7 @@ public static class FileSystems
 
     static string[] LettersOf(JsonElement computer) => computer.GetProperty("drives").EnumerateArray().Select(letter => letter.GetString()).ToArray();
 
-    static JsonElement? Known(string host)
+    internal static JsonElement? Known(string host)
     {
         foreach (var computer in Lab.Computers)
             if (host.Equals(Text(computer, "name"), AnyCase)) return computer;

@@ -44,7 +44,10 @@ public static class Gaps
     /// <summary>Reports the difference, if any, with which the API has marked a property of `row`.</summary>
     public static void ReportMarked(JsonElement row, string property)
     {
-        if (IsMarked(row, property, out var mark)) Report(mark[0].GetString(), mark[1].GetString());
+        if (!IsMarked(row, property, out var mark)) return;
+        // The API does not see the ordinary files on a volume, so it marks the free space of every volume.
+        if (mark[0].ValueEquals("files-take-no-space") && !LabFiles.HasUncountedFiles(mark[1].GetString())) return;
+        Report(mark[0].GetString(), mark[1].GetString());
     }
 
     public static bool IsMarked(JsonElement row, string property, out JsonElement mark) =>

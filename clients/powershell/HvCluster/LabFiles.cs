@@ -38,6 +38,17 @@ public static class LabFiles
     /// <summary>What the lab had at the last update.</summary>
     public static IEnumerable<Entry> Entries => listed;
 
+    /// <summary>Returns whether the folder of a shared volume has at least 1 MiB in files that are not virtual disks.</summary>
+    internal static bool HasUncountedFiles(string volume)
+    {
+        try
+        {
+            var files = new DirectoryInfo(WindowsPath.Place(volume, Lab.Node)).EnumerateFiles("*", SearchOption.AllDirectories);
+            return files.Where(file => !VirtualDisk.HasExtension(file.Name) && file.Extension != ".vmcx").Sum(file => file.Length) >= 1 << 20;
+        }
+        catch (IOException) { return false; } // no session has used the volume
+    }
+
     static string Notes => Path.Join(WindowsPath.Root, ".lab-files");
 
     static string NoteOf(string local) => Path.Join(Notes, Convert.ToHexString(SHA256.HashData(Encoding.UTF8.GetBytes(local))));

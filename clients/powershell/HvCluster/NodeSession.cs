@@ -164,6 +164,8 @@ sealed class SystemDriveProvider : DriveCmdletProvider
         if (root != null)
         {
             foreach (string folder in Folders) Directory.CreateDirectory(Path.Combine(root, folder));
+            int processors = FileSystems.Known(Lab.Node)?.GetProperty("processors").GetInt32() ?? 0;
+            Environment.SetEnvironmentVariable("NUMBER_OF_PROCESSORS", processors == 0 ? null : $"{processors}");
             foreach (string letter in FileSystems.OwnLetters)
                 SessionState.Drive.New(new PSDriveInfo(letter, SessionState.Provider.GetOne("FileSystem"), WindowsPath.Drive(Lab.Node, letter), "", null), "global");
         }

@@ -182,6 +182,7 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
     protected override void GetChildItems(string path, bool recurse, uint depth)
     {
         path = Local(path);
+        ReportCheckpointFiles(path, recurse);
         string[] volumes = VolumesIn(path);
         if (volumes.All(FileSystems.IsAvailable)) Pass([path, recurse, depth]);
         else
@@ -195,11 +196,29 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
     protected override void GetChildNames(string path, ReturnContainers returnContainers)
     {
         path = Local(path);
+        ReportCheckpointFiles(path, recurse: false);
         string[] volumes = VolumesIn(path);
         if (volumes.All(FileSystems.IsAvailable)) Pass([path, returnContainers]);
         else
             foreach (string volume in volumes.Where(FileSystems.IsAvailable))
                 if (returnContainers == ReturnContainers.ReturnAllContainers || PassesFilter(volume)) WriteItemObject(Path.GetFileName(volume), volume, true);
+    }
+
+    /// <summary>Reports a listing that would have the .avhdx files of checkpoints on Hyper-V.</summary>
+    void ReportCheckpointFiles(string folder, bool recurse)
+    {
+        var disks = LabFiles.Entries.Where(entry => entry.Kind == "disk" && entry["Checkpoints"] != "0").ToList();
+        if (disks.Count == 0 || Caller?.GetType().Name is not ("GetChildItemCommand" or "GetItemCommand" or "TestPathCommand")) return;
+        var given = ((PSCmdlet)Caller).MyInvocation.BoundParameters;
+        string[] Patterns(string parameter) => given.GetValueOrDefault(parameter) switch { string one => [one], string[] several => several, _ => [] };
+        string[] wildcards = Patterns("Path").Select(path => path.Split('\\', '/')[^1]).Where(WildcardPattern.ContainsWildcardCharacters).ToArray();
+        folder = WindowsPath.Canonical(folder).TrimEnd('/');
+        foreach (var disk in disks.Where(disk => recurse ? disk.Local.StartsWith(folder + "/") : Path.GetDirectoryName(disk.Local) == folder))
+        {
+            string name = $"{Path.GetFileNameWithoutExtension(disk.Local)}_{disk["Id"]}.a{Path.GetExtension(disk.Local).TrimStart('.')}";
+            bool Passes(string[] patterns) => patterns.Length == 0 || patterns.Any(pattern => WildcardPattern.Get(pattern, WildcardOptions.IgnoreCase).IsMatch(name));
+            if (!given.ContainsKey("Directory") && Passes(wildcards) && Passes(Patterns("Filter")) && Passes(Patterns("Include"))) Gaps.Report("no-avhdx", disk["VMName"]);
+        }
     }
 
     static string[] VolumesIn(string local) => WindowsPath.ForAllHosts(local) == @"C:\ClusterStorage" ? Directory.GetDirectories(local).Order().ToArray() : [];

@@ -10,6 +10,7 @@ Assert-Gaps '' {
     Get-WinEvent System -FilterXPath '*[System[EventID=6005]]'
     Get-CimInstance Win32_Service -Filter "Name = 'vmms'"
 }
+Assert-Equal 'Windows_NT,2' $env:OS, $env:NUMBER_OF_PROCESSORS
 $system = Get-WmiObject Win32_OperatingSystem
 Assert-Equal $system.Version $system.GetPropertyValue('Version')
 $mistakes = { Get-ClustreNode }, { robocpy.exe }, { ./tools/reg.cmd }, { Import-Module NoSuchModule }, { [No.Such.Type] },

@@ -10,10 +10,17 @@ Assert-Gaps '' {
     Start-VM App; Get-VM App | Out-String; Stop-VM App -TurnOff
     Restore-VMSnapshot -VMName App -Name Two -Confirm:$false
     (Get-VMHardDiskDrive App).ControllerType; (Get-Disk).Number
+    Get-ChildItem $root\*.vhdx; Get-ChildItem $root -Recurse -Filter *.log; (Get-Volume).SizeRemaining
 }
 Assert-Reported no-avhdx { (Get-VMHardDiskDrive App).Path }
 Assert-Reported no-avhdx { Get-VMHardDiskDrive App | Select-Object Path }
 Assert-Reported no-avhdx { (Get-CimInstance Msvm_StorageAllocationSettingData -Namespace root/virtualization/v2).HostResource }
+Assert-Reported no-avhdx { Get-ChildItem C:\ClusterStorage -Recurse -Include *.avhdx }
+Assert-Reported no-avhdx { Get-ChildItem $root -Recurse }
+Assert-Reported no-avhdx { Test-Path $root\*.avhd* }
+Set-Content $root\large.txt ('x' * 2MB)
+Assert-Reported files-take-no-space { (Get-ClusterSharedVolume Volume1).SharedVolumeInfo.Partition.FreeSpace }
+Assert-Reported files-take-no-space { (Get-Volume).SizeRemaining }
 Assert-Reported lun-grows { (Get-Disk 2).Size }
 Assert-Reported export-without-checkpoints { Export-VM App C:\Backup }
 Assert-Reported checkpoint-name-is-unique { Checkpoint-VM App Two -ErrorAction SilentlyContinue }

@@ -12,9 +12,11 @@ from typing import Final
 from frontends.api.script_session import is_script, report_difference
 from frontends.api.windows.host.software import CLUSTER_SERVICE
 from frontends.api.windows.view import Object, WindowsView
+from model.cluster import identity
 from model.cluster.vocabulary import BLOCK_BYTES, GroupState, ResourceState
 from orchestrator.observe.inventory import witness_name
 
+_FREE_SPACE: Final = ("FreeSpace", "UsedSpace", "PercentFree", "SizeRemaining")
 _SIZES: Final = {
     "MSFT_Disk": ("Size", "AllocatedSize"),
     "MSFT_Partition": ("Size",),
@@ -92,6 +94,12 @@ def _vm(view: WindowsView, row: Object) -> None:
             _mark(adapter, "no-guest-address", name, "IPAddresses")
 
 
+def _shared_volume(_: WindowsView, row: Object) -> None:
+    for info in row["SharedVolumeInfo"]:
+        if info["Partition"] is not None:
+            _mark(info["Partition"], "files-take-no-space", info["FriendlyVolumeName"], *_FREE_SPACE)
+
+
 def _service(view: WindowsView, row: Object) -> None:
     if row["Name"] == CLUSTER_SERVICE and view.node in view.snapshot.outside():
         _mark(row, "evicted-node-remains", view.host.name, "Status", "StartType")
@@ -108,6 +116,10 @@ def _instance(view: WindowsView, row: Object) -> None:
         for group in view.snapshot.groups:
             if group.checkpoints and view.group_guid("vm", group.name) in row["__RELPATH"].lower():
                 _mark(about, "no-avhdx", group.name, "HostResource")
+    elif row.keys() & _FREE_SPACE:
+        for shared in view.definition.volumes:
+            if identity.volume_guid(view.definition, shared.lun) in row["__RELPATH"].lower():
+                _mark(about, "files-take-no-space", identity.disk_path(view.definition, shared.lun), *_FREE_SPACE)
     elif row["__CLASS"] in _SIZES:
         volume = view.definition.volume_on(about.get("device", row.get("Index")))
         if volume is not None and row.get("Size", 0) > volume.blocks * BLOCK_BYTES:
@@ -117,6 +129,7 @@ def _instance(view: WindowsView, row: Object) -> None:
 _MARKERS: Final[dict[str, Callable[[WindowsView, Object], None]]] = {
     "groups": _group,
     "resources": _resource,
+    "shared-volumes": _shared_volume,
     "vms": _vm,
     "services": _service,
     "events": _event,
