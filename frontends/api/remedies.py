@@ -34,6 +34,8 @@ COMMANDS: Final = {
     "offline {}": "Stop-ClusterGroup {}",
     "online {}": "Start-ClusterGroup {}",
     "power {} resume": "Resume-VM {}",
+    "power {} save": "Save-VM {}",
+    "power {} turn-off": "Stop-VM {} -TurnOff",
     "remove cluster": "Remove-Cluster",
     "remove node {}": "Remove-ClusterNode {}",
     "remove reservation {}": "Clear-ClusterDiskReservation -Disk {}",

@@ -19,7 +19,7 @@ NOT_FOR_SESSIONS = (
 )  # fmt: skip
 WITHOUT_CMDLET = (
     "add vm --", "checkpoint settings", "down", "security", "set network --help", "storage cancel", "storage release",
-    "up", "volume clean", "volume grow",
+    "pwsh", "up", "volume clean", "volume grow",
 )  # fmt: skip
 """The commands that are left out of a remedy."""
 UNREACHABLE = {"use either --name or --all", "add --image"}

@@ -512,6 +512,7 @@ class Computer:
         version: The Windows version of the lab's profile, such as 6.3.9600.
         running: False if its process is dead or frozen.
         drives: The letters of its own drives.
+        processors: Its logical processors, or 0 if the lab file does not give them.
     """
 
     name: str
@@ -521,6 +522,7 @@ class Computer:
     version: str
     running: bool
     drives: list[str]
+    processors: int
 
 
 @dataclass(frozen=True, slots=True)

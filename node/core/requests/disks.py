@@ -187,7 +187,8 @@ def _rename_vm(operation: op.RenameVm, cluster: Cluster) -> Decision:
     if not changes_case and (refusal := _refuse_name(cluster.database, name)) is not None:
         return refusal
     if not group.is_off:
-        remedy = f"run `hvc power {shlex.quote(group.name)} {'save' if group.runs else 'turn-off'}` first"
+        quoted = shlex.quote(group.name)
+        remedy = f"run `hvc power {quoted} save` first" if group.runs else f"run `hvc power {quoted} turn-off` first"
         return refused("refused", f"{group.name} is not off or saved: {INVALID_STATE}; {remedy}")
     require_not_held(cluster, group.name)
     require_no_order(cluster, group.name)
