@@ -23,7 +23,7 @@ class Computer(BaseModel):
     """A node as a computer on the network."""
 
     name: Annotated[str, Doc("The node's name.")]
-    cluster: Annotated[str, Doc("The cluster's name.")]
+    cluster: Annotated[str, Doc("The cluster's name, or empty while the hosts are bare.")]
     domain: Annotated[str, Doc("The cluster's DNS domain.")]
     address: Annotated[str, Doc("Its emulated IP address. Nothing listens on it.")]
     version: Annotated[str, Doc("The Windows version of the lab's profile, such as 6.3.9600.")]
@@ -52,13 +52,13 @@ async def host_power(lab: LiveLab, name: str) -> HostPower:
 
 
 async def _computers(lab: LiveLab) -> dict[NodeId, Computer]:
-    definition = lab.definition
+    definition = lab.driver.definition
     processors = {node.id: node.processors for node in definition.nodes}
     declared = lab.driver.host_data.declared()
     return {
         member.node: Computer(
             name=member.name,
-            cluster=definition.name,
+            cluster="" if definition.bare else definition.name,
             domain=definition.domain,
             address=identity.node_address(identity.CLIENT_BUS, member.node),
             version=".".join(map(str, VERSIONS[definition.properties.profile])),

@@ -47,8 +47,11 @@ def properties(module: Module, cmdlet: str, known: set[str]) -> Iterator[str]:
     # Of several parameters at one position, PowerShell binds the first that fits, and anything fits an object.
     for kind, parameter in sorted(declared, key=lambda declaration: declaration[0].startswith(("object", "PSObject"))):
         attributes = ", ".join(_attributes(parameter, kind))
-        if kind == "PSObject" and f"MSFT_{parameter.real.name}" in known:  # such as -Disk, which takes only disks
-            attributes += f', PSTypeName("Microsoft.Management.Infrastructure.CimInstance#MSFT_{parameter.real.name}")'
+        noun = parameter.real.name
+        if noun == "InputObject" and "Partition" in module.parameters(cmdlet):  # or both would take a piped partition
+            noun = cmdlet.partition("-")[2]
+        if kind.startswith("PSObject") and f"MSFT_{noun}" in known:  # such as -Disk, which takes only disks
+            attributes += f', PSTypeName("Microsoft.Management.Infrastructure.CimInstance#MSFT_{noun}")'
         kind = "SwitchParameter" if kind == "switch" else kind
         accessors = ";" if parameter.support is Support.REFUSED else " { get; set; }"  # a field compiles faster
         yield f"[{attributes}] public {kind} {parameter.real.name}{accessors}"

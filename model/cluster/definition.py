@@ -134,8 +134,8 @@ class Extent(Value):
 class VolumeDefinition(Value):
     """A Cluster Shared Volume: a LUN that holds the VHDs of several VMs and that every node writes to.
 
-    `folder` is its mount point in C:\\ClusterStorage, which never changes. `blocks` is the size of its file system in
-    512-byte blocks, which is at most the size of the LUN.
+    `folder` is its mount point in C:\\ClusterStorage, which never changes while it holds a virtual disk. `blocks` is
+    the size of its file system in 512-byte blocks, which is at most the size of the LUN.
     """
 
     name: str
@@ -151,13 +151,13 @@ class DiskDefinition(Value):
     lun: LunId
     id: ObjectId = INITIAL_ID
     description: str = ""
-    volume_name: str = ""
-    """The name that the disk had as a shared volume, or "" if it has not been one."""
+    given_name: str = ""
+    """The name that an operator gave the disk, or that it had as a shared volume. If "", it is named after its LUN."""
 
     @property
     def name(self) -> str:
         """The name of the resource."""
-        return self.volume_name or disk_name(self.lun)
+        return self.given_name or disk_name(self.lun)
 
 
 class VirtualDisk(Value):
@@ -481,7 +481,7 @@ def make_volumes(count: int, first: LunId) -> tuple[VolumeDefinition, ...]:
 
 def free_folder(name: str, taken: Iterable[str]) -> str:
     """Return the folder of a new volume: its name if that is a free one such as Volume2, or else the first free one."""
-    used = set(taken)
+    used = {folder.capitalize() for folder in taken}
     own = [name.capitalize()] if re.fullmatch(r"volume[1-9][0-9]*", name, re.IGNORECASE) else []
     return next(
         candidate for candidate in (*own, *(f"Volume{n}" for n in range(1, len(used) + 2))) if candidate not in used

@@ -10,6 +10,7 @@ from typing import Final, Literal, TypeAlias
 
 from model.values import Value, replace
 
+from .parameters import StoredParameter
 from .vocabulary import NO_NODE, NodeId
 
 CORE_GROUP: Final = "Cluster Group"
@@ -106,6 +107,14 @@ class ClusterSettings(Value):
     )
     nodes: tuple[NodeSettings, ...] = ()
     added_vm_networks: tuple[str, ...] = ()
+    parameters: tuple[StoredParameter, ...] = ()
+
+    def parameter(self, name: str, default: int, lun: int | None = None, disk_id: int | None = None) -> int:
+        """Return a stored parameter of the cluster, or of the disk with this LUN and id."""
+        for stored in self.parameters:
+            if (stored.name, stored.lun, stored.disk_id) == (name, lun, disk_id):
+                return stored.value
+        return default
 
     def core_group(self, name: str) -> CoreGroup:
         """Return the core group with this exact name."""

@@ -13,6 +13,7 @@ import tomllib
 from collections.abc import Callable, Collection, Mapping
 from typing import Any, Final, NamedTuple, TypeAlias
 
+from model.cluster.vocabulary import MAX_LUNS
 from model.formats.sizes import SIZE, parse_size
 from model.formats.suggestions import suggest
 from model.formats.toml_reader import Key, Schema, Table
@@ -67,6 +68,14 @@ WINDOWS_KEYS: Final[Schema] = {
         pattern=_SIZE,
         default_text="three quarters of the size",
     ),
+    "formatted_luns": Key(
+        int,
+        (),
+        "The unused LUNs that already have an NTFS partition. Any other is RAW until a script initializes it.",
+        (0, MAX_LUNS - 1),
+        many=True,
+        default_text="none",
+    ),
     "link_speed_gbps": Key(int, 10, "The speed that network adapters report. It limits nothing.", (1, 1600)),
     "processor_mhz": Key(int, 2000, "The speed that processors report. It limits nothing.", (1, 100_000)),
     "drive": _entries(
@@ -95,7 +104,7 @@ WINDOWS_KEYS: Final[Schema] = {
         ports=Key(int, (), "The TCP ports that `Test-NetConnection` finds open while it runs.", (1, 65535), many=True),
     ),
     "feature": _entries(
-        "A role or feature, for `Get-WindowsFeature`. Whether it is installed has no effect on the lab.",
+        "A role or feature, for `Get-WindowsFeature`. Only `New-Cluster` and `Add-ClusterNode` check for one.",
         name=_name("The feature's name."),
         display_name=Key(str, None, "The display name.", pattern=_TEXT, default_text="the name"),
         installed=Key(bool, True, "If false, the feature is only available."),
@@ -166,7 +175,7 @@ def read_windows(table: Table, nodes: Collection[str]) -> Windows:
     """Return the keys that a `[windows]` table sets. `nodes` are the names of the hosts."""
     found: Windows = {}
     for kind in (name for name in WINDOWS_KEYS if name in table):
-        if WINDOWS_KEYS[kind].many:
+        if WINDOWS_KEYS[kind].keys:
             found[kind] = [_read_entry(entry, _CHECKS.get(kind), nodes) for entry in table.tables(kind)]
         else:
             found[kind] = table.get(kind)

@@ -1,9 +1,11 @@
-"""Operations on the settings that play no part in a failover: descriptions and networks."""
+"""Operations on the settings that play no part in a failover: descriptions, networks and stored parameters."""
 
 from __future__ import annotations
 
 from dataclasses import dataclass
 from typing import Annotated, Final
+
+from model.cluster.parameters import DISK_PARAMETER, PARAMETERS, ParameterName
 
 from .definition import Operation, Ref, Spec, usage
 
@@ -69,3 +71,29 @@ class SetNetwork(Operation):
             raise usage(f"a network cannot be named {self.new_name!r}", "use printable characters")
         if self.metric is not None and not 0 <= self.metric <= MAX_METRIC:
             raise usage(f"{self.metric} is not a valid metric", f"use 0 to {MAX_METRIC}")
+
+
+@dataclass(frozen=True)
+class SetParameter(Operation):
+    """Store a property that scripts set and read, but that has no effect on a lab.
+
+    Raises:
+        NOT_FOUND: The cluster has no such disk.
+        REFUSED: The cluster has no quorum.
+        USAGE: The value is out of range, or `disk` does not fit the property.
+    """
+
+    name: Annotated[ParameterName, "The property's name in Windows Server."]
+    value: Annotated[int | None, "Its value. Default: that of Windows Server."] = None
+    disk: Annotated[str | None, Ref.DISK, "For EnableBlockCache, the name or LUN of a disk or volume."] = None
+
+    SPEC = Spec("cluster", "set parameter", {"name": "BlockCacheSize", "value": 512})
+
+    def _check_combination(self) -> None:
+        rule = PARAMETERS[self.name]
+        if self.value is not None and not rule.minimum <= self.value <= rule.maximum:
+            raise usage(f"{self.value} is out of range for {self.name}", f"use {rule.minimum} to {rule.maximum}")
+        if self.name == DISK_PARAMETER and self.disk is None:
+            raise usage(f"{self.name} belongs to a disk", "name the disk")
+        if self.name != DISK_PARAMETER and self.disk is not None:
+            raise usage(f"{self.name} does not belong to a disk", "omit the disk")

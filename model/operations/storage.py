@@ -61,10 +61,15 @@ def lun_number(disk: str) -> LunId:
     return LunId(int(number[1]))
 
 
+def means_lun(name: str) -> bool:
+    """Return True for a name such as `2`, `Cluster Disk 2` or `new`, which no other disk or volume can have."""
+    return name.lower() == NEW_LUN or _LUN.fullmatch(name) is not None
+
+
 def lun_of(cluster: ClusterDefinition, disk: str) -> LunId | None:
     """Return the LUN that a `Ref.DISK` names, or None for `new`. The LUN may not exist. Raises Failure."""
     luns = {volume.name: volume.lun for volume in cluster.volumes}
-    luns |= {former.name: former.lun for former in cluster.disks if former.volume_name}
+    luns |= {named.name: named.lun for named in cluster.disks if named.given_name}
     name = volume.name if (volume := volume_at(cluster.volumes, disk)) else disk
     if name.lower() not in map(str.lower, luns):
         if name.lower() == NEW_LUN:
@@ -232,8 +237,32 @@ class AddVolume(Operation):
 
     def _check_combination(self) -> None:
         blocks_of(self.size)
-        if self.name.lower() == NEW_LUN or _LUN.fullmatch(self.name):
+        if means_lun(self.name):
             raise usage(f"a volume cannot be named {self.name!r}, because that means a LUN", "choose another name")
+
+
+@dataclass(frozen=True)
+class RenameDisk(Operation):
+    """Rename a shared volume or its folder, the disk witness, or a disk in Available Storage.
+
+    A disk that a VM or role has to itself is always named after its LUN.
+
+    Raises:
+        NOT_FOUND: The cluster has no such disk or volume.
+        REFUSED: A name is invalid or taken, the folder holds a virtual disk, the disk belongs to a VM or role, or the
+            cluster has no quorum.
+        USAGE: Neither a name nor a folder was given.
+    """
+
+    disk: Annotated[str, Ref.DISK, "The name of a disk or volume, or its LUN as `4` or `LUN4`."]
+    new_name: Annotated[str | None, Ref.NEW, "The new name of the resource."] = None
+    folder: Annotated[str | None, Ref.NEW, "The new name of a volume's folder in ClusterStorage."] = None
+
+    SPEC = Spec("volume", "storage rename", {"disk": "1", "new_name": "Quorum"})
+
+    def _check_combination(self) -> None:
+        if self.new_name is None and self.folder is None:
+            raise usage("no new name was given", "give a name, a folder or both")
 
 
 @dataclass(frozen=True)

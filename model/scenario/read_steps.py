@@ -130,6 +130,8 @@ class LabNames:
             own = (disk_name(LunId(lun)) for lun in _luns(action.names(op.Ref.DISK)))
             possible = (operation.name,) if operation.name else (next(free), *own)
             return replace(names, added_volumes=(*self.added_volumes, *possible))
+        if isinstance(operation, op.RenameDisk) and operation.new_name:
+            return replace(names, added_volumes=(*self.added_volumes, operation.new_name))
         if isinstance(operation, op.SetQuorum):  # the old witness may still be the target of a fault, so it stays
             if operation.witness in [kind.value for kind in FileWitnessKind]:
                 definition = replace(definition, file_witness=FileWitnessKind(operation.witness))

@@ -132,9 +132,9 @@ def group_definitions(snapshot: Snapshot) -> dict[str, Role]:
 
 
 def core_owner(snapshot: Snapshot, group: str = CORE_GROUP) -> str | None:
-    """Return the owner of a core group, or None without quorum."""
+    """Return the owner of a core group, or None without a cluster that has quorum."""
     best = snapshot.best
-    if best is None or not snapshot.quorum:
+    if best is None or not snapshot.quorum or snapshot.definition.bare:
         return None
     drained = {
         Tenure(row.id, row.incarnation, row.drains): row.state is NodeState.PAUSED
@@ -245,7 +245,7 @@ def witness_name(snapshot: Snapshot) -> str | None:
         return None  # an operator removed the witness
     if definition.file_witness is not None:
         return definition.file_witness.resource_name
-    return None if definition.witness_lun is None else f"Cluster Disk {definition.witness_lun}"
+    return None if definition.witness_lun is None else definition.disk(definition.witness_lun).name
 
 
 def _quorum(snapshot: Snapshot, _: Addresses) -> list[Row]:

@@ -152,7 +152,8 @@ def differences(backup: Backup, now: Backup) -> list[RestoreStep]:
             text = f"group {saved.name} is in the backup but no longer exists{other}"
             raise Failure(Exit.REFUSED, text, "use a backup that was made after it was removed")
     steps: list[RestoreStep] = []
-    for part in (_properties, _roles, _rules, _sets, _groups, _votes, _descriptions, _networks, _stops, _vms, _starts):
+    settings = (_properties, _parameters, _roles, _rules, _sets, _groups, _votes, _descriptions, _networks)
+    for part in (*settings, _stops, _vms, _starts):
         steps.extend(part(backup, now))
     return steps
 
@@ -188,6 +189,15 @@ def _properties(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
     if changes := {name: value for name, value in backup.changes if dict(now.changes).get(name) != value}:
         text = ", ".join(f"{name} to {value}" for name, value in changes.items())
         yield RestoreStep(f"set {text}", op.SetCluster(changes))
+
+
+def _parameters(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
+    """Yield the steps that restore the stored parameters, except those of disks, which may have been replaced."""
+    saved = {stored.name: stored.value for stored in backup.settings.parameters if stored.lun is None}
+    current = {stored.name: stored.value for stored in now.settings.parameters if stored.lun is None}
+    for name in saved | current:
+        if saved.get(name) != current.get(name):
+            yield RestoreStep(f"restore {name}", op.SetParameter(name, saved.get(name)))
 
 
 def _roles(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
@@ -304,11 +314,14 @@ def _descriptions(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
     disks = {(disk.lun, disk.id) for disk in now.disks} & {(disk.lun, disk.id) for disk in backup.disks}
     witness = backup.witness_resource if backup.witness else now.witness_resource
 
+    disk_names = {disk.lun: disk.given_name for disk in now.disks}
+
     def covered(side: Backup) -> dict[op.SetDescription, str]:
+        common = [disk for disk in side.disks if (disk.lun, disk.id) in disks]
         kept = replace(
             side,
             groups=tuple(group for group in side.groups if group.name in names),
-            disks=tuple(disk for disk in side.disks if (disk.lun, disk.id) in disks),
+            disks=tuple(replace(disk, given_name=disk_names[disk.lun]) for disk in common),
             witness_resource=witness if side.witness_resource == witness == backup.witness_resource else None,
         )
         return _described(kept, networks)

@@ -17,23 +17,23 @@ class IdentityChecker:
         self._epoch = 0
         self._present: set[tuple[str, int]] = set()
         self._removed: set[tuple[str, int]] = set()
-        self._folders: dict[tuple[str, int], str] = {}
+        self._folders: dict[tuple[int, int], str] = {}
 
     def follow(self, database: Database) -> None:
         """Check the newest layout."""
         layout = database.layout
-        present: set[tuple[str, int]] = {(disk.name, disk.id) for disk in layout.disks}
+        present: set[tuple[str, int]] = {(f"LUN {disk.lun}", disk.id) for disk in layout.disks}
         present |= {(group.name, group.id) for group in layout.groups}
-        present |= {(volume.name, volume.id) for volume in layout.volumes}
+        present |= {(f"LUN {volume.lun}", volume.id) for volume in layout.volumes}
         if database.epoch != self._epoch:
             self._epoch, self._present, self._removed = database.epoch, present, set()
         if reused := present & self._removed:
             raise self._violation(f"{min(reused)[0]} has the id of a removed object with that name")
         self._present, self._removed = present, self._removed | (self._present - present)
-        if len({volume.folder for volume in layout.volumes}) < len(layout.volumes):
+        if len({volume.folder.lower() for volume in layout.volumes}) < len(layout.volumes):
             raise self._violation("two volumes have the same folder")
-        for disk in layout.disks:  # a volume that returns to Available Storage gives up its folder
-            self._folders.pop((disk.name, disk.id), None)
-        for volume in layout.volumes:
-            if self._folders.setdefault((volume.name, volume.id), volume.folder) != volume.folder:
+        in_use = [volume for volume in layout.volumes if database.disks.users(volume.lun)]
+        for volume in in_use:  # an operator may rename the folder of any other
+            if self._folders.get((volume.lun, volume.id), volume.folder) != volume.folder:
                 raise self._violation(f"the folder of {volume.name} changed to {volume.folder}")
+        self._folders = {(volume.lun, volume.id): volume.folder for volume in in_use}

@@ -59,6 +59,7 @@ _CHANGE_LAYOUT: Final = (
     op.RemoveDisk,
     op.RemoveVolume,
     op.RemoveCluster,
+    op.RenameDisk,
 )
 """After these, a forced quorum on an old database may rightly leave a VM failed until an operator repairs it."""
 

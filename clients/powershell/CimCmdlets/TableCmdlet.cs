@@ -48,7 +48,10 @@ public abstract class TableCmdlet : HostCmdlet
         return instances.FindAll(each => Like(Property(each, property), values));
     }
 
-    protected virtual LabException NotFound(string property, object value) => new(
-        $"No {Output.Name} objects found with property '{property}' equal to '{value}'.  Verify the value of the property and retry.",
+    protected virtual LabException NotFound(string property, object value) => NoInstance(Output.Name, property, value);
+
+    /// <summary>Returns the error for a value of a property that no instance of a class has.</summary>
+    public static LabException NoInstance(string className, string property, object value) => new(
+        $"No {className} objects found with property '{property}' equal to '{value}'.  Verify the value of the property and retry.",
         $"CmdletizationQuery_NotFound_{property}", ErrorCategory.ObjectNotFound);
 }

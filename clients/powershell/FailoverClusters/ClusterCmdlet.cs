@@ -24,6 +24,7 @@ public abstract class ClusterCmdlet : LabCmdlet
     protected override string View =>
         Bound("CimSession") is PSObject[] sessions ? ViewFrom(Computer.Names(sessions).Find(name => !UnknownMachines.Contains(name)))
         : Input is LabObject source ? LabObject.ViewOf(source)
+        : Input is PSObject[] and [{ BaseObject: LabObject first }, ..] ? LabObject.ViewOf(first)
         : Input is LabObject[] sources ? LabObject.ViewOf(sources[0])
         : ViewFrom((string)Bound("Cluster"));
 
@@ -120,6 +121,44 @@ public abstract class ClusterCmdlet : LabCmdlet
         if (Input is ClusterNode node) return new[] { node.Name };
         RequireClusterInput();
         return (names ?? new[] { "." }).Select(Computer.Resolve);
+    }
+
+    /// <summary>False while the lab has only bare hosts. No node needs to respond.</summary>
+    protected bool ClusterExists => Get("computers")[0].GetProperty("cluster").GetString() != "";
+
+    /// <summary>Throws the error of Get-Cluster on bare hosts, for a cmdlet that needs a cluster but no quorum.</summary>
+    protected void RequireCluster()
+    {
+        if (!ClusterExists) All<Cluster>(ViewFrom(null));
+    }
+
+    /// <summary>Returns the name of the host with this name or address. Throws if it does not respond.</summary>
+    protected string HostName(string name) => Get($"computers/{Uri.EscapeDataString(Computer.Resolve(name))}").GetProperty("name").GetString();
+
+    /// <summary>Returns `HostName`. Throws if the host lacks the Failover Clustering feature.</summary>
+    protected string HostWithClustering(string name)
+    {
+        string host = HostName(name);
+        if (Get($"windows/features/Failover-Clustering{ViewFrom(host)}").GetProperty("Installed").GetBoolean()) return host;
+        throw new LabException($"The server '{host}' does not have the Failover Clustering feature. Run Install-WindowsFeature Failover-Clustering on it.");
+    }
+
+    /// <summary>Returns the number of a disk from Get-Disk, or null for any other object.</summary>
+    protected static string DiskNumber(PSObject disk) =>
+        disk?.TypeNames.Any(name => name.EndsWith("#MSFT_Disk")) == true ? $"{disk.Properties["Number"].Value}" : null;
+
+    /// <summary>Adds a disk to Available Storage, and returns its resource.</summary>
+    protected ClusterResource AddDisk(ClusterDiskInfo disk)
+    {
+        Post("add-disk", "disk", disk.Name);
+        var resource = All<ClusterResource>().Find(added => Is(added, "lun", disk.Number)) ?? throw NotFound<ClusterResource>(disk.Name);
+        ReportIfUnformatted(resource);
+        return resource;
+    }
+
+    protected static void ReportIfUnformatted(ClusterResource added)
+    {
+        if (Is(added, "is_formatted", false)) Gaps.Report("unformatted-disk", added.Name);
     }
 
     /// <summary>Runs an action. Its error begins "An error occurred", followed by `doing` and the target's name.</summary>

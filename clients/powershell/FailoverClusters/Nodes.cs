@@ -54,6 +54,7 @@ partial class StartClusterNodeCommand
 
     protected override void Run()
     {
+        RequireCluster();
         var modes = new[] { (ForceQuorum, "force-quorum"), (PreventQuorum, "prevent-quorum"), (IgnorePersistentState, "ignore-persistent-state") }
             .Where(mode => mode.Item1).Select(mode => mode.Item2).ToArray();
         if (modes.Length > 1) throw LabException.NotEmulated("A combination of -ForceQuorum, -PreventQuorum and -IgnorePersistentState");
@@ -69,6 +70,7 @@ partial class StopClusterNodeCommand
 
     protected override void Run()
     {
+        RequireCluster();
         foreach (string name in NodeNames(Name))
             if (ShouldProcess(name, "Stop the cluster node"))
                 Act(LabObject.Named<ClusterNode>(name, ""), "stopping node", "stop", "name", name);
@@ -81,6 +83,7 @@ partial class StartClusterCommand
 
     protected override void Run()
     {
+        RequireCluster();
         Post("start-cluster");
         WriteAll(All<Cluster>(Name == null ? "" : ViewFrom(Name)));
     }
@@ -93,15 +96,6 @@ partial class StopClusterCommand
         var cluster = All<Cluster>()[0];
         if (ShouldProcess(cluster.Name, "Stop the cluster") && (Force || ShouldContinue($"Are you sure you want to stop {cluster}?", "")))
             Act(cluster, "stopping the cluster", () => Post("stop-cluster"));
-    }
-}
-
-partial class AddClusterNodeCommand
-{
-    protected override void Run()
-    {
-        All<Cluster>();
-        foreach (string name in NodeNames(Name)) Act(name, "adding node", () => Post("add-node", "name", name));
     }
 }
 
@@ -123,7 +117,11 @@ partial class ClearClusterNodeCommand
     {
         foreach (string name in NodeNames(Name))
             if (ShouldProcess(name, "Clear the cluster node") && (Force || ShouldContinue($"Are you sure you want to clear node {name}?", "")))
-                Act(name, "clearing node", () => Post("clear-node", "name", name, "force", Force.IsPresent));
+                Act(name, "clearing node", () =>
+                {
+                    if (ClusterExists) Post("clear-node", "name", name, "force", Force.IsPresent);
+                    else HostName(name); // a bare host has nothing to clear, but it must respond
+                });
     }
 }
 

@@ -11,6 +11,7 @@ partial class GetClusterCommand
 {
     protected override void Run()
     {
+        if (Domain != null && !ClusterExists) return;
         bool pattern = Name != null && System.Management.Automation.WildcardPattern.ContainsWildcardCharacters(Name);
         var found = All<Cluster>(Domain != null ? "" : ViewFrom(pattern ? null : Name))[0];
         if (Domain != null && !Is(found, "Domain", Domain) && !found.Domain.StartsWith(Domain + ".", StringComparison.OrdinalIgnoreCase))
@@ -60,6 +61,7 @@ partial class GetResourceCommand
             null or PowerShell.Cluster => true,
             ClusterNode node => Is(resource, "OwnerNode", node),
             ClusterGroup owner => Is(resource, "OwnerGroup", owner),
+            _ when DiskNumber(InputObject) is string number => Is(resource, "lun", number),
             _ => throw WrongInput(),
         }));
     }
@@ -179,8 +181,11 @@ partial class GetClusterAvailableDiskCommand
 {
     protected override void Run()
     {
-        RequireClusterInput();
-        WriteAll(Values<ClusterDiskInfo>("available-disks"));
+        // Piped input is bound to both parameters.
+        string number = DiskNumber(Disk ?? InputObject);
+        if (number == null && Disk != null && Disk.BaseObject is not PowerShell.Cluster) throw Invalid($"'{Disk}' is not from Get-Disk.");
+        if (number == null) RequireClusterInput();
+        WriteAll(Values<ClusterDiskInfo>("available-disks").FindAll(disk => number == null || Is(disk, "Number", number)));
     }
 }
 

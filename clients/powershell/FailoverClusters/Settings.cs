@@ -58,8 +58,17 @@ partial class SetClusterQuorumCommand
         if (kinds.Length != 1) throw Invalid("Specify one of -NoWitness, -DiskWitness, -DiskOnly, -FileShareWitness and -CloudWitness.");
         Act(All<Cluster>()[0], "while changing the quorum settings of", () =>
         {
-            Post("set-quorum", "witness", kinds[0].Kind, "disk", DiskWitness ?? DiskOnly, "name", FileShareWitness ?? AccountName);
+            var before = Values<ClusterQuorumSettings>("quorum")[0];
+            string oldDisk = before.QuorumResource is { IsStorageClassResource: true } witness ? witness.Name : null;
+            string lun = (DiskWitness ?? DiskOnly) is string disk ? LunOf(before, disk) : null;
+            Post("set-quorum", "witness", kinds[0].Kind, "disk", lun, "name", FileShareWitness ?? AccountName);
+            if (oldDisk != null && lun != LunOf(before, oldDisk)) Gaps.Report("former-witness", oldDisk);
             WriteAll(Values<ClusterQuorumSettings>("quorum"));
         });
     }
+
+    /// <summary>Returns the LUN of one of the cluster's disks, which include former witnesses.</summary>
+    string LunOf(ClusterQuorumSettings quorum, string disk) =>
+        LabObject.Row(quorum).GetProperty("disk_luns").TryGetProperty(disk.ToLowerInvariant(), out var lun) ? lun.ToString()
+        : throw Invalid($"The resource '{One<ClusterResource>(disk)}' is not a disk.");
 }

@@ -9,13 +9,15 @@ partial class AddClusterDiskCommand
 {
     protected override void Run()
     {
-        foreach (var disk in InputObject.Select(each => each.BaseObject as ClusterDiskInfo ?? throw Invalid($"'{each}' is not from Get-ClusterAvailableDisk.")))
-            Act(disk, "adding the disk", () =>
-            {
-                Post("add-disk", "disk", disk.Name);
-                WriteObject(One<ClusterResource>(disk.Name));
-            });
+        foreach (var given in InputObject)
+        {
+            var disk = given.BaseObject as ClusterDiskInfo ?? Available(DiskNumber(given) ?? throw Invalid($"'{given}' is not from Get-ClusterAvailableDisk or Get-Disk."));
+            Act(disk, "adding the disk", () => WriteObject(AddDisk(disk)));
+        }
     }
+
+    ClusterDiskInfo Available(string number) => Values<ClusterDiskInfo>("available-disks").Find(disk => Is(disk, "Number", number))
+        ?? throw Invalid($"Disk {number} is local or in use. Get-ClusterAvailableDisk lists the disks that can be added.");
 }
 
 partial class AddClusterSharedVolumeCommand

@@ -39,6 +39,7 @@ public abstract class ClusterObject : LabObject
                 ParameterType = type, IsReadOnly = row.GetProperty("IsReadOnly").GetBoolean(),
             };
         }).Concat((Field(this, "missing_parameters") ?? "").Split(' ', StringSplitOptions.RemoveEmptyEntries)
+            .Except(rows.EnumerateArray().Select(row => row.GetProperty("Name").GetString()))
             .Select(name => new ClusterParameter(this, name, null) { IsEmulated = false, IsReadOnly = true })).ToList();
 }
 

@@ -98,10 +98,23 @@ public static class LabFiles
         string note = NoteOf(entry.Local), identity = $"{Path.GetRelativePath(WindowsPath.Root, entry.Local)}\n{entry["Id"]}";
         if (entry.Kind != "volume") identity += $"\n{entry[entry.Kind == "disk" ? "Size" : "text"]}";
         if (Path.Exists(entry.Local) && File.Exists(note) && File.ReadAllText(note) == identity) return;
+        if (entry.Kind == "volume" && !Directory.Exists(entry.Local)) FollowRename(entry);
         Directory.CreateDirectory(entry.Kind == "volume" ? entry.Local : Path.GetDirectoryName(entry.Local));
         if (entry.Kind == "configuration") File.WriteAllText(entry.Local, entry["text"]);
         if (entry.Kind == "disk" && !(entry.IsExternal && File.Exists(entry.Local))) DiskOf(entry).Write(entry.Local);
         File.WriteAllText(note, identity);
+    }
+
+    /// <summary>Moves the files of a volume whose folder was renamed outside PowerShell.</summary>
+    static void FollowRename(Entry volume)
+    {
+        foreach (string note in Directory.GetFiles(Notes))
+            try
+            {
+                if (File.ReadAllText(note).Split('\n') is [var folder, var id] && id == volume["Id"])
+                    Directory.Move(Path.Join(WindowsPath.Root, folder), volume.Local);
+            }
+            catch (Exception error) when (error is FileNotFoundException or DirectoryNotFoundException) { } // another session was faster
     }
 
     static void Remove(string note)
@@ -187,6 +200,11 @@ public static class LabFiles
     /// <summary>Runs `change`, which may delete an item or move it to `target`, and makes the array's disks follow their files.</summary>
     public static void Relocate(string local, string target, Action change)
     {
+        if (target != null && At(local) is { Kind: "volume" } volume)
+        {
+            RenameVolume(volume, target, change);
+            return;
+        }
         var disks = UnusedDisks(local);
         if (File.Exists(target)) ForWriting(target);
         if (target != null) disks.ForEach(disk => Fill(disk.Local));
@@ -351,6 +369,24 @@ public static class LabFiles
         string path = WindowsPath.Canonical(local);
         bool isOnVolume = listed.Exists(entry => entry.Kind == "volume" && (path + "/").StartsWith(entry.Local + "/", StringComparison.Ordinal));
         return isOnVolume ? WindowsPath.FromLocal(path) : null;
+    }
+
+    /// <summary>Renames the folder of a shared volume. `move` renames the real folder, unless -WhatIf is set. Throws LabException.</summary>
+    static void RenameVolume(Entry volume, string target, Action move)
+    {
+        target = WindowsPath.Canonical(target);
+        if (Path.GetDirectoryName(target) != Path.GetDirectoryName(volume.Local))
+            throw LabException.NotEmulated("Moving the folder of a shared volume out of C:\\ClusterStorage");
+        if (Below(volume.Local).Exists(entry => entry.Kind != "volume"))
+            throw LabException.NotEmulated("Renaming the folder of a shared volume that is in use", "move or remove its VMs and virtual disks first");
+        move();
+        if (Directory.Exists(volume.Local)) return;
+        try { Lab.Post("rename-disk", Lab.Body("disk", volume["Path"], "folder", Path.GetFileName(target))); }
+        catch (LabException)
+        {
+            Directory.Move(target, volume.Local);
+            throw;
+        }
     }
 
     /// <summary>Removes disks from the array, and their files if those still exist. Throws LabException.</summary>

@@ -20,13 +20,30 @@ partial class GetWindowsFeatureCommand
     });
 }
 
+/// <summary>The result of Install-WindowsFeature. `FeatureResult` has the features that were not installed before.</summary>
+partial class FeatureOperationResult
+{
+    public bool Success => true;
+    public RestartState RestartNeeded => RestartState.No;
+    public FeatureOperationExitCode ExitCode => FeatureResult.Length == 0 ? FeatureOperationExitCode.NoChangeNeeded : FeatureOperationExitCode.Success;
+    public Feature[] FeatureResult { get; internal init; }
+}
+
 partial class InstallWindowsFeatureCommand
 {
+    static readonly string[] Emulated = { "Failover-Clustering", "RSAT-Clustering-PowerShell", "Hyper-V", "Hyper-V-PowerShell", "Multipath-IO" };
+
     protected override void Run() => EachHost(host =>
     {
         var features = Fetch<Feature>("features", host);
-        if (Name.FirstOrDefault(name => !features.Any(each => each.Installed && Like(each.Name, name))) is string missing)
-            throw LabException.NotEmulated($"Installing the feature {missing}", "add it to the lab file as [[windows.feature]]");
-        if (ShouldProcess(host)) WriteObject(new { Success = true, RestartNeeded = "No", ExitCode = "NoChangeNeeded", FeatureResult = Array.Empty<object>() });
+        if (Name.FirstOrDefault(name => !features.Any(feature => Like(feature.Name, name))) is string unknown) throw Feature.Unknown(unknown);
+        if (!ShouldProcess(host)) return;
+        var added = features.FindAll(feature => !feature.Installed && Like(feature.Name, Name));
+        foreach (var feature in added)
+        {
+            Post($"windows/entries/feature{ViewOn(host)}", "name", feature.Name, "installed", true);
+            if (!Like(feature.Name, Emulated)) Gaps.Report("feature-listed", feature.Name);
+        }
+        WriteObject(new FeatureOperationResult { FeatureResult = Fetch<Feature>("features", host).Intersect(added).ToArray() });
     });
 }

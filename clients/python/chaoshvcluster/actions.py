@@ -64,6 +64,7 @@ __all__ = [
     "remove_vm",
     "remove_volume",
     "rename_checkpoint",
+    "rename_disk",
     "rename_vm",
     "reset_lab",
     "restart",
@@ -78,6 +79,7 @@ __all__ = [
     "set_group_set",
     "set_network",
     "set_node",
+    "set_parameter",
     "set_quorum",
     "set_switch",
     "set_vm",
@@ -625,6 +627,30 @@ def add_volume(
         arguments: {"disk": "LUN8", "size": "64 MiB", "name": "Volume2"}
     """
     return asdict(lab(configuration).add_volume(disk=disk, size=size, name=name))
+
+
+def rename_disk(
+    disk: str, *, new_name: str | None = None, folder: str | None = None, configuration: Configuration = None
+) -> dict[str, Any]:
+    """Rename a shared volume or its folder, the disk witness, or a disk in Available Storage.
+
+    Args:
+        disk: The name of a disk or volume, or its LUN as `4` or `LUN4`.
+        new_name: The new name of the resource.
+        folder: The new name of a volume's folder in ClusterStorage.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.rename_disk`.
+
+    Example::
+
+        func: rename_disk
+        arguments: {"disk": "1", "new_name": "Quorum"}
+    """
+    return asdict(lab(configuration).rename_disk(disk=disk, new_name=new_name, folder=folder))
 
 
 def remove_volume(volume: str, configuration: Configuration = None) -> dict[str, Any]:
@@ -1651,6 +1677,42 @@ def set_network(
             name=name, new_name=new_name, clients=clients, metric=metric, auto_metric=auto_metric
         )
     )
+
+
+def set_parameter(
+    name: Literal[
+        "BlockCacheSize",
+        "ClusterLogLevel",
+        "ClusterLogSize",
+        "EnableBlockCache",
+        "HostRecordTTL",
+        "PublishPTRRecords",
+        "RegisterAllProvidersIP",
+    ],
+    *,
+    value: int | None = None,
+    disk: str | None = None,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Store a property that scripts set and read, but that has no effect on a lab.
+
+    Args:
+        name: The property's name in Windows Server.
+        value: Its value. Default: that of Windows Server.
+        disk: For EnableBlockCache, the name or LUN of a disk or volume.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.set_parameter`.
+
+    Example::
+
+        func: set_parameter
+        arguments: {"name": "BlockCacheSize", "value": 512}
+    """
+    return asdict(lab(configuration).set_parameter(name=name, value=value, disk=disk))
 
 
 def power_vm(

@@ -1011,6 +1011,36 @@ class Calls(ABC):
         """
         return self._send(ActionResult, "POST", "/add-volume", body={"disk": disk, "size": size, "name": name})
 
+    def rename_disk(self, disk: str, *, new_name: str | None = None, folder: str | None = None) -> ActionResult:
+        """Rename a shared volume or its folder, the disk witness, or a disk in Available Storage.
+
+        A disk that a VM or role has to itself is always named after its LUN.
+
+        Args:
+            disk: The name of a disk or volume, or its LUN as `4` or `LUN4`.
+            new_name: The new name of the resource.
+            folder: The new name of a volume's folder in ClusterStorage.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The cluster has no such disk or volume.
+            RefusedError: A name is invalid or taken, the folder holds a virtual disk, the disk belongs to a VM or
+                role, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: Neither a name nor a folder was given.
+
+        Example:
+            >>> cluster.rename_disk("1", new_name="Quorum").message
+            'LUN 1 is named Quorum'
+            >>> result = cluster.rename_disk("Quorum", new_name="Cluster Disk 1")
+        """
+        return self._send(
+            ActionResult, "POST", "/rename-disk", body={"disk": disk, "new_name": new_name, "folder": folder}
+        )
+
     def remove_volume(self, volume: str) -> ActionResult:
         """Return an empty shared volume to Available Storage. The disk keeps its name.
 
@@ -2219,6 +2249,44 @@ class Calls(ABC):
             body={"name": name, "new_name": new_name, "clients": clients, "metric": metric, "auto_metric": auto_metric},
         )
 
+    def set_parameter(
+        self,
+        name: Literal[
+            "BlockCacheSize",
+            "ClusterLogLevel",
+            "ClusterLogSize",
+            "EnableBlockCache",
+            "HostRecordTTL",
+            "PublishPTRRecords",
+            "RegisterAllProvidersIP",
+        ],
+        *,
+        value: int | None = None,
+        disk: str | None = None,
+    ) -> ActionResult:
+        """Store a property that scripts set and read, but that has no effect on a lab.
+
+        Args:
+            name: The property's name in Windows Server.
+            value: Its value. Default: that of Windows Server.
+            disk: For EnableBlockCache, the name or LUN of a disk or volume.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The cluster has no such disk.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: The value is out of range, or `disk` does not fit the property.
+
+        Example:
+            >>> cluster.set_parameter("BlockCacheSize", value=512).message
+            'BlockCacheSize is 512, which has no effect: shared volumes have no cache'
+        """
+        return self._send(ActionResult, "POST", "/set-parameter", body={"name": name, "value": value, "disk": disk})
+
     def power_vm(
         self,
         vm: str,
@@ -2955,6 +3023,12 @@ class AsyncCalls(ABC):
         """See `Lab.add_volume`."""
         return await self._send(ActionResult, "POST", "/add-volume", body={"disk": disk, "size": size, "name": name})
 
+    async def rename_disk(self, disk: str, *, new_name: str | None = None, folder: str | None = None) -> ActionResult:
+        """See `Lab.rename_disk`."""
+        return await self._send(
+            ActionResult, "POST", "/rename-disk", body={"disk": disk, "new_name": new_name, "folder": folder}
+        )
+
     async def remove_volume(self, volume: str) -> ActionResult:
         """See `Lab.remove_volume`."""
         return await self._send(ActionResult, "POST", "/remove-volume", body={"volume": volume})
@@ -3244,6 +3318,26 @@ class AsyncCalls(ABC):
             "POST",
             "/set-network",
             body={"name": name, "new_name": new_name, "clients": clients, "metric": metric, "auto_metric": auto_metric},
+        )
+
+    async def set_parameter(
+        self,
+        name: Literal[
+            "BlockCacheSize",
+            "ClusterLogLevel",
+            "ClusterLogSize",
+            "EnableBlockCache",
+            "HostRecordTTL",
+            "PublishPTRRecords",
+            "RegisterAllProvidersIP",
+        ],
+        *,
+        value: int | None = None,
+        disk: str | None = None,
+    ) -> ActionResult:
+        """See `Lab.set_parameter`."""
+        return await self._send(
+            ActionResult, "POST", "/set-parameter", body={"name": name, "value": value, "disk": disk}
         )
 
     async def power_vm(

@@ -506,7 +506,7 @@ class Computer:
 
     Attributes:
         name: The node's name.
-        cluster: The cluster's name.
+        cluster: The cluster's name, or empty while the hosts are bare.
         domain: The cluster's DNS domain.
         address: Its emulated IP address. Nothing listens on it.
         version: The Windows version of the lab's profile, such as 6.3.9600.

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Mapping
 from typing import Any, Final
 
+from frontends.api.script_session import report_difference
 from model import operations as op
 from model.cluster.policy import Priority, RestartAction
 from model.cluster.properties import CHANGEABLE, WINDOWS_NAMES
@@ -18,6 +19,7 @@ from .differences.actions import perform_reporting, reporting
 from .enums import NETWORK_ROLES, NONE
 from .host.software import CLUSTER_SERVICE, RUNNING, START_TYPES, STOPPED, change_service
 from .hyperv import INTEGRATION_SERVICES
+from .parameters import STORED
 from .view import Object, WindowsView
 
 Converters = Mapping[str, tuple[str, Callable[[Any], Any]]]
@@ -70,6 +72,8 @@ _VM_RESOURCE: Final[Converters] = {
     ),
 }
 _CLUSTER: Final[Converters] = {name: (ours, int) for name, (ours, _) in WINDOWS_NAMES.items() if ours in CHANGEABLE}
+_STORED: Final[Converters] = {name: (name, int) for name in STORED}
+_DISK_NAME: Final[Converters] = {"Name": ("new_name", str)}
 _NODE: Final[Converters] = {"NodeWeight": ("weight", _flag)}
 _NETWORK: Final[Converters] = {
     "Name": ("new_name", str),
@@ -130,15 +134,30 @@ async def assign(view: WindowsView, collection: str, target: Object, values: Map
     if collection == "services":
         await _assign_service(view, target, values)
         return
+    values = dict(values)
+    stored = _convert(target, _take(values, _STORED), _STORED)
+    disk = str(target["lun"]) if "lun" in target else None
+    renamed = _convert(target, _take(values, _DISK_NAME), _DISK_NAME) if disk else {}
     descriptions = [key for key in values if key.lower() == "description" and collection in _DESCRIBED]
     change = _operation(view, collection, target, {key: values[key] for key in values if key not in descriptions})
     now = {**target, "Name": change.new_name} if isinstance(change, op.SetNetwork) and change.new_name else target
     names = {field: now[name] for field, name in _DESCRIBED.get(collection, {}).items()}
     operations = [*filter(None, [change]), *(op.SetDescription(_text(values[key]), **names) for key in descriptions)]
+    operations += [op.SetParameter(STORED[name], value, disk) for name, value in stored.items()]
+    if disk and renamed:
+        operations.append(op.RenameDisk(disk, **renamed))
     for operation in operations:
         operation.check()
     for operation in operations:
         await perform_reporting(view.lab, operation)
+    for name in stored:
+        report_difference("cluster-parameter-stored", name)
+
+
+def _take(values: dict[str, Any], converters: Converters) -> dict[str, Any]:
+    """Remove the values that `converters` are for, and return them."""
+    names = {name.lower() for name in converters}
+    return {key: values.pop(key) for key in list(values) if key.lower() in names}
 
 
 def _operation(view: WindowsView, collection: str, target: Object, values: Mapping[str, Any]) -> op.Operation | None:
@@ -179,6 +198,10 @@ async def _assign_service(view: WindowsView, target: Object, values: Mapping[str
         change_service(view, target, changes.get("status"), changes.get("start_type"))
         return
     change_service(view, target, None, changes.get("start_type"))
+    if not view.is_member:
+        if changes.get("status") == RUNNING:
+            raise view.not_a_member("disabled")
+        return
     has_process = view.node in view.snapshot.replies or view.host.name in view.snapshot.silent
     if "status" in changes and (changes["status"] == RUNNING) != has_process:
         observer = view.lab.observer

@@ -12,7 +12,7 @@ from model.cluster.resources import PHYSICAL_DISK
 from orchestrator.observe import inventory
 
 from . import cluster, hyperv
-from .host.storage import luns_in_use
+from .host.storage import label_of, luns_in_use
 from .hyperv import MB
 from .properties import property_values
 from .view import Object, WindowsView
@@ -98,17 +98,16 @@ def _file_systems(view: WindowsView) -> list[tuple[int, Object]]:
 
 
 def _partitions(view: WindowsView) -> list[Object]:
-    labels = {int(volume.lun): volume.name for volume in view.definition.volumes}
     return [
         {
             "Path": details["Name"],
             "VolumeGuid": identity.volume_guid(view.definition, lun),
-            "VolumeLabel": labels.get(lun, ""),
+            "VolumeLabel": label_of(view, lun),
             "FileSystem": details["FileSystem"],
             "TotalSize": details["Size"] // MB,
             "FreeSpace": details["FreeSpace"] // MB,
             "PartitionNumber": 1,
-            "MountPoints": [identity.disk_path(view.definition, lun)] if lun in labels else [],
+            "MountPoints": [identity.disk_path(view.definition, lun)] if view.definition.volume_on(lun) else [],
         }
         for lun, details in _file_systems(view)
     ]

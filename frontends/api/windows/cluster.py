@@ -15,9 +15,10 @@ from model.cluster.resources import PHYSICAL_DISK, SERVICES, VIRTUAL_MACHINE
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import BLOCK_BYTES
 from orchestrator.observe import inventory
-from orchestrator.observe.json_views import lun_for, members
+from orchestrator.observe.json_views import members
 
 from . import enums, parameters
+from .disk_setup import setup_of
 from .enums import NONE
 from .properties import (
     RECOVER,
@@ -76,6 +77,10 @@ def _cluster(view: WindowsView) -> list[Object]:
         "SharedVolumeVssWriterOperationTimeout": 1800,
     }
     later = [_CLUSTER_NAMES.get(name, property_name(name)) for name in later_properties(properties.profile)]
+    if properties.profile == "ws2012":
+        values[parameters.CACHE_SIZE_IN_2012] = definition.settings.parameter("BlockCacheSize", 0)
+    else:
+        later.append(parameters.CACHE_SIZE_IN_2012)
     return [{**cluster, **values, "parameters": [], "in_later_versions": later}]
 
 
@@ -172,11 +177,16 @@ def _or_none(value: int) -> int:
 
 
 def _own_properties(view: WindowsView, name: str, kind: str, group: str) -> Object:
-    """Return the id and the description of a resource. A disk keeps both when it goes to another group."""
+    """Return the id and the description of a resource. A disk keeps both when it is moved or renamed."""
     definition = view.definition
     if kind == PHYSICAL_DISK:
         disk = view.disk_of(group, name)
-        return {"Id": view.guid("resource", name, disk.id), "Description": disk.description}
+        return {
+            "Id": view.guid("resource", disk.lun, disk.id),
+            "Description": disk.description,
+            "lun": disk.lun,
+            "is_formatted": bool(setup_of(view, disk.lun).file_system),
+        }
     if kind.endswith(" Witness"):
         guid = view.guid("resource", name, definition.witness_name)
         return {"Id": guid, "Description": definition.settings.witness_description}
@@ -255,21 +265,23 @@ def partition(view: WindowsView, lun: int) -> Object | None:
         return None
     size, free = space
     shared = view.definition.volume_on(lun) is not None
+    setup = setup_of(view, lun).formatted()
+    letter = None if shared else setup.drive_letter
     return {
         "Name": identity.volume_name(view.definition, lun),
         "Size": size,
         "FreeSpace": free,
         "UsedSpace": size - free,
         "PercentFree": 100 * free / size,
-        "FileSystem": "CSVFS" if shared else "NTFS",
-        "DriveLetter": "",
-        "DriveLetterMask": 0,
-        "HasDriveLetter": False,
+        "FileSystem": "CSVFS" if shared else setup.file_system,
+        "DriveLetter": letter or "",
+        "DriveLetterMask": 1 << (ord(letter) - ord("A")) if letter else 0,
+        "HasDriveLetter": letter is not None,
         "IsCompressed": False,
         "IsPartitionNumberValid": True,
         "IsDirty": False,
         "IsFormatted": True,
-        "IsNtfs": not shared,
+        "IsNtfs": not shared and setup.file_system == "NTFS",
         "PartitionNumber": 1,
         "MountPoints": [],
     }
@@ -283,6 +295,7 @@ def _redirected_on_request(view: WindowsView) -> set[str]:
 def _shared_volumes(view: WindowsView) -> list[Object]:
     on_request = _redirected_on_request(view)
     everyone = [node.name for node in members(view.snapshot)]
+    used_luns = {disk.lun for _, disk in view.definition.virtual_disks()}
     found: list[Object] = []
     for row, volume in zip(view.rows("sharedvolume"), view.definition.volumes, strict=True):
         details = partition(view, volume.lun)
@@ -301,7 +314,9 @@ def _shared_volumes(view: WindowsView) -> list[Object]:
         found.append(
             {
                 "Name": row["Name"],
-                "Id": view.guid("resource", volume.name, volume.id),
+                "Id": view.guid("resource", volume.lun, volume.id),
+                "lun": volume.lun,
+                "holds_disks": volume.lun in used_luns,
                 "State": enums.RESOURCE_STATES[str(row["State"])],
                 "OwnerNode": row["Node"],
                 "SharedVolumeInfo": [info],
@@ -383,6 +398,7 @@ def _quorum(view: WindowsView) -> list[Object]:
             "Cluster": row["Cluster"],
             "QuorumResource": row["QuorumResource"],
             "QuorumType": 2 if row["QuorumType"] == "DiskOnly" else 1,
+            "disk_luns": {disk.name.lower(): disk.lun for disk in view.definition.all_disks()},
         }
         for row in view.rows("quorum")
     ]
@@ -434,10 +450,9 @@ def _available_disks(view: WindowsView) -> list[Object]:
             "Name": f"Cluster Disk {row.lun}",
             "Number": row.lun,
             "Size": row.blocks * BLOCK_BYTES,
-            "Partitions": [],
+            "Partitions": [partition(view, row.lun)] if setup_of(view, row.lun).file_system else [],
         }
-        for row in view.snapshot.luns or ()
-        if lun_for(view.snapshot, row) == "free" and row.lun not in definition.available_disks
+        for row in view.snapshot.addable_luns()
     ]
 
 

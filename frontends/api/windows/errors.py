@@ -20,7 +20,7 @@ class WindowsError(BaseModel):
     """A failure in the terms of Windows.
 
     `id` is the first part of FullyQualifiedErrorId, or "" where Windows uses the cmdlet's name. `category` is a
-    PowerShell ErrorCategory, and `code` is a Win32 error code, or an HRESULT of WMI.
+    PowerShell ErrorCategory, and `code` is a Win32 error code, an HRESULT of WMI, or a code of the Storage module.
     """
 
     id: str
@@ -68,6 +68,10 @@ _BY_CODE: Final = {
     "in-use": ("", "ResourceBusy", 170, "The requested resource is in use"),
     "cancelled": ("", "OperationStopped", 1223, "The operation was canceled by the user"),
     "io-error": ("", "WriteError", 1117, "The request could not be performed because of an I/O device error"),
+    "disk-full": ("", "NotSpecified", 40000, "Not enough available capacity"),
+    "disk-raw": ("", "NotSpecified", 41000, "The disk has not been initialized"),
+    "disk-initialized": ("", "NotSpecified", 41001, "The disk has already been initialized"),
+    "disk-offline": ("", "NotSpecified", 41003, "The disk is offline"),
     "no-space": ("", "NotSpecified", 112, "There is not enough space on the disk"),
     "busy": ("", "ResourceBusy", 170, "The requested resource is in use"),
 }

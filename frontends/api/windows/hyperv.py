@@ -60,7 +60,7 @@ def runs(view: WindowsView) -> dict[str, RunView]:
 def registered(view: WindowsView) -> list[Role]:
     """Return the host's VMs by name. A stopped VM is registered on its owner only while that has quorum."""
     reply = view.snapshot.replies.get(view.node)
-    rows = view.snapshot.groups if reply is not None and reply.quorum else ()
+    rows = view.snapshot.groups if reply is not None and (reply.quorum or not view.is_member) else ()
     names = {*runs(view), *(row.name for row in rows if row.owner == view.node and row.name in view.groups)}
     return [view.groups[name] for name in sorted(names, key=str.lower) if not view.groups[name].resources]
 

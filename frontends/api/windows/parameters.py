@@ -6,6 +6,7 @@ from collections.abc import Mapping
 from typing import Any, Final
 
 from model.cluster import identity
+from model.cluster.parameters import DISK_PARAMETER, PARAMETERS, ParameterName
 from model.cluster.policy import Policy
 from model.cluster.resources import PHYSICAL_DISK, VIRTUAL_MACHINE
 from model.vms import vm_settings
@@ -13,13 +14,22 @@ from model.vms import vm_settings
 from .enums import NONE
 from .view import WindowsView
 
-WRITABLE: Final = ("CheckHeartbeat", "OfflineAction", "DefaultMoveType", "MoveTypeThreshold")
+CACHE_SIZE_IN_2012: Final = "SharedVolumeBlockCacheSizeInMB"
+_CACHE_SWITCH_IN_2012: Final = "CsvEnableBlockCache"
+STORED: Final[Mapping[str, ParameterName]] = {
+    **{str(name): name for name in PARAMETERS},
+    CACHE_SIZE_IN_2012: "BlockCacheSize",
+    _CACHE_SWITCH_IN_2012: DISK_PARAMETER,
+}
+"""The stored parameter for each name that it has in some version of Windows Server."""
+_DNS_DEFAULTS: Final = {"HostRecordTTL": 1200, "PublishPTRRecords": 0, "RegisterAllProvidersIP": 0}
+WRITABLE: Final = ("CheckHeartbeat", "OfflineAction", "DefaultMoveType", "MoveTypeThreshold", *STORED)
 MISSING: Final = {
     VIRTUAL_MACHINE: "MigrationFailureReason MigrationProgress MigrationState ShutdownAction StartMemory "
     "VirtualNumaCount VmState",
     "Virtual Machine Configuration": "DependsOnSharedVolumes VmPhysicalDisks VmSwitchPorts",
     PHYSICAL_DISK: "DiskArbType DiskPath DiskReload DiskRunChkDsk DiskSignature DiskUniqueIds DiskVolumeInfo "
-    "EnableBlockCache MaintenanceMode PoolId VirtualDiskId",
+    "MaintenanceMode PoolId VirtualDiskId",
     "Network Name": "Aliases CreatingDC HostRecordTTL LastDNSUpdateTime ObjectGUID PublishPTRRecords "
     "RegisterAllProvidersIP RemapPipeNames ResourceData StatusDNS StatusKerberos StatusNetBIOS",
     "IP Address": "DhcpAddress DhcpServer DhcpSubnetMask EnableNetBIOS LeaseExpiresTime LeaseObtainedTime "
@@ -51,7 +61,18 @@ def of_type(view: WindowsView, kind: str) -> list[dict[str, Any]]:
 def of_disk(view: WindowsView, lun: int) -> list[dict[str, Any]]:
     """Return the private properties of a Physical Disk resource or a shared volume."""
     interval_s = view.properties.disk_arb_interval_ms // 1000
-    return _listed({"DiskIdType": 1, "DiskIdGuid": f"{{{view.guid('disk', lun)}}}", "DiskArbInterval": interval_s})
+    values: dict[str, str | int] = {
+        "DiskIdType": 1,
+        "DiskIdGuid": f"{{{view.guid('disk', lun)}}}",
+        "DiskArbInterval": interval_s,
+    }
+    definition = view.definition
+    disk = definition.volume_on(lun) or definition.disk(lun)
+    if view.properties.profile == "ws2012":
+        values[_CACHE_SWITCH_IN_2012] = definition.settings.parameter(DISK_PARAMETER, 0, lun, disk.id)
+    elif view.properties.profile != "ws2008r2":
+        values[DISK_PARAMETER] = definition.settings.parameter(DISK_PARAMETER, 1, lun, disk.id)
+    return _listed(values)
 
 
 def of_resource(view: WindowsView, name: str, kind: str, group: str, policy: Policy) -> list[dict[str, Any]]:
@@ -63,7 +84,11 @@ def of_resource(view: WindowsView, name: str, kind: str, group: str, policy: Pol
         return _listed(_of_core_resource(view, kind))
     if definition.resources:
         own = next((resource.properties for resource in definition.resources if resource.name == name), ())
-        return _listed({key.title().replace("_", ""): value for key, value in own})
+        given = {key.title().replace("_", ""): value for key, value in own}
+        if kind == "Network Name":
+            given |= dict.fromkeys(("Name", "DnsName"), given.get("Name", name))
+            given["DnsSuffix"] = view.definition.domain
+        return _listed(given)
     values: dict[str, str | int] = {"VmID": view.group_guid("vm", group)}
     if kind == VIRTUAL_MACHINE:
         values["CheckHeartbeat"] = int(policy.check_heartbeat)
@@ -77,7 +102,8 @@ def of_resource(view: WindowsView, name: str, kind: str, group: str, policy: Pol
 def _of_core_resource(view: WindowsView, kind: str) -> dict[str, str | int]:
     cluster = view.definition
     if kind == "Network Name":
-        return {"Name": cluster.name, "DnsName": cluster.name, "DnsSuffix": cluster.domain}
+        dns = {name: cluster.settings.parameter(name, default) for name, default in _DNS_DEFAULTS.items()}
+        return {"Name": cluster.name, "DnsName": cluster.name, "DnsSuffix": cluster.domain, **dns}
     if kind == "IP Address":
         network = next(row["Name"] for row in view.rows("network"))
         address = identity.cluster_address(cluster)

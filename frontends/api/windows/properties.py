@@ -100,6 +100,8 @@ def property_values(snapshot: Snapshot) -> dict[str, float]:
     """Return the properties that the cluster's version has, keyed by the name after `windows_mscluster_cluster_`."""
     definition, properties = snapshot.definition, properties_of(snapshot)
     values = {**_DEFAULTS, **_version_defaults(properties), **_emulated(properties), **_runtime(snapshot, definition)}
+    stored: dict[str, int] = {parameter.name: parameter.value for parameter in definition.settings.parameters}
+    values = {name: stored.get(property_name(name), value) for name, value in values.items()}
     version = PROFILES.index(properties.profile)
     return {name: values[name] for name in sorted(values) if PROFILES.index(_SINCE.get(name, PROFILES[0])) <= version}
 

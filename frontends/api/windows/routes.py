@@ -16,7 +16,7 @@ from model.errors import Exit, Failure, find
 from . import cim, cluster, files, hyperv
 from .assignments import assign
 from .differences.objects import marked
-from .host import classes, counters, entries, registry, software
+from .host import classes, counters, disk_steps, entries, registry, software
 from .view import AsNode, Object, WindowsView, cluster_view, host_view
 
 HOST_COLLECTIONS: Final = hyperv.COLLECTIONS | files.COLLECTIONS | classes.COLLECTIONS
@@ -138,9 +138,17 @@ def _add_host_routes(api: APIRouter, monitor: LabMonitor) -> None:
         """Return one sample of each performance counter that matches a path."""
         return JSONResponse(counters.samples(await host_view(monitor.require_lab(), as_node), path))
 
+    @api.post("/windows/disks/{number}", tags=["windows"])
+    async def windows_prepare_disk(number: int, steps: disk_steps.DiskSteps, as_node: AsNode = None) -> Object:
+        """Record that an unused LUN is online on a host, initialized, partitioned or formatted."""
+        disk_steps.prepare(await host_view(monitor.require_lab(), as_node), number, steps)
+        return {}
+
     @api.post("/windows/entries/{kind}", tags=["windows"])
     async def windows_add(
-        kind: Literal["log", "event", "registry"], entry: Annotated[dict[str, Any], Body()], as_node: AsNode = None
+        kind: Literal["log", "event", "registry", "feature"],
+        entry: Annotated[dict[str, Any], Body()],
+        as_node: AsNode = None,
     ) -> Object:
         """Add an entry to a host. The body has the keys of a `[[windows.KIND]]` table of the lab file."""
         view = await host_view(monitor.require_lab(), as_node)

@@ -13,6 +13,7 @@ from fastapi import Query
 from frontends.api.live.monitor import LiveLab
 from frontends.api.script_session import report_difference
 from model.cluster import identity
+from model.cluster.creation import CREATE_REMEDY
 from model.cluster.definition import ClusterDefinition, DiskDefinition, NodeDefinition, Role
 from model.cluster.properties import Properties
 from model.cluster.settings import AVAILABLE_STORAGE, GroupSettings
@@ -50,8 +51,20 @@ class WindowsView:
         """The node. It must not be NO_NODE."""
         return next(node for node in self.definition.nodes if node.id == self.node)
 
+    @property
+    def is_member(self) -> bool:
+        """False for a bare host, and for one that was evicted or never added."""
+        return not self.definition.bare and self.node not in self.snapshot.outside()
+
+    def not_a_member(self, code: str) -> Failure:
+        """Return the failure for something that needs the host to be in a cluster."""
+        remedy = CREATE_REMEDY if self.definition.bare else f"add it with `hvc add node {self.host.name}`"
+        return Failure(Exit.UNREACHABLE, f"{self.host.name} is not in a cluster", remedy, code=code)
+
     def require_quorum(self) -> None:
         """Raise Failure UNREACHABLE unless the node is a member of a cluster that has quorum."""
+        if not self.is_member:
+            raise self.not_a_member(NO_SERVICE)
         reply = self.snapshot.replies.get(self.node)
         if reply is None or not reply.quorum or reply.service not in (ServiceState.UP, ServiceState.STOPPING):
             text = f"{self.host.name} is not a member of a cluster that has quorum"
@@ -117,13 +130,16 @@ def _resolve(definition: ClusterDefinition, name: str | None, code: str) -> Node
     for node in definition.nodes:
         if host in (node.name.lower(), identity.node_address(identity.CLIENT_BUS, node.id)):
             return node.id
-    if host in (definition.name.lower(), identity.cluster_address(definition)):
+    if definition.bare and name is None:
+        raise Failure(Exit.UNREACHABLE, "the hosts are not in a cluster", CREATE_REMEDY, code=code)
+    if not definition.bare and host in (definition.name.lower(), identity.cluster_address(definition)):
         return NO_NODE
     for role in definition.groups:
         if host == role.name.lower() or any(host == resource.name.lower() for resource in role.resources):
             report_difference("guest-is-no-computer", role.name)
     known = ", ".join(node.name for node in definition.nodes[:10])
-    raise Failure(Exit.UNREACHABLE, f"there is no computer {name!r}", f"use {definition.name}, {known}", code=code)
+    known = known if definition.bare else f"{definition.name}, {known}"
+    raise Failure(Exit.UNREACHABLE, f"there is no computer {name!r}", f"use {known}", code=code)
 
 
 async def _poll(lab: LiveLab, node: NodeId) -> Snapshot:
@@ -139,7 +155,7 @@ async def _poll(lab: LiveLab, node: NodeId) -> Snapshot:
 
 async def cluster_view(lab: LiveLab, name: str | None) -> WindowsView:
     """Return the cluster as the named node sees it. Raises Failure UNREACHABLE if that node has no quorum."""
-    node = _resolve(lab.definition, name, NO_CLUSTER)
+    node = _resolve(lab.driver.definition, name, NO_CLUSTER)
     snapshot = await _poll(lab, node)
     view = WindowsView(lab, snapshot, node)
     if node == NO_NODE:
@@ -156,7 +172,7 @@ async def host_view(lab: LiveLab, name: str | None) -> WindowsView:
 
     The cluster's name leads to the owner of the core group, as in Windows.
     """
-    node = _resolve(lab.definition, name, NO_HOST)
+    node = _resolve(lab.driver.definition, name, NO_HOST)
     snapshot = await _poll(lab, node)
     if node == NO_NODE:
         owner = inventory.core_owner(snapshot)

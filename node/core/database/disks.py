@@ -28,6 +28,7 @@ from node.core.interface.disk_commands import (
     DescribeDisk,
     DropDisk,
     LunCommand,
+    NameDisk,
     PutDisk,
     UnshareVolume,
 )
@@ -174,6 +175,8 @@ class Disks:
                 return self._unshare(command.lun)
             case DescribeDisk():
                 return self._describe(command)
+            case NameDisk():
+                return self._rename(command)
 
     def keep_holds(self, keeps: Callable[[DiskHold], bool]) -> bool:
         """End all other holds, and return True if there were any."""
@@ -188,14 +191,18 @@ class Disks:
         return self._retired
 
     def take_witness(self, lun: LunId) -> None:
-        """Make a LUN the witness's disk."""
+        """Make a LUN the witness's disk. Unlike that of a VM or role, it keeps its name."""
+        known = self.definitions.get(lun)
         self.take(Location(lun), self.next_token())
+        if known is not None:
+            self.definitions[lun] = known
 
     def take(self, location: Location, token: FencingToken) -> None:
         """Take a location out of Available Storage. A LUN that is new to the cluster becomes a disk with this id."""
         self.available = tuple(lun for lun in self.available if lun != location.lun)
         if location.extent is None:
-            self.definitions.setdefault(location.lun, DiskDefinition(location.lun, ObjectId(token)))
+            disk = self.definitions.get(location.lun) or DiskDefinition(location.lun, ObjectId(token))
+            self.definitions[location.lun] = replace(disk, given_name="")
 
     def forget_unused(self) -> None:
         """Remove every disk that holds no virtual disk."""
@@ -266,6 +273,22 @@ class Disks:
         self.definitions[lun] = DiskDefinition(lun, volume.id, volume.description, volume.name)
         self.available = tuple(sorted((*self.available, lun)))
         self._database.layout_changed()
+        return True
+
+    def _rename(self, command: NameDisk) -> bool:
+        database = self._database
+        volume = self.volume_on(command.lun)
+        if volume is not None:
+            others = {name: other for name, other in database.volumes.items() if name != volume.name}
+            if command.name in others:
+                return False
+            renamed = replace(volume, name=command.name, folder=command.folder)
+            database.volumes = dict(sorted({**others, renamed.name: renamed}.items()))
+        elif command.lun in self.definitions:
+            self.definitions[command.lun] = replace(self.definitions[command.lun], given_name=command.name)
+        else:
+            return False
+        database.layout_changed()
         return True
 
     def _describe(self, command: DescribeDisk) -> bool:

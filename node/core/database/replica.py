@@ -61,6 +61,7 @@ from node.core.interface.disk_commands import (
     DescribeDisk,
     DropDisk,
     DropGroup,
+    NameDisk,
     PutDisk,
     RenameGroup,
     UnshareVolume,
@@ -210,6 +211,9 @@ def note_disks(out: Outbox, database: Database, command: Command) -> None:
             out.fact(FactKind.STORAGE_CHANGED, f"an operator removed LUN {lun}", lun=lun)
         case UnshareVolume(lun):
             out.fact(FactKind.STORAGE_CHANGED, f"an operator returned LUN {lun} to Available Storage", lun=lun)
+        case NameDisk(lun, name, folder):
+            where = f", with the folder {folder}" if folder else ""
+            out.fact(FactKind.STORAGE_CHANGED, f"an operator named LUN {lun} {name}{where}", lun=lun)
         case DescribeDisk(lun):
             out.fact(FactKind.STORAGE_CHANGED, f"an operator changed the description of LUN {lun}", lun=lun)
         case _:

@@ -66,6 +66,14 @@ class DescribeDisk(Tagged):
     text: str
 
 
+class NameDisk(Tagged):
+    """Set the name of a disk or volume, and the folder of a volume."""
+
+    lun: LunId
+    name: str
+    folder: str = ""
+
+
 class PutVhd(Tagged):
     """Create a detached virtual disk, and give it an id. Ignored if its location is in use."""
 
@@ -151,7 +159,7 @@ class DropHolds(Tagged):
     holders: tuple[str, ...]
 
 
-LunCommand: TypeAlias = PutDisk | DropDisk | UnshareVolume | DescribeDisk
+LunCommand: TypeAlias = PutDisk | DropDisk | UnshareVolume | DescribeDisk | NameDisk
 DiskUserCommand: TypeAlias = (
     DropGroup
     | RenameGroup

@@ -23,9 +23,10 @@ from model.cluster.definition import (
 )
 from model.cluster.identity import find_vhd, vm_guid
 from model.cluster.real_policy import with_real_defaults
+from model.cluster.resources import disk_name
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import NO_NODE, LunId
-from model.errors import Exit, Failure
+from model.errors import Exit, Failure, not_emulated
 from model.operations.cluster import no_cluster
 from model.storage.orders import OrderKind
 from model.values import replace
@@ -36,6 +37,7 @@ from node.core.interface.disk_commands import (
     AddGroup,
     DropDisk,
     DropGroup,
+    NameDisk,
     PutDisk,
     PutVhd,
     RenameGroup,
@@ -226,6 +228,45 @@ def _refuse_used(database: Database, lun: LunId) -> Decision | None:
         return None
     text = f"{describe(database, lun)} holds {disk_of(database, users[0])}: {IN_USE}"
     return refused("in-use", f"{text}; move its storage or remove it first")
+
+
+def _refuse_disk_name(database: Database, lun: LunId, name: str) -> Decision | None:
+    if op.means_lun(name) and name != disk_name(lun):
+        return refused("refused", f"LUN {lun} cannot be named {name!r}, because that means a LUN; choose another name")
+    return _refuse_name(database, name)
+
+
+def _refuse_folder(database: Database, lun: LunId, folder: str) -> Decision | None:
+    if database.disks.volume_on(lun) is None:
+        return refused("refused", f"LUN {lun} has no folder, because it is not a shared volume")
+    if not OBJECT_NAME.fullmatch(folder):
+        return refused("refused", f"{folder[:80]!r} is not a valid folder name; use {OBJECT_NAME_RULE}")
+    if any(volume.folder.lower() == folder.lower() for volume in database.volumes.values() if volume.lun != lun):
+        return refused("exists", f"another volume has the folder {folder}: {EXISTS}; choose another name")
+    if database.disks.users(lun):
+        raise not_emulated("renaming a folder that is in use by virtual disks", "move or remove them first")
+    return None
+
+
+@decide.register
+def _rename_disk(operation: op.RenameDisk, cluster: Cluster) -> Decision:
+    database = cluster.database
+    lun = lun_named(cluster, operation.disk)
+    volume = database.disks.volume_on(lun)
+    disk = volume or database.disks.definitions.get(lun)
+    if disk is None:
+        return refused("unknown-disk", f"LUN {lun} is not a disk of the cluster; see `hvc get luns`")
+    if volume is None and database.disks.users(lun):
+        raise not_emulated("renaming a disk that a VM or role has to itself")
+    old_folder = "" if volume is None else volume.folder
+    name = disk.name if operation.new_name is None else operation.new_name
+    folder = old_folder if operation.folder is None else operation.folder
+    if name.lower() != disk.name.lower() and (refusal := _refuse_disk_name(database, lun, name)):
+        return refusal
+    if folder != old_folder and (refusal := _refuse_folder(database, lun, folder)):
+        return refusal
+    text = f"LUN {lun} is named {name}" + (f", and has the folder {folder}" if folder else "")
+    return done(text) if (name, folder) == (disk.name, old_folder) else done(text, NameDisk(lun, name, folder))
 
 
 @decide.register

@@ -13,7 +13,7 @@ from model import operations as op
 from model.cluster.policy import Policy
 from model.cluster.real_policy import NOT_MONITORED, with_real_defaults
 from model.cluster.vocabulary import NO_NODE, GroupState, NodeId, ResourceState
-from model.errors import Exit, Failure
+from model.errors import NOT_EMULATED, Exit, Failure
 from model.formats.toml_groups import POLICY_KEYS
 from model.operations.groups import DEFAULT
 from node.core.database.database import Group
@@ -81,7 +81,7 @@ def _find(cluster: Cluster, resource: str) -> tuple[Group, ResourceStatus]:
     for group in groups:
         if resource in fixed_resources(group.definition):
             text = f"{resource!r} goes online and offline with its group"
-            raise Failure(Exit.REFUSED, text, f"start, stop or break {group.name} instead")
+            raise Failure(Exit.REFUSED, text, f"start, stop or break {group.name} instead", code=NOT_EMULATED)
     raise Failure(Exit.REFUSED, f"{resource} is the witness and belongs to no group", "change it with `hvc set quorum`")
 
 

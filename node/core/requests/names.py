@@ -35,7 +35,7 @@ def witness_resources(database: Database) -> tuple[str, ...]:
     """Return the name of the witness's resource, if a witness is configured."""
     if database.file_witness is not None:
         return (database.file_witness.resource_name,)
-    return () if database.witness_lun is None else (disk_name(database.witness_lun),)
+    return tuple(disk.name for lun, disk in database.disks.definitions.items() if lun == database.witness_lun)
 
 
 def _resources(database: Database) -> list[str]:

@@ -1,8 +1,9 @@
-"""Decides the operations on descriptions, networks, and the owners of the core groups."""
+"""Decides the operations on descriptions, networks, stored parameters, and the owners of the core groups."""
 
 from __future__ import annotations
 
 from model import operations as op
+from model.cluster.parameters import PARAMETERS, StoredParameter
 from model.cluster.settings import (
     CLUSTER_ADDRESS,
     CLUSTER_NAME,
@@ -21,6 +22,7 @@ from node.core.interface.disk_commands import DescribeDisk
 
 from .decision import Cluster, Decision, decide, done, refused
 from .names import fixed_resources
+from .orders import lun_named
 from .vms import require_role
 
 
@@ -100,6 +102,26 @@ def _set_network(operation: op.SetNetwork, cluster: Cluster) -> Decision:
     after = replace(before, name=name, clients=clients, metric=metric)
     text = f"{name} has the role {after.role} and the metric {after.effective_metric}"
     return _stored(cluster, text, ChangeSettings(settings.with_object(after), f"the settings of {name}"))
+
+
+@decide.register
+def _set_parameter(operation: op.SetParameter, cluster: Cluster) -> Decision:
+    database = cluster.database
+    name = operation.name
+    lun = disk_id = None
+    if operation.disk is not None:
+        lun = lun_named(cluster, operation.disk)
+        disk = database.disks.volume_on(lun) or database.disks.definitions.get(lun)
+        if disk is None:
+            return refused("unknown-disk", f"LUN {lun} is not a disk of the cluster; see `hvc get luns`")
+        disk_id = disk.id
+    parameters = [stored for stored in database.settings.parameters if (stored.name, stored.lun) != (name, lun)]
+    text = f"{name} has its default value"
+    if operation.value is not None:
+        parameters.append(StoredParameter(name, operation.value, lun, disk_id))
+        text = f"{name} is {operation.value}, which has no effect: {PARAMETERS[name].why_unused}"
+    parameters.sort(key=lambda stored: (stored.name, stored.lun))
+    return _stored(cluster, text, ChangeSettings(replace(database.settings, parameters=tuple(parameters)), name))
 
 
 def _tenure(member: Member) -> Tenure:

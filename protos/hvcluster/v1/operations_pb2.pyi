@@ -88,6 +88,7 @@ class Operation(_message.Message):
     REMOVE_VM_FIELD_NUMBER: _builtins.int
     REMOVE_VOLUME_FIELD_NUMBER: _builtins.int
     RENAME_CHECKPOINT_FIELD_NUMBER: _builtins.int
+    RENAME_DISK_FIELD_NUMBER: _builtins.int
     RENAME_VM_FIELD_NUMBER: _builtins.int
     RESTORE_CHECKPOINT_FIELD_NUMBER: _builtins.int
     RESUME_FIELD_NUMBER: _builtins.int
@@ -98,6 +99,7 @@ class Operation(_message.Message):
     SET_GROUP_SET_FIELD_NUMBER: _builtins.int
     SET_NETWORK_FIELD_NUMBER: _builtins.int
     SET_NODE_FIELD_NUMBER: _builtins.int
+    SET_PARAMETER_FIELD_NUMBER: _builtins.int
     SET_QUORUM_FIELD_NUMBER: _builtins.int
     SET_SWITCH_FIELD_NUMBER: _builtins.int
     SET_VM_FIELD_NUMBER: _builtins.int
@@ -193,6 +195,8 @@ class Operation(_message.Message):
     @_builtins.property
     def rename_checkpoint(self) -> Global___RenameCheckpoint: ...
     @_builtins.property
+    def rename_disk(self) -> Global___RenameDisk: ...
+    @_builtins.property
     def rename_vm(self) -> Global___RenameVm: ...
     @_builtins.property
     def restore_checkpoint(self) -> Global___RestoreCheckpoint: ...
@@ -212,6 +216,8 @@ class Operation(_message.Message):
     def set_network(self) -> Global___SetNetwork: ...
     @_builtins.property
     def set_node(self) -> Global___SetNode: ...
+    @_builtins.property
+    def set_parameter(self) -> Global___SetParameter: ...
     @_builtins.property
     def set_quorum(self) -> Global___SetQuorum: ...
     @_builtins.property
@@ -271,6 +277,7 @@ class Operation(_message.Message):
         remove_vm: Global___RemoveVm | None = ...,
         remove_volume: Global___RemoveVolume | None = ...,
         rename_checkpoint: Global___RenameCheckpoint | None = ...,
+        rename_disk: Global___RenameDisk | None = ...,
         rename_vm: Global___RenameVm | None = ...,
         restore_checkpoint: Global___RestoreCheckpoint | None = ...,
         resume: Global___Resume | None = ...,
@@ -281,6 +288,7 @@ class Operation(_message.Message):
         set_group_set: Global___SetGroupSet | None = ...,
         set_network: Global___SetNetwork | None = ...,
         set_node: Global___SetNode | None = ...,
+        set_parameter: Global___SetParameter | None = ...,
         set_quorum: Global___SetQuorum | None = ...,
         set_switch: Global___SetSwitch | None = ...,
         set_vm: Global___SetVm | None = ...,
@@ -288,11 +296,11 @@ class Operation(_message.Message):
         stop: Global___Stop | None = ...,
         take_checkpoint: Global___TakeCheckpoint | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "rename_vm", b"rename_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "rename_disk", b"rename_disk", "rename_vm", b"rename_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_parameter", b"set_parameter", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "rename_vm", b"rename_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "rename_disk", b"rename_disk", "rename_vm", b"rename_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_parameter", b"set_parameter", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_device", "add_disk", "add_node", "add_role", "add_switch", "add_vhd", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fail_volume", "fill_volume", "grow_vhd", "grow_volume", "hold_disk", "move", "move_csv", "move_storage", "move_vhd", "new_cluster", "offline", "offline_volume", "online", "online_volume", "pause", "power_vm", "redirect_volume", "release_disk", "remove_affinity_rule", "remove_checkpoint", "remove_cluster", "remove_device", "remove_disk", "remove_group_set", "remove_node", "remove_role", "remove_vhd", "remove_vm", "remove_volume", "rename_checkpoint", "rename_vm", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_network", "set_node", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
+    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_device", "add_disk", "add_node", "add_role", "add_switch", "add_vhd", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fail_volume", "fill_volume", "grow_vhd", "grow_volume", "hold_disk", "move", "move_csv", "move_storage", "move_vhd", "new_cluster", "offline", "offline_volume", "online", "online_volume", "pause", "power_vm", "redirect_volume", "release_disk", "remove_affinity_rule", "remove_checkpoint", "remove_cluster", "remove_device", "remove_disk", "remove_group_set", "remove_node", "remove_role", "remove_vhd", "remove_vm", "remove_volume", "rename_checkpoint", "rename_disk", "rename_vm", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_network", "set_node", "set_parameter", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
     _WhichOneofArgType_operation: _TypeAlias = _typing.Literal["operation", b"operation"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_operation) -> _WhichOneofReturnType_operation | None: ...
 
@@ -1849,6 +1857,47 @@ class RenameCheckpoint(_message.Message):
 Global___RenameCheckpoint: _TypeAlias = RenameCheckpoint  # noqa: Y015
 
 @_typing.final
+class RenameDisk(_message.Message):
+    """Rename a shared volume or its folder, the disk witness, or a disk in Available Storage."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    DISK_FIELD_NUMBER: _builtins.int
+    NEW_NAME_FIELD_NUMBER: _builtins.int
+    FOLDER_FIELD_NUMBER: _builtins.int
+    disk: _builtins.str
+    """The name of a disk or volume, or its LUN as `4` or `LUN4`."""
+    new_name: _builtins.str
+    """The new name of the resource."""
+    folder: _builtins.str
+    """The new name of a volume's folder in ClusterStorage."""
+    def __init__(
+        self,
+        *,
+        disk: _builtins.str | None = ...,
+        new_name: _builtins.str | None = ...,
+        folder: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_disk", b"_disk", "_folder", b"_folder", "_new_name", b"_new_name", "disk", b"disk", "folder", b"folder", "new_name", b"new_name"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disk", b"_disk", "_folder", b"_folder", "_new_name", b"_new_name", "disk", b"disk", "folder", b"folder", "new_name", b"new_name"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__disk: _TypeAlias = _typing.Literal["disk"]  # noqa: Y015
+    _WhichOneofArgType__disk: _TypeAlias = _typing.Literal["_disk", b"_disk"]  # noqa: Y015
+    _WhichOneofReturnType__folder: _TypeAlias = _typing.Literal["folder"]  # noqa: Y015
+    _WhichOneofArgType__folder: _TypeAlias = _typing.Literal["_folder", b"_folder"]  # noqa: Y015
+    _WhichOneofReturnType__new_name: _TypeAlias = _typing.Literal["new_name"]  # noqa: Y015
+    _WhichOneofArgType__new_name: _TypeAlias = _typing.Literal["_new_name", b"_new_name"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__disk) -> _WhichOneofReturnType__disk | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__folder) -> _WhichOneofReturnType__folder | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__new_name) -> _WhichOneofReturnType__new_name | None: ...
+
+Global___RenameDisk: _TypeAlias = RenameDisk  # noqa: Y015
+
+@_typing.final
 class RenameVm(_message.Message):
     """Rename a VM that is off or saved, together with its role (Rename-VM)."""
 
@@ -2301,6 +2350,49 @@ class SetNode(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__weight) -> _WhichOneofReturnType__weight | None: ...
 
 Global___SetNode: _TypeAlias = SetNode  # noqa: Y015
+
+@_typing.final
+class SetParameter(_message.Message):
+    """Store a property that scripts set and read, but that has no effect on a lab."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NAME_FIELD_NUMBER: _builtins.int
+    VALUE_FIELD_NUMBER: _builtins.int
+    DISK_FIELD_NUMBER: _builtins.int
+    name: _builtins.str
+    """The property's name in Windows Server. One of: BlockCacheSize, ClusterLogLevel, ClusterLogSize, EnableBlockCache,
+    HostRecordTTL, PublishPTRRecords, RegisterAllProvidersIP.
+    """
+    value: _builtins.int
+    """Its value. Default: that of Windows Server."""
+    disk: _builtins.str
+    """For EnableBlockCache, the name or LUN of a disk or volume."""
+    def __init__(
+        self,
+        *,
+        name: _builtins.str | None = ...,
+        value: _builtins.int | None = ...,
+        disk: _builtins.str | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_disk", b"_disk", "_name", b"_name", "_value", b"_value", "disk", b"disk", "name", b"name", "value", b"value"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disk", b"_disk", "_name", b"_name", "_value", b"_value", "disk", b"disk", "name", b"name", "value", b"value"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__disk: _TypeAlias = _typing.Literal["disk"]  # noqa: Y015
+    _WhichOneofArgType__disk: _TypeAlias = _typing.Literal["_disk", b"_disk"]  # noqa: Y015
+    _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
+    _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
+    _WhichOneofReturnType__value: _TypeAlias = _typing.Literal["value"]  # noqa: Y015
+    _WhichOneofArgType__value: _TypeAlias = _typing.Literal["_value", b"_value"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__disk) -> _WhichOneofReturnType__disk | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__value) -> _WhichOneofReturnType__value | None: ...
+
+Global___SetParameter: _TypeAlias = SetParameter  # noqa: Y015
 
 @_typing.final
 class SetQuorum(_message.Message):

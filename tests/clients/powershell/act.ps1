@@ -31,6 +31,9 @@ Wait-Until { (Get-ClusterGroup Shop).State -eq 'Online' }
 Assert-Equal 'Offline,PartialOnline' @((Stop-ClusterResource 'Shop service').State; (Get-ClusterGroup Shop).State)
 Assert-Equal Online (Get-ClusterResource 'Shop service' | Start-ClusterResource).State
 Assert-Objects ClusterResource 'Shop service' (Test-ClusterResourceFailure 'Shop service')
+foreach ($group in 'Shop', 'Cluster Group') {
+    Assert-Error 'NotEmulated,*' { Get-ClusterGroup $group | Get-ClusterResource -Name 'Cluster Disk*' | Test-ClusterResourceFailure }
+}
 Wait-Until { (Get-ClusterGroup Shop).State -eq 'Online' }
 
 $web.Priority = 1000
@@ -65,7 +68,7 @@ Assert-Equal HV4 (Invoke-Command HV4 { $env:COMPUTERNAME }) # the host outlives 
 Remove-ClusterNode HV4 -Force
 Assert-Equal 'HV1,HV2,HV3' (Get-ClusterNode)
 Clear-ClusterNode HV4 -Force
-Add-ClusterNode HV4
+$null = Add-ClusterNode HV4 -NoStorage
 Wait-Until { (Get-ClusterNode HV4).State -eq 'Up' }
 Assert-Error "*starting node 'HV4'*already running*" { Start-ClusterNode HV4 }
 Clear-ClusterDiskReservation -Disk 4 -Force

@@ -114,7 +114,7 @@ Assert-Error 'NotEmulated*' { Stop-Service vmms }
 Assert-Error 'NotEmulated*' { Set-Service clussvc -StartupType Disabled }
 Assert-Equal 'Running' (Set-Service clussvc -StartupType Automatic -Status Running -PassThru).Status
 Assert-Equal 'True,NoChangeNeeded' @((Get-WindowsFeature Hyper-V).Installed, (Install-WindowsFeature Failover-Clustering).ExitCode)
-Assert-Error 'NotEmulated*' { Add-WindowsFeature DNS }
+Assert-Error 'NotEmulated*' { Add-WindowsFeature Fax }
 Assert-Error 'GetHotFixNoEntriesFound*' { Get-HotFix KB2 }
 Assert-Equal 'Up,Up,Up' (Get-NetAdapter).Status
 Assert-Equal '198.51.100.11' (Get-NetAdapter *B | Get-NetIPAddress -AddressFamily IPv4).IPAddress

@@ -10,7 +10,7 @@ function Get-Sample($Parameter) {
         if ($attribute -is [ValidateSet]) { return $attribute.ValidValues[0] }
         if ($attribute -is [ValidateRange]) { return $attribute.MinRange }
         if ($attribute -is [HvCluster.CimInstancesAttribute] -and $Parameter.Name -notlike '*CimSession') {
-            return [pscustomobject]@{ PSTypeName = 'Microsoft.Management.Infrastructure.CimInstance#Sample' }
+            return [pscustomobject]@{ PSTypeName = "Microsoft.Management.Infrastructure.CimInstance#MSFT_$($Parameter.Name)" }
         }
     }
     if ($type.IsEnum) { return [Enum]::GetValues($type)[0] }

@@ -1,4 +1,4 @@
-"""Runs the `console` code blocks of the tutorial and the README, and compares the output with what they show."""
+"""Runs the `console` code blocks of the tutorials and the README, and compares the output with what they show."""
 
 from __future__ import annotations
 
@@ -10,12 +10,15 @@ from pathlib import Path
 
 import pytest
 
+from tests.clients.powershell.test_failover_clusters import PWSH
+from tests.clients.powershell.test_reference import gaps
 from tests.clients.test_pytest_plugin import FAILOVER
 from tests.frontends.cli.test_cli import Hvc
 from tests.repo.tree import ROOT
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 TUTORIAL = (ROOT / "docs" / "tutorial.md").read_text(encoding="utf-8")
+BUILD_TUTORIAL = (ROOT / "docs" / "tutorial-build-a-cluster.md").read_text(encoding="utf-8")
 SMALL_EXPORT = {
     "Format": "hvcluster-export",
     "Version": 1,
@@ -26,10 +29,10 @@ SMALL_EXPORT = {
 }
 
 
-def commands(page: str) -> list[tuple[str, list[str]]]:
+def commands(page: str, language: str = "console", prompt: str = "$") -> list[tuple[str, list[str]]]:
     """Return each command of a page with the lines of output shown below it."""
-    blocks = "".join(re.findall(r"^```console\n(.*?)^```", page, re.MULTILINE | re.DOTALL))
-    entries = [entry.splitlines() for entry in re.split(r"^\$ ", blocks, flags=re.MULTILINE)[1:]]
+    blocks = "".join(re.findall(rf"^```{language}\n(.*?)^```", page, re.MULTILINE | re.DOTALL))
+    entries = [entry.splitlines() for entry in re.split(f"^{re.escape(prompt)} ", blocks, flags=re.MULTILINE)[1:]]
     assert entries
     return [(command, lines) for command, *lines in entries]
 
@@ -67,6 +70,30 @@ def test_tutorial_and_readme_commands_work_as_shown(tmp_path: Path) -> None:
             first_output.setdefault(command, output)
         for command, expected in commands(README):
             assert_output(command, expected, first_output[command] if command in first_output else run(command))
+    finally:
+        hvc("down", "--purge")
+
+
+@pytest.mark.system
+@pytest.mark.parametrize("part", BUILD_TUTORIAL.split("## The same with hvc"), ids=["powershell", "hvc"])
+def test_tutorial_builds_a_cluster_as_shown(part: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    """What the reader types at PowerShell's prompt runs as one script. The page must name each difference it meets."""
+    if "$ hvc pwsh" in part:
+        monkeypatch.setenv("HVC_PWSH", PWSH or pytest.skip("PowerShell (pwsh) is not installed"))
+    hvc = Hvc(tmp_path)
+    try:
+        for command, expected in commands(part):
+            arguments = shlex.split(command)[1:]
+            steps = [(command, expected)]
+            if arguments[0] == "pwsh":
+                steps = commands(part, "ps1con", "PS>")
+                script = "; '<next>'; ".join(f". {{ {line} }} | Out-String -Width 200" for line, _ in steps)
+                arguments += ["-c", f"$ErrorActionPreference = 'Stop'; {script}"]
+            done = hvc(*arguments)
+            assert done.returncode == 0, f"`{command}` failed:\n{done.stdout}{done.stderr}"
+            assert [gap for gap in gaps(done) if gap not in part] == []
+            for (line, shown), output in zip(steps, done.stdout.split("<next>"), strict=True):
+                assert_output(line, shown, output)
     finally:
         hvc("down", "--purge")
 

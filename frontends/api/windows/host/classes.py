@@ -53,11 +53,11 @@ COLLECTIONS: Final[dict[str, Rows]] = {
 }
 _NUMBERS: Final[Mapping[str, Mapping[str, int]]] = {
     "BusType": {"Unknown": 0, "Fibre Channel": 6, "iSCSI": 9, "SAS": 10},
-    "PartitionStyle": {"RAW": 0, "GPT": 2},
+    "PartitionStyle": {"RAW": 0, "MBR": 1, "GPT": 2},
     "HealthStatus": {"Healthy": 0, "Warning": 1, "Unhealthy": 2},
     "OperationalStatus": {"OK": 2, "Online": 0xD010, "Offline": 0xD013},
     "DriveType": {"Fixed": 3},
-    "FileSystemType": {"NTFS": 14, "ReFS": 15, "CSVFS_NTFS": 0x8000, "CSVFS_ReFS": 0x8001},
+    "FileSystemType": {"Unknown": 0, "NTFS": 14, "ReFS": 15, "CSVFS_NTFS": 0x8000, "CSVFS_ReFS": 0x8001},
     "MediaType": {"Unspecified": 0, "HDD": 3, "SSD": 4},
     "Usage": {"Auto-Select": 1},
     "AddressFamily": {"IPv4": 2, "IPv6": 23},

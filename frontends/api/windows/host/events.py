@@ -42,6 +42,7 @@ _LIFE: Final = {
     "stop": (("Service Control Manager", 7036, "Information", "the Cluster Service entered the stopped state"),),
 }
 """The System log's events for each of `history.life`."""
+_OF_CLUSTER_SERVICE: Final = ("Microsoft-Windows-FailoverClustering", "Service Control Manager")
 _WORKER: Final = "Microsoft-Windows-Hyper-V-Worker"
 _POWER: Final = {
     ("VM_ONLINE", VM_BOOTED): (18500, "was started"),
@@ -54,6 +55,17 @@ _POWER: Final = {
 
 
 def _events(view: WindowsView) -> Iterator[_Event]:
+    """Yield the host's events. Bare hosts run the same program as nodes, but log nothing of a cluster service."""
+    changes = [fact for fact in view.lab.fact_log.facts if fact.kind in ("CLUSTER_CREATED", "CLUSTER_DESTROYED")]
+    for event in _all_events(view):
+        following = next((fact for fact in changes if fact.wall_us > event.at_us), None)
+        was_bare = view.definition.bare if following is None else following.kind == "CLUSTER_CREATED"
+        is_of_cluster = event.is_built_in and event.source in _OF_CLUSTER_SERVICE
+        if not (was_bare and is_of_cluster):
+            yield event
+
+
+def _all_events(view: WindowsView) -> Iterator[_Event]:
     log = view.lab.fact_log
     defaults = {name: key.default for name, key in (WINDOWS_KEYS["event"].keys or {}).items()}
     for given in entries(view, "event"):

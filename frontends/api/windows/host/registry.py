@@ -38,11 +38,15 @@ def _computed(view: WindowsView) -> list[Entry]:
     }
     for service in software.services(view):
         keys[rf"{_CONTROL_SET}\Services\{service['Name']}"] = {"Start": service["StartType"]}
-        if service["Name"] == software.CLUSTER_SERVICE and not view.host.outside:
+        if service["Name"] == software.CLUSTER_SERVICE and view.is_member:
             keys[rf"{_CONTROL_SET}\Services\ClusSvc\Parameters"] = {"ClusterName": view.definition.name}
             if service["Status"] == software.RUNNING:
                 keys[r"HKLM\Cluster"] = {"ClusterName": view.definition.name}
-    return [{"key": key, "values": values, "complete": False} for key, values in keys.items()]
+    found: list[Entry] = [{"key": key, "values": values, "complete": False} for key, values in keys.items()]
+    if not view.is_member:
+        found.append({"key": r"HKLM\Cluster", "values": {}, "absent": True})
+        found.append({"key": rf"{_CONTROL_SET}\Services\ClusSvc\Parameters", "values": {}})
+    return found
 
 
 def _apply(keys: dict[str, Object], entry: Entry) -> None:

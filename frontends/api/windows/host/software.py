@@ -44,6 +44,9 @@ def services(view: WindowsView) -> list[Object]:
     for service in merged("service", "name", current):
         status = RUNNING if service["status"] == "Running" else STOPPED
         status = _cluster_service_status(view) if service["name"] == CLUSTER_SERVICE else status
+        if service["name"] == CLUSTER_SERVICE and not view.is_member:
+            status = STOPPED
+            service["start_type"] = "Disabled"
         found.append(
             {
                 "Name": service["name"],

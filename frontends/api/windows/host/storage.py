@@ -5,13 +5,16 @@ from __future__ import annotations
 from typing import Final
 
 from frontends.api.windows.cluster import PARTITION_OFFSET, partition
+from frontends.api.windows.disk_setup import DiskSetup, setup_of
 from frontends.api.windows.view import Object, WindowsView
 from hvcluster.v1 import san_pb2
 from model.cluster import identity
 from model.cluster.definition import initiator_name
+from model.cluster.settings import AVAILABLE_STORAGE
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, NO_NODE, LunId, VolumeState
 from model.errors import not_emulated
 from model.lab.windows import system_drive
+from model.values import replace
 from orchestrator.observe import inventory
 
 SYSTEM_DISK: Final = MAX_LUNS
@@ -28,7 +31,28 @@ def luns_in_use(view: WindowsView) -> dict[int, str | None]:
     found = {int(lun): snapshot.node_name(owner) if owner else None for lun, owner in owners.items()}
     if view.definition.witness_lun is not None:
         found[view.definition.witness_lun] = inventory.core_owner(snapshot)
+    for lun in view.definition.available_disks:
+        found[lun] = inventory.core_owner(snapshot, AVAILABLE_STORAGE)
     return found
+
+
+def _setups(view: WindowsView) -> dict[int, DiskSetup]:
+    """Return the setup of each disk by its number. One that is in use is formatted, and online only on its owner."""
+    found = {row.lun: setup_of(view, row.lun) for row in view.snapshot.luns or ()}
+    for lun, owner in luns_in_use(view).items():
+        found[lun] = replace(setup_of(view, lun).formatted(), online_on=(owner,) if owner else ())
+    for volume in view.definition.volumes:
+        owner_only = found[volume.lun].online_on if volume.lun in found and view.is_member else ()
+        found[volume.lun] = replace(setup_of(view, volume.lun).formatted(), drive_letter=None, online_on=owner_only)
+    found[SYSTEM_DISK] = DiskSetup(drive_letter="C", online_on=(view.host.name,)).formatted()
+    return found
+
+
+def label_of(view: WindowsView, lun: int) -> str:
+    """Return the label of a file system. A shared volume that no script has formatted has its own name."""
+    setup = setup_of(view, lun)
+    volume = view.definition.volume_on(lun)
+    return setup.label if setup.file_system or volume is None else volume.name
 
 
 def _visible(view: WindowsView) -> list[san_pb2.LunRow]:
@@ -40,14 +64,17 @@ def _visible(view: WindowsView) -> list[san_pb2.LunRow]:
 
 
 def _mounted(view: WindowsView) -> list[int]:
-    """Return the LUNs whose file system the host can use: shared volumes, and the disks that it owns."""
-    reply, owners = view.snapshot.replies.get(view.node), luns_in_use(view)
+    """Return the LUNs whose file system the host can use: shared volumes, and the disks that are online on it."""
+    reply = view.snapshot.replies.get(view.node)
+    online = {lun for lun, setup in _setups(view).items() if setup.has_partition and view.host.name in setup.online_on}
     shared = {row.lun: row.state is not VolumeState.UNAVAILABLE for row in reply.volumes} if reply is not None else {}
-    own = [row.lun for row in _visible(view) if row.lun not in shared and owners.get(row.lun) == view.host.name]
+    own = [row.lun for row in _visible(view) if row.lun not in shared and row.lun in online]
     return sorted([*own, *(lun for lun, available in shared.items() if available)])
 
 
-def _disk(view: WindowsView, number: int, size: int, *, used: bool, online: bool, bus: str) -> Object:
+def _disk(view: WindowsView, number: int, size: int, setup: DiskSetup, *, clustered: bool, bus: str) -> Object:
+    used = setup.has_partition
+    online = view.host.name in setup.online_on
     local = number == SYSTEM_DISK
     guid = view.guid("system-disk", view.host.name) if local else view.guid("disk", number)
     return {
@@ -56,19 +83,19 @@ def _disk(view: WindowsView, number: int, size: int, *, used: bool, online: bool
         **dict.fromkeys(("UniqueId", "ObjectId"), guid.replace("-", "").upper()),
         "Manufacturer": "hvcluster",
         "SerialNumber": guid,
-        "Guid": f"{{{guid}}}" if used else None,
-        "Signature": None,
+        "Guid": f"{{{guid}}}" if setup.style == "GPT" else None,
+        "Signature": int(guid[:8], 16) if setup.style == "MBR" else None,
         "HealthStatus": "Healthy",
         "OperationalStatus": "Online" if online else "Offline",
-        "PartitionStyle": "GPT" if used else "RAW",
+        "PartitionStyle": setup.style,
         "BusType": bus,
         "Size": size,
         "AllocatedSize": size * used,
         "LargestFreeExtent": size * (not used),
         "NumberOfPartitions": int(used),
         **dict.fromkeys(("LogicalSectorSize", "PhysicalSectorSize"), BLOCK_BYTES),
-        **dict.fromkeys(("IsClustered", "IsHighlyAvailable"), used and not local),
-        "IsScaleOut": view.definition.volume_on(LunId(number)) is not None,
+        **dict.fromkeys(("IsClustered", "IsHighlyAvailable"), clustered),
+        "IsScaleOut": clustered and view.definition.volume_on(LunId(number)) is not None,
         "IsOffline": not online,
         "IsReadOnly": False,
         **dict.fromkeys(("IsBoot", "IsSystem", "BootFromDisk"), local),
@@ -76,50 +103,65 @@ def _disk(view: WindowsView, number: int, size: int, *, used: bool, online: bool
 
 
 def disks(view: WindowsView) -> list[Object]:
-    """Return the instances of MSFT_Disk. A LUN is the disk of the same number, and is online only on its owner."""
-    reply, owners = view.snapshot.replies.get(view.node), luns_in_use(view)
+    """Return the instances of MSFT_Disk. A LUN is the disk of the same number."""
+    reply = view.snapshot.replies.get(view.node)
+    setups = _setups(view)
+    clustered = luns_in_use(view) if view.is_member else {}
     transport = next((path.transport.value for path in reply.paths if path.transport), "") if reply is not None else ""
-    bus, name = _BUS_TYPES.get(transport, "Unknown"), view.host.name
+    bus = _BUS_TYPES.get(transport, "Unknown")
     luns = [
-        _disk(
-            view, row.lun, row.blocks * BLOCK_BYTES, used=row.lun in owners, online=owners.get(row.lun) == name, bus=bus
-        )
+        _disk(view, row.lun, row.blocks * BLOCK_BYTES, setups[row.lun], clustered=row.lun in clustered, bus=bus)
         for row in _visible(view)
     ]
-    return [*luns, _disk(view, SYSTEM_DISK, system_drive(view.declared)[0], used=True, online=True, bus="SAS")]
+    return [
+        *luns,
+        _disk(view, SYSTEM_DISK, system_drive(view.declared)[0], setups[SYSTEM_DISK], clustered=False, bus="SAS"),
+    ]
 
 
 def _system_volume(view: WindowsView) -> str:
     return view.guid("system", view.host.name)
 
 
-def _mount_point(view: WindowsView, number: int) -> str:
-    return "C:\\" if number == SYSTEM_DISK else f"{identity.disk_path(view.definition, number)}\\"
+def _mount_point(view: WindowsView, number: int, setup: DiskSetup) -> str:
+    return f"{setup.drive_letter}:\\" if setup.drive_letter else f"{identity.disk_path(view.definition, number)}\\"
 
 
 def partitions(view: WindowsView) -> list[Object]:
-    """Return the instances of MSFT_Partition: one for each disk that is in use."""
+    """Return the instances of MSFT_Partition: at most one for each disk."""
+    setups = _setups(view)
     found: list[Object] = []
     for disk in (disk for disk in disks(view) if disk["NumberOfPartitions"]):
+        setup = setups[disk["Number"]]
         guid = _system_volume(view) if disk["IsBoot"] else identity.volume_guid(view.definition, disk["Number"])
         found.append(
             {
                 **{key: disk[key] for key in ("DiskNumber", "Size", "IsOffline", "IsBoot", "IsSystem", "device")},
                 **dict.fromkeys(("Guid", "UniqueId", "ObjectId"), f"{{{guid}}}"),
                 "PartitionNumber": 1,
-                "DriveLetter": "C" if disk["IsBoot"] else None,
+                "DriveLetter": setup.drive_letter,
                 "Offset": PARTITION_OFFSET,
                 "Type": "Basic",
-                "AccessPaths": [*dict.fromkeys((_mount_point(view, disk["Number"]), f"\\\\?\\Volume{{{guid}}}\\"))],
+                "AccessPaths": [
+                    *dict.fromkeys((_mount_point(view, disk["Number"], setup), f"\\\\?\\Volume{{{guid}}}\\"))
+                ],
                 **dict.fromkeys(("IsReadOnly", "IsHidden"), False),
             }
         )
     return found
 
 
+def _file_system(setup: DiskSetup, *, shared: bool) -> Object:
+    return {
+        "FileSystem": "CSVFS" if shared else setup.file_system,
+        "FileSystemType": f"CSVFS_{setup.file_system}" if shared else setup.file_system or "Unknown",
+        "AllocationUnitSize": setup.allocation_unit if setup.file_system else 0,
+    }
+
+
 def volumes(view: WindowsView) -> list[Object]:
     """Return the instances of MSFT_Volume: C:, and the file systems on LUNs that the host can use."""
-    labels = {int(volume.lun): volume.name for volume in view.definition.volumes}
+    setups = _setups(view)
     size, free = system_drive(view.declared)
     system = {
         "Name": f"\\\\?\\Volume{{{_system_volume(view)}}}\\",
@@ -130,10 +172,9 @@ def volumes(view: WindowsView) -> list[Object]:
     found = {SYSTEM_DISK: system, **{lun: partition(view, lun) for lun in _mounted(view)}}
     return [
         {
-            "DriveLetter": "C" if number == SYSTEM_DISK else None,
-            "FileSystemLabel": labels.get(number, ""),
-            "FileSystem": details["FileSystem"],
-            "FileSystemType": "CSVFS_NTFS" if details["FileSystem"] == "CSVFS" else "NTFS",
+            "DriveLetter": setups[number].drive_letter,
+            "FileSystemLabel": label_of(view, number),
+            **_file_system(setups[number], shared=details["FileSystem"] == "CSVFS"),
             "DriveType": "Fixed",
             "HealthStatus": "Healthy",
             "OperationalStatus": "OK",
@@ -141,7 +182,7 @@ def volumes(view: WindowsView) -> list[Object]:
             "SizeRemaining": details["FreeSpace"],
             **dict.fromkeys(("Path", "UniqueId", "ObjectId"), details["Name"]),
             "device": number,
-            "mount_point": _mount_point(view, number),
+            "mount_point": _mount_point(view, number, setups[number]),
         }
         for number, details in found.items()
         if details is not None

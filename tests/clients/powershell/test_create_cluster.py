@@ -1,0 +1,40 @@
+"""Building a cluster from bare hosts in PowerShell."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from hvcluster_client import Lab
+from tests.clients.powershell.test_failover_clusters import HERE, PWSH, assert_passes
+
+pytestmark = pytest.mark.system
+
+
+@pytest.fixture(autouse=True)
+def _powershell(monkeypatch: pytest.MonkeyPatch) -> None:
+    if PWSH is None:
+        pytest.skip("PowerShell (pwsh) is not installed")
+    monkeypatch.setenv("HVC_PWSH", PWSH)
+
+
+def test_bare_hosts_become_a_cluster_and_are_bare_again_after_its_removal() -> None:
+    """See create_cluster.ps1."""
+    with Lab.up(HERE / "bare.toml", timeout=120) as lab:
+        assert_passes(lab.run_powershell(HERE / "create_cluster.ps1", node="HV1", timeout=400))
+
+
+def test_cache_settings_have_their_older_names_in_2012(tmp_path: Path) -> None:
+    file = tmp_path / "lab.toml"
+    file.write_text((HERE / "small.toml").read_text().replace("ws2022", "ws2012"))
+    script = """
+        $cluster = Get-Cluster; $volume = Get-ClusterSharedVolume
+        function Show { $cluster.SharedVolumeBlockCacheSizeInMB; ($volume | Get-ClusterParameter *BlockCache).Value }
+        Show
+        $cluster.SharedVolumeBlockCacheSizeInMB = 128
+        $volume | Set-ClusterParameter -Name CsvEnableBlockCache -Value 1
+        Show"""
+    with Lab.up(file, timeout=120) as lab:
+        done = lab.run_powershell(script, timeout=240)
+    assert done.stdout.split() == ["0", "0", "128", "1"], done.stderr
