@@ -12,7 +12,7 @@ from model.cluster import identity
 from model.cluster.definition import FIRST_DRIVE, Role, VirtualDisk
 from model.cluster.real_policy import with_real_defaults
 from model.cluster.vocabulary import BLOCK_BYTES
-from model.errors import NOT_EMULATED, Exit, Failure, not_emulated
+from model.errors import Exit, Failure, not_emulated
 from model.storage.orders import DiskOrder, OrderKind, OrderPart
 from model.values import replace
 from model.vms import real_settings, vm_settings
@@ -100,7 +100,7 @@ def _hidden_disk(cluster: Cluster, vm: Role) -> PutVhd:
     volume = cluster.database.disks.volume_on(vm.disk.lun) or next(iter(cluster.database.volumes.values()), None)
     if volume is None:
         fix = "add one, set HardDrive0.Path to another disk, or remove the VM with --keep-disks"
-        raise Failure(Exit.REFUSED, f"without its first disk, {vm.name} needs a shared volume", fix, code=NOT_EMULATED)
+        raise Failure(Exit.REFUSED, f"without its first disk, {vm.name} needs a shared volume", fix)
     disk = VirtualDisk(volume.lun, dynamic=True, file=hidden_file(vm.name), drive="")
     return PutVhd(Allocation(cluster).place(disk, HIDDEN_BLOCKS, vm.name))
 

@@ -11,7 +11,7 @@ foreach ($type in 'Standard', 'Production', 'ProductionOnly') {
     Add-Record Till after
     Restore-VMCheckpoint -Name $name -VMName Till -Confirm:$false
     Assert-Equal "$($type -eq 'Standard' ? 'Running' : 'Off'),before" @((Get-VM Till).State; Get-Record Till)
-    Rename-VMSnapshot -VMName Till -Name $name -NewName good
+    Rename-VMCheckpoint -VMName Till -Name $name -NewName good
     if ($type -ne 'ProductionOnly') { Remove-VMCheckpoint -VMName Till -Name good }
 }
 Add-Record Till after
