@@ -41,6 +41,10 @@ Assert-Equal 'True' (Test-Path \\nas\backup\log.txt)
 Assert-Equal '' (Get-Reported { New-PSDrive Z FileSystem \\Filer\docs -Scope Global })
 Assert-Equal 'x' (Get-Content Z:\a.txt)
 
+Assert-Equal "Data,$(500GB),$(200GB)" (Get-Volume -DriveLetter D | ForEach-Object { $_.FileSystemLabel, $_.Size, $_.SizeRemaining })
+Assert-Equal 'C:,D:,C:,D:,E:' (Get-CimInstance Win32_LogicalDisk -ComputerName HV1, HV2).DeviceID
+Assert-Equal "$(200GB),D:\,False" @((Get-PSDrive D).Free; (Get-SmbShare D$).Path; (Get-Partition -DriveLetter D | Get-Disk).IsBoot)
+
 # What the lab lacks is reported when it is used, but not when it is only named.
 Assert-Equal '' (Get-Reported {
     Assert-Equal '\\other\share\a\b,\\other\share\a,\\other\share,\\other\c$\a,\\other\share\a,b' @(

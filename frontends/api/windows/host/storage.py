@@ -1,4 +1,4 @@
-"""A host's disks, partitions and volumes: its system disk, and the LUNs that it sees."""
+"""A host's disks, partitions and volumes: its own disks, and the LUNs that it sees."""
 
 from __future__ import annotations
 
@@ -13,12 +13,12 @@ from model.cluster.definition import initiator_name
 from model.cluster.settings import AVAILABLE_STORAGE
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, NO_NODE, LunId, VolumeState
 from model.errors import not_emulated
-from model.lab.windows import system_drive
+from model.lab.windows import LocalDrive, local_drives
 from model.values import replace
 from orchestrator.observe import inventory
 
 SYSTEM_DISK: Final = MAX_LUNS
-"""The number of the disk that holds C:. Any lower number may be that of a LUN."""
+"""The number of the disk that holds C:. Any lower number may be that of a LUN, and higher ones are local."""
 _BUS_TYPES: Final = {"fc": "Fibre Channel", "sas": "SAS", "iscsi": "iSCSI"}
 
 
@@ -36,6 +36,11 @@ def luns_in_use(view: WindowsView) -> dict[int, str | None]:
     return found
 
 
+def _local_disks(view: WindowsView) -> dict[int, LocalDrive]:
+    """Return the host's own drives by the numbers of their disks."""
+    return dict(enumerate(local_drives(view.declared, view.host.name), SYSTEM_DISK))
+
+
 def _setups(view: WindowsView) -> dict[int, DiskSetup]:
     """Return the setup of each disk by its number. One that is in use is formatted, and online only on its owner."""
     found = {row.lun: setup_of(view, row.lun) for row in view.snapshot.luns or ()}
@@ -44,7 +49,8 @@ def _setups(view: WindowsView) -> dict[int, DiskSetup]:
     for volume in view.definition.volumes:
         owner_only = found[volume.lun].online_on if volume.lun in found and view.is_member else ()
         found[volume.lun] = replace(setup_of(view, volume.lun).formatted(), drive_letter=None, online_on=owner_only)
-    found[SYSTEM_DISK] = DiskSetup(drive_letter="C", online_on=(view.host.name,)).formatted()
+    for number, drive in _local_disks(view).items():
+        found[number] = DiskSetup(drive_letter=drive.letter, online_on=(view.host.name,)).formatted()
     return found
 
 
@@ -75,8 +81,8 @@ def _mounted(view: WindowsView) -> list[int]:
 def _disk(view: WindowsView, number: int, size: int, setup: DiskSetup, *, clustered: bool, bus: str) -> Object:
     used = setup.has_partition
     online = view.host.name in setup.online_on
-    local = number == SYSTEM_DISK
-    guid = view.guid("system-disk", view.host.name) if local else view.guid("disk", number)
+    local = number >= SYSTEM_DISK
+    guid = view.guid("system-disk", view.host.name, number) if local else view.guid("disk", number)
     return {
         **dict.fromkeys(("Number", "DiskNumber", "device"), number),
         **dict.fromkeys(("FriendlyName", "Model"), "hvcluster Disk" if local else "hvcluster LUN"),
@@ -98,7 +104,7 @@ def _disk(view: WindowsView, number: int, size: int, setup: DiskSetup, *, cluste
         "IsScaleOut": clustered and view.definition.volume_on(LunId(number)) is not None,
         "IsOffline": not online,
         "IsReadOnly": False,
-        **dict.fromkeys(("IsBoot", "IsSystem", "BootFromDisk"), local),
+        **dict.fromkeys(("IsBoot", "IsSystem", "BootFromDisk"), number == SYSTEM_DISK),
     }
 
 
@@ -113,14 +119,17 @@ def disks(view: WindowsView) -> list[Object]:
         _disk(view, row.lun, row.blocks * BLOCK_BYTES, setups[row.lun], clustered=row.lun in clustered, bus=bus)
         for row in _visible(view)
     ]
-    return [
-        *luns,
-        _disk(view, SYSTEM_DISK, system_drive(view.declared)[0], setups[SYSTEM_DISK], clustered=False, bus="SAS"),
+    local = [
+        _disk(view, number, drive.size, setups[number], clustered=False, bus="SAS")
+        for number, drive in _local_disks(view).items()
     ]
+    return [*luns, *local]
 
 
-def _system_volume(view: WindowsView) -> str:
-    return view.guid("system", view.host.name)
+def _volume_guid(view: WindowsView, number: int) -> str:
+    if number >= SYSTEM_DISK:
+        return view.guid("system", view.host.name, number)
+    return identity.volume_guid(view.definition, number)
 
 
 def _mount_point(view: WindowsView, number: int, setup: DiskSetup) -> str:
@@ -133,7 +142,7 @@ def partitions(view: WindowsView) -> list[Object]:
     found: list[Object] = []
     for disk in (disk for disk in disks(view) if disk["NumberOfPartitions"]):
         setup = setups[disk["Number"]]
-        guid = _system_volume(view) if disk["IsBoot"] else identity.volume_guid(view.definition, disk["Number"])
+        guid = _volume_guid(view, disk["Number"])
         found.append(
             {
                 **{key: disk[key] for key in ("DiskNumber", "Size", "IsOffline", "IsBoot", "IsSystem", "device")},
@@ -160,20 +169,18 @@ def _file_system(setup: DiskSetup, *, shared: bool) -> Object:
 
 
 def volumes(view: WindowsView) -> list[Object]:
-    """Return the instances of MSFT_Volume: C:, and the file systems on LUNs that the host can use."""
+    """Return the instances of MSFT_Volume: the local drives, and the file systems on LUNs that the host can use."""
     setups = _setups(view)
-    size, free = system_drive(view.declared)
-    system = {
-        "Name": f"\\\\?\\Volume{{{_system_volume(view)}}}\\",
-        "FileSystem": "NTFS",
-        "Size": size,
-        "FreeSpace": free,
-    }
-    found = {SYSTEM_DISK: system, **{lun: partition(view, lun) for lun in _mounted(view)}}
+    local = _local_disks(view)
+    found: dict[int, Object | None] = {}
+    for number, drive in local.items():
+        name = f"\\\\?\\Volume{{{_volume_guid(view, number)}}}\\"
+        found[number] = {"Name": name, "FileSystem": "NTFS", "Size": drive.size, "FreeSpace": drive.free}
+    found |= {lun: partition(view, lun) for lun in _mounted(view)}
     return [
         {
             "DriveLetter": setups[number].drive_letter,
-            "FileSystemLabel": label_of(view, number),
+            "FileSystemLabel": local[number].label if number in local else label_of(view, number),
             **_file_system(setups[number], shared=details["FileSystem"] == "CSVFS"),
             "DriveType": "Fixed",
             "HealthStatus": "Healthy",
