@@ -173,8 +173,7 @@ class StartProcess(TargetedFault, name="start"):
 
     With forced quorum, the node's database becomes authoritative: changes that other nodes committed in its absence
     are lost, and all other nodes must join the cluster that this node forms. If they do not join automatically, start
-    them with prevented quorum. Do not force quorum on a node that has missed an earlier forced start: disks on a
-    shared volume can then overwrite each other.
+    them with prevented quorum.
 
     Raises:
         NOT_FOUND: The lab has no such process, site or rack.

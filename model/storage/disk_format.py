@@ -38,7 +38,8 @@ ReadBlocks: TypeAlias = Callable[[LunId, int, int], bytes]
 """Returns blocks of a LUN, given the LUN, the first block and the number of blocks."""
 
 
-def _sealed(body: bytes) -> bytes:
+def sealed(body: bytes) -> bytes:
+    """Return `body` followed by its checksum."""
     return body + hashlib.blake2b(body, digest_size=_CHECKSUM_BYTES).digest()
 
 
@@ -51,12 +52,12 @@ class Claim(Value):
 
     def encode(self) -> bytes:
         """Return the claim as one block."""
-        return _sealed(_CLAIM.pack(_CLAIM_MAGIC, self.disk, self.fencing_token, self.node))
+        return sealed(_CLAIM.pack(_CLAIM_MAGIC, self.disk, self.fencing_token, self.node))
 
     @staticmethod
     def decode(block: bytes) -> Claim | None:
         """Return the claim in a block, or None if the block is not a valid claim."""
-        if not block.startswith(_CLAIM_MAGIC) or _sealed(block[: _CLAIM.size]) != block:
+        if not block.startswith(_CLAIM_MAGIC) or sealed(block[: _CLAIM.size]) != block:
             return None
         return Claim(*_CLAIM.unpack_from(block)[1:])
 
@@ -66,7 +67,7 @@ def encode_slot(tree: LayerTree) -> bytes:
     fields = (tree.disk, tree.lun, tree.shared, tree.blocks, tree.leaf, tree.generation, tree.order, tree.restored)
     layers = b"".join(_LAYER.pack(layer.first, layer.parent, layer.checkpoint) for layer in tree.layers)
     saved = tree.saved or SavedMemory(0, 0)
-    slot = _sealed(_TREE.pack(_SLOT_MAGIC, *fields, saved.first, saved.length, len(tree.layers)) + layers)
+    slot = sealed(_TREE.pack(_SLOT_MAGIC, *fields, saved.first, saved.length, len(tree.layers)) + layers)
     return slot + bytes(-len(slot) % BLOCK_BYTES)
 
 
@@ -76,7 +77,7 @@ def decode_slot(blocks: bytes) -> LayerTree | None:
         return None
     _, disk, lun, shared, size, leaf, generation, order, restored, memory, length, count = _TREE.unpack_from(blocks)
     body = blocks[: _TREE.size + count * _LAYER.size]
-    if not blocks.startswith(_sealed(body)):
+    if not blocks.startswith(sealed(body)):
         return None
     layers = tuple(Layer(*fields) for fields in _LAYER.iter_unpack(body[_TREE.size :]))
     saved = SavedMemory(memory, length) if length else None

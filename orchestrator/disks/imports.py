@@ -24,9 +24,11 @@ from model.storage.layers import LayerTree
 from model.storage.scsi import (
     Capabilities,
     Command,
+    CompareAndWrite,
     Keys,
     PersistentReserveIn,
     PersistentReserveOut,
+    Read,
     Reservation,
     ReserveIn,
     ReserveOut,
@@ -37,6 +39,7 @@ from model.storage.scsi import (
     Write,
 )
 from model.storage.space import DISK_FULL, remedy, whole_clusters
+from model.storage.volume_header import HEADER_LBA, VolumeHeader, may_overwrite
 from model.values import replace
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.images.vhd_file import OpenVhd, opened
@@ -86,6 +89,8 @@ async def overwrite(observer: Observer, disk: VmDisk, hold: DiskHold, image: Ope
     await luns.grow(observer, blank.lun, blank.extent(blank.base).stop)
     async with session(observer, blank.lun) as path, registered(path, disk, hold):
         await fence(observer, path, disk, hold)
+        if blank.shared:
+            await admit(path, disk, hold)
         await write(path, disk, image, report)
     return blank.blocks * BLOCK_BYTES
 
@@ -186,6 +191,31 @@ def _is_obsolete(key: ReservationKey, disk: VmDisk, hold: DiskHold, snapshot: Sn
         return key.fencing_token < hold.token
     down = {node.id: node.admission for node in snapshot.nodes if node.state is NodeState.DOWN}
     return key.node in down and key.fencing_token != down[key.node]
+
+
+async def admit(session: ArraySession, disk: VmDisk, hold: DiskHold) -> None:
+    """Check a disk's extent against the volume's header, and update that, as an owner does. Raises Failure."""
+    created = disk.definition.created
+    allocates = may_overwrite(created, hold.token)
+    header_block = await _read_block(session, disk, HEADER_LBA)
+    first_block = await _read_block(session, disk, disk.blank.base.first)
+    header = VolumeHeader.decode(header_block)
+    admitted = header.admitting(hold.token, allocates=allocates)
+    if admitted is None:
+        text = f"a node on which quorum was forced has taken over the volume of {disk.title}"
+        raise Failure(Exit.REFUSED, text, "let all nodes join that node, then import the disk again")
+    if not allocates and not header.is_intact(first_block, disk.blank.disk, created):
+        text = f"the place of {disk.title} may hold another disk, as can happen after forced quorum"
+        raise Failure(Exit.REFUSED, text, "remove the disk or its VM, and import into a new one")
+    if admitted != header:
+        await _do(session, disk, CompareAndWrite(HEADER_LBA, header_block, admitted.encode()))
+
+
+async def _read_block(session: ArraySession, disk: VmDisk, lba: int) -> bytes:
+    result = await session.do(disk.lun, Read(lba, 1))
+    _require_good(result, disk)
+    assert isinstance(result.payload, bytes), "a READ that succeeds returns data"
+    return result.payload
 
 
 async def write(session: ArraySession, disk: VmDisk, image: OpenVhd, report: Percent) -> None:

@@ -54,12 +54,6 @@ _START_NOTES: Final = {
     StartMode.PREVENT_QUORUM: " with --prevent-quorum: it can only join an existing cluster",
 }
 
-FORCED_TWICE: Final = (
-    "disks on a shared volume can overwrite each other if quorum is forced on a node that has missed an earlier "
-    "forced start; let a node join the forced cluster before you force quorum on it"
-)
-"""A node cannot know what it has missed, so every forced start gives this warning (decision 0036)."""
-
 MASK_TIMEOUT_S: Final = 5.0
 STOP_S: Final = 60.0
 """How long a graceful stop may take. This is enough to drain the node and boot each of its VMs elsewhere."""
@@ -154,11 +148,7 @@ async def start(driver: Driver, name: str, mode: StartMode = StartMode.NORMAL) -
     await driver.start(found.name, mode)
     if found.node:
         await link_faults.catch_up(driver)
-    return OperationResult(f"{found.name} started{_START_NOTES.get(mode, '')}", warnings=_start_warnings(mode))
-
-
-def _start_warnings(mode: StartMode) -> tuple[str, ...]:
-    return (FORCED_TWICE,) if mode is StartMode.FORCE_QUORUM else ()
+    return OperationResult(f"{found.name} started{_START_NOTES.get(mode, '')}")
 
 
 async def start_and_report(observer: Observer, name: str, mode: StartMode = StartMode.NORMAL) -> OperationResult:
@@ -192,7 +182,7 @@ async def clear_quarantine(observer: Observer, name: Node, mode: Mode = "normal"
     text = await send(observer, op.ClearQuarantine(found.name))
     if found.state is not ProcessState.DEAD:
         return OperationResult(text)
-    return OperationResult(f"{found.name} started; {text}", warnings=_start_warnings(StartMode.named(mode)))
+    return OperationResult(f"{found.name} started; {text}")
 
 
 async def freeze(driver: Driver, name: str) -> OperationResult:

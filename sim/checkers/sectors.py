@@ -14,7 +14,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
-from model.cluster.vocabulary import BLOCK_BYTES, LunId
+from model.cluster.force_epochs import epoch_of, epoch_of_fencing_token
+from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId
 from model.storage.disk_format import Claim, newest_slot
 from model.storage.journal import decode
 from model.storage.layers import HEADER_BLOCKS, Layer, LayerTree
@@ -114,7 +115,8 @@ class SectorChecker:
                 continue
             use = uses.get(extent.disk)
             if use is None:
-                self._reuse(extent.disk, f"block {max(extent.start, change.blocks.start)} of LUN {change.lun}")
+                place = f"block {max(extent.start, change.blocks.start)} of LUN {change.lun}"
+                self._reuse(extent.disk, place, self._node_behind(change))
             elif extent.layer is not None:
                 self._layer_changed(use, extent.layer, change)
             elif change.before:
@@ -136,10 +138,30 @@ class SectorChecker:
         claim = Claim.decode(self._world.array.media[change.lun].block(extent.start))
         return claim is not None and claim.disk == extent.disk
 
-    def _reuse(self, disk_id: int, place: str) -> None:
+    def _node_behind(self, change: MediumChange) -> NodeId | None:
+        if change.sender is not None:
+            return change.sender.node
+        claim = Claim.decode(self._world.array.media[change.lun].block(change.blocks.start))
+        return None if claim is None else claim.node
+
+    def _is_removed_for(self, node: NodeId | None, disk_id: int) -> bool:
+        """Return True if a node has missed forced quorum and lacks a disk that the forced side has not opened yet.
+
+        Nothing can tell that node that the disk is back. The forced side must notice that it is overwritten.
+        """
+        if node is None:
+            return False
+        machines = self._world.machines
+        database = machines[node].core.replica.database
+        newest = max(epoch_of(machine.saved.term) for machine in machines.values())
+        if not epoch_of_fencing_token(self.disks[disk_id].fence) <= database.epoch < newest:
+            return False
+        return not any(disk_id in {disk.id for disk in user.definition.disks} for user in database.virtual.users())
+
+    def _reuse(self, disk_id: int, place: str, taker: NodeId | None) -> None:
         """Check that a disk whose blocks someone else takes was removed, and stop following it."""
         disk = self.disks[disk_id]
-        if not disk.removed:
+        if not disk.removed and not self._is_removed_for(taker, disk_id):
             raise self._violation(f"a stranger took blocks of a disk: {place} belongs to {disk.name}")
         self._forget_extents(disk_id)
         disk.stored = None
@@ -211,7 +233,7 @@ class SectorChecker:
         layers = {layer.first: layer for layer in tree.layers}
         for blocks in tree.occupied():
             for taken in self._overlapping(tree.lun, blocks):
-                self._reuse(taken.disk, f"the extent at block {blocks.start} of LUN {tree.lun}")
+                self._reuse(taken.disk, f"the extent at block {blocks.start} of LUN {tree.lun}", use.vm.node)
             if self._world.array.unflushed(tree.lun, blocks):
                 raise self._violation(f"{disk.name} committed blocks that are still in the array's volatile cache")
             extent = _NamedExtent(blocks.start, blocks.stop, tree.disk, layers.get(blocks.start))

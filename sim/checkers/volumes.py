@@ -12,6 +12,7 @@ from model.cluster.force_epochs import epoch_of_fencing_token
 from model.cluster.vocabulary import FencingToken, LunId, ReservationKey
 from model.storage.disk_format import Claim
 from model.storage.scsi import Nexus
+from model.storage.volume_header import HEADER_LBA, VolumeHeader
 from san.core.interface import JournalEntry
 
 from .disk_state import CheckedDisk
@@ -32,6 +33,7 @@ class VolumeChecker:
         self._claims: dict[int, list[Claim]] = {}  # an extent's first block -> its claims, oldest first
         self._claimed_at: dict[int, int] = {}  # the command count at the latest of them
         self._used: dict[int, int] = {}  # the token of the latest of them under which the extent was written
+        self._header = VolumeHeader()
         self._held = False
         self._commands = 0
         self._registered: dict[Nexus, int] = {}
@@ -102,6 +104,9 @@ class VolumeChecker:
     def claimed(self, change: MediumChange) -> None:
         """Check that the cluster service writes only claims, and never with an older fencing token."""
         first = change.blocks.start
+        if change.blocks == range(HEADER_LBA, HEADER_LBA + 1):
+            self._header_changed()
+            return
         claim = Claim.decode(self._world.array.media[self._lun].block(first))
         if claim is None or len(change.blocks) > 1:
             raise self._violation(f"the cluster service wrote something other than a claim to LUN {self._lun}")
@@ -110,6 +115,12 @@ class VolumeChecker:
             raise self._violation(f"{claim} was written over a claim with fencing token {claims[-1].fencing_token}")
         claims.append(claim)
         self._claimed_at[first] = self._commands
+
+    def _header_changed(self) -> None:
+        header = VolumeHeader.decode(self._world.array.media[self._lun].block(HEADER_LBA))
+        if header.opened < self._header.opened or header.allocated < self._header.allocated:
+            raise self._violation(f"the header of LUN {self._lun} went back to an earlier force epoch")
+        self._header = header
 
     def prepared(self, change: MediumChange, fencing_token: FencingToken, disks: Container[int]) -> None:
         """Check that a VM writes outside its layers only to an extent that is claimed for one of its `disks`.

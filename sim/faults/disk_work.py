@@ -44,6 +44,8 @@ CONTESTED: Final = 0.3
 """Fraction of requests that meet one from the second operator."""
 FORCING: Final = 0.4
 """Fraction of histories in which quorum is forced on a node that has missed some of the work."""
+FORCING_TWICE: Final = 0.5
+"""Fraction of those in which it is then forced on a node that has missed the first time."""
 DATA_DISK_MIB: Final = 3
 """Enough for a bitmap of two blocks."""
 CHECKPOINTS: Final = ("monday", "tuesday", "friday", "")
@@ -196,6 +198,13 @@ class DiskWork:
             for other in self._nodes:
                 yield forced_at, KillProcess(other), lasts
         yield forced_at + 1, StartForced(node), None
+        others = [other for other in self._nodes if other != node]
+        if others and chance.random() < FORCING_TWICE:
+            second = chance.choice(others)
+            again_at = min(forced_at + lasts - US_PER_S, self._end)  # before the two can meet
+            yield again_at, KillProcess(node), chance.randrange(5 * US_PER_S, 20 * US_PER_S)
+            yield again_at, KillProcess(second), None
+            yield again_at + 1, StartForced(second), None
 
 
 def _attach(vm: str, path: str) -> op.Operation:

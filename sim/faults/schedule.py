@@ -297,7 +297,7 @@ class _Draw:
         self._cables(end)
         if self._plan.creation:  # forced quorum is the one way to get two clusters
             self._schedule.extend(ScheduledAction(*timed) for timed in creations(self._seed, self._cluster, end))
-        elif not self._plan.disk_work:  # which forces quorum itself, and only once (decision 0036)
+        elif not self._plan.disk_work:  # which forces quorum itself, during its orders
             self._administrator(end)
         self._adapters(end)
         self._racks(end)

@@ -6,6 +6,7 @@ from collections.abc import Callable
 
 from model.cluster.vocabulary import Instant, LunId, PathName
 from model.storage.scsi import FullStatus, PersistentReserveOut, ReserveOut, Status
+from model.storage.volume_header import VolumeHeader
 from model.values import replace
 from node.core.database.database import Database, Group
 from node.core.fencing import volume_extents
@@ -97,6 +98,13 @@ def extent_is_not_claimed(patch: Patch) -> None:
     patch.set(volume_extents, "stake", stake)
 
 
+@breaks("a disk that a forced database counted as free space is never opened again (decision 0064)")
+def volume_forgets_who_allocated(patch: Patch) -> None:
+    """A volume's header does not record the force epochs that give out extents."""
+    admitting = VolumeHeader.admitting
+    patch.set(VolumeHeader, "admitting", lambda header, token, **_: admitting(header, token, allocates=False))
+
+
 @breaks("a volume always has a reservation holder")
 def volume_is_not_reserved(patch: Patch) -> None:
     """Nodes register on a volume, but none reserves it."""
@@ -137,6 +145,7 @@ VOLUMES: tuple[Mutant, ...] = (
     reassignment_keeps_volume_key,
     key_change_ignores_existing_key,
     extent_is_not_claimed,
+    volume_forgets_who_allocated,
     volume_is_not_reserved,
     offline_volume_stays_mounted,
     isolated_node_keeps_its_volume,

@@ -116,12 +116,3 @@ async def test_second_cut_or_heal_says_that_nothing_changed(
     for action in (faults.cut, faults.heal):
         assert "nothing changed" not in (await action(driver, name, links)).text
         assert "nothing changed" in (await action(driver, name, links)).text
-
-
-@pytest.mark.parametrize(("mode", "warns"), [(StartMode.FORCE_QUORUM, True), (StartMode.NORMAL, False)])
-async def test_only_a_forced_start_warns_of_overlapping_disks(
-    lab: RecordingDriver, mode: StartMode, warns: bool
-) -> None:
-    await lab.kill("B")
-    started = await faults.start(cast("Driver", lab), "B", mode)
-    assert ("overwrite each other" in started.line()) is warns

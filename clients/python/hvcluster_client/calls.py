@@ -472,8 +472,7 @@ class Calls(ABC):
 
         With forced quorum, the node's database becomes authoritative: changes that other nodes committed in its
         absence are lost, and all other nodes must join the cluster that this node forms. If they do not join
-        automatically, start them with prevented quorum. Do not force quorum on a node that has missed an earlier
-        forced start: disks on a shared volume can then overwrite each other.
+        automatically, start them with prevented quorum.
 
         Args:
             name: A node's name or id, san, witness, bus-A, bus-B, switch, site:NAME or rack:NAME (case-insensitive).

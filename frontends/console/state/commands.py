@@ -220,8 +220,7 @@ def _node(lab: LiveLab, name: str) -> dict[str, list[Command]]:
         body = {"name": name, "mode": "force-quorum"}
         warning = (
             f"The cluster database of {name} replaces those of the other nodes. "
-            "Configuration changes that it has missed are lost. "
-            "If it has missed an earlier forced start, disks on a shared volume can overwrite each other."
+            "Configuration changes that it has missed are lost."
         )
         arguments = (name, "--force-quorum")
         operate.append(Command(lab, "Force quorum", "start", body, arguments, destructive=True, warning=warning))

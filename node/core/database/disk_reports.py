@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from model.cluster.definition import VirtualDisk
-from model.cluster.vocabulary import GroupState
+from model.cluster.vocabulary import GroupState, LunId
 from model.storage.location import Location, OrderState
 from model.storage.orders import NO_TOKEN, DiskOrder, OrderKind
 from model.values import replace
@@ -48,6 +48,7 @@ class DiskReports:
         if virtual.verifies(report):
             virtual.unverified.discard(name)
             virtual.uses[name] = replace(virtual.of(name), imported=False)
+            self._drop_overlapped_memory(report)
         for known in virtual.news(report):
             virtual.remember(known)
         user = virtual.user(name)
@@ -62,6 +63,17 @@ class DiskReports:
         if report.stopped:
             self._stop(virtual.user(name), report.reason)
 
+    def _drop_overlapped_memory(self, report: ReportDisks) -> None:
+        """Forget the extents for saved states that went to the reported layers before quorum was forced."""
+        virtual = self._virtual
+        layers: list[Location] = []
+        for found in report.disks:
+            layers += Location.of_layers(found.tree)
+        for name, use in tuple(virtual.uses.items()):
+            memory = Location(virtual.user(name).definition.disk.lun, use.memory)
+            if use.memory is not None and any(map(memory.overlaps, layers)):
+                virtual.uses[name] = replace(use, memory=None)
+
     def _relocated(self, user: Group, disk: VirtualDisk) -> VirtualDisk:
         """Return a disk at the place of its tree. After forced quorum, no order in this database may have moved it."""
         tree = self._virtual.tree(disk)
@@ -75,9 +87,18 @@ class DiskReports:
         if disk.id == user.definition.disk.id:
             memory = None if part is None else part.memory
             self._virtual.uses[user.name] = replace(self._virtual.of(user.name), memory=memory)
-        file = disk.file if part is None else part.file
+        file = self._free_file(user, disk, target.lun) if part is None else part.file
         size = 0 if tree.shared else tree.blocks + 1
         return replace(disk, serial=disk.id, lun=target.lun, extent=target.extent, file=file, measured_blocks=size)
+
+    def _free_file(self, user: Group, disk: VirtualDisk, lun: LunId) -> str:
+        """Return the file of a disk that is found on a LUN, with its id added if this database has a namesake there."""
+        path = disk.file_of(user.name)
+        for other_user, other in self._virtual.disks_on(lun):
+            if other.id != disk.id and other.file_of(other_user.name).lower() == path.lower():
+                stem, _, extension = path.rpartition(".")
+                return f"{stem}-{disk.id}.{extension}"
+        return disk.file
 
     def _unusable(self, report: ReportDisks) -> str:
         """Return why a user cannot follow its disk to the place that an anchor forwards to, and the remedy; or ""."""

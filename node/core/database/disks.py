@@ -38,7 +38,19 @@ from .tables import Tables
 from .virtual_disks import VirtualDisks
 
 _BLOCK_ZERO: Final = Extent(0, 1)
-"""No VM uses the first block of a volume. As a released extent, it marks a LUN that was a volume."""
+"""The first block of a volume is its header. As a released extent, it marks a LUN that was a volume."""
+
+
+def _covered_starts(extents: Sequence[Extent]) -> set[int]:
+    """Return the first blocks that lie inside another extent, which a diverged database gave out (decision 0064)."""
+    covered = set()
+    reached = 0
+    longest = {extent.first: extent.end for extent in sorted(extents, key=lambda extent: extent.blocks)}
+    for first, end in sorted(longest.items()):
+        if first < reached:
+            covered.add(first)
+        reached = max(reached, end)
+    return covered
 
 
 class Disks:
@@ -144,7 +156,7 @@ class Disks:
         ]
         starts = sorted({extent.first for extent in known} - {_BLOCK_ZERO.first})
         unused = max((extent.end for extent in known), default=_BLOCK_ZERO.end)
-        in_use = {extent.first for extent in taken}
+        in_use = {extent.first for extent in taken} | _covered_starts(known)
         for first, end in (*pairwise((*starts, MAX_LUN_BLOCKS)), (unused, MAX_LUN_BLOCKS)):
             if first not in in_use and first + blocks <= end:
                 return Extent(first, blocks)

@@ -127,7 +127,8 @@ class DiskSet:
             blocks = memory_extent_blocks(memory_mb)
             extent = Extent(tree.first_gap(blocks), blocks)
             yield from grow_lun(tree.lun, extent.end)
-        if extent is None:
+        # After forced quorum, the database may not know that this extent has become one of the disk's own layers.
+        if extent is None or any(layer.first == extent.first for layer in tree.layers):
             raise DiskError("its volume has no place for a saved state")
         self._memory_blocks = range(extent.first + HEADER_BLOCKS, extent.end)
         return len(self._memory_blocks) * BLOCK_BYTES

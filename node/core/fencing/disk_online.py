@@ -44,14 +44,14 @@ class DiskOutcome(Enum):
     NO_PATH = "the array did not respond on any path"
     MISSING = "the array responds but does not present this LUN to the node"
     FOREIGN = "a host outside the cluster has registered a key on the disk"
-    REUSED = "the VM's place on the volume holds another VM's disk or unknown data"
+    REUSED = "the VM's place on the volume may hold another VM's disk or unknown data"
     CONTENDED = "other initiators kept changing the reservation"
 
 
 def describe_outcome(outcome: DiskOutcome, group: str, lun: LunId) -> str:
     """Return why a disk did not come online, with the remedy if an operator must act."""
     if outcome is DiskOutcome.REUSED:
-        return f"{outcome.value}, as can happen after forced quorum; remove the VM, or restore it from a backup"
+        return f"{outcome.value}, as can happen after forced quorum; remove the VM, and create it again from a backup"
     if outcome is not DiskOutcome.FOREIGN:
         return str(outcome.value)
     return f"{outcome.value}; {_remedy(lun)}, then `hvc online {shlex.quote(group)}`"

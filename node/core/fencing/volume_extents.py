@@ -26,7 +26,18 @@ from model.cluster.force_epochs import epoch_of_fencing_token
 from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, LunId, NodeId, PathName, ReservationKey
 from model.history.facts import FactKind
 from model.storage.disk_format import Claim
-from model.storage.scsi import Capacity, CompareAndWrite, FullStatus, Nexus, Read, ReadCapacity, SetCapacity, Status
+from model.storage.scsi import (
+    Capacity,
+    CompareAndWrite,
+    FullStatus,
+    Nexus,
+    Read,
+    ReadCapacity,
+    Result,
+    SetCapacity,
+    Status,
+)
+from model.storage.volume_header import HEADER_LBA, VolumeHeader
 from model.values import Value
 from node.core.database.database import Database
 from node.core.interface.outbox import Outbox
@@ -46,25 +57,37 @@ from .reservation import (
 )
 
 
-def stake(path: PathName, lun: LunId, lba: int, claim: Claim, reused: bool = False) -> Steps[str | None]:
-    """Replace an older claim with `claim`. Return "ours", "newer", "foreign", or None if the caller should retry.
-
-    If the extent is `reused`, the older claim may be another disk's.
-    """
-    (answer,) = yield from send_scsi(path, lun, Read(lba, 1))
-    if answer.status is not Status.GOOD or not isinstance(answer.payload, bytes) or len(answer.payload) != BLOCK_BYTES:
+def stake(path: PathName, wanted: ExtentRequest) -> Steps[str | None]:
+    """Replace an extent's older claim. Return "ours", "newer", "foreign", or None if the caller should retry."""
+    lun = wanted.lun
+    claim = wanted.claim
+    answers = yield from send_scsi(path, lun, Read(HEADER_LBA, 1), Read(wanted.extent.first, 1))
+    header_block, claim_block = map(_block_of, answers)
+    if header_block is None or claim_block is None:
         return None
-    before = Claim.decode(answer.payload)
+    header = VolumeHeader.decode(header_block)
+    admitted = header.admitting(claim.fencing_token, allocates=wanted.reused)
+    if admitted is None:
+        return "newer"
+    if not wanted.reused and not header.is_intact(claim_block, claim.disk, wanted.created):
+        return "foreign"
+    before = Claim.decode(claim_block)
     if before == claim:
         return "ours"
-    if before is None and any(answer.payload) and not reused:
-        return "foreign"
-    if before is not None and before.disk != claim.disk and not reused:
-        return "foreign"
     if before is not None and before.fencing_token >= claim.fencing_token:
         return "newer"
-    (answer,) = yield from send_scsi(path, lun, CompareAndWrite(lba, answer.payload, claim.encode()))
+    if admitted != header:
+        (answer,) = yield from send_scsi(path, lun, CompareAndWrite(HEADER_LBA, header_block, admitted.encode()))
+        if answer.status is not Status.GOOD:
+            return None
+    (answer,) = yield from send_scsi(path, lun, CompareAndWrite(wanted.extent.first, claim_block, claim.encode()))
     return "ours" if answer.status is Status.GOOD else None
+
+
+def _block_of(answer: Result) -> bytes | None:
+    if answer.status is Status.GOOD and isinstance(answer.payload, bytes) and len(answer.payload) == BLOCK_BYTES:
+        return answer.payload
+    return None
 
 
 def _make_room(path: PathName, lun: LunId, extent: Extent) -> Steps[bool]:
@@ -231,9 +254,10 @@ class ExtentRequest(Value):
     lun: LunId
     extent: Extent
     claim: Claim
-    reused: bool = False  # the database has just given the extent to this VM
+    reused: bool = False  # the database has just given the extent to this VM, so it may have another disk's claim
     is_new: bool = False  # the LUN may have to grow for the extent
     is_anchor: bool = True  # the extent is the home of a disk, so it is recorded as online
+    created: int | None = 0  # see `VolumeHeader.is_intact`
 
 
 def bring_extent_online(
@@ -307,13 +331,13 @@ def _claim(path: PathName, wanted: ExtentRequest, classify: Callable[[int], KeyK
             return "newer"
     if wanted.is_new and not (yield from _make_room(path, wanted.lun, wanted.extent)):
         return None
-    return (yield from stake(path, wanted.lun, wanted.extent.first, wanted.claim, wanted.reused))
+    return (yield from stake(path, wanted))
 
 
 def _is_forced_out(wanted: ExtentRequest, state: KeyState, classify: Callable[[int], KeyKind]) -> bool:
     """Return True if a partition that has forced quorum since uses the volume.
 
-    Its database gives out the same addresses as ours, with other boundaries, so no claim can show the conflict.
+    Its key shows that earlier than the volume's header, which changes only with its first claim.
     """
     ours = epoch_of_fencing_token(wanted.claim.fencing_token)
     keys = (ReservationKey.decode(key) for key in state.keys if classify(key) is KeyKind.MEMBER)

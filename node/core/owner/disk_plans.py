@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from model.cluster.definition import VirtualDisk
-from model.cluster.force_epochs import epoch_of_fencing_token
 from model.cluster.vocabulary import FencingToken
 from model.storage.location import Location
 from model.storage.orders import DiskOrder, OrderKind, OrderPart
+from model.storage.volume_header import may_overwrite
 from node.core.database.virtual_disks import VirtualDisks
 from node.core.interface.disk_tasks import (
     ChangeDrives,
@@ -59,23 +59,17 @@ def plan_task(virtual: VirtualDisks, run: Run, order: DiskOrder) -> tuple[DiskTa
             return _new_leaves(order), _new_places(virtual, run, order)
 
 
-def must_erase(created: int, token: FencingToken) -> bool:
-    """Return True if a disk that was never opened, and has this creation token, may erase what is in its place.
-
-    If quorum was forced since the disk was created, that place may hold the only copy of another disk (decision 0036).
-    """
-    return created > 0 and epoch_of_fencing_token(created) == epoch_of_fencing_token(token)
-
-
 def _fenced_disk(virtual: VirtualDisks, disk: VirtualDisk, token: FencingToken) -> FencedDisk:
     tree = virtual.tree(disk)
-    return FencedDisk(tree, erases=not tree.generation and must_erase(disk.created, token), dynamic=disk.dynamic)
+    return FencedDisk(tree, erases=not tree.generation and may_overwrite(disk.created, token), dynamic=disk.dynamic)
 
 
 def _anchor_of(virtual: VirtualDisks, disk: VirtualDisk, token: FencingToken) -> PlaceToFence:
     is_new = virtual.found(disk) is None
-    reused = is_new and must_erase(disk.created, token)
-    return PlaceToFence(disk.id, Location.of(disk), token, reused=reused, is_new=is_new, is_anchor=True)
+    reused = is_new and may_overwrite(disk.created, token)
+    return PlaceToFence(
+        disk.id, Location.of(disk), token, reused=reused, is_new=is_new, is_anchor=True, created=disk.created
+    )
 
 
 def _new_leaves(order: DiskOrder) -> NewLeaves:

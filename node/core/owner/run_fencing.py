@@ -33,6 +33,7 @@ class PlaceToFence(Value):
     reused: bool = True
     is_new: bool = True
     is_anchor: bool = False
+    created: int | None = None
 
 
 class _Unrecorded(Outbox):
@@ -115,6 +116,7 @@ class RunFencing:
             reused=place.reused,
             is_new=place.is_new,
             is_anchor=place.is_anchor,
+            created=place.created,
         )
         return self._volumes.online(out, wanted)
 

@@ -8,6 +8,7 @@ from unittest.mock import AsyncMock, Mock
 import pytest
 
 from model.cluster.definition import VirtualDisk
+from model.cluster.force_epochs import first_fencing_token
 from model.cluster.holds import DiskHold
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId, NodeState, ReservationKey
 from model.errors import Exit, Failure
@@ -110,3 +111,20 @@ async def test_import_keeps_reservations_persistent(tmp_path: Path) -> None:
         able = (await tool.do(LUN, PersistentReserveIn(ReserveIn.REPORT_CAPABILITIES))).payload
     assert isinstance(able, Capabilities)
     assert able.ptpl_active
+
+
+async def test_import_after_forced_quorum_updates_and_obeys_the_volume_header(tmp_path: Path) -> None:
+    def hold_in(epoch: int) -> DiskHold:
+        return replace(HOLD, token=FencingToken(first_fencing_token(epoch) + 2))
+
+    def created_in(epoch: int) -> VmDisk:
+        serial = first_fencing_token(epoch) + 1
+        return VmDisk("D1", "D1.vhd", VirtualDisk(LUN, serial=serial), LayerTree.new(serial, LUN, 1, 8, shared=True))
+
+    async with array(tmp_path) as san, ArraySession(Address("127.0.0.1", san.port), "b", "A") as tool:
+        await imports.admit(tool, created_in(64), hold_in(64))
+        with pytest.raises(Failure, match="has taken over the volume"):
+            await imports.admit(tool, created_in(0), hold_in(0))
+        with pytest.raises(Failure, match="may hold another disk"):
+            await imports.admit(tool, created_in(0), hold_in(66))
+        await imports.admit(tool, created_in(64), hold_in(66))

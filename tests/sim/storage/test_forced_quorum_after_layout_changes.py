@@ -14,6 +14,8 @@ from model.storage.layers import HEADER_BLOCKS
 from node.core.database.database import Group
 from node.core.disk.opening import NOT_ERASED
 from sim.world.interface import InvariantViolation
+from tests.mutants.catalogue import named
+from tests.mutants.patching import applied
 from tests.sim.storage.test_checkpoints_and_space import Operator
 from tests.sim.storage.test_layout_changes import BLOCKS, SPARE, assert_serves, database_of, whole_disks
 
@@ -183,12 +185,33 @@ def forced_without_shop(*, started: bool) -> Operator:
     return lab
 
 
-@pytest.mark.parametrize(("started", "damage"), [(True, "Shop runs on blocks"), (False, "belongs to D1")])
-def test_known_limit_forcing_a_database_that_missed_forced_quorum_overlaps_disks(started: bool, damage: str) -> None:
-    """This is the corruption of which `hvc start --force-quorum` warns (decision 0036). A fix must cover both cases."""
+@pytest.mark.parametrize("started", [True, False])
+def test_disk_that_an_earlier_forced_database_counted_as_free_is_not_opened(started: bool) -> None:
     lab = forced_without_shop(started=started)
-    with pytest.raises(InvariantViolation, match=damage):
-        force_old_database(lab)
+    force_old_database(lab)
+    lab.submit(op.Online("Shop"), seconds=5)
+    assert group(lab, "Shop").state is GroupState.FAILED
+    assert "may hold another VM's disk" in group(lab, "Shop").reason
+    lab.perform(op.RemoveVm("Shop", force=True), op.AddVm("Shop", "Volume1", "8 MiB"), op.TakeCheckpoint("D1"))
+    assert_serves(lab)
+
+
+@pytest.mark.parametrize(("started", "damage"), [(True, "Shop runs on blocks"), (False, "belongs to D1")])
+def test_disks_overlap_without_the_volume_header(started: bool, damage: str) -> None:
+    with applied(named("volume_forgets_who_allocated")):
+        lab = forced_without_shop(started=started)
+        with pytest.raises(InvariantViolation, match=damage):
+            force_old_database(lab)
+
+
+def test_forcing_the_wrong_node_loses_no_disk_until_it_creates_one() -> None:
+    lab = Operator(volumes=1)
+    lab.do(KillProcess("HyperV-1"), seconds=15)
+    lab.perform(op.AddVm("Shop", "Volume1", "8 MiB"))
+    lab.do(KillAll())
+    lab.do(StartForced("HyperV-1"), seconds=20)
+    force_old_database(lab)
+    assert group(lab, "Shop").state is GroupState.ONLINE
 
 
 def test_quorum_is_forced_again_without_damage_on_a_node_that_has_joined() -> None:
@@ -200,3 +223,14 @@ def test_quorum_is_forced_again_without_damage_on_a_node_that_has_joined() -> No
     assert "hvc remove vhd" in lab.send(op.TakeCheckpoint("D1")).text
     lab.perform(op.RemoveVhd("Disk1.vhd"), op.TakeCheckpoint("D1"))
     assert_serves(lab)
+
+
+def test_disk_that_moved_to_the_path_of_a_deleted_disk_gets_a_name_of_its_own() -> None:
+    lab = Operator(volumes=2)
+    first, second = (f"C:\\ClusterStorage\\{volume}\\data.vhdx" for volume in ("Volume1", "Volume2"))
+    lab.perform(op.AddVhd(first, "8 MiB"), op.AddVhd(second, "1 MiB"), op.AddVhd("Volume2", "1 MiB"))
+    leave_behind(lab).perform(op.RemoveVhd(second), op.MoveVhd(first, "Volume2"))
+    force_old_database(lab)
+    disks = database_of(lab).virtual.detached
+    assert len({disk.lun for disk in disks}) == 1
+    assert len({disk.file for disk in disks}) == 3

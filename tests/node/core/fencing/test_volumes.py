@@ -195,11 +195,12 @@ def test_claim_without_a_reply_is_resolved_by_reading() -> None:
     bench = Bench()
     join(bench, 1, 1)
     claim = Claim(1, FencingToken(1), NodeId(1))
-    unanswered = ProcedureRun(bench, 1, stake(PathName("A"), LUN, EXTENT.first, claim), once(1, Delivery.RESPONSE_LOST))
+    wanted = ExtentRequest("D1", key(1, 1), LUN, EXTENT, claim)
+    unanswered = ProcedureRun(bench, 1, stake(PathName("A"), wanted), once(1, Delivery.RESPONSE_LOST))
     while unanswered.step():
         pass
     assert unanswered.result is None
-    assert ProcedureRun(bench, 1, stake(PathName("A"), LUN, EXTENT.first, claim)).run() == "ours"
+    assert ProcedureRun(bench, 1, stake(PathName("A"), wanted)).run() == "ours"
     block = bench.execute(nexus("a"), Read(EXTENT.first, 1)).payload
     assert isinstance(block, bytes)
     assert Claim.decode(block) == claim
@@ -211,7 +212,7 @@ def test_blocks_of_another_vm_are_not_claimed() -> None:
     bench = Bench()
     join(bench, 1, 1)
     assert start(bench, 1, 1, database(1)).run() is DiskOutcome.ONLINE
-    other = stake(PathName("A"), LUN, EXTENT.first, Claim(2, FencingToken(7), NodeId(1)))
+    other = stake(PathName("A"), ExtentRequest("D2", key(7, 1), LUN, EXTENT, Claim(2, FencingToken(7), NodeId(1))))
     assert ProcedureRun(bench, 1, other).run() == "foreign"
 
 
