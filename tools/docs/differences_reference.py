@@ -39,6 +39,7 @@ A session is also silent about:
 - `$PSVersionTable`, `$IsWindows`, Linux paths in `$env:TEMP`, and whatever else PowerShell 7 on Linux does differently
   from Windows PowerShell without an error;
 - `-is` and `GetType()` on CIM instances and other stand-ins, and missing properties of the stand-ins for .NET classes;
+- a witness disk of less than 512 MiB, and that `-AsJob` and `Restart-Computer` return only when their work is done;
 - environment variables that are not set, such as `$env:ComSpec`, or that are read in an unusual case;
 - properties that Hyper-V gained after Windows Server 2019, and products that are not part of Windows Server.
 """

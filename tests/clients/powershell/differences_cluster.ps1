@@ -36,6 +36,7 @@ Assert-Reported evicted-node-remains { Remove-ClusterNode HV3 -Force }
 Assert-Reported one-cluster { New-VM Outside -ComputerName HV3 }
 
 Assert-Reported witness-is-not-checked { Set-ClusterQuorum -FileShareWitness \\nowhere\witness }
+Assert-Gaps '' { Set-ClusterQuorum -FileShareWitness \\nas\witness }
 $null = Stop-ClusterNode HV2
 Assert-Reported last-node-stays { Stop-ClusterNode HV1 }
 

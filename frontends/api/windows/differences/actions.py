@@ -33,6 +33,8 @@ class ScriptAction:
     name: str
     values: Mapping[str, Any]
     before: ClusterView
+    shares: tuple[str, ...] = ()
+    """The paths of the lab file's shares."""
 
     @property
     def target(self) -> str:
@@ -90,7 +92,8 @@ async def reporting(lab: LiveLab, name: str, values: Mapping[str, Any]) -> Async
     if not is_script():
         yield
         return
-    action = ScriptAction(name, values, await lab.observer.poll()) if name in _RULES else None
+    shares = tuple(share["path"] for share in lab.driver.host_data.declared().get("share", ()))
+    action = ScriptAction(name, values, await lab.observer.poll(), shares) if name in _RULES else None
     try:
         yield
     except Failure as failure:
@@ -204,7 +207,7 @@ def _cleared_member(action: ScriptAction) -> Iterator[str]:
 
 @_after("witness-is-not-checked", "set-quorum")
 def _external_witness(action: ScriptAction) -> Iterator[str]:
-    if action.values["witness"] in ("file-share", "cloud"):
+    if action.values["witness"] in ("file-share", "cloud") and not any(map(action.names, action.shares)):
         yield action.target
 
 
