@@ -54,7 +54,8 @@ public static class Gaps
         row.TryGetProperty("differs", out mark) && mark.TryGetProperty(property, out mark);
 
     /// <summary>Whether one of our cmdlets is running. What it reads for its own use, the script does not see.</summary>
-    public static bool IsInCmdlet => Hidden(Runspace.DefaultRunspace, "ExecutionContext", "CurrentCommandProcessor", "Command") is LabCmdlet;
+    public static bool IsInCmdlet => Hidden(Runspace.DefaultRunspace, "ExecutionContext", "CurrentCommandProcessor", "Command")
+        is LabCmdlet and not WaitHvcConditionCommand; // that one runs a block of the script
 
     /// <summary>Records a parameter or property that the tables list as not emulated, such as "Stop-VM -AsJob".</summary>
     internal static void Record(string what, string reason = null)

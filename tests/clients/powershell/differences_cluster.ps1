@@ -11,10 +11,10 @@ Assert-Reported only-foreign-keys { Clear-ClusterDiskReservation -Disk 3 -Node H
 $null = Stop-ClusterResource Database
 Assert-Reported dependents-follow { Start-ClusterResource Database }
 Assert-Reported failed-role-goes-offline {
-    Wait-HvcCondition -TimeoutSeconds 30 {
+    Wait-HvcCondition {
         $null = Test-ClusterResourceFailure Front -ErrorAction Ignore
         $states = (Get-ClusterResource Database, Front).State
-        "$states" -eq 'Offline Failed' -and (Test-Path $env:HVC_GAPS/*)
+        "$states" -eq 'Offline Failed'
     }
 }
 foreach ($node in 'HV1', 'HV2', 'HV3') { Disconnect-HvcLink $node array }
