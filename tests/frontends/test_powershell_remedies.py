@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from frontends.api import remedies
+from frontends.powershell import build, reference, table
 from tests.repo.tree import ROOT
 
 PACKAGES = ("model", "node/core", "frontends/api", "orchestrator/disks", "orchestrator/observe", "orchestrator/operate")
@@ -55,6 +56,21 @@ def test_every_remedy_of_the_api_has_a_cmdlet_or_is_known_to_have_none() -> None
     assert {text for text in messages if OF_HVC.search(remedies.for_powershell(text))} == UNREACHABLE
     left_out = re.findall(r"`hvc ([^`]*)`", "\n".join(map(remedies.with_cmdlets, messages)))
     assert [command for command in left_out if not command.startswith(WITHOUT_CMDLET)] == []
+
+
+def test_suggested_cmdlets_and_parameters_are_emulated() -> None:
+    modules = table.read_modules(build.SOURCES)
+    suggested = [*remedies.COMMANDS.values(), *re.findall(r"`([A-Z][^`]*)`", " ".join(remedies.PHRASES.values()))]
+    for cmdlet, *arguments in map(str.split, suggested):
+        if cmdlet not in ("Copy-Item", "Get-Help", "Remove-Item"):
+            (found,) = (module.parameters(cmdlet) for module in modules if cmdlet in module.section("cmdlets"))
+            for name in (argument[1:] for argument in arguments if argument.startswith("-")):
+                assert found[name].support is table.Support.EMULATED, f"{cmdlet} -{name}"
+
+
+def test_modules_suggest_no_hvc_command() -> None:
+    files = [file for file in reference.FILE.parent.rglob("*") if file.suffix in (".cs", ".toml")]
+    assert [file.name for file in files if re.search(r"`hvc (?!pwsh)", file.read_text())] == []
 
 
 @pytest.mark.parametrize(

@@ -15,12 +15,22 @@ from hvcluster_client.process import find_hvc
 from tests.clients.powershell.test_failover_clusters import HERE, PWSH, assert_passes
 from tests.frontends.test_difference_rules import SHOWN
 from tests.repo.tree import ROOT
+from tools.docs.differences_reference import REASONS, admitted
 
 IDS = set(differences.texts())
 
 
 def text_of(folder: Path, pattern: str) -> str:
     return "".join(file.read_text() for file in folder.rglob(pattern))
+
+
+def test_each_admitted_difference_is_reported_or_says_why_not() -> None:
+    """clients/powershell/README.md describes the markers, under "Report a difference"."""
+    allowed = {"reported": IDS, "unreported": set(REASONS)}
+    for item in admitted():
+        if item.kind != "refused":
+            assert item.words, f"divergence.md has no marker after: {item.text}"
+            assert set(item.words) <= allowed[item.kind], item.text
 
 
 def test_code_reports_the_ids_of_the_catalogue() -> None:
