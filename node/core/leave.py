@@ -260,6 +260,8 @@ class Leaving:
     def _end(self) -> None:
         assert self.ticket is not None, "no stop request is pending"
         outcome = "its VMs were taken offline" if self.alone else "its groups were moved first"
+        if self._me in self._out.bare_hosts:
+            outcome = "it was idle, because this host is not in a cluster"
         self._out.fact(FactKind.SERVICE_STOPPED, f"{self._cause}; {outcome}", node=self._me)
         result = "has stopped" if self._me in self._out.bare_hosts else "has left the cluster"
         self._out.add(Reply(self.ticket, True, "ok", f"{self._out.name(self._me)} {result}"))

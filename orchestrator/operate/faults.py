@@ -215,6 +215,8 @@ async def wipe(driver: Driver, name: Node) -> OperationResult:
 
 async def stop(observer: Observer, name: Node) -> OperationResult:
     """Perform `op.Stop`."""
+    if observer.driver.definition.bare:  # there is no cluster to leave, and none that could refuse
+        return await shutdown(observer, name)
     found = await leave(observer, name)
     best = (await observer.poll()).best
     if best is None or not best.quorum:
