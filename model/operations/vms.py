@@ -128,7 +128,13 @@ class RenameVm(Operation):
     vm: VmName
     new_name: Annotated[str, Ref.NEW, "The new name."]
 
-    SPEC = Spec("group", "vm rename", {"vm": "D1", "new_name": "Shop"}, ("hvc power D1 save", "hvc vm rename D1 Shop"))
+    SPEC = Spec(
+        "group",
+        "vm rename",
+        {"vm": "D1", "new_name": "Shop"},
+        ("hvc power D1 save", "hvc vm rename D1 Shop"),
+        on_bare_hosts=True,
+    )
 
 
 @dataclass(frozen=True)
