@@ -10,7 +10,6 @@ from collections.abc import Callable
 from typing import Final
 
 from frontends.api.script_session import is_script, report_difference
-from frontends.api.windows.host.software import CLUSTER_SERVICE
 from frontends.api.windows.view import Object, WindowsView
 from model.cluster import identity
 from model.cluster.vocabulary import BLOCK_BYTES, GroupState, ResourceState
@@ -100,11 +99,6 @@ def _shared_volume(_: WindowsView, row: Object) -> None:
             _mark(info["Partition"], "files-take-no-space", info["FriendlyVolumeName"], *_FREE_SPACE)
 
 
-def _service(view: WindowsView, row: Object) -> None:
-    if row["Name"] == CLUSTER_SERVICE and view.node in view.snapshot.outside():
-        _mark(row, "evicted-node-remains", view.host.name, "Status", "StartType")
-
-
 def _event(_: WindowsView, row: Object) -> None:
     if row["is_built_in"]:
         _mark(row, "own-messages", row["LogName"], "Message")
@@ -131,7 +125,6 @@ _MARKERS: Final[dict[str, Callable[[WindowsView, Object], None]]] = {
     "resources": _resource,
     "shared-volumes": _shared_volume,
     "vms": _vm,
-    "services": _service,
     "events": _event,
     "cim": _instance,
 }
