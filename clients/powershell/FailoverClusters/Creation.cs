@@ -22,7 +22,7 @@ partial class NewClusterCommand
             Post("new-cluster", "name", name, "nodes", nodes, "static_address", StaticAddress?[0].Split('/')[0], "no_storage", NoStorage.IsPresent);
             var cluster = All<Cluster>()[0];
             ReportDifferences(cluster);
-            WriteObject(cluster);
+            WriteObject(cluster.WithPropertiesOfVersion());
         });
     }
 

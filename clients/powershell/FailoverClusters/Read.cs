@@ -16,7 +16,7 @@ partial class GetClusterCommand
         var found = All<Cluster>(Domain != null ? "" : ViewFrom(pattern ? null : Name))[0];
         if (Domain != null && !Is(found, "Domain", Domain) && !found.Domain.StartsWith(Domain + ".", StringComparison.OrdinalIgnoreCase))
             throw new LabException($"The domain '{Domain}' either does not exist or could not be contacted.");
-        if (Name == null || (!pattern && Domain == null) || IsAny(found, "Name", new[] { Name })) WriteObject(found);
+        if (Name == null || (!pattern && Domain == null) || IsAny(found, "Name", new[] { Name })) WriteObject(found.WithPropertiesOfVersion());
     }
 }
 

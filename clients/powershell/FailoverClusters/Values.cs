@@ -43,6 +43,26 @@ public abstract class ClusterObject : LabObject
             .Select(name => new ClusterParameter(this, name, null) { IsEmulated = false, IsReadOnly = true })).ToList();
 }
 
+partial class Cluster
+{
+    const string CacheSizeIn2012 = "SharedVolumeBlockCacheSizeInMB";
+
+    public static object GetCacheSizeIn2012(PSObject cluster) => ((Cluster)cluster.BaseObject).Read<uint>(CacheSizeIn2012);
+
+    public static void SetCacheSizeIn2012(PSObject cluster, object size) =>
+        ((Cluster)cluster.BaseObject).Write(CacheSizeIn2012, LanguagePrimitives.ConvertTo<uint>(size));
+
+    /// <summary>Returns the cluster for output, with the one property that only Windows Server 2012 has.</summary>
+    internal PSObject WithPropertiesOfVersion()
+    {
+        var cluster = PSObject.AsPSObject(this);
+        if (Field(this, CacheSizeIn2012) != null)
+            cluster.Properties.Add(new PSCodeProperty(
+                CacheSizeIn2012, GetType().GetMethod(nameof(GetCacheSizeIn2012)), GetType().GetMethod(nameof(SetCacheSizeIn2012))));
+        return cluster;
+    }
+}
+
 partial class ClusterOwnerNodeList
 {
     public ClusterObject ClusterObject { get; internal init; }

@@ -79,8 +79,6 @@ def _cluster(view: WindowsView) -> list[Object]:
     later = [_CLUSTER_NAMES.get(name, property_name(name)) for name in later_properties(properties.profile)]
     if properties.profile == "ws2012":
         values[parameters.CACHE_SIZE_IN_2012] = definition.settings.parameter("BlockCacheSize", 0)
-    else:
-        later.append(parameters.CACHE_SIZE_IN_2012)
     return [{**cluster, **values, "parameters": [], "in_later_versions": later}]
 
 

@@ -101,6 +101,6 @@ Get-ClusterGroupSet | Remove-ClusterGroupSet -Confirm:$false
 Assert-Equal '' (Get-ClusterGroupSet)
 
 Stop-Cluster -Force
-Assert-Error 'Cluster*Connection,*' { Get-ClusterNode }
+Assert-Error 'ClusterEndpointNotRegistered,*' { Get-ClusterNode }
 Assert-Objects Cluster PS (Start-Cluster)
 'done'

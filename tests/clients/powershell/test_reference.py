@@ -108,7 +108,8 @@ def test_each_property_has_a_value_or_is_reported(shared_lab: Lab) -> None:
             assert set(real[kind].lower().split()) <= present, kind
     assert {"Cluster", "ClusterNode", "ClusterResourceType", "VirtualMachine", "VMNetworkAdapter"} <= found.keys()
     failed = {f"The property {kind}.{name}" for kind, result in found.items() for name in result["failed"]}
-    assert {line.partition(":")[0] for line in gaps(done)} == failed
+    not_emulated = [line for line in gaps(done) if not re.search(r" \[[a-z-]+\]$", line)]  # others have a value
+    assert {line.partition(":")[0] for line in not_emulated} == failed
 
 
 @pytest.mark.system
