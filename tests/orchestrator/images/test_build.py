@@ -114,18 +114,20 @@ def test_user_has_the_ports_capabilities_limits_and_stop_signal_of_a_container(t
         "/with capability/grep" -E 'CapEff|SigIgn' /proc/self/status
         echo "limits: $(ulimit -n) $(ulimit -u) $(ls /sys/fs/cgroup/cgroup.procs)"
         echo "variables: [$KEPT] [$NAME]"
+        grep -ao node.role=data /proc/$$/environ
         echo "host name: $(cat /etc/hostname)"
         trap 'echo "got SIGQUIT"; exit 0' QUIT
         echo done
         while :; do usleep 100000; done
     """
-    application = Application(("sleep",), ("KEPT=1", "NAME=image"), "app", stop_signal="SIGQUIT")
+    application = Application(("sleep",), ("KEPT=1", "NAME=image", "node.role=data"), "app", stop_signal="SIGQUIT")
     console = console_of(tmp_path, script, application, ("NAME=it's\n$(one), two",))
     assert "listens on port 80" in console
     assert "SigIgn:\t0000000000000000\nCapEff:\t0000000000002000" in console
     assert "limits: 1048576 unlimited /sys/fs/cgroup/cgroup.procs" in console
     assert "variables: [1] [it's\n$(one), two]" in console
     assert "got SIGQUIT" in console
+    assert "node.role=data" in console
     assert "host name: vm" in console
     assert (tmp_path / "app.raw").stat().st_mode == (tmp_path / "root.tar").stat().st_mode
 
