@@ -146,27 +146,35 @@ def _manifest(module: Module) -> str:
 
 
 def _formats(module: Module) -> str:
-    views, bases = [], {entry.get("base") for entry in module.section("types").values()}
-    for name, entry in module.section("types").items():
-        columns = [column.split("=", 1) for column in entry.get("columns", "").split()]
-        headers = "".join(f"<TableColumnHeader><Label>{column[0]}</Label></TableColumnHeader>" for column in columns)
-        items = "".join(f"<TableColumnItem>{_cell(column[-1])}</TableColumnItem>" for column in columns)
-        if columns:
-            control = (
-                f"<TableControl><TableHeaders>{headers}</TableHeaders><TableRowEntries><TableRowEntry>"
-                f"<TableColumnItems>{items}</TableColumnItems></TableRowEntry></TableRowEntries></TableControl>"
-            )
-        elif name not in bases and module.properties(name) and module.missing_properties(name):
+    types = module.section("types")
+    bases = {entry.get("base") for entry in types.values()}
+    views = []
+    for name, entry in types.items():
+        controls = {}
+        lacks_properties = any(module.missing_properties(kind) for kind in (name, entry.get("base")) if kind in types)
+        if "columns" in entry:
+            controls[name] = _table_control(entry["columns"])
+        elif name not in bases and module.properties(name) and lacks_properties:
             # The default view would read the missing properties.
             items = "".join(f"<ListItem>{_cell(member)}</ListItem>" for member in module.properties(name))
-            control = f"<ListControl><ListEntries><ListEntry><ListItems>{items}</ListItems></ListEntry></ListEntries>"
-            control += "</ListControl>"
-        else:
-            continue
+            entries = f"<ListEntries><ListEntry><ListItems>{items}</ListItems></ListEntry></ListEntries>"
+            controls[name] = f"<ListControl>{entries}</ListControl>"
+        controls |= {view: _table_control(columns) for view, columns in entry.get("views", {}).items()}
         kind = f"{module.table['namespace']}.{name}"
         selector = f"<TypeName>{kind}</TypeName><TypeName>Deserialized.{kind}</TypeName>"
-        views.append(f"<View><Name>{name}</Name><ViewSelectedBy>{selector}</ViewSelectedBy>{control}</View>")
+        for view, control in controls.items():
+            views.append(f"<View><Name>{view}</Name><ViewSelectedBy>{selector}</ViewSelectedBy>{control}</View>")
     return f"<Configuration><ViewDefinitions>{''.join(views)}</ViewDefinitions></Configuration>"
+
+
+def _table_control(spec: str) -> str:
+    columns = [column.split("=", 1) for column in spec.split()]
+    headers = "".join(f"<TableColumnHeader><Label>{column[0]}</Label></TableColumnHeader>" for column in columns)
+    items = "".join(f"<TableColumnItem>{_cell(column[-1])}</TableColumnItem>" for column in columns)
+    return (
+        f"<TableControl><TableHeaders>{headers}</TableHeaders><TableRowEntries><TableRowEntry>"
+        f"<TableColumnItems>{items}</TableColumnItems></TableRowEntry></TableRowEntries></TableControl>"
+    )
 
 
 def _cell(source: str) -> str:

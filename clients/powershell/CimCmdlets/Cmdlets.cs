@@ -6,15 +6,10 @@ using HvCluster;
 
 namespace Microsoft.Management.Infrastructure.CimCmdlets;
 
-/// <summary>A session holds only the name of its computer.</summary>
-public sealed record CimSession(uint Id, string Name, Guid InstanceId, string ComputerName, string Protocol)
-{
-    internal static readonly List<CimSession> Open = new();
-
-    public void Close() { lock (Open) Open.Remove(this); }
-    public void Dispose() => Close();
-    public override string ToString() => $"CimSession: {ComputerName}";
-}
+/// <summary>The result of New-CimSessionOption. As in Windows, its class gives the protocol.</summary>
+public abstract record CimSessionOptions;
+public sealed record DComSessionOptions : CimSessionOptions;
+public sealed record WSManSessionOptions(bool UseSsl, bool CertCACheck, bool CertCNCheck) : CimSessionOptions;
 
 public abstract class CimCmdlet : HostCmdlet
 {
@@ -74,12 +69,13 @@ partial class NewCimSessionCommand
 
     protected override void Run()
     {
+        bool isDcom = SessionOption == null ? ComputerName == null : Items(SessionOption).First() is DComSessionOptions;
         foreach (string name in ComputerName ?? new[] { "localhost" })
             Try(name, () =>
             {
                 if (!SkipTestConnection) Get($"windows/services{ViewOn(Computer.Resolve(name))}");
                 uint id = System.Threading.Interlocked.Increment(ref lastId);
-                var session = new CimSession(id, Name ?? $"CimSession{id}", Guid.NewGuid(), name, "WSMAN");
+                var session = new CimSession(id, Name ?? $"CimSession{id}", Guid.NewGuid(), name, isDcom ? "DCOM" : "WSMAN");
                 lock (CimSession.Open) CimSession.Open.Add(session);
                 WriteObject(session);
             });
@@ -88,7 +84,8 @@ partial class NewCimSessionCommand
 
 partial class NewCimSessionOptionCommand
 {
-    protected override void Run() => WriteObject(new { Protocol, UseSsl = UseSsl.IsPresent });
+    protected override void Run() =>
+        WriteObject(Like(Protocol, "Dcom") ? new DComSessionOptions() : new WSManSessionOptions(UseSsl, !SkipCACheck, !SkipCNCheck));
 }
 
 partial class GetCimSessionCommand

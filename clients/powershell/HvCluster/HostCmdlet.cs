@@ -40,7 +40,12 @@ public abstract class HostCmdlet : LabCmdlet
     protected string AddressIfUp(string name)
     {
         try { return Get($"windows/cim/MSFT_NetIPAddress{ViewOn(Computer.Resolve(name))}")[0].GetProperty("IPAddress").GetString(); }
-        catch (LabException error) when (error.Status == 503) { return null; }
+        catch (LabException error) when (error.Status == 503)
+        {
+            bool isNode = Lab.Recent("computers").Rows.Exists(computer => computer.GetProperty("address").ValueEquals(name));
+            if (!isNode && Computer.Resolve(name).Contains('.')) Gaps.Report("no-other-computers", name);
+            return null;
+        }
     }
 
     /// <summary>Fetches a collection of a host. All inputs of a pipeline share the request.</summary>

@@ -23,6 +23,9 @@ public abstract class LabObject : IComparable
     /// <summary>Wraps a JSON object, or a name whose object is fetched on first use. `view` is a query string.</summary>
     public static T From<T>(JsonElement json, string view = null) where T : LabObject, new() => (T)new T().Fill(json, view, null);
 
+    /// <summary>Wraps values that a cmdlet has computed, given as an anonymous object.</summary>
+    public static T Of<T>(object values) where T : LabObject, new() => From<T>(JsonSerializer.SerializeToElement(values));
+
     public static T Named<T>(string name, string view) where T : LabObject, new() => new T { name = name, view = view };
 
     public static List<T> From<T>(Lab.Listing listing, string view) where T : LabObject, new()

@@ -49,6 +49,7 @@ namespace HvCluster
             {
                 result.Properties.Add(new PSNoteProperty("Used", size.TotalSize - size.TotalFreeSpace), preValidated: true);
                 result.Properties.Add(new PSNoteProperty("Free", size.TotalFreeSpace), preValidated: true);
+                result.Properties.Add(new PSNoteProperty("Root", size.Name), preValidated: true);
             }
             WriteObject(result);
         }

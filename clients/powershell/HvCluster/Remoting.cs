@@ -70,8 +70,9 @@ public class NewPSSessionCommand : Builtin.NewPSSessionCommand
     protected override void ProcessRecord()
     {
         NodeConnection.CheckParameters(this);
-        if (ParameterSetName != "ComputerName") base.ProcessRecord();
-        else foreach (var session in NodeConnection.Open(this, ComputerName ?? new[] { "localhost" }))
+        string[] computers = Session?.Select(session => session.ComputerName).ToArray() ?? ComputerName ?? ["localhost"];
+        if (ParameterSetName is not ("ComputerName" or "Session")) base.ProcessRecord();
+        else foreach (var session in NodeConnection.Open(this, computers))
         {
             if (opened < Name?.Length) session.Name = Name[opened++];
             WriteObject(session);
@@ -81,7 +82,17 @@ public class NewPSSessionCommand : Builtin.NewPSSessionCommand
 
 partial class NewPSSessionOptionCommand
 {
-    protected override void Run() => WriteObject(new PSSessionOption { SkipCACheck = SkipCACheck, SkipCNCheck = SkipCNCheck });
+    protected override void Run()
+    {
+        var options = new PSSessionOption();
+        foreach (var (name, value) in MyInvocation.BoundParameters)
+        {
+            if (typeof(PSSessionOption).GetProperty(name) is not { } property) continue;
+            bool isTimeout = property.PropertyType == typeof(TimeSpan);
+            property.SetValue(options, isTimeout ? TimeSpan.FromMilliseconds((int)value) : LanguagePrimitives.ConvertTo(value, property.PropertyType));
+        }
+        WriteObject(options);
+    }
 }
 
 sealed class NodeConnection : RunspaceConnectionInfo
@@ -98,19 +109,27 @@ sealed class NodeConnection : RunspaceConnectionInfo
     public override BaseClientSessionTransportManager CreateClientSessionTransportManager(
         Guid instanceId, string sessionName, PSRemotingCryptoHelper cryptoHelper) => new NodeTransport(node, instanceId, cryptoHelper);
 
-    /// <summary>Refuses PowerShell Direct, and records the parameters that a session ignores.</summary>
+    /// <summary>Refuses the kinds of session that a lab lacks, and records the parameters that a session ignores.</summary>
     public static void CheckParameters(PSCmdlet cmdlet)
     {
-        foreach (string parameter in cmdlet.MyInvocation.BoundParameters.Keys)
+        foreach (var (parameter, value) in cmdlet.MyInvocation.BoundParameters)
         {
+            if (value is SwitchParameter { IsPresent: false }) continue;
             string what = $"{cmdlet.MyInvocation.MyCommand.Name} -{parameter}";
-            if (parameter is "VMName" or "VMId")
+            string whyRefused = parameter switch
             {
-                var error = LabException.NotEmulated(what, "a guest has no PowerShell");
+                "VMName" or "VMId" => "a guest has no PowerShell",
+                "ConnectionUri" => "use -ComputerName",
+                "InDisconnectedSession" => "a session ends with its caller; use -AsJob",
+                _ => null,
+            };
+            if (whyRefused != null)
+            {
+                var error = LabException.NotEmulated(what, whyRefused);
                 cmdlet.ThrowTerminatingError(new ErrorRecord(error, error.Id, error.Category, null));
             }
-            else if (parameter is "Credential" or "CertificateThumbprint") Gaps.Record(what, "a lab has no accounts");
-            else if (parameter is "ConfigurationName") Gaps.Record(what, "a node has only the default endpoint");
+            else if (parameter is "Credential" or "CertificateThumbprint" or "Authentication") Gaps.Record(what, "a lab has no accounts");
+            else if (parameter is "ConfigurationName" or "ApplicationName" or "Port" or "UseSSL") Gaps.Record(what, "a node has only the default endpoint");
         }
     }
 
@@ -206,6 +225,7 @@ sealed class NodeTransport : ClientSessionTransportManagerBase
         foreach (var (name, value) in start.Environment.ToArray())
             if (name == "HVC_NODE" || name.Equals("ComputerName", StringComparison.OrdinalIgnoreCase)) start.Environment[name] = node;
             else if (value == here || value.StartsWith(here + "/", StringComparison.Ordinal)) start.Environment[name] = there + value[here.Length..];
+        start.WorkingDirectory = System.IO.Directory.CreateDirectory($"{there}/Users/Administrator/Documents").FullName;
         return start;
     }
 }

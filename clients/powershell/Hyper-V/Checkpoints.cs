@@ -37,7 +37,25 @@ public abstract class SnapshotCmdlet : VMCmdlet
 
 partial class GetVMSnapshot
 {
-    protected override void Run() => WriteObject((ChildOf == null ? Snapshots : Children).Where(each => Like(each.SnapshotType, Bound("SnapshotType"))), true);
+    protected override void Run()
+    {
+        var found = ChildOf != null ? Children : ParentOf != null ? Parents : Snapshots;
+        WriteObject(found.Where(snapshot => Like(snapshot.SnapshotType, Bound("SnapshotType"))), true);
+    }
+
+    List<VMSnapshot> Parents
+    {
+        get
+        {
+            Guid? id = ParentOf switch
+            {
+                VMSnapshot child => Current(child).ParentSnapshotId,
+                VirtualMachine machine => machine.ParentSnapshotId,
+                _ => throw Invalid("-ParentOf takes a virtual machine or a checkpoint."),
+            };
+            return Of(Property(ParentOf, "ComputerName"), Property(ParentOf, "VMName")).FindAll(parent => parent.Id == id && Like(parent.Name, Name));
+        }
+    }
 
     List<VMSnapshot> Children => Of(ChildOf.ComputerName, ChildOf.VMName).FindAll(child => child.ParentSnapshotId == ChildOf.Id && Like(child.Name, Name));
 }

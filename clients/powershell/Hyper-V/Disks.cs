@@ -122,6 +122,7 @@ partial class OptimizeVHD
         var (disk, use) = (OpenDisk(path, host), UseOf(path, host));
         if (use is { InUse: true }) throw InUse(path);
         if (disk.IsFixed) throw Invalid($"'{path}' is a fixed disk, which cannot be compacted.");
+        if (Like(Bound("Mode"), "Retrim")) throw Invalid($"-Mode Retrim needs '{path}' to be mounted read-only. Use another mode.");
         if (use?.Kind != "disk") disk.Write(Local(path, host), disk.Extents(Local(path, host))); // the array stores no empty block
         return path;
     });

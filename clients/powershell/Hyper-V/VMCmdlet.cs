@@ -138,9 +138,13 @@ namespace Microsoft.HyperV.PowerShell.Commands
             All<VirtualMachine>(ViewOn(host)).Find(each => LabObject.Field(each, "Id") == id.ToString())
             ?? throw NotFound($"Hyper-V was unable to find a virtual machine with the id \"{id}\".");
 
-        VirtualMachine OfClusterObject(LabObject source) => WithId(
-            Property(source, "OwnerNode"),
-            Guid.Parse(LabObject.Field(source, "vm_id") ?? throw Invalid($"The cluster object '{source}' is not a virtual machine.")));
+        VirtualMachine OfClusterObject(LabObject source)
+        {
+            if (Property(source, "ResourceType") == "Virtual Machine Configuration")
+                source = (LabObject)PSObject.AsPSObject(source).Properties["OwnerGroup"].Value;
+            string id = LabObject.Field(source, "vm_id") ?? throw Invalid($"The cluster object '{source}' is not a virtual machine.");
+            return WithId(Property(source, "OwnerNode"), Guid.Parse(id));
+        }
 
         /// <summary>Returns a part that the API sends with its VM.</summary>
         protected static T Part<T>(VirtualMachine machine, string field) where T : LabObject, new() =>

@@ -146,7 +146,7 @@ partial class GetEventLogCommand
         if (List)
         {
             Gaps.Report("short-list", "Event logs");
-            WriteObject(Logs(host, null, classic: true).Select(each => new { Log = each.LogName, LogDisplayName = each.LogName }), true);
+            WriteObject(Logs(host, null, classic: true).Select(log => LabObject.From<EventLog>(LabObject.Row(log))), true);
             return;
         }
         if (Logs(host, LogName, classic: true).Count == 0) return;

@@ -28,17 +28,18 @@ partial class TestNetConnectionCommand
 
     protected override void Run()
     {
+        ComputerName ??= "internetbeacon.msedge.net";
         string address = AddressIfUp(ComputerName);
         int? port = CommonTCPPort == null ? Port : CommonPorts[CommonTCPPort];
         bool open = address != null && port != null && Listens(port.Value);
         if (port != null && !open) WriteWarning($"TCP connect to ({address ?? ComputerName} : {port}) failed");
         if (address == null) WriteWarning($"Ping to {ComputerName} failed with status: TimedOut");
         if (Like("Quiet", InformationLevel ?? "")) WriteObject(port == null ? address != null : open);
-        else WriteObject(new
+        else WriteObject(LabObject.Of<TestNetConnectionResult>(new
         {
-            ComputerName, RemoteAddress = address == null ? null : System.Net.IPAddress.Parse(address), RemotePort = port ?? 0,
+            ComputerName, RemoteAddress = address, RemotePort = port ?? 0,
             PingSucceeded = address != null && !open, TcpTestSucceeded = open, // Windows sends a ping only if it cannot connect
-        });
+        }));
     }
 
     bool Listens(int port)
@@ -58,8 +59,15 @@ partial class ResolveDnsNameCommand
         if (computer.ValueKind == default || !Like(Type ?? "A", new[] { "A", "A_AAAA" }))
             throw LabException.NotEmulated($"The DNS record of {Name}", "there are only the A records of the nodes");
         string address = computer.GetProperty("address").GetString();
-        WriteObject(new { Name = $"{computer.GetProperty("name")}.{computer.GetProperty("domain")}", Type = "A", Section = "Answer", IPAddress = address, IP4Address = address });
+        var record = LabObject.Of<DnsRecord>(new { Name = $"{computer.GetProperty("name")}.{computer.GetProperty("domain")}", IPAddress = address });
+        WriteAs([record], "Microsoft.DnsClient.Commands.DnsRecord_A");
     }
+}
+
+partial class GetNetIPAddressCommand
+{
+    protected override LabException NotFound(string property, object value) => property == nameof(AddressFamily) && Like(value, "IPv6")
+        ? LabException.NotEmulated("IPv6", "add an MSFT_NetIPAddress to the lab file as [[windows.cim]]") : base.NotFound(property, value);
 }
 
 partial class GetHotFixCommand
@@ -80,8 +88,10 @@ partial class GetWindowsOptionalFeatureCommand
         var features = Lab.Recent($"windows/cim/Win32_OptionalFeature{View}").Rows.FindAll(each => Like(each.GetProperty("Name"), FeatureName));
         if (features.Count == 0)
             throw LabException.NotEmulated($"The optional feature {FeatureName}", "add it to the lab file as the optional_name of a [[windows.feature]]");
-        foreach (var each in features)
-            WriteObject(new { FeatureName = $"{each.GetProperty("Name")}", DisplayName = $"{each.GetProperty("Caption")}",
-                State = each.GetProperty("InstallState").GetInt32() == 1 ? "Enabled" : "Disabled", Online = true, RestartNeeded = false });
+        WriteAs(features.Select(feature => LabObject.Of<BasicFeatureObject>(new
+        {
+            FeatureName = feature.GetProperty("Name"), DisplayName = feature.GetProperty("Caption"),
+            State = feature.GetProperty("InstallState").GetInt32() == 1 ? "Enabled" : "Disabled",
+        })), $"Microsoft.Dism.Commands.{(FeatureName == null ? "Basic" : "Advanced")}FeatureObject");
     }
 }

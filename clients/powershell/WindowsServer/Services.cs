@@ -39,8 +39,8 @@ public abstract class ServiceCmdlet : HostCmdlet
         foreach (object item in Items(Bound("InputObject") ?? Bound("Name") ?? Bound("DisplayName") ?? "*"))
             if (item is ServiceController service) found.Add(service);
             else EachHost(host => found.AddRange(Named(host, item.ToString())));
-        return found.FindAll(each => Like(each.Name, Bound("Include"))
-            && (Bound("Exclude") == null || !Like(each.Name, Bound("Exclude"))));
+        bool Matches(ServiceController service, string filter) => Like(Has("DisplayName") ? service.DisplayName : service.Name, Bound(filter));
+        return found.FindAll(service => Matches(service, "Include") && (Bound("Exclude") == null || !Matches(service, "Exclude")));
     }
 
     /// <summary>As in Windows, -Name also takes an exact display name.</summary>
@@ -102,5 +102,9 @@ partial class RestartServiceCommand
 
 partial class SetServiceCommand
 {
-    protected override void Run() => Change(service => service.Change("StartType", StartupType, "Status", Status == null ? null : Enum.Parse<ServiceControllerStatus>(Status, true)));
+    protected override void Run()
+    {
+        if (Like(Status, "Paused")) throw LabException.NotEmulated("Pausing a service");
+        Change(service => service.Change("StartType", StartupType, "Status", Status == null ? null : Enum.Parse<ServiceControllerStatus>(Status, true)));
+    }
 }

@@ -70,6 +70,12 @@ def test_host_is_described_by_its_tables_and_not_by_the_machine(lab: Lab) -> Non
 
 
 @pytest.mark.usefixtures("powershell")
+def test_documented_pipelines_and_parameters_work_or_are_reported(lab: Lab) -> None:
+    """See documented.ps1."""
+    assert_passes(lab.run_powershell(HERE / "documented.ps1", node="HV1", timeout=240))
+
+
+@pytest.mark.usefixtures("powershell")
 def test_host_commands_follow_faults(lab: Lab) -> None:
     """See host_faults.ps1."""
     assert_passes(lab.run_powershell(HERE / "host_faults.ps1", node="HV1", timeout=240))
