@@ -213,10 +213,15 @@ def _type_lines(module: str, text: str) -> Iterator[str]:
     yield from (_list(name, properties) for name, properties in classes.items() if properties)
 
 
+def find_pages(folder: Path) -> dict[str, Path]:
+    """Return the page of each cmdlet, from the clones in `folder`."""
+    pages = {page.stem: page for pattern in _PAGES for page in sorted(folder.glob(pattern))}
+    return {name: page for name, page in pages.items() if "## SYNTAX" in page.read_text(encoding="utf-8-sig")}
+
+
 def render(folder: Path) -> str:
     """Return the table, from the clones in `folder`."""
-    pages = {page.stem: page for pattern in _PAGES for page in sorted(folder.glob(pattern))}
-    pages = {name: page for name, page in pages.items() if "## SYNTAX" in page.read_text(encoding="utf-8-sig")}
+    pages = find_pages(folder)
     modules = table.read_modules(build.SOURCES)
     named = {name for module in modules for name in (*module.section("cmdlets"), *module.reasons())}
     signatures = {
