@@ -168,6 +168,8 @@ sealed class NodeConnection : RunspaceConnectionInfo
 
 sealed class NodeTransport : ClientSessionTransportManagerBase
 {
+    const string StartFolder = "Users/Administrator/Documents";
+
     readonly string node;
     RemoteProcess server;
     volatile bool closing;
@@ -216,7 +218,7 @@ sealed class NodeTransport : ClientSessionTransportManagerBase
     ProcessStartInfo StartInfo()
     {
         string[] wrapper = (Environment.GetEnvironmentVariable("HVC_WRAPPER") ?? "").Split('\n', StringSplitOptions.RemoveEmptyEntries);
-        string[] command = wrapper.Concat(new[] { Environment.ProcessPath, "-NoLogo", "-NoProfile", "-s" }).ToArray();
+        string[] command = wrapper.Concat(new[] { Environment.ProcessPath, "-NoLogo", "-NoProfile", "-s", "-WorkingDirectory", $"C:/{StartFolder}" }).ToArray();
         var start = new ProcessStartInfo(command[0]) { RedirectStandardInput = true, RedirectStandardOutput = true };
         foreach (string argument in command[1..]) start.ArgumentList.Add(argument);
         start.Environment[MissingProperty.CallerVariable] = "1";
@@ -225,7 +227,7 @@ sealed class NodeTransport : ClientSessionTransportManagerBase
         foreach (var (name, value) in start.Environment.ToArray())
             if (name == "HVC_NODE" || name.Equals("ComputerName", StringComparison.OrdinalIgnoreCase)) start.Environment[name] = node;
             else if (value == here || value.StartsWith(here + "/", StringComparison.Ordinal)) start.Environment[name] = there + value[here.Length..];
-        start.WorkingDirectory = System.IO.Directory.CreateDirectory($"{there}/Users/Administrator/Documents").FullName;
+        System.IO.Directory.CreateDirectory($"{there}/{StartFolder}");
         return start;
     }
 }
