@@ -88,7 +88,7 @@ class Module:
                 lenient = ("may-be-empty",) if "may-be-empty" in flags else ()
                 signature = replace(real[key], name=name, flags=tuple(dict.fromkeys(real[key].flags + lenient)))
                 if "not-emulated" in flags:
-                    found[key] = Parameter(signature, Support.REFUSED, text)
+                    found[key] = Parameter(signature, Support.REFUSED, text, kind)
                 else:
                     found[key] = Parameter(signature, support or Support.EMULATED, reason if support else text, kind)
         for names, reason in entry.get("not_emulated", {}).items():

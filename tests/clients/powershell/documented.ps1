@@ -19,7 +19,7 @@ $sessions = @(New-CimSession; New-CimSession HV2; New-CimSession HV2 -SessionOpt
 Assert-Equal 'DCOM,WSMAN,DCOM' $sessions.Protocol
 Assert-Gaps 'New-CimSession -Port' { New-CimSession HV2 -Port 7 }
 Assert-Equal True ((Get-CimInstance Win32_BIOS).PSTypeNames -contains 'Microsoft.Management.Infrastructure.CimInstance')
-Assert-Gaps 'Get-VirtualDisk -StoragePool' { Get-StoragePool | Get-VirtualDisk }
+Assert-Gaps 'Get-PhysicalDisk -StoragePool' { Get-StoragePool | Get-PhysicalDisk }
 Assert-Gaps 'IPv6' { Get-NetIPAddress -AddressFamily IPv6 }
 Assert-Gaps 'The property MSFT_NetAdapter.InterfaceName' { Get-NetAdapter | Format-Table -View Name }
 

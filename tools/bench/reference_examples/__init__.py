@@ -20,8 +20,8 @@ import click
 import msgspec
 
 from tests.docker import engine
+from tools.bench.harness import BenchRun, Unavailable, entry, progress
 
-from ..harness import BenchRun, Unavailable, entry, progress
 from .judge import ExampleResult, ExampleVerdict, run_example
 from .pages import ReferenceExample, read_examples
 from .plans import ExamplePlan, read_plans

@@ -79,8 +79,10 @@ def judge(plan: ExamplePlan, errors: Sequence[str], mismatches: Sequence[str], g
         return ExampleResult(ExampleVerdict.WARNS if gaps else ExampleVerdict.WORKS, planned=True, gaps=gaps)
     if gaps:
         verdict = ExampleVerdict.REPORTED
+    elif errors:
+        verdict = ExampleVerdict.FAILS
     else:
-        verdict = ExampleVerdict.FAILS if errors else ExampleVerdict.WRONG
+        verdict = ExampleVerdict.WRONG
     # A gap excuses only an example that cannot be checked, so that it hides no other fault.
     planned = not is_checked and bool(plan.gap) and _mentions(gaps, plan.gap)
     return ExampleResult(verdict, planned, errors, mismatches, gaps)
