@@ -121,6 +121,7 @@ sealed class NodeConnection : RunspaceConnectionInfo
                 "VMName" or "VMId" => "a guest has no PowerShell",
                 "ConnectionUri" => "use -ComputerName",
                 "InDisconnectedSession" => "a session ends with its caller; use -AsJob",
+                "RunAs32" => "there is no 32-bit PowerShell",
                 _ => null,
             };
             if (whyRefused != null)

@@ -271,6 +271,7 @@ public class StartJobCommand : Builtin.StartJobCommand
 {
     protected override void BeginProcessing()
     {
+        NodeConnection.CheckParameters(this);
         if (FilePath != null) FilePath = GetUnresolvedProviderPathFromPSPath(FilePath);
         if (WorkingDirectory != null) WorkingDirectory = GetUnresolvedProviderPathFromPSPath(WorkingDirectory);
         WindowsFileSystem.WithBuiltin(this, base.BeginProcessing);

@@ -38,6 +38,7 @@ Assert-Gaps 'Pausing a service' { Set-Service Agent -Status Paused }
 # Remoting
 Assert-Equal '00:00:09,True' (New-PSSessionOption -OpenTimeout 9000 -NoCompression | ForEach-Object { $_.OpenTimeout; $_.NoCompression })
 Assert-Gaps 'Invoke-Command -InDisconnectedSession' { Invoke-Command HV2 { 1 } -InDisconnectedSession }
+Assert-Gaps 'Start-Job -RunAs32' { Start-Job { 1 } -RunAs32 }
 Assert-Gaps 'New-PSSession -ConnectionUri' { New-PSSession -ConnectionUri http://HV2:5985 }
 Assert-Gaps 'New-PSSession -Port' { New-PSSession HV2 -Port 7 }
 $second = Get-PSSession | New-PSSession
