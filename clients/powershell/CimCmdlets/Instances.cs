@@ -97,10 +97,10 @@ public static class Instances
         }
         instance.Members.Add(new PSMemberSet("PSStandardMembers", new[] { new PSPropertySet("DefaultDisplayPropertySet", shown) }));
         string type = wmi ? "System.Management.ManagementObject" : "Microsoft.Management.Infrastructure.CimInstance";
-        instance.TypeNames.Insert(0, type);
         instance.TypeNames.Insert(0, $"{type}#{name}");
         instance.TypeNames.Insert(0, wmi ? $"{type}#{Text("__NAMESPACE")}\\{name}" : $"{type}#{space}/{name}");
         if (wmi) AddMethods(instance, about.GetProperty("methods").EnumerateArray().Select(each => each.GetString()));
+        instance.TypeNames.Insert(2, type); // last, because PowerShell's own members of this type would keep ours from being added
         return instance;
     }
 

@@ -37,13 +37,10 @@ partial class InstallWindowsFeatureCommand
     {
         var features = Fetch<Feature>("features", host);
         if (Name.FirstOrDefault(name => !features.Any(feature => Like(feature.Name, name))) is string unknown) throw Feature.Unknown(unknown);
-        if (!ShouldProcess(host)) return;
         var added = features.FindAll(feature => !feature.Installed && Like(feature.Name, Name));
-        foreach (var feature in added)
-        {
-            Post($"windows/entries/feature{ViewOn(host)}", "name", feature.Name, "installed", true);
-            if (!Like(feature.Name, Emulated)) Gaps.Report("feature-listed", feature.Name);
-        }
+        foreach (var feature in added.Where(feature => !Like(feature.Name, Emulated))) Gaps.Report("feature-listed", feature.Name);
+        if (!ShouldProcess(host)) return;
+        foreach (var feature in added) Post($"windows/entries/feature{ViewOn(host)}", "name", feature.Name, "installed", true);
         WriteObject(new FeatureOperationResult { FeatureResult = Fetch<Feature>("features", host).Intersect(added).ToArray() });
     });
 }

@@ -32,6 +32,7 @@ Assert-Gaps 'The property BasicFeatureObject.RestartRequired' { (Get-WindowsOpti
 Assert-Equal 'C:\' (Get-PSDrive C).Root
 Assert-Equal False (Test-NetConnection -InformationLevel Quiet 3>$null)
 Assert-Reported no-other-computers { Test-Connection mail.example.org -Quiet }
+Assert-Reported feature-listed { Install-WindowsFeature DHCP -WhatIf }
 Assert-Equal BITS (Get-Service -DisplayName Back* -Exclude 'Backup Agent').Name
 Assert-Gaps 'Pausing a service' { Set-Service Agent -Status Paused }
 

@@ -181,9 +181,8 @@ def test_cmdlets_that_act_change_the_cluster(lab: Lab) -> None:
 
 def test_every_cmdlet_is_tested() -> None:
     modules = {module.name: module.section("cmdlets") for module in table.read_modules(build.SOURCES)}
-    tested = set(
-        re.findall(r"\w+-\w+", "".join((HERE / f"{name}.ps1").read_text() for name in ("read", "act", "storage")))
-    )
+    scripts = ("read", "act", "storage", "create_cluster")
+    tested = set(re.findall(r"\w+-\w+", "".join((HERE / f"{name}.ps1").read_text() for name in scripts)))
     assert set(modules["FailoverClusters"]) <= tested
 
 
