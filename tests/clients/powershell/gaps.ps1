@@ -17,7 +17,7 @@ $null = Test-Cluster -List | Select-Object -First 1 | ConvertTo-Csv # gap: The p
 $null = Get-ClusterNode HV1 | ConvertTo-Json -Depth 0 -WarningAction Ignore # gap: The property ClusterNode.UniqueID
 # gap: The property ClusterNode.FailbackStatus
 # gap: The property ClusterNode.HyperthreadingEnabled
-$null = Get-ClusterResource 'Cluster Name' | Get-ClusterParameter HostRecordTTL | Out-String # gap: The property ClusterParameter.HostRecordTTL
+$null = Get-ClusterResource 'Cluster Name' | Get-ClusterParameter CreatingDC | Out-String # gap: The property ClusterParameter.CreatingDC
 Get-ClusterS2D -ErrorAction SilentlyContinue # gap: Get-ClusterS2D
 try { Get-Cluster -ClusterSet Set } catch { } # gap: Get-Cluster -ClusterSet
 $null = Get-VM -Credential ([pscredential]::new('user', [securestring]::new())) # gap: Get-VM -Credential

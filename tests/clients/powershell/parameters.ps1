@@ -69,7 +69,12 @@ foreach ($entry in ([Console]::In.ReadToEnd() | ConvertFrom-Json -AsHashtable).G
         if ($support[$name] -ne 'refused' -and $set.Parameters.Where{ $_.IsMandatory -and $support[$_.Name] -eq 'refused' }) { continue }
         $value = if ($support[$name] -eq 'refused') { Get-Sample $parameter } else { 'Elsewhere' }
         $expected = if ($support[$name] -eq 'refused') { "NotImplemented: $command -* is not emulated*" } else { "*there is no computer 'Elsewhere'*" }
-        Test-Failure "$command -$name" $expected (Get-Failure $command $set @{ $name = $value })
+        $found = Get-Failure $command $set @{ $name = $value }
+        foreach ($optional in $set.Parameters.Where{ -not $_.IsMandatory -and $_.Name -ne $name -and $support[$_.Name] }) {
+            if ($found -notlike '*Parameter set cannot be resolved*') { break } # otherwise only an optional parameter selects the set
+            $found = Get-Failure $command $set @{ $name = $value; $optional.Name = Get-Sample $optional }
+        }
+        Test-Failure "$command -$name" $expected $found
     }
 }
 'done'
