@@ -6,7 +6,7 @@ import asyncio
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import Annotated, Any, TypeAlias
+from typing import Annotated, Any, Final, TypeAlias
 
 from fastapi import Query
 
@@ -30,6 +30,7 @@ from orchestrator.observe.snapshot import Snapshot
 from . import history
 from .errors import NO_CLUSTER, NO_HOST, NO_SERVICE
 
+_IF_DOWN: Final = "start a node that is down with `hvc start NODE`"
 Object: TypeAlias = dict[str, Any]
 AsNode = Annotated[
     str | None, Query(description="Answer as this node would: fail if it does not respond or has no quorum.")
@@ -68,7 +69,7 @@ class WindowsView:
         reply = self.snapshot.replies.get(self.node)
         if reply is None or not reply.quorum or reply.service not in (ServiceState.UP, ServiceState.STOPPING):
             text = f"{self.host.name} is not a member of a cluster that has quorum"
-            raise Failure(Exit.UNREACHABLE, text, "see `hvc status`", code=NO_SERVICE)
+            raise Failure(Exit.UNREACHABLE, text, _IF_DOWN, code=NO_SERVICE)
 
     @property
     def definition(self) -> ClusterDefinition:
@@ -160,7 +161,7 @@ async def cluster_view(lab: LiveLab, name: str | None) -> WindowsView:
     view = WindowsView(lab, snapshot, node)
     if node == NO_NODE:
         if not snapshot.quorum:
-            raise Failure(Exit.UNREACHABLE, "the cluster has no quorum", "see `hvc status`", code=NO_CLUSTER)
+            raise Failure(Exit.UNREACHABLE, "the cluster has no quorum", _IF_DOWN, code=NO_CLUSTER)
         return view
     await _require_host(view, NO_CLUSTER)
     view.require_quorum()
@@ -196,4 +197,4 @@ async def _require_host(view: WindowsView, code: str) -> None:
     if view.node in view.snapshot.replies:
         return
     if not history.service_is_stopped(await last_facts(view.lab, view.node, view.host.name), view.node):
-        raise Failure(Exit.UNREACHABLE, f"{view.host.name} is not responding", "see `hvc status`", code=code)
+        raise Failure(Exit.UNREACHABLE, f"{view.host.name} is not responding", _IF_DOWN, code=code)

@@ -20,7 +20,7 @@ Assert-Error $refused { Start-Job { Microsoft.PowerShell.Management\Restart-Comp
 Assert-Error $refused { throw "$(pwsh -NoProfile -Command 'try { Stop-Computer -ErrorAction Stop } catch { "$_" }')" }
 Assert-Error "*there is no computer 'other'*" { throw "$(shutdown.exe /r /f /t 0 /m \\other 2>&1)" }
 Assert-Error $refused { throw "$(shutdown /s 2>&1)" }
-Assert-Error '*shutdown /l is not emulated*' { throw "$(shutdown /l 2>&1)" }
+Assert-Gaps 'shutdown /l' { Assert-Error '*shutdown /l is not emulated*' { throw "$(shutdown /l 2>&1)" } }
 Assert-Error '*/t needs a number*' { throw "$(shutdown /r /t soon 2>&1)" }
 
 # The original class still exists, and must run our stand-in. In PowerShell 7.6 it passes no arguments.
