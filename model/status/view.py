@@ -120,6 +120,7 @@ class VhdView(Value):
     layers: int = 1
     opened: bool = True  # an owner has formatted and reported it
     lun: LunId = LunId(0)
+    merging: bool = False  # it is detached, and its former checkpoints are being merged
 
 
 class GroupView(Value):

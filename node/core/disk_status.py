@@ -13,7 +13,7 @@ from model.storage.space import layer_space
 from model.values import replace
 
 from .database.database import Group
-from .database.virtual_disks import VirtualDisks
+from .database.virtual_disks import VirtualDisks, stand_in_name
 
 if TYPE_CHECKING:
     from .parts import Parts
@@ -22,7 +22,17 @@ if TYPE_CHECKING:
 def vhd_view(virtual: VirtualDisks, disk: VirtualDisk) -> VhdView:
     """Return the space that a disk takes."""
     layers = layer_space(disk, virtual.found(disk))
-    return VhdView(disk.id, sum(layers), layers[0], len(layers), opened=virtual.found(disk) is not None, lun=disk.lun)
+    order = virtual.open_order(stand_in_name(disk))
+    merging = order is not None and order.kind is OrderKind.MERGE
+    return VhdView(
+        disk.id,
+        sum(layers),
+        layers[0],
+        len(layers),
+        opened=virtual.found(disk) is not None,
+        lun=disk.lun,
+        merging=merging,
+    )
 
 
 def checkpoint_views(virtual: VirtualDisks, group: Group) -> tuple[CheckpointView, ...]:

@@ -13,6 +13,7 @@ import secrets
 import shutil
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -25,6 +26,7 @@ from orchestrator.images import programs
 from orchestrator.images.formats import TO_FIXED, TO_RAW, output_options
 from orchestrator.images.vhd_file import new
 from orchestrator.observe.observer import Observer
+from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.checkpoints import lookup
 from orchestrator.operate.requests import send
 from orchestrator.operate.vm import is_off, state
@@ -36,6 +38,7 @@ from .percent import Percent, PercentMeter, no_percent
 from .stored_disk import DiskReader, reading
 
 MIB: Final = 1 << 20
+MERGE_TIMEOUT_S: Final = 300.0
 
 
 @dataclass(frozen=True, slots=True)
@@ -55,6 +58,8 @@ async def unchanging(
     `checkpoint` is a checkpoint's name, "" for the latest, or None for the current data. Disks that were attached
     after that checkpoint are left out.
     """
+    if choice.vm is None:  # the removal of its VM may have started a merge, during which the disk cannot be held
+        await observer.until(partial(_is_merged, choice), f"the merge of {choice.name}", MERGE_TIMEOUT_S)
     vm = None if choice.vm is None else await state(observer, choice.name)
     stays_off = checkpoint is None and (vm is None or is_off(vm))
     # A failed VM can take no checkpoint, and its restart policy may start it at any time.
@@ -77,6 +82,10 @@ async def unchanging(
             if now is None or now.fencing_token != failed.fencing_token:
                 text = f"{choice.name} was restarted during the export"
                 raise Failure(Exit.REFUSED, text, "take it offline, or wait until it runs, and export it again")
+
+
+def _is_merged(choice: DiskChoice, snapshot: Snapshot) -> bool:
+    return not any(view.merging for view in snapshot.vhds().values() if view.id == choice.only)
 
 
 def files_for(file: Path, disks: tuple[VmDisk, ...]) -> list[Path]:

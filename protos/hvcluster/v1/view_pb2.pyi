@@ -611,12 +611,14 @@ class VhdView(_message.Message):
     LAYERS_FIELD_NUMBER: _builtins.int
     OPENED_FIELD_NUMBER: _builtins.int
     LUN_FIELD_NUMBER: _builtins.int
+    MERGING_FIELD_NUMBER: _builtins.int
     id: _builtins.int
     used: _builtins.int
     base: _builtins.int
     layers: _builtins.int
     opened: _builtins.bool
     lun: _builtins.int
+    merging: _builtins.bool
     def __init__(
         self,
         *,
@@ -626,10 +628,11 @@ class VhdView(_message.Message):
         layers: _builtins.int = ...,
         opened: _builtins.bool = ...,
         lun: _builtins.int = ...,
+        merging: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "id", b"id", "layers", b"layers", "lun", b"lun", "opened", b"opened", "used", b"used"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["base", b"base", "id", b"id", "layers", b"layers", "lun", b"lun", "merging", b"merging", "opened", b"opened", "used", b"used"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

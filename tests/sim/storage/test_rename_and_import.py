@@ -9,6 +9,7 @@ from model.cluster.identity import vm_guid
 from model.values import replace
 from model.vms import configuration, vm_settings
 from model.vms.real_machine import mac_address
+from node.core.disk_status import vhd_view
 from orchestrator.operate.register_vm import operations_for
 from tests.sim.storage.test_checkpoints_and_space import Operator
 from tests.sim.storage.test_layout_changes import database_of
@@ -64,3 +65,14 @@ def test_disk_on_a_drive_of_a_host_is_unique_and_keeps_its_vm_out_of_the_cluster
     assert not lab.send(op.AddRole("Local"), 1).ok
     lab.perform(op.MoveVhd(path, r"\\nas\vms\local.vhdx"), op.AddRole("Local"))
     assert not lab.send(op.MoveVhd("local.vhdx", path), 1).ok
+
+
+def test_kept_disk_is_shown_as_merging_until_it_can_be_held() -> None:
+    lab = Operator(1)
+    lab.perform(op.TakeCheckpoint("D1"))
+    virtual = database_of(lab).virtual
+    lab.submit(op.RemoveVm("D1", force=True, keep_disks=True))
+    lab.run_until(lambda: bool(virtual.detached))
+    assert vhd_view(virtual, virtual.detached[0]).merging
+    lab.run_until(lambda: not vhd_view(virtual, virtual.detached[0]).merging)
+    lab.perform(op.HoldDisk("D1.vhd", "reader", "export"))
