@@ -49,8 +49,9 @@ def test_replayed_scene_matches_the_leaders_database(seed: int) -> None:
     scene = fact_log.after(len(fact_log.facts))
     leader = max((m for m in lab.machines.values() if m.alive and m.core.state.leads), key=lambda m: m.core.state.term)
     database = leader.core.replica.database
-    assert scene["cluster"]["leader"] == leader.name
-    assert scene["cluster"]["quorum"]
+    bare = not database.record.exists  # a random operator may have removed the cluster
+    assert scene["cluster"]["leader"] == ("" if bare else leader.name)
+    assert (scene["cluster"]["bare"], scene["cluster"]["quorum"]) == (bare, not bare)
     assert owners(scene) == {
         group.name: (
             lab.definition.node_name(group.owner) if group.owner else "",
@@ -60,7 +61,8 @@ def test_replayed_scene_matches_the_leaders_database(seed: int) -> None:
         for group in database.groups.values()
     }
     up = {lab.definition.node_name(node): not member.outside for node, member in database.members.items()}
-    assert {name: view["state"] in ("Up", "Paused") for name, view in scene["nodes"].items()} == up
+    running = ("Bare",) if bare else ("Up", "Paused")
+    assert {name: view["state"] in running for name, view in scene["nodes"].items()} == up
 
 
 def test_limited_fact_log_drops_old_facts_and_keeps_the_scenes(monkeypatch: pytest.MonkeyPatch) -> None:
