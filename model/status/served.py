@@ -19,6 +19,7 @@ CHECK_TIMEOUT_S: Final = 2
 """How long a client waits for its reply. A lab's time scale does not change it."""
 CHECK_TIMEOUT_US: Final = CHECK_TIMEOUT_S * US_PER_S
 NO_REPLY: Final = f"no reply within {CHECK_TIMEOUT_S} s to a request that needs its disk"
+NOT_CONNECTED: Final = "its network adapter is not connected to a virtual switch"
 
 
 def why_unserved(cluster: ClusterView, client_errors: Mapping[str, str], name: str) -> str:
@@ -26,7 +27,10 @@ def why_unserved(cluster: ClusterView, client_errors: Mapping[str, str], name: s
 
     `client_errors` is the result of the client check of `groups_to_check`: the error of each group that failed.
     """
-    return _why_not_running(cluster, name) or client_errors.get(name, "")
+    error = client_errors.get(name, "")
+    if error and any(group.name == name and not group.vm.adapter_connected for group in cluster.definition.groups):
+        error = NOT_CONNECTED
+    return _why_not_running(cluster, name) or error
 
 
 def groups_to_check(cluster: ClusterView) -> list[str]:

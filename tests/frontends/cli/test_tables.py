@@ -176,6 +176,14 @@ def test_status_does_not_count_a_vm_that_fails_the_client_check() -> None:
     assert "ONLINE (not served)" in text
 
 
+def test_status_names_a_disconnected_adapter_as_the_cause_of_a_failed_check() -> None:
+    seen = snapshot(answer(2, ALL))
+    (role,) = seen.definition.groups
+    role = replace(role, vm=replace(role.vm, adapter_connected=False))
+    seen = replace(seen, definition=replace(seen.definition, groups=(role,)), client_errors={"D1": "no reply"})
+    assert "not connected to a virtual switch" in seen.why_unserved("D1")
+
+
 def test_status_lists_only_unhealthy_groups_of_a_large_lab() -> None:
     groups = (GroupView(f"D{n}", GroupState.FAILED if n == 20 else GroupState.ONLINE, NodeId(2)) for n in range(1, 31))
     runs = (RunView(f"D{n}", FencingToken(2)) for n in range(1, 31) if n != 20)
