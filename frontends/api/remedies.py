@@ -71,6 +71,8 @@ PHRASES: Final = {
     "choose another with --switch": "connect the adapter to another one",
     "choose another with --name": "rename the other VM with `Rename-VM`",
     "or force the drain": "or add -ForceDrain",
+    "or force the removal to turn": "or add -Force to turn",
+    "power it on with `hvc start": "power it on with `Start-HvcProcess",
     "start over with `hvc up --fresh`": "start over with a new lab",
     "grow it with `hvc volume grow": "move a VM away with `Move-VMStorage`, or grow it with `hvc volume grow",
     "see /docs": "see `Get-Help`",

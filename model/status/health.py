@@ -161,7 +161,7 @@ def _volume_problems(cluster: ClusterView, volume: VolumeView) -> Iterator[Healt
         yield _lasts(name, "failed", online_remedy(name))
     elif volume.resource is ResourceState.OFFLINE:
         if any(group.desired_online for group in cluster.groups_by_lun().get(volume.lun, ())):
-            yield _lasts(name, "offline", online_remedy(name))
+            yield _lasts(name, "offline", online_remedy(name, bare=cluster.definition.bare))
     elif volume.resource is ResourceState.ONLINE_PENDING:
         yield HealthProblem(name, f"{name} has failed (its restart policy applies once a node reaches the array)")
     else:

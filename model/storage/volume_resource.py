@@ -13,11 +13,13 @@ NO_PATH: Final = "no path to the array works, directly or through another node"
 """The problem of a paused volume that the cluster cannot repair."""
 
 
-def online_remedy(volume: str) -> str:
-    """Return the advice for a volume in one of the `DOWN_STATES`."""
+def online_remedy(volume: str, *, bare: bool = False) -> str:
+    """Return the advice for a volume in one of the `DOWN_STATES`. If the hosts are `bare`, it outlived its cluster."""
+    if bare:
+        return "a shared volume needs a cluster, so create one with `hvc add cluster NAME`"
     return f"bring it online with `hvc volume online {shlex.quote(volume)}`"
 
 
-def describe_down(volume: str, state: ResourceState) -> str:
+def describe_down(volume: str, state: ResourceState, *, bare: bool = False) -> str:
     """Return the problem and the remedy for a volume in one of the `DOWN_STATES`."""
-    return f"{volume} is {state.name.lower()}; {online_remedy(volume)}"
+    return f"{volume} is {state.name.lower()}; {online_remedy(volume, bare=bare)}"

@@ -127,8 +127,9 @@ def _without_volume(snapshot: Snapshot) -> dict[str, str]:
         if volume.resource not in (ResourceState.OFFLINE, ResourceState.FAILED):
             continue
         state = "has failed" if volume.resource is ResourceState.FAILED else "is offline"
+        remedy = online_remedy(volume.name, bare=snapshot.definition.bare)
         for group in snapshot.groups_by_lun().get(volume.lun, ()):
-            found[group.name] = f"{group.name} is on {volume.name}, which {state} ({online_remedy(volume.name)})"
+            found[group.name] = f"{group.name} is on {volume.name}, which {state} ({remedy})"
     return found
 
 

@@ -78,6 +78,7 @@ def test_modules_suggest_no_hvc_command() -> None:
     [
         ("start it: `hvc start HV2 --state /tmp/a b`", "start it: `Start-ClusterNode HV2`"),
         ("start it with `hvc start san`", "start it with `Start-HvcProcess san`"),
+        ("power it on with `hvc start HV2`", "power it on with `Start-HvcProcess HV2`"),
         ("run `hvc move 'SQL [1]' --to HV2`", "run `Move-ClusterGroup 'SQL [1]' -Node HV2`"),
         ("run `hvc online Bob's VM`", "run `Start-ClusterGroup 'Bob''s VM'`"),
         ("it is being moved; wait, or end that with `hvc storage cancel Web`", "it is being moved; wait"),

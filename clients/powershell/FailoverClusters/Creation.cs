@@ -63,6 +63,7 @@ partial class AddClusterNodeCommand
             Act(name, "adding node", () =>
             {
                 string host = HostWithClustering(name);
+                if (All<ClusterNode>().Exists(node => Is(node, "Name", host))) throw new LabException($"The computer '{host}' is already joined to a cluster.");
                 Post("add-node", "name", host);
                 if (!NoStorage) Values<ClusterDiskInfo>("available-disks").ForEach(disk => AddDisk(disk));
                 WriteObject(One<ClusterNode>(host));

@@ -21,7 +21,7 @@ partial class GetClusterLogCommand
                 string text = Lab.GetText(Lab.Query("log", "node", node, "minutes", TimeSpan, "local_time", UseLocalTime.IsPresent), Cancel);
                 var file = new FileInfo(Destination == null
                     ? Path.Combine(WindowsPath.Drive(node), "Windows/Cluster/Reports/Cluster.log")
-                    : Path.Combine(GetUnresolvedProviderPathFromPSPath(Destination), $"{node}_cluster.log"));
+                    : LabFiles.ForWriting(Path.Combine(GetUnresolvedProviderPathFromPSPath(Destination), $"{node}_cluster.log")));
                 file.Directory.Create();
                 File.WriteAllText(file.FullName, text);
                 Gaps.Report("own-messages", "The cluster log");
@@ -67,7 +67,7 @@ partial class TestClusterCommand
             if (test.GetProperty("outcome").GetString() is var outcome and ("Failed" or "Warning"))
                 WriteWarning($"{test.GetProperty("category")} - {test.GetProperty("name")}: The test reported "
                     + (outcome == "Failed" ? "failure." : "some warnings."));
-        var file = new FileInfo(ReportName != null ? GetUnresolvedProviderPathFromPSPath(ReportName + ".htm")
+        var file = new FileInfo(ReportName != null ? LabFiles.ForWriting(GetUnresolvedProviderPathFromPSPath(ReportName + ".htm"))
             : Path.Combine(WindowsPath.Drive(Lab.Node), $"Windows/Temp/Validation Report {DateTime.Now:yyyy.MM.dd 'At' HH.mm.ss}.htm"));
         file.Directory.Create();
         File.WriteAllText(file.FullName, report.GetProperty("html").GetString());

@@ -70,5 +70,7 @@ partial class SetClusterQuorumCommand
     /// <summary>Returns the LUN of one of the cluster's disks, which include former witnesses.</summary>
     string LunOf(ClusterQuorumSettings quorum, string disk) =>
         LabObject.Row(quorum).GetProperty("disk_luns").TryGetProperty(disk.ToLowerInvariant(), out var lun) ? lun.ToString()
+        : All<ClusterSharedVolume>().Exists(volume => Is(volume, "Name", disk))
+            ? throw Invalid($"'{disk}' is a Cluster Shared Volume, which cannot be the witness. Choose a disk in Available Storage.")
         : throw Invalid($"The resource '{One<ClusterResource>(disk)}' is not a disk.");
 }

@@ -60,7 +60,7 @@ public static class LabFiles
         {
             Lab.Listing listing;
             try { listing = Lab.Recent(Lab.Query("windows/files", "as_node", node)); }
-            catch (LabException error) { throw new IOException($"The shared volumes are unavailable. hvcluster: {error.Message}"); }
+            catch (LabException error) { throw new IOException($"The files of the VMs are unavailable. hvcluster: {error.Message}"); }
             if (listing == applied) return;
             Directory.CreateDirectory(Notes);
             var found = new Dictionary<string, Entry>(StringComparer.OrdinalIgnoreCase);
@@ -186,11 +186,12 @@ public static class LabFiles
         return local;
     }
 
-    /// <summary>Returns the real path of a file that is about to be written. Throws if it is in use or is a disk, or its volume is full.</summary>
+    /// <summary>Returns the real path of a file that is about to be written. Throws for an invalid name, a file in use, a disk or a full volume.</summary>
     public static string ForWriting(string path)
     {
         string local = WindowsPath.ToLocal(path);
         if (local == null || !WindowsPath.IsOnDrives(local)) return local;
+        WindowsPath.RequireValidNames(local);
         FileSystems.Require(local, Lab.Node, needsSpace: true);
         if (File.Exists(local) && UnusedDisks(local) is [var disk, ..])
             throw LabException.NotEmulated($"Writing to the virtual disk '{disk["Path"]}' as a file", "remove it first");
@@ -200,6 +201,7 @@ public static class LabFiles
     /// <summary>Runs `change`, which may delete an item or move it to `target`, and makes the array's disks follow their files.</summary>
     public static void Relocate(string local, string target, Action change)
     {
+        if (target != null && !WindowsPath.IsRooted(Path.GetFileName(target))) WindowsPath.RequireValidNames(target); // Rename-Item accepts a full path
         if (target != null && At(local) is { Kind: "volume" } volume)
         {
             RenameVolume(volume, target, change);
@@ -243,6 +245,7 @@ public static class LabFiles
             File.Copy(ForReading(source), ForWriting(target), overwrite); // which also has .NET's errors
             return;
         }
+        WindowsPath.RequireValidNames(target);
         Fill(source);
         Release([.. UnusedDisks(target)]);
         using var copy = System.Diagnostics.Process.Start(
@@ -282,7 +285,12 @@ public static class LabFiles
     public static string StoreForBoot(string local)
     {
         if (!WindowsPath.IsOnDrives(local) || Path.GetExtension(local).ToLowerInvariant() is not (".vhd" or ".vhdx")) return null;
-        Update(Lab.Node);
+        try { Update(Lab.Node); }
+        catch (IOException) when (SharedPath(local) == null)
+        {
+            Gaps.Report("vm-needs-cluster", WindowsPath.FromLocal(local));
+            throw;
+        }
         Store(local, SharedPath(local) ?? FileSystems.AvailableVolume() ?? "new");
         var disk = At(local);
         return disk.IsExternal && disk["VMName"] != "" ? null : disk["Path"];

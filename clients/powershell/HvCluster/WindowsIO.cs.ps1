@@ -26,7 +26,7 @@ foreach ($class in [IO.File], [IO.Directory], [IO.Path], [IO.Compression.ZipFile
         $onlyText = $class -eq [IO.Path] -and $method.Name -notin 'GetFullPath', 'Exists'
         $translate = switch -Regex ("$($class.Name).$($method.Name)") {
             { $onlyText } { 'ToUnix'; break }
-            '^File\.(Write|Append|Create|OpenWrite|Replace)' { 'LabFiles.ForWriting'; break }
+            '^File\.(Write|Append|Create|OpenWrite|Replace)|^Directory\.CreateDirectory' { 'LabFiles.ForWriting'; break }
             '^File\.(Read|Open)|^ZipFile\.' { 'LabFiles.ForReading'; break }
             default { 'WindowsPath.ToLocal' }
         }

@@ -73,6 +73,7 @@ partial class VMCmdlet
     {
         if (!VirtualDisk.HasExtension(path)) throw Invalid($"The name of a virtual hard disk must end in .vhd or .vhdx, unlike '{path}'.");
         string local = Local(path, host);
+        WindowsPath.RequireValidNames(local);
         if (System.IO.Path.Exists(local)) throw Exists(path);
         Directory.CreateDirectory(System.IO.Path.GetDirectoryName(local));
         return local;

@@ -125,7 +125,8 @@ def _convert(target: Object, values: Mapping[str, Any], converters: Converters) 
             except (TypeError, KeyError, ValueError, OverflowError):
                 raise Failure(Exit.USAGE, f"{value!r} is not a valid value for {name}") from None
         elif name not in current or current[name] != value:
-            raise not_emulated(f"changing {name} of {target['Name']!r}")
+            remedy = "set it in the lab file's [properties]" if name in WINDOWS_NAMES else ""
+            raise not_emulated(f"changing {name} of {target['Name']!r}", remedy)
     return found
 
 

@@ -38,7 +38,7 @@ _DETACHED: Final[Object] = {"VMName": None, "VMId": None, "ComputerName": None, 
 
 
 def _files(view: WindowsView) -> list[Object]:
-    view.require_quorum()
+    view.require_database()
     found: list[Object] = [
         {
             "kind": "volume",

@@ -71,6 +71,15 @@ class WindowsView:
             text = f"{self.host.name} is not a member of a cluster that has quorum"
             raise Failure(Exit.UNREACHABLE, text, _IF_DOWN, code=NO_SERVICE)
 
+    def require_database(self) -> None:
+        """Raise Failure UNREACHABLE unless the host's list of VMs and disks is current. Bare hosts have one too."""
+        reply = self.snapshot.replies.get(self.node)
+        if not self.definition.bare:
+            self.require_quorum()
+        elif reply is None or not reply.quorum:
+            text = f"{self.host.name} does not reach a majority of the bare hosts"
+            raise Failure(Exit.UNREACHABLE, text, "start or reconnect the others", code=NO_SERVICE)
+
     @property
     def definition(self) -> ClusterDefinition:
         """The cluster's definition."""
@@ -197,4 +206,6 @@ async def _require_host(view: WindowsView, code: str) -> None:
     if view.node in view.snapshot.replies:
         return
     if not history.service_is_stopped(await last_facts(view.lab, view.node, view.host.name), view.node):
-        raise Failure(Exit.UNREACHABLE, f"{view.host.name} is not responding", _IF_DOWN, code=code)
+        name = view.host.name
+        remedy = _IF_DOWN if view.is_member else f"if it is off, power it on with `hvc start {name}`"
+        raise Failure(Exit.UNREACHABLE, f"{name} is not responding", remedy, code=code)

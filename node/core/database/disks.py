@@ -107,7 +107,9 @@ class Disks:
     def volume_problem(self, lun: LunId) -> str:
         """Describe the volume on a LUN if it is offline or failed, or return "". No node can start or take its VMs."""
         volume = self.volume_on(lun)
-        return describe_down(volume.name, volume.state) if volume is not None and volume.is_down else ""
+        if volume is None or not volume.is_down:
+            return ""
+        return describe_down(volume.name, volume.state, bare=not self._database.record.exists)
 
     def volumes_problem(self, role: Role) -> str:
         """Return the first `volume_problem` of a role's disks, or ""."""

@@ -25,6 +25,12 @@ def test_bare_hosts_become_a_cluster_and_are_bare_again_after_its_removal() -> N
         assert_passes(lab.run_powershell(HERE / "create_cluster.ps1", node="HV1", timeout=400))
 
 
+def test_vm_of_a_bare_host_keeps_its_data_and_mistakes_name_a_remedy_that_works() -> None:
+    """See first_steps.ps1."""
+    with Lab.up(HERE / "bare.toml", timeout=120) as lab:
+        assert_passes(lab.run_powershell(HERE / "first_steps.ps1", node="HV1", timeout=400))
+
+
 def test_cache_settings_have_their_older_names_in_2012(tmp_path: Path) -> None:
     file = tmp_path / "lab.toml"
     file.write_text((HERE / "small.toml").read_text().replace("ws2022", "ws2012"))

@@ -61,7 +61,7 @@ def prepare(view: WindowsView, number: int, steps: DiskSteps) -> None:
         setup = replace(setup, file_system=steps.file_system, label=steps.label, allocation_unit=steps.allocation_unit)
     store(view, number, setup)
     if steps.drive_letter is not None:
-        report_difference("drive-letter-of-lun", f"{setup.drive_letter}:")
+        report_difference("drive-letter-of-lun", f"Drive {setup.drive_letter}")
     if steps.file_system == "ReFS":
         report_difference("refs", f"Disk {number}")
 
