@@ -136,11 +136,23 @@ def lab(example_lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Lab:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", sessions())
+@pytest.mark.parametrize("name", [name for name in sessions() if name != "remove_cluster"])
 def test_example_of_the_client(lab: Lab, name: str) -> None:
-    """This also runs the example of each generated action, which calls the method with the same arguments."""
     if name == "run_powershell" and shutil.which("pwsh") is None:
         pytest.skip("PowerShell is not installed")
+    check_example(lab, name)
+
+
+@pytest.mark.system
+def test_example_that_replaces_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
+    """It cannot be undone, so it has a lab of its own."""
+    with Lab.up(client.CLIENT / "examples" / "lab.toml") as lab:
+        monkeypatch.setattr(labs, "started", [lab])
+        check_example(lab, "remove_cluster")
+
+
+def check_example(lab: Lab, name: str) -> None:
+    """Run a doctest, and the example of each generated action, which calls the method with the same arguments."""
     text = sessions()[name]
     cluster = ThroughToolkit(
         lab, {action for action in actions.__all__ if sections(METHODS[action])["Example"] == text}

@@ -1318,7 +1318,10 @@ class Calls(ABC):
             LabError: The name or the address is invalid.
 
         Example:
-            >>> result = cluster.new_cluster(name='Cluster1', static_address='192.0.2.100')
+            >>> result = cluster.remove_cluster(force=True)
+            >>> result = cluster.new_cluster("Cluster1", static_address="192.0.2.100")
+            >>> cluster.status().cluster
+            'Cluster1'
         """
         return self._send(
             ActionResult,
@@ -1348,6 +1351,9 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.remove_cluster(force=True)
+            >>> result = cluster.new_cluster("Cluster1", static_address="192.0.2.100")
+            >>> cluster.status().cluster
+            'Cluster1'
         """
         return self._send(ActionResult, "POST", "/remove-cluster", body={"force": force})
 

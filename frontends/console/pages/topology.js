@@ -34,7 +34,7 @@ const Host = {
     <div class="slot">
       <div class="host" :class="[look, tone, { lit: diagram.lit.has('node ' + name) }]">
         <button class="host-name" :aria-pressed="diagram.chosen === 'node ' + name" @click="diagram.pick('node', name)">
-          <span class="label">{{ name }}</span> <span class="pill" :class="tone">{{ host.state }}</span>
+          <span class="label">{{ name }}</span> <span class="pill" :class="tone">{{ host.state === "Evicted" ? "Not joined" : host.state }}</span>
         </button>
         <div class="dim facts">{{ facts }}</div>
         <span v-if="host.memory_mb" class="meter"><i :style="{ width: (100 * usedMb) / host.memory_mb + '%' }"></i></span>
