@@ -79,13 +79,24 @@ partial class StopClusterNodeCommand
 
 partial class StartClusterCommand
 {
+    const int JoinSeconds = 30;
+
     protected override string View => "";
 
     protected override void Run()
     {
         RequireCluster();
         Post("start-cluster");
+        // Other nodes may reach quorum before the one that the script asks next has joined them.
+        foreach (string node in new[] { Lab.Node, Computer.Resolve(Name) }.Distinct())
+            if (!WaitUntil(() => HasJoined(node), JoinSeconds)) WriteWarning($"{node} has not joined the cluster after {JoinSeconds} seconds. See Get-ClusterLog.");
         WriteAll(All<Cluster>(Name == null ? "" : ViewFrom(Name)));
+    }
+
+    bool HasJoined(string node)
+    {
+        try { return All<Cluster>(ViewFrom(node)).Count > 0; }
+        catch (LabException) { return false; }
     }
 }
 

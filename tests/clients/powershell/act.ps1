@@ -103,4 +103,5 @@ Assert-Equal '' (Get-ClusterGroupSet)
 Stop-Cluster -Force
 Assert-Error 'ClusterEndpointNotRegistered,*' { Get-ClusterNode }
 Assert-Objects Cluster PS (Start-Cluster)
+Assert-Objects Cluster PS (Get-Cluster)
 'done'
