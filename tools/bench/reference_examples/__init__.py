@@ -43,7 +43,8 @@ def _run_suite(
                 yield example, run_example(session, example, plan)
                 cleanup = session.run(plan.cleanup if pending else "")
                 if cleanup.errors or cleanup.stopped:
-                    progress(f"starting a new lab, because the clean-up failed: {' '.join(cleanup.errors)}")
+                    reason = " ".join(cleanup.errors) or "it timed out"
+                    progress(f"starting a new lab, because the clean-up failed: {reason}")
                     break
 
 
