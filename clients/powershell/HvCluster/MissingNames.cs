@@ -83,6 +83,9 @@ static class MissingNames
     {
         string command = error.CommandInvocation?.MyCommand?.Name;
         if (error.ErrorId == "NamedParameterNotFound") return Known("parameter", $"{command}.{error.ParameterName}")?.Replace(".", " -");
+        // Without quotes, a distinguished name is an array, so the cmdlet never runs and cannot report it.
+        if (command == "New-Cluster" && error.ParameterName == "Name" && Regex.IsMatch(error.CommandInvocation.Line, @"\sCN=", RegexOptions.IgnoreCase))
+            return "An organizational unit of Active Directory in New-Cluster -Name (put the name in quotes to create the cluster without one)";
         return error.ParameterName == "Encoding" && error.Message.Contains("'Byte'", StringComparison.OrdinalIgnoreCase) ? $"{command} -Encoding Byte" : null;
     }
 

@@ -4,6 +4,7 @@ using System.IO;
 using System.Linq;
 using System.Management.Automation;
 using System.Reflection;
+using System.Text.RegularExpressions;
 
 namespace HvCluster;
 
@@ -82,6 +83,9 @@ static class PathArguments
         AppDomain.CurrentDomain.FirstChanceException += (_, thrown) =>
         {
             if (thrown.Exception is FileNotFoundException { FileName: string file }) ReportIfUntranslated(file);
+            // If the current folder is read-only, a write leaves no file to be found at the exit.
+            if (thrown.Exception is UnauthorizedAccessException or IOException && Regex.Match(thrown.Exception.Message, "'(/.*)'") is { Success: true } quoted)
+                ReportIfUntranslated(quoted.Groups[1].Value);
             if (thrown.Exception is CommandNotFoundException { CommandName: ['\\', '\\', ..] script }) ReportIfUntranslated(script);
             if (thrown.Exception is System.Management.Automation.DriveNotFoundException { ItemName: [var letter] } && char.IsAsciiLetter(letter))
                 FileSystems.MissingDrive($"{letter}");

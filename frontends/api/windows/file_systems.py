@@ -56,6 +56,8 @@ def _shared_volume(view: WindowsView, lun: LunId) -> Object:
     path = identity.disk_path(view.definition, lun)
     if problem := _cluster_storage_problem(view):
         return _row(path, problem)
+    if not view.is_member:
+        return _row(path, f"{view.host.name} is not in a cluster")
     reply = view.snapshot.replies[view.node]
     volume = next((volume for volume in reply.volumes if volume.lun == lun), None)
     if volume is not None and volume.resource in DOWN_STATES:

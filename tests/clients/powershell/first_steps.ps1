@@ -22,6 +22,12 @@ Assert-Error "*cannot contain ':'*" { [IO.Directory]::CreateDirectory('C:\12:30:
 Assert-Error "*cannot contain '|'*" { Rename-Item C:\Saved 'a|b' }
 Assert-Reported no-data-streams { 'x' > 'C:\12:30.log' }
 
+Assert-Reported path-unknown-to-dotnet {
+    [IO.Directory]::SetCurrentDirectory('/sys') # where not even root creates a file
+    ([xml] '<a/>').Save('C:\a.xml')
+}
+Assert-Equal True ("$(Get-Reported { New-Cluster -Name CN=Farm,OU=Hosts,DC=test })" -like '*Active Directory*in quotes*')
+
 $null = New-Cluster Farm -Node HV1, HV3
 Assert-Equal one (Get-Record Early)
 Assert-Error '*already joined*' { Add-ClusterNode HV3 }
@@ -29,6 +35,7 @@ $null = Add-ClusterSharedVolume 'Cluster Disk 2'
 Assert-Error '*is a Cluster Shared Volume*' { Set-ClusterQuorum -DiskWitness 'Cluster Disk 2' }
 Assert-Error '*in the lab file*' { (Get-Cluster).ResiliencyDefaultPeriod = 0 }
 Assert-Reported vm-needs-cluster { Invoke-Command HV2 { New-VM Outside 64MB -NewVHDPath C:\outside.vhdx -NewVHDSizeBytes 16MB } }
+Assert-Error '*HV2 is not in a cluster*' { Set-Content \\HV2\c$\ClusterStorage\Volume1\a.txt x }
 
 # Reports are files like any other.
 $null = Get-ClusterLog -Node HV1 -Destination \\HV3\c$\Reports
@@ -38,6 +45,15 @@ Assert-Equal 'HV1_cluster.log,Test.htm' (Get-ChildItem \\HV3\c$\Reports).Name
 Move-VMStorage Early -DestinationStoragePath C:\ClusterStorage\Volume1\Early
 $null = Add-ClusterVirtualMachineRole Early
 Assert-Equal one (Get-Record Early)
+
+# A volume on a dead array is not listed as healthy.
+Assert-Equal Healthy (Get-Volume | Where-Object FileSystem -eq CSVFS).HealthStatus
+Stop-VM Early -TurnOff
+$null = Stop-HvcProcess san
+Wait-Until { (Get-ClusterSharedVolume).State -ne 'Online' }
+Assert-Equal '' (Get-Volume | Where-Object FileSystem -eq CSVFS).HealthStatus
+$null = Start-HvcProcess san
+Wait-Until { (Get-Volume).FileSystem -contains 'CSVFS' }
 
 # Without a cluster, a remedy is a cmdlet that needs none.
 Remove-Cluster -Force

@@ -11,9 +11,11 @@ from hvcluster.v1 import san_pb2
 from model.cluster import identity
 from model.cluster.definition import initiator_name
 from model.cluster.settings import AVAILABLE_STORAGE
-from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, NO_NODE, LunId, VolumeState
+from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUNS, NO_NODE, LunId, ResourceState, VolumeState
 from model.errors import not_emulated
 from model.lab.windows import LocalDrive, local_drives
+from model.status.view import VolumeView
+from model.storage.volume_resource import NO_PATH
 from model.values import replace
 from orchestrator.observe import inventory
 
@@ -69,11 +71,17 @@ def _visible(view: WindowsView) -> list[san_pb2.LunRow]:
     return [row for row in view.snapshot.luns or () if name in row.initiators]
 
 
+def _is_mounted(volume: VolumeView) -> bool:
+    """Return whether a host lists a shared volume. It does in a pause, unless the volume has failed or has no path."""
+    has_failed = volume.resource is not ResourceState.ONLINE or NO_PATH in volume.problem
+    return volume.state is not VolumeState.UNAVAILABLE and not has_failed
+
+
 def _mounted(view: WindowsView) -> list[int]:
     """Return the LUNs whose file system the host can use: shared volumes, and the disks that are online on it."""
     reply = view.snapshot.replies.get(view.node)
     online = {lun for lun, setup in _setups(view).items() if setup.has_partition and view.host.name in setup.online_on}
-    shared = {row.lun: row.state is not VolumeState.UNAVAILABLE for row in reply.volumes} if reply is not None else {}
+    shared = {row.lun: _is_mounted(row) for row in reply.volumes} if reply is not None else {}
     own = [row.lun for row in _visible(view) if row.lun not in shared and row.lun in online]
     return sorted([*own, *(lun for lun, available in shared.items() if available)])
 
