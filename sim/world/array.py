@@ -404,7 +404,7 @@ class ArrayPath:
         if session != self.session or self._dead or self.cut_in:
             self._drop(session)
             return
-        if not self.redirected:
+        if session is not None and not self.redirected:  # the node never sees a reply on a session that it gave up
             self._machine.array_answered_at = self._world.now
             self._machine.array_lost_at = None
         for tag, result in results:

@@ -7,7 +7,7 @@ import pytest
 from model.cluster.properties import PROFILES
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import CutArray, HealLinks
+from model.scenario.faults import CutArray, HealLinks, HoldPath
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -48,6 +48,15 @@ def test_checker_finds_failover_to_host_without_storage() -> None:
     world = running(Plan(nodes=3, vms=1), 1)
     with applied(named("failover_trusts_unverified_paths")), pytest.raises(InvariantViolation, match="lack of storage"):
         silence_owner_first(world)
+
+
+def test_checker_does_not_count_a_reply_on_an_abandoned_session_as_storage() -> None:
+    world = running(Plan(nodes=2, vms=1, paths=1), 1)
+    FaultInjector(world).inject(HoldPath("HyperV-1", delay_s=29))
+    wait(world, 20)
+    FaultInjector(world).inject(HoldPath("HyperV-1", delay_s=44))  # prevents a new login
+    wait(world, 15)
+    assert world.machines[NodeId(1)].array_lost_at is not None
 
 
 def test_vm_goes_directly_to_the_only_host_with_storage() -> None:
