@@ -109,14 +109,15 @@ class SectorChecker:
         """Check a write or an unmap. Return its sender's use of the disk that it touched, if it touched one."""
         uses = {} if change.sender is None else self.uses[change.sender]
         use = None
-        for extent in self._overlapping(change.lun, change.blocks):
+        node = self._node_behind(change)
+        for extent in self._overlapping(change.lun, change.blocks, node):
             disk = self.disks[extent.disk]
             if self._is_claim(change, extent):
                 continue
             use = uses.get(extent.disk)
             if use is None:
                 place = f"block {max(extent.start, change.blocks.start)} of LUN {change.lun}"
-                self._reuse(extent.disk, place, self._node_behind(change))
+                self._reuse(extent.disk, place, node)
             elif extent.layer is not None:
                 self._layer_changed(use, extent.layer, change)
             elif change.before:
@@ -127,9 +128,29 @@ class SectorChecker:
                 self._anchor_changed(disk_id, candidate, change.blocks)
         return use
 
-    def _overlapping(self, lun: LunId, blocks: range) -> list[_NamedExtent]:
-        extents = self._extents.get(lun, ())
-        return [extent for extent in extents if extent.start < blocks.stop and blocks.start < extent.stop]
+    def _overlapping(self, lun: LunId, blocks: range, node: NodeId | None) -> list[_NamedExtent]:
+        """Return the extents that `node` touches, and stop following the discarded saved states among them."""
+        extents = self._extents.get(lun, [])
+        touched = [extent for extent in extents if extent.start < blocks.stop and blocks.start < extent.stop]
+        for extent in tuple(touched):
+            if self._is_discarded(extent, node):
+                touched.remove(extent)
+                extents.remove(extent)
+        return touched
+
+    def _is_discarded(self, extent: _NamedExtent, node: NodeId | None) -> bool:
+        """Return True for a saved state on a volume whose extent a node's database has freed, as for a removed VM.
+
+        The anchor names it until a guest runs. `checkpoints` checks that no guest continues from a damaged state.
+        """
+        stored = self.disks[extent.disk].stored
+        if extent.layer is not None or node is None or stored is None or not stored.tree.shared:
+            return False
+        virtual = self._world.machines[node].core.replica.database.virtual
+        for user in virtual.users():
+            if user.definition.disk.id == extent.disk:
+                return all(place.first != extent.start for place in virtual.locations(user))
+        return True
 
     def _is_claim(self, change: MediumChange, extent: _NamedExtent) -> bool:
         """Return True if the cluster service has claimed an extent for the disk that is in it."""
@@ -232,11 +253,13 @@ class SectorChecker:
         disk.stored = StoredDisk(tree, self._world.array.media[tree.lun])
         layers = {layer.first: layer for layer in tree.layers}
         for blocks in tree.occupied():
-            for taken in self._overlapping(tree.lun, blocks):
+            extent = _NamedExtent(blocks.start, blocks.stop, tree.disk, layers.get(blocks.start))
+            if self._is_discarded(extent, use.vm.node):
+                continue
+            for taken in self._overlapping(tree.lun, blocks, use.vm.node):
                 self._reuse(taken.disk, f"the extent at block {blocks.start} of LUN {tree.lun}", use.vm.node)
             if self._world.array.unflushed(tree.lun, blocks):
                 raise self._violation(f"{disk.name} committed blocks that are still in the array's volatile cache")
-            extent = _NamedExtent(blocks.start, blocks.stop, tree.disk, layers.get(blocks.start))
             self._extents.setdefault(tree.lun, []).append(extent)
         self._verify(disk, disk.stored, "a commit changed a disk's contents")
 

@@ -80,7 +80,7 @@ def test_every_assignment_in_every_scenario_has_a_known_trigger(path: Path) -> N
         for fact in facts
         if fact.kind == "GROUP_ASSIGNED"
     ]
-    assert accounts
+    assert accounts or not scenario.definition.groups
     for account in accounts:
         assert account is not None
         assert account.trigger is not Trigger.UNKNOWN

@@ -35,6 +35,7 @@ class Reconnecting(observer.Observer):
         states = [*[ProcessState.RUNNING] * (len(STREAMS) - 1), ProcessState.DEAD]
         driver = SimpleNamespace(
             definition=SimpleNamespace(name="LAB"),
+            initial_definition=SimpleNamespace(name="LAB"),
             addresses=AsyncMock(side_effect=addresses),
             members=AsyncMock(side_effect=[[LabMember("HyperV-1", ProcessRole.NODE, state, NODE)] for state in states]),
         )

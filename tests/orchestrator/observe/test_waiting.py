@@ -41,7 +41,8 @@ class Scripted(Observer):
     """Returns the given snapshots in turn, and repeats the last."""
 
     def __init__(self, *snapshots: Snapshot) -> None:
-        super().__init__(cast("Driver", SimpleNamespace(definition=snapshots[0].definition)))
+        definition = snapshots[0].definition
+        super().__init__(cast("Driver", SimpleNamespace(definition=definition, initial_definition=definition)))
         self._snapshots = list(snapshots)
 
     async def poll(self, seen_by: NodeId | None = None) -> Snapshot:
