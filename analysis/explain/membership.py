@@ -6,6 +6,8 @@ from collections.abc import Iterator
 from datetime import datetime
 from typing import Final
 
+from model.history.facts import STARTED_BARE, STARTED_OUTSIDE
+
 from .logs.case import Case
 from .logs.events import Kind, LogEvent
 from .windows import CONSEQUENCE_WINDOW, between
@@ -46,10 +48,11 @@ def departures(case: Case) -> Iterator[tuple[LogEvent, tuple[str, ...]]]:
 
 
 def unclean_starts(case: Case) -> Iterator[LogEvent]:
-    """Yield each start of the cluster service that no stop precedes."""
+    """Yield each start of the cluster service that no stop precedes, except on a lab's host that is no node."""
     starts = case.of(Kind.SERVICE_STARTED)
     is_running = bool(starts and case.log.first and case.log.first < starts[0].at)
     for event in case.of(Kind.SERVICE_STARTED, *_ENDS):
-        if is_running and event.kind is Kind.SERVICE_STARTED:
+        is_node = STARTED_BARE not in event.line.text and STARTED_OUTSIDE not in event.line.text
+        if is_running and is_node and event.kind is Kind.SERVICE_STARTED:
             yield event
         is_running = event.kind is Kind.SERVICE_STARTED

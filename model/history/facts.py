@@ -176,6 +176,10 @@ MEMBERSHIP_FACTS: Final = frozenset(
 NEAR_MISS: Final = 2
 """HEARTBEATS_MISSED is recorded after this many misses in a row, as in published cluster logs of Windows Server."""
 
+STARTED_OUTSIDE: Final = "it is not a cluster member; waiting for an operator to add it"
+STARTED_BARE: Final = "it is idle, because this host is not in a cluster"
+"""The reasons of a SERVICE_STARTED fact on a host that is no node."""
+
 VM_BOOTED: Final = "the VM booted from its VHD and is running"
 VM_RESUMED_FROM_MEMORY: Final = "the VM resumed from its migrated memory and is running"
 VM_RESTORED_FROM_SAVE: Final = "the VM was restored from its saved state and is running"

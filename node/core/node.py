@@ -16,7 +16,7 @@ from model.cluster.layout import Layout
 from model.cluster.properties import timeout_factor
 from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, Instant, NodeId, StoreId
 from model.errors import Exit, Failure
-from model.history.facts import FactKind
+from model.history.facts import STARTED_BARE, STARTED_OUTSIDE, FactKind
 from model.status.view import View
 from model.storage.scsi import TestUnitReady
 
@@ -160,10 +160,10 @@ class NodeCore(Parts):
             else "looking for the cluster"
         )
         if self.is_evicted():
-            reason = "it is not a cluster member; waiting for an operator to add it"
+            reason = STARTED_OUTSIDE
         about = {"term": self.state.term, "last_index": self.state.log.last_index}
         if not self.replica.database.record.exists:
-            reason = "it is idle, because this host is not in a cluster"
+            reason = STARTED_BARE
             about = {"bare": 1}
         self.out.fact(FactKind.SERVICE_STARTED, reason, incarnation=self.incarnation, **about)
         self.election.start(now)
