@@ -37,6 +37,7 @@ class PsrpShell(Shell):
         super().__init__(launch)
         self._process: Process | None = None
         self._unacknowledged: set[str] = set()
+        self._to_close: set[str] = set()
         self._state_messages: set[int] = set()
         """The object ids of the PIPELINE_STATE messages whose last fragment is still to come."""
 
@@ -93,6 +94,7 @@ class PsrpShell(Shell):
         command_id = packet["guid"].decode().upper().replace(_POOL, "")
         if packet["kind"] != b"Data":
             self._unacknowledged.discard(command_id)
+            self._close_finished(process)
             self._notify()
             return
         data = base64.b64decode(packet["data"])
@@ -104,8 +106,15 @@ class PsrpShell(Shell):
                 self._state_messages.remove(object_id)
                 if command_id in self._outputs:
                     self._finish(self._outputs[command_id], 0)
-                assert process.stdin is not None, "standard input is a pipe"
-                process.stdin.write(f"<Close PSGuid='{command_id}' />\n".encode())  # frees the pipeline
+                self._to_close.add(command_id)
+                self._close_finished(process)
+
+    def _close_finished(self, process: Process) -> None:
+        """Free the pipelines that have ended. Like any packet, Close waits until the previous one is acknowledged."""
+        assert process.stdin is not None, "standard input is a pipe"
+        for command_id in sorted(self._to_close - self._unacknowledged):
+            self._to_close.remove(command_id)
+            process.stdin.write(f"<Close PSGuid='{command_id}' />\n".encode())
 
 
 def _fragments(data: bytes) -> Iterator[tuple[int, int, bytes]]:

@@ -194,8 +194,9 @@ def test_examples_of_the_fixtures_pass(tmp_path: Path) -> None:
 
 @pytest.mark.system
 def test_unknown_names_raise_the_documented_error(lab: Lab) -> None:
-    creates = {"add_switch", "add_vm", "set_affinity_rule", "set_group_set"}
-    for name in sorted({*actions.__all__} - creates):
+    creates = {"add_switch", "add_vm", "new_cluster", "set_affinity_rule", "set_group_set"}
+    names_no_object = {"set_parameter"}
+    for name in sorted({*actions.__all__} - creates - names_no_object):
         arguments = yaml_example(getattr(actions, name))["arguments"]
         key = next(iter(arguments), "")
         if key in ("name", "vm", "volume", "resource", "disk"):

@@ -1822,7 +1822,7 @@ def rename_vm(vm: str, *, new_name: str, configuration: Configuration = None) ->
     Example::
 
         func: rename_vm
-        arguments: {"vm": "Draft", "new_name": "Shop"}
+        arguments: {"vm": "Draft", "new_name": "Orders"}
     """
     return asdict(lab(configuration).rename_vm(vm=vm, new_name=new_name))
 

@@ -2429,9 +2429,9 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.add_vm("Draft", storage="Volume1", size="8 MiB", start=False)
-            >>> cluster.rename_vm("Draft", new_name="Shop").message
-            'Draft is now named Shop'
-            >>> result = cluster.remove_vm("Shop")
+            >>> cluster.rename_vm("Draft", new_name="Orders").message
+            'Draft is now named Orders'
+            >>> result = cluster.remove_vm("Orders")
         """
         return self._send(ActionResult, "POST", "/rename-vm", body={"vm": vm, "new_name": new_name})
 
