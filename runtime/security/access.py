@@ -137,7 +137,7 @@ HTTP_RULES: Final = (
     HttpRule(
         "POST",
         "/api/v1/",
-        """windows/cim windows/import-vm clear-node reset restart resume-vm start-cluster
+        """windows/cim windows/disks/{number} windows/import-vm clear-node reset restart resume-vm start-cluster
         stop-cluster update validate wait abort-shutdown schedule-shutdown windows/entries/{kind}""",
         OWNER,
     ),
