@@ -17,6 +17,7 @@ from model.formats.wording import describe_size, format_gib, format_size
 from model.lab.lab import BUS_NAMES
 from orchestrator.driver.driver import describe_address
 from orchestrator.observe import inventory
+from orchestrator.observe.json_models import Status
 
 Row: TypeAlias = dict[str, str | int]
 ORDER: Final = " order"
@@ -34,11 +35,10 @@ def group_rows(lab: LiveLab) -> list[Row]:
     for guest in lab.guests.values():
         types |= dict.fromkeys(guest.scene["nodes"], f"VM, node of {guest.definition.name}")
         types |= dict.fromkeys(guest.scene["groups"], f"Role of {guest.definition.name}")
-    addresses = {
-        group["name"]: describe_address(group["address"], group["ports"])
-        for level in (lab, *lab.guests.values())
-        for group in (level.status["groups"] if level.status is not None else ())
-    }
+    addresses: dict[str, str] = {}
+    for level in (lab, *lab.guests.values()):
+        if level.status is not None:
+            addresses |= _addresses(level.status)
     found = []
     for name, group in scene["groups"].items():
         disk = ", ".join(_disk_name(scene, lun) for lun in group["luns"])
@@ -56,6 +56,16 @@ def group_rows(lab: LiveLab) -> list[Row]:
         }
         found.append(row("group", name, group_state(group, scene), values))
     return found
+
+
+def _addresses(status: Status) -> dict[str, str]:
+    """Return where clients reach each group, including the floating addresses that its guest holds."""
+    parts = {group["name"]: [describe_address(group["address"], group["ports"])] for group in status["groups"]}
+    for floating in status["floating_addresses"]:
+        if floating["holder"] in parts:
+            published = describe_address(None, floating["ports"]) or floating["address"]
+            parts[floating["holder"]].append(f"floating address {floating['name']} at {published}")
+    return {name: "; ".join(filter(None, texts)) for name, texts in parts.items()}
 
 
 def _disk_name(scene: Scene, number: int) -> str:

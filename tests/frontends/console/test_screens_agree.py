@@ -127,6 +127,18 @@ def test_overview_timeline_and_metrics_show_the_same_failover(case: str, failove
     assert latest_failover(lab) == ("OnA" if failovers else "", seconds)
 
 
+def test_floating_address_is_shown_with_the_vm_that_holds_it() -> None:
+    lab, snapshot = monitored(HealLinks(), 1)
+    status = as_json(snapshot, Addresses())
+    status["floating_addresses"] = [
+        {"name": "shop", "address": "10.0.2.200", "holder": "OnB", "ports": {"80": "127.0.0.1:8080"}},
+        {"name": "spare", "address": "10.0.2.201", "holder": None, "ports": {}},
+    ]
+    lab._show(snapshot, status)
+    shown = {row["Name"]: row["Address"] for row in group_rows(lab)}
+    assert shown == {"OnA": "", "OnB": "floating address shop at 127.0.0.1:8080->80", "OnC": ""}
+
+
 def test_screens_show_bare_hosts_without_leader_or_votes() -> None:
     lab, snapshot = monitored(Submit(op.RemoveCluster(force=True)), 20)
     status = as_json(snapshot, Addresses())
