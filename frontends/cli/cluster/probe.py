@@ -57,7 +57,9 @@ def probe(
         if unreachable or not names:
             text = f"{unreachable[0]} has no" if unreachable else "no VM has a"
             candidates = ", ".join(list(addresses)[:10])
-            remedy = f"probe one of: {candidates}" if candidates else "add a VM, or probe a guest cluster with --lab"
+            remedy = "add a VM, or probe a guest cluster with --lab; see `hvc labs`"
+            if candidates:
+                remedy = f"probe one of: {candidates}"
             raise Failure(Exit.REFUSED, f"{text} client endpoint", remedy)
         targets = {name: addresses[name] for name in names}
         async with Probe(targets, interval_ms / 1000, write=not read_only, stall_s=STALL_S) as client:
