@@ -1,13 +1,13 @@
-"""How the runner of the reference's examples reads a page and judges a result. The page here is our own."""
+"""How the runner of the reference's examples reads a page and classifies a result. The page here is our own."""
 
 from __future__ import annotations
 
 import pytest
 
 from frontends.powershell import build, reference, table
-from tools.bench.reference_examples.judge import ExampleVerdict, judge, type_mismatches
 from tools.bench.reference_examples.pages import parse_page
 from tools.bench.reference_examples.plans import ExamplePlan, read_plans
+from tools.bench.reference_examples.verdicts import ExampleVerdict, classify, type_mismatches
 
 PAGE = r"""
 ## EXAMPLES
@@ -64,7 +64,7 @@ def test_names_are_replaced_once_and_only_as_whole_words() -> None:
 def test_example_passes_only_if_it_works_or_meets_its_own_gap(
     plan: ExamplePlan, errors: list[str], mismatches: list[str], gaps: list[str], verdict: ExampleVerdict, planned: bool
 ) -> None:
-    result = judge(plan, errors, mismatches, gaps)
+    result = classify(plan, errors, mismatches, gaps)
     assert (result.verdict, result.planned) == (verdict, planned)
 
 

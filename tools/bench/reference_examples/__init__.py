@@ -22,10 +22,10 @@ import msgspec
 from tests.docker import engine
 from tools.bench.harness import BenchRun, Unavailable, entry, progress
 
-from .judge import ExampleResult, ExampleVerdict, run_example
 from .pages import ReferenceExample, read_examples
 from .plans import ExamplePlan, read_plans
 from .session import new_session
+from .verdicts import ExampleResult, ExampleVerdict, run_example
 
 
 def _is_selected(patterns: Sequence[str], *names: str) -> bool:

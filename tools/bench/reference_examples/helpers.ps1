@@ -1,4 +1,4 @@
-# Functions for judge.py, and for the set-up and checks in suites/.
+# Functions for verdicts.py, and for the set-up and checks in suites/.
 $PSStyle.OutputRendering = 'PlainText'
 $null = New-Item C:\Work -ItemType Directory
 $KeptVariables = @((Get-Variable).Name) + 'KeptVariables'

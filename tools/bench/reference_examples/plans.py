@@ -17,7 +17,7 @@ SUITES: Final = Path(__file__).with_name("suites")
 
 
 class ExamplePlan(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """How to run and judge one example.
+    """How to run and check one example.
 
     A check is `CODE => PATTERN`. The code's output, joined by commas, must match the pattern, in which `*` is any text.
     The code may use $Out (the example's output), $Own (the output of the page's cmdlet) and $Text (what a user sees).

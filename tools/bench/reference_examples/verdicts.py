@@ -58,15 +58,15 @@ def run_example(session: ExampleSession, example: ReferenceExample, plan: Exampl
     mismatches = type_mismatches(example, plan, type_names)
     for check in filter(None, (plan.check, plan.change)):
         mismatches += _mismatches(session, check)
-    return msgspec.structs.replace(judge(plan, errors, mismatches, ran.gaps + shown.gaps), text=text)
+    return msgspec.structs.replace(classify(plan, errors, mismatches, ran.gaps + shown.gaps), text=text)
 
 
 def no_result(*errors: str) -> ExampleResult:
-    """Return the result of an example that our own data kept from being judged."""
+    """Return the result of an example that our own data kept from being checked."""
     return ExampleResult(ExampleVerdict.NO_RESULT, planned=False, errors=errors)
 
 
-def judge(plan: ExamplePlan, errors: Sequence[str], mismatches: Sequence[str], gaps: Sequence[str]) -> ExampleResult:
+def classify(plan: ExamplePlan, errors: Sequence[str], mismatches: Sequence[str], gaps: Sequence[str]) -> ExampleResult:
     """Return the verdict. An example without a check never counts as working."""
     if plan.error:
         if not _mentions(errors, plan.error):
