@@ -39,7 +39,8 @@ A session is also silent about:
 - `$PSVersionTable`, `$IsWindows`, Linux paths in `$env:TEMP`, and whatever else PowerShell 7 on Linux does differently
   from Windows PowerShell without an error;
 - Linux paths in the output of `Convert-Path`, `Get-FileHash` and `Select-String`, and in PowerShell's own errors;
-- a file that is larger than the free space of a host's drive, or that has `*` or `?` in its name;
+- the free space of a host's drive, which files do not reduce, and an empty `C:\\ClusterStorage` without shared volumes;
+- a Linux program, or a method of an earlier `FileInfo` or `DirectoryInfo`, that uses a volume after it has failed;
 - `-is` and `GetType()` on CIM instances and other stand-ins, and missing properties of the stand-ins for .NET classes;
 - a witness disk of less than 512 MiB, and that `-AsJob` and `Restart-Computer` return only when their work is done;
 - environment variables that are not set, such as `$env:ComSpec`, or that are read in an unusual case;

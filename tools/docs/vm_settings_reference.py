@@ -16,8 +16,8 @@ them. The keys are the properties of the Hyper-V module, in any case. A device's
 `DvdDrive0` or `NetworkAdapter0`. A new VM has these three; one of generation 2 has no DVD drive.
 
 A setting without an effect is **stored only**: scripts read it back, but the VM behaves as before. Dynamic Memory does
-not change what a VM takes on its host, and a VLAN does not separate VMs. Only `HardDrive0` holds data. Any other drive
-is a path that the lab never opens, and an ISO or switch of any other device does not limit where the VM can run.
+not change what a VM takes on its host, and a VLAN does not separate VMs. A second disk outside cluster storage is a
+path that the lab never opens, and the ISO or switch of a later device does not limit where the VM can run.
 
 A [real VM](real-vm-hardware.md#settings) refuses a setting that would not reach its guest. The last column says what
 happens to a value other than the default. For a real VM, the default of `Firmware.SecureBoot` is `Off`.

@@ -1,5 +1,6 @@
 using System;
 using System.Collections.Concurrent;
+using System.Collections.Generic;
 using System.IO;
 using System.Linq;
 using System.Text.Json;
@@ -63,6 +64,7 @@ public static class FileSystems
     internal static void Require(string local, string node, bool needsSpace = false)
     {
         var (host, path) = WindowsPath.Locate(local);
+        OpenFiles.Watch();
         if (host != null && !host.Equals(Lab.Node, AnyCase)) Reach(host);
         switch (path.TrimEnd('\\').Split('\\'))
         {
@@ -91,8 +93,37 @@ public static class FileSystems
         return true;
     }
 
+    /// <summary>Returns whether the host, volume or share of a real path is down. Unlike `Require`, this neither waits nor changes files.</summary>
+    internal static bool HasFailed(string local)
+    {
+        var (host, path) = WindowsPath.Locate(local);
+        try
+        {
+            if (host == null)
+                foreach (var row in Rows(Lab.Node).Where(row => path.StartsWith(Text(row, "Path") + @"\", AnyCase)))
+                {
+                    if (Text(row, "problem") != "") return !row.GetProperty("paused").GetBoolean();
+                    host = Text(row, "host");
+                }
+            if (host != null && !host.Equals(Lab.Node, AnyCase)) Reach(host);
+            return false;
+        }
+        catch (Exception error) when (error is IOException or LabException) { return true; }
+    }
+
+    /// <summary>Reports a new file that is larger than the free space of a host's drive.</summary>
+    public static void ReportIfTooLarge(string local)
+    {
+        if (!WindowsPath.IsOnDrives(local) || WindowsPath.Locate(WindowsPath.Canonical(local)) is not (string host, var path)) return;
+        foreach (var drive in Lab.Recent(Lab.Query("windows/cim/Win32_LogicalDisk", "as_node", host)).Rows)
+            if (path.StartsWith(Text(drive, "DeviceID")) && new FileInfo(local).Length > drive.GetProperty("FreeSpace").GetInt64())
+                Gaps.Report("drive-never-fills", WindowsPath.FromLocal(local));
+    }
+
+    static List<JsonElement> Rows(string node) => Lab.Recent(Lab.Query("windows/file-systems", "as_node", node)).Rows;
+
     /// <summary>Returns the folder of a shared volume that works and is not full, or null.</summary>
-    internal static string AvailableVolume() => Lab.Recent(Lab.Query("windows/file-systems", "as_node", Lab.Node)).Rows
+    internal static string AvailableVolume() => Rows(Lab.Node)
         .Where(row => Text(row, "problem") == "" && !row.GetProperty("full").GetBoolean()).Select(row => Text(row, "Path")).FirstOrDefault(WindowsPath.IsShared);
 
     static void RequireShare(string root, string node)
@@ -126,7 +157,7 @@ public static class FileSystems
     {
         try
         {
-            foreach (var row in Lab.Recent(Lab.Query("windows/file-systems", "as_node", node)).Rows)
+            foreach (var row in Rows(node))
                 if (root.Equals(Text(row, "Path"), AnyCase)) return row;
             return null;
         }

@@ -105,12 +105,19 @@ public static class Lab
     {
         var content = body as HttpContent ?? new StringContent(JsonSerializer.Serialize(body), Encoding.UTF8, "application/json");
         try { return JsonDocument.Parse(Send(method, path, content, cancel)).RootElement; }
-        finally { Interlocked.Increment(ref changes); }
+        finally
+        {
+            Interlocked.Increment(ref changes);
+            OpenFiles.ReportUnavailable();
+        }
     }
 
     /// <summary>Fetches a list, or a single object as a list of one.</summary>
-    public static Listing List(string path, CancellationToken cancel = default) =>
-        Listings[path] = new Listing(Get(path, cancel));
+    public static Listing List(string path, CancellationToken cancel = default)
+    {
+        int changesBefore = changes; // another thread may send an action while this one waits for the reply
+        return Listings[path] = new Listing(Get(path, cancel), changesBefore);
+    }
 
     /// <summary>Returns the last listing of `path` if it is still recent, and a new one otherwise.</summary>
     public static Listing Recent(string path, CancellationToken cancel = default) =>
@@ -122,11 +129,12 @@ public static class Lab
     public sealed class Listing
     {
         readonly long fetchedAt = Environment.TickCount64;
-        readonly int changesBefore = changes;
+        readonly int changesBefore;
         Dictionary<string, JsonElement> byName;
 
-        internal Listing(JsonElement found)
+        internal Listing(JsonElement found, int changesBefore)
         {
+            this.changesBefore = changesBefore;
             if (found.ValueKind != JsonValueKind.Array) Rows.Add(found);
             else foreach (var row in found.EnumerateArray()) Rows.Add(row);
         }

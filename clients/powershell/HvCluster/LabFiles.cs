@@ -270,6 +270,7 @@ public static class LabFiles
     /// <summary>Stores a file that was just written, and deletes it if the cluster refuses it.</summary>
     public static void StoreNew(string local)
     {
+        FileSystems.ReportIfTooLarge(local);
         try { StoreAll(local); }
         catch (LabException)
         {

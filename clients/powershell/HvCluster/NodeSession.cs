@@ -98,6 +98,7 @@ static class NodeSession
         AddTypeName("IO.Directory", typeof(WindowsIO.Directory));
         AddTypeName("IO.Path", typeof(WindowsIO.Path));
         AddTypeName("IO.Compression.ZipFile", typeof(WindowsIO.ZipFile));
+        AddTypeName("IO.Compression.ZipFileExtensions", typeof(WindowsIO.ZipFileExtensions));
         PathArguments.Translate(Assembly.Load("Microsoft.PowerShell.ConsoleHost"));
         var providers = (Dictionary<string, SessionStateProviderEntry>)Table("s_providerCache")[Engine];
         providers["Registry"] = new SessionStateProviderEntry("Registry", typeof(Windows.RegistryProvider), null);
@@ -160,6 +161,8 @@ sealed class SystemDriveProvider : DriveCmdletProvider
     {
         ResizableConsole.Install(Host);
         SessionState.InvokeCommand.PostCommandLookupAction = MissingNames.AfterLookup;
+        // The runspace gets its type data after its drives.
+        SessionState.InvokeCommand.PostCommandLookupAction += (_, _) => FileObjects.AddTo(Gaps.Hidden(Runspace.DefaultRunspace, "ExecutionContext"));
         string root = Environment.GetEnvironmentVariable("HVC_DRIVE");
         if (root != null)
         {

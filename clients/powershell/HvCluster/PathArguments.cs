@@ -27,7 +27,7 @@ static class PathArguments
     /// <summary>Makes the cmdlets of one of PowerShell's assemblies translate their paths.</summary>
     internal static void Translate(Assembly assembly)
     {
-        foreach (string name in Writers) Translate(assembly.GetType($"{Namespace}.{name}Command"), LabFiles.ForWriting);
+        foreach (string name in Writers) Translate(assembly.GetType($"{Namespace}.{name}Command"), ForWriting);
         foreach (string name in Readers) Translate(assembly.GetType($"{Namespace}.{name}Command"), LabFiles.ForReading);
         // The engine loses the server's name when it resolves a path relative to a UNC location.
         foreach (string name in new[] { "SetLocation", "PushLocation" })
@@ -35,6 +35,14 @@ static class PathArguments
         if (assembly.GetType($"{Namespace}.NewObjectCommand") is { } type)
             foreach (string parameter in new[] { "TypeName", "ArgumentList" })
                 Setters[Tuple.Create(type, parameter)] = (Action<object, object>)((cmdlet, value) => SetForNewObject(cmdlet, parameter, value));
+    }
+
+    /// <summary>A pattern may stand for a file that exists, so it is not a new name.</summary>
+    static string ForWriting(string path)
+    {
+        string local = WindowsPath.ToLocal(path), folder = Path.GetDirectoryName(local), name = Path.GetFileName(local);
+        bool isPattern = name.AsSpan().ContainsAny('*', '?') && Directory.Exists(folder);
+        return LabFiles.ForWriting(isPattern && Directory.GetFiles(folder, name) is [var only] ? only : local);
     }
 
     static void Translate(Type type, Func<string, string> open)
@@ -101,8 +109,9 @@ static class PathArguments
         };
     }
 
-    static void ReportIfUntranslated(string file)
+    internal static void ReportIfUntranslated(string file)
     {
-        if (WindowsPath.IsRooted(Path.GetFileName(file))) Gaps.Report("path-unknown-to-dotnet", Path.GetFileName(file));
+        string path = string.Join('\\', file.Split('/').SkipWhile(part => !WindowsPath.IsRooted(part)));
+        if (path != "") Gaps.Report("path-unknown-to-dotnet", path);
     }
 }

@@ -27,7 +27,6 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
     static readonly FieldInfo TypeOf = typeof(ProviderInfo).GetField("<ImplementingType>k__BackingField", Any);
     static readonly ConcurrentDictionary<string, MethodInfo> Methods = new();
     static readonly ConditionalWeakTable<ProviderInfo, ProviderInfo> BuiltinInfos = new();
-    static readonly ConditionalWeakTable<TypeTable, object> Extended = new();
 
     /// <summary>Runs `work` with PowerShell's own provider in place. The -FilePath of remoting cmdlets accepts no other.</summary>
     internal static void WithBuiltin(PSCmdlet cmdlet, Action work)
@@ -66,31 +65,7 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
         return copy;
     }
 
-    string Local(string path)
-    {
-        string local = WindowsPath.ToLocal(path);
-        if (local != null && WindowsPath.IsOnDrives(local)) ReportWindowsPaths();
-        return local;
-    }
-
-    void ReportWindowsPaths()
-    {
-        var types = (TypeTable)Member(Engine, "TypeTable");
-        if (types == null || !Extended.TryAdd(types, types)) return;
-        foreach (var (type, name) in new[] { (typeof(FileSystemInfo), "FullName"), (typeof(FileInfo), "DirectoryName"), (typeof(PathInfo), "Path") })
-            types.AddType(new TypeData(type) { Members = { [name] = new CodePropertyData(name, typeof(WindowsFileSystem).GetMethod($"{name}Of")) } });
-    }
-
-    public static string FullNameOf(PSObject item) => Reported(((FileSystemInfo)item.BaseObject).FullName);
-
-    public static string PathOf(PSObject location) => $"{location.BaseObject}" is var path && WindowsPath.IsRooted(path) ? path.Replace('/', '\\')
-        : Reported(path) is ['\\', ..] unc ? unc : path;
-
-    public static string DirectoryNameOf(PSObject item) => Reported(((FileInfo)item.BaseObject).DirectoryName);
-
-    /// <summary>$env:TEMP is a real path, so that any program can use it. The items in it keep that form.</summary>
-    static string Reported(string local) =>
-        local.StartsWith(Environment.GetEnvironmentVariable("TEMP") ?? "\0", StringComparison.Ordinal) ? local : WindowsPath.FromLocal(local);
+    static string Local(string path) => WindowsPath.ToLocal(path);
 
     string Writable(string path) => LabFiles.ForWriting(Local(path));
 
@@ -150,11 +125,11 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
         bool isFolder = Directory.Exists(source);
         if (Exclude?.Any(Matches) == true || (!isFolder && !PassesFilter(source))) return;
         if ((WindowsPath.Canonical(target) + "/").StartsWith(WindowsPath.Canonical(source) + "/", StringComparison.Ordinal))
-            throw new IOException($"Cannot overwrite the item {Reported(source)} with itself.");
-        if (!ShouldProcess($"Item: {Reported(source)} Destination: {Reported(target)}", isFolder ? "Copy Directory" : "Copy File")) return;
+            throw new IOException($"Cannot overwrite the item {FileObjects.Shown(source)} with itself.");
+        if (!ShouldProcess($"Item: {FileObjects.Shown(source)} Destination: {FileObjects.Shown(target)}", isFolder ? "Copy Directory" : "Copy File")) return;
         if (isFolder) Directory.CreateDirectory(target);
         else if (Directory.Exists(Path.GetDirectoryName(target))) LabFiles.Copy(source, target, overwrite: true);
-        else throw new DirectoryNotFoundException($"Could not find a part of the path '{Reported(target)}'.");
+        else throw new DirectoryNotFoundException($"Could not find a part of the path '{FileObjects.Shown(target)}'.");
         WriteItemObject(isFolder ? new DirectoryInfo(target) : new FileInfo(target), target, isFolder);
         if (isFolder && recurse)
             foreach (string child in Directory.GetFileSystemEntries(source)) CopyTree(Local(child), Inside(target, child), recurse);

@@ -1,4 +1,4 @@
-# Writes the C# of the stand-ins for [IO.File], [IO.Directory], [IO.Path] and [IO.Compression.ZipFile]. Each has the
+# Writes the C# of the stand-ins for [IO.File], [IO.Directory], [IO.Path] and the classes for zip files. Each has the
 # members of the real class that PowerShell can call, and translates their paths; see WindowsIO.cs.
 function Format-Type([type] $Type) {
     if ($Type -eq [void]) { return 'void' }
@@ -16,7 +16,7 @@ function Format-Parameter([Reflection.ParameterInfo] $Parameter) {
 
 '#pragma warning disable'
 'namespace HvCluster.WindowsIO;'
-foreach ($class in [IO.File], [IO.Directory], [IO.Path], [IO.Compression.ZipFile]) {
+foreach ($class in [IO.File], [IO.Directory], [IO.Path], [IO.Compression.ZipFile], [IO.Compression.ZipFileExtensions]) {
     $real = Format-Type $class
     "public static partial class $($class.Name) {"
     foreach ($field in $class.GetFields()) { "public static readonly $(Format-Type $field.FieldType) $($field.Name) = $real.$($field.Name);" }
@@ -27,7 +27,7 @@ foreach ($class in [IO.File], [IO.Directory], [IO.Path], [IO.Compression.ZipFile
         $translate = switch -Regex ("$($class.Name).$($method.Name)") {
             { $onlyText } { 'ToUnix'; break }
             '^File\.(Write|Append|Create|OpenWrite|Replace)|^Directory\.CreateDirectory' { 'LabFiles.ForWriting'; break }
-            '^File\.(Read|Open)|^ZipFile\.' { 'LabFiles.ForReading'; break }
+            '^File\.(Read|Open)|^ZipFile' { 'LabFiles.ForReading'; break }
             default { 'WindowsPath.ToLocal' }
         }
         $arguments = @(foreach ($parameter in $parameters) {

@@ -114,7 +114,7 @@ public static class WindowsPath
     /// <summary>Throws IOException if a real path on the lab's drives has a name that only Linux allows, such as one with a time of day.</summary>
     public static void RequireValidNames(string local)
     {
-        if (!IsOnDrives(local) || Regex.Match(local[Root.Length..], "[:<>|\"]") is not { Success: true } found) return;
+        if (!IsOnDrives(local) || Regex.Match(local[Root.Length..], "[:<>|*?\"]") is not { Success: true } found) return;
         if (Regex.IsMatch(local[Root.Length..], "^[^:]*:[^:/]+$")) Gaps.Report("no-data-streams", FromLocal(local));
         throw new IOException($"The filename, directory name, or volume label syntax is incorrect: '{FromLocal(local)}'. A name cannot contain '{found.Value}'.");
     }

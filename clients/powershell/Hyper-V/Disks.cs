@@ -111,6 +111,7 @@ partial class ResizeVHD
         if (use is { IsExternal: true } && use["fills_lun"] == "True") Gaps.Report("guest-sees-old-size", path);
         else if (use?.Kind == "disk") Post("grow-vhd", "path", use["Path"], "size", $"{grown.Size} B");
         if (use?.Kind != "disk" || use.IsExternal) grown.Write(Local(path, host), disk.Extents(Local(path, host)));
+        FileSystems.ReportIfTooLarge(Local(path, host));
         return path;
     });
 }

@@ -107,6 +107,11 @@ Get-ClusterResource 'Cluster Name' | Set-ClusterParameter HostRecordTTL 300
 Assert-Equal 300 (Get-ClusterResource 'Cluster Name' | Get-ClusterParameter HostRecordTTL).Value
 Assert-Reported former-witness { Set-ClusterQuorum -NoWitness }
 
+# A new node brings the unused LUNs along.
+Remove-ClusterNode HV3 -Force
+Assert-Reported unformatted-disk { Add-ClusterNode HV3 }
+Assert-Equal 'True,True' (Get-Disk 3, 4).IsClustered
+
 # A VM outlives the cluster.
 $null = New-VM Web 64MB -Path C:\ClusterStorage\Gold -NewVHDPath C:\ClusterStorage\Gold\Web.vhdx -NewVHDSizeBytes 16MB | Add-ClusterVirtualMachineRole
 Assert-Error '*in use*' { Rename-Item C:\ClusterStorage\Gold Other }

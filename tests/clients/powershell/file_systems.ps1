@@ -18,6 +18,8 @@ $uses = [ordered]@{
     write = { [IO.File]::WriteAllText("$args\g.txt", 'x'); 'x' }
     stream = { (New-Object IO.StreamWriter "$args\h.txt").Close(); 'x' }
     exists = { if ([IO.File]::Exists("$args\h.txt")) { 'x' } }
+    cast = { if (([IO.FileInfo]"$args\H.txt").Exists) { 'x' } }
+    parameter = { & { param([IO.DirectoryInfo] $Folder) if ($Folder.GetFiles()) { 'x' } } "$args" }
 }
 $all = $uses.Keys -join ','
 function Get-Working([string] $Folder) { $uses.Keys | Where-Object { try { (& $uses[$_] $Folder) -eq 'x' } catch { $false } } }
@@ -32,6 +34,14 @@ Assert-Equal '' (Get-Reported {
 Assert-Equal 'False,theirs' @(Test-Path D:\note.txt; Get-Content \\HV2\d$\note.txt)
 Assert-Equal 'D:\a.txt,\\HV2\d$\a.txt,\\nas\backup\a.txt' (Get-Item d:\A.txt, \\HV2\D$\a.txt, \\nas\backup\a.txt).FullName
 Assert-Equal 'x' (Invoke-Command HV2 { Get-Content \\nas\backup\a.txt })
+Assert-Gaps '' {
+    Compress-Archive $one\a.txt \\nas\backup\a.zip
+    Expand-Archive \\nas\backup\a.zip \\nas\backup\unpacked
+    Compress-Archive \\nas\backup\unpacked D:\all.zip
+    Compress-Archive \\nas\backup\unpacked\*, $one\e D:\all.zip -Update
+    Expand-Archive D:\all.zip $two\zip
+    Assert-Equal 'x,x,True' @(Get-Content $two\zip\unpacked\a.txt, $two\zip\a.txt; Test-Path $two\zip\e\f)
+}
 Push-Location \\nas\backup\e
 'x' > relative.txt
 Assert-Equal '\\nas\backup\e,x' @($PWD.Path; Get-Content \\nas\backup\e\relative.txt)
@@ -56,10 +66,19 @@ Assert-Equal 'True' ("$(Get-Reported { 'x' > \\other\share\a.txt })" -like '*\\o
 Assert-Equal 'True' ("$(Get-Reported { Set-Content E:\a.txt x })" -like '*drive E:*windows.drive*')
 Assert-Equal '' (Get-Working C:\ClusterStorage\Volume9)
 Assert-Reported path-unknown-to-dotnet { [IO.StreamReader]::new('D:\a.txt') }
+Assert-Reported path-unknown-to-dotnet { [IO.FileInfo]::new('D:\a.txt').Exists }
+Assert-Reported drive-never-fills { New-VHD D:\fixed.vhd -Fixed -SizeBytes 201GB; Remove-Item D:\fixed.vhd }
+Assert-Gaps '' { New-VHD D:\dynamic.vhdx -SizeBytes 201GB }
+Assert-Error '*syntax is incorrect*' { New-Item 'D:\why?.txt' }
+Assert-Error '*syntax is incorrect*' { 'x' | Out-File -LiteralPath 'D:\all*.txt' }
+Assert-Equal 'y' @('y' > D:\g.*; Get-Content D:\g.txt)
 Assert-Error '*used by another process*' { 'x' > $one\Web\Web.vhd }
 Assert-Error '*used by another process*' { [IO.File]::Delete("$one\Web\Web.vhd") }
 
-$null = Stop-ClusterResource Volume2
+$folder = Get-Item $two
+$streams = $one, $two | ForEach-Object { [IO.File]::AppendText("$_\log.txt") }
+Assert-Gaps "$two\log.txt" { Stop-ClusterResource Volume2; $streams.Close() }
+Assert-Equal 'False' $folder.Exists
 Assert-Equal '' (Get-Working $two)
 Assert-Equal "Volume1,Volume1,$one\a.txt" @((Get-ChildItem C:\ClusterStorage).Name; (Get-Item C:\ClusterStorage\*).Name; (Get-ChildItem C:\ClusterStorage a.txt -Recurse).FullName)
 Assert-Equal "False,$two\a" @([IO.Directory]::Exists($two); Join-Path $two a)
@@ -82,6 +101,11 @@ Assert-Equal "$all,$all" @(Get-Working D:; Get-Working \\nas\backup)
 $null = Start-HvcProcess san
 Wait-Until { Test-Path $one\a.txt }
 
-$null = Stop-HvcProcess HV2
+$stream = New-Object IO.StreamWriter \\HV2\d$\log.txt
+Assert-Reported open-file-outlives-storage {
+    Start-Job { Stop-HvcProcess HV2 } | Wait-Job # this session does not see the action
+    Wait-Until { Get-Content $env:HVC_GAPS/* -ErrorAction Ignore }
+}
+$stream.Close()
 foreach ($folder in $onHV2) { Assert-Equal $folder @($folder; Get-Working $folder) }
 'done'

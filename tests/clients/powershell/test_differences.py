@@ -66,5 +66,5 @@ def test_strict_session_lists_each_difference_once_and_fails(lab: Lab) -> None:
 
 @pytest.mark.system
 @pytest.mark.parametrize("subject", ["session", "vms", "cluster"])
-def test_script_is_told_of_the_differences_that_it_meets_and_of_no_others(lab: Lab, subject: str) -> None:
+def test_session_reports_exactly_the_differences_that_a_script_meets(lab: Lab, subject: str) -> None:
     assert_passes(lab.run_powershell(HERE / f"differences_{subject}.ps1", node="HV1", timeout=280))
