@@ -149,7 +149,10 @@ class SectorChecker:
         virtual = self._world.machines[node].core.replica.database.virtual
         for user in virtual.users():
             if user.definition.disk.id == extent.disk:
-                return all(place.first != extent.start for place in virtual.locations(user))
+                kept = [virtual.memory(user.name)]
+                if (order := virtual.open_order(user.name)) is not None:
+                    kept += [part.memory for part in order.parts]
+                return extent.start not in {place.first for place in kept if place is not None}
         return True
 
     def _is_claim(self, change: MediumChange, extent: _NamedExtent) -> bool:

@@ -6,13 +6,18 @@ import pytest
 
 from model import operations as op
 from model.scenario.faults import OWNER_OF, KillProcess, RepairAll
+from node.core.database.records import Location
+from node.core.database.virtual_disks import VirtualDisks
 from sim.checkers.order_counts import CIRCUMSTANCES, ORDERS, count_name
+from sim.checkers.sectors import SectorChecker
 from sim.explore.coverage import Coverage
 from sim.faults.labs import disk_plan
 from sim.faults.run_seed import run_seed
+from sim.world.interface import InvariantViolation
 from tests.conftest import amount
 from tests.sim.storage.test_checkpoints_and_space import Operator
 from tests.sim.storage.test_layout_changes import SPARE, assert_serves, database_of
+from tests.sim.test_regressions import fails_with
 
 DATA = "C:/ClusterStorage/Volume2/data.vhdx"
 ATTACH = op.AddDevice("D1", "HardDrive", {"ControllerType": "SCSI", "Path": DATA})
@@ -77,3 +82,18 @@ def test_campaign_loses_no_sector_and_covers_every_order_and_circumstance() -> N
     assert [order for order in ORDERS if not coverage.orders[count_name(order, "done")]] == []
     for circumstance in CIRCUMSTANCES:
         assert any(coverage.orders[count_name(order, circumstance)] for order in ORDERS), circumstance
+
+
+@fails_with(SectorChecker, "_overlapping", "self._is_discarded(extent, node)", "False")
+def test_saved_state_of_a_removed_vm_is_free_space_although_its_disk_is_kept() -> None:
+    lab = Operator(volumes=1, real=True)
+    lab.perform(op.PowerVm("D1", "save"), op.RemoveVm("D1", keep_disks=True), op.AddVm("Web", "Volume1", "1 MiB"))
+    assert_serves(lab)
+
+
+def test_checker_detects_a_disk_that_is_placed_over_a_saved_state(monkeypatch: pytest.MonkeyPatch) -> None:
+    lab = Operator(volumes=1, real=True)
+    lab.perform(op.PowerVm("D1", "save"))
+    monkeypatch.setattr(VirtualDisks, "locations", lambda _, user: [Location.of(user.definition.disk)])
+    with pytest.raises(InvariantViolation, match="belongs to D1"):
+        lab.perform(op.AddVm("Web", "Volume1", "1 MiB"))
