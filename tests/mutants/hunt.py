@@ -19,7 +19,7 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.operations import OPERATIONS
-from model.scenario.faults import LEADER, OWNER_OF, KillArray, KillProcess
+from model.scenario.faults import LEADER, OWNER_OF, KillArray, KillProcess, StartAll
 from model.values import replace
 from sim.faults.labs import disk_plan
 from sim.faults.run_seed import Plan, run_history, run_seed
@@ -85,6 +85,8 @@ DISK_WORK_EVERY: Final = 2
 """One seed in this many also runs two operators who work on virtual disks."""
 VOLUME_STATES_EVERY: Final = 7
 """One seed in this many also runs a volume that is taken offline, fails and is redirected."""
+LAST_NODE_EVERY: Final = 11
+"""One seed in this many also runs a lab that shrinks to one node, and to which all others return together."""
 AFTER_S: Final = 40
 
 DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "explanation" / "mutants.md"
@@ -135,6 +137,16 @@ def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledAction]]:
     steps = [fact.at for fact in facts if fact.at > at and fact.get("lun") is not None]
     then = rng.choice(steps or [at]) - rng.randrange(2 * LINK_HIGH_US)
     return plan, seed, [first, ScheduledAction(then, KillArray(), US_PER_S // 10)]
+
+
+def last_node_of(seed: int) -> tuple[Plan, int, list[ScheduledAction]]:
+    """Return a short extra run, in which all hosts but one die in turn and then start at the same moment."""
+    lab = LABS[seed % len(LABS)]
+    victims = random.Random(f"{seed}/last").sample(range(1, lab.nodes + 1), lab.nodes - 1)
+    faults = [*(KillProcess(f"HyperV-{node}") for node in victims), StartAll()]
+    gap_s = AFTER_S * (SHORT_TIMEOUTS_SCALE if lab is SHORT_TIMEOUTS else 1.0)
+    schedule = [ScheduledAction(int(step * gap_s * US_PER_S), fault) for step, fault in enumerate(faults, 1)]
+    return replace(lab, minutes=(len(faults) + 1) * gap_s / 60), seed, schedule
 
 
 def with_checkpoints(seed: int) -> Plan:
@@ -192,6 +204,8 @@ def find_violation(mutant: Mutant | None, seed: int) -> str | None:
                 verdict = run_seed(with_volume_states(), seed)
             if verdict.ok and seed % DISK_WORK_EVERY == 0:
                 verdict = run_seed(disk_plan(seed, minutes=2), seed)
+            if verdict.ok and seed % LAST_NODE_EVERY == 0:
+                verdict = run_history(*last_node_of(seed))
         except CpuLimitExceeded:
             return f"seed {seed}: does not terminate within {MAX_CPU_S:g} s of CPU time"
         finally:
