@@ -6,7 +6,7 @@ import pytest
 
 from model import operations as op
 from model.scenario.faults import OWNER_OF, KillProcess, RepairAll
-from node.core.database.records import Location
+from model.storage.location import Location
 from node.core.database.virtual_disks import VirtualDisks
 from sim.checkers.order_counts import CIRCUMSTANCES, ORDERS, count_name
 from sim.checkers.sectors import SectorChecker
