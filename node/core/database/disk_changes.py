@@ -203,12 +203,15 @@ class DiskChanges:
         """Give a user a definition that may have other disks. Those that it gains must be detached."""
         old = {disk.id: disk for disk in user.definition.disks}
         gained = [disk for disk in role.disks if old.pop(disk.id, None) is None]
+        lost = list(old.values())
         new = replace(user, definition=role)
-        for disk in old.values():
+        for disk in lost:
             self._detach(user, disk)
         for disk in gained:
             self._adopt(disk, user.name)
-        if gained and not user.runs:  # a running VM fences the disk with the id of an order instead
+        # The new token outranks a gained disk's last user, and ends an inspection that would still open a lost disk.
+        # A running VM opens and closes its disks through an order instead.
+        if (gained or lost) and not user.runs:
             new = replace(new, fencing_token=self._disks.next_token(user.fencing_token))
         if role.disk.id != user.definition.disk.id:
             new = replace(new, power=PowerState(discards=True), served=user.served and role.vm.is_real)

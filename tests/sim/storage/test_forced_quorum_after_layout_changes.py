@@ -8,16 +8,27 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
-from model.cluster.vocabulary import GroupState, LunId
-from model.scenario.faults import CrashVm, KillAll, KillProcess, PartitionNodes, StartAll, StartForced
+from model.cluster.vocabulary import GroupState, LunId, ReservationKey
+from model.scenario.faults import (
+    CrashVm,
+    CutArray,
+    KillAll,
+    KillProcess,
+    PartitionNodes,
+    RepairAll,
+    StartAll,
+    StartForced,
+)
 from model.storage.layers import HEADER_BLOCKS
 from node.core.database.database import Group
+from node.core.database.disk_changes import DiskChanges
 from node.core.disk.opening import NOT_ERASED
 from sim.world.interface import InvariantViolation
 from tests.mutants.catalogue import named
 from tests.mutants.patching import applied
 from tests.sim.storage.test_checkpoints_and_space import Operator
 from tests.sim.storage.test_layout_changes import BLOCKS, SPARE, assert_serves, database_of, whole_disks
+from tests.sim.test_regressions import fails_with
 
 OWN, VOLUME = LunId(2), LunId(10)
 
@@ -234,3 +245,24 @@ def test_disk_that_moved_to_the_path_of_a_deleted_disk_gets_a_name_of_its_own() 
     disks = database_of(lab).virtual.detached
     assert len({disk.lun for disk in disks}) == 1
     assert len({disk.file for disk in disks}) == 3
+
+
+@fails_with(DiskChanges, "redefine", "(gained or lost)", "gained")
+def test_waiting_inspection_does_not_take_back_a_detached_disk() -> None:
+    """D1's inspection also needs a volume, so it starts after that of the detached disk, which has its own LUN."""
+    lab = Operator(volumes=1)
+    path = "C:/ClusterStorage/Volume1/data.vhdx"
+    lab.perform(op.AddVhd(path, "1 MiB"), op.AddDevice("D1", "HardDrive", {"ControllerType": "SCSI", "Path": path}))
+    lab.perform(op.MoveVhd(path, str(SPARE)), op.PowerVm("D1", "turn-off"))
+    lab.do(KillAll())
+    lab.do(CutArray("HyperV-1"))
+    lab.do(StartForced("HyperV-1"), seconds=2)
+    assert lab.send(op.RemoveDevice("D1", "HardDrive1"), 1, node="HyperV-1").ok
+    lab.do(RepairAll(), seconds=20)
+    virtual = database_of(lab).virtual
+    assert not virtual.unverified
+    (stand_in,) = virtual.stand_ins.values()
+    keys = {key for _, key in lab.world.array.core.image_of(SPARE).registrations}
+    assert keys == {ReservationKey(stand_in.fencing_token, stand_in.owner).encode()}
+    lab.perform(op.Online("D1"))
+    assert_serves(lab)
