@@ -139,13 +139,13 @@ def isolated_node_keeps_its_volume(patch: Patch) -> None:
     patch.edit(Groups, "follow_volumes", "isolated=self.isolated", "isolated=False")
 
 
+# Only a fixed test finds `volume_forgets_who_allocated`: see test_forced_quorum_after_layout_changes.py.
 VOLUMES: tuple[Mutant, ...] = (
     volume_takeover_skips_preempt,
     key_changes_before_old_vm_is_off,
     reassignment_keeps_volume_key,
     key_change_ignores_existing_key,
     extent_is_not_claimed,
-    volume_forgets_who_allocated,
     volume_is_not_reserved,
     offline_volume_stays_mounted,
     isolated_node_keeps_its_volume,

@@ -24,7 +24,7 @@ from node.core.database.database import Group
 from node.core.database.disk_changes import DiskChanges
 from node.core.disk.opening import NOT_ERASED
 from sim.world.interface import InvariantViolation
-from tests.mutants.catalogue import named
+from tests.mutants.in_volumes import volume_forgets_who_allocated
 from tests.mutants.patching import applied
 from tests.sim.storage.test_checkpoints_and_space import Operator
 from tests.sim.storage.test_layout_changes import BLOCKS, SPARE, assert_serves, database_of, whole_disks
@@ -209,7 +209,7 @@ def test_disk_that_an_earlier_forced_database_counted_as_free_is_not_opened(star
 
 @pytest.mark.parametrize(("started", "damage"), [(True, "Shop runs on blocks"), (False, "belongs to D1")])
 def test_disks_overlap_without_the_volume_header(started: bool, damage: str) -> None:
-    with applied(named("volume_forgets_who_allocated")):
+    with applied(volume_forgets_who_allocated):
         lab = forced_without_shop(started=started)
         with pytest.raises(InvariantViolation, match=damage):
             force_old_database(lab)
