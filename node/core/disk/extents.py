@@ -6,7 +6,16 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from model.cluster.vocabulary import LunId
-from model.storage.scsi import Capacity, GetLbaStatus, Mapping, ReadCapacity, SetCapacity, Unmap
+from model.storage.scsi import (
+    MAX_TRANSFER_BLOCKS,
+    Capacity,
+    GetLbaStatus,
+    Mapping,
+    Read,
+    ReadCapacity,
+    SetCapacity,
+    Unmap,
+)
 
 from .steps import DiskSteps, LunCommand
 
@@ -31,6 +40,16 @@ def allocated(lun: LunId, blocks: range, *, optional: bool = False) -> DiskSteps
             found.append(blocks[: mapping.blocks])
         blocks = blocks[mapping.blocks :]
     return [*found, blocks] if blocks else found
+
+
+def holds_data(lun: LunId, blocks: range) -> DiskSteps[bool]:
+    """Return True if any of the blocks has something other than zeros."""
+    ranges = yield from allocated(lun, blocks)
+    for piece in pieces(ranges, MAX_TRANSFER_BLOCKS):
+        data: bytes = yield LunCommand(lun, Read(piece.start, len(piece)))
+        if any(data):
+            return True
+    return False
 
 
 def erase(lun: LunId, blocks: range, *, optional: bool = False) -> DiskSteps[None]:

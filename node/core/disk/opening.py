@@ -16,12 +16,12 @@ from model.storage.vhd import footer_problem
 from model.values import replace
 from node.core.interface.disk_tasks import FencedDisk
 
-from .extents import erase, lun_blocks
+from .extents import erase, holds_data, lun_blocks
 from .steps import DiskError, DiskSteps, LunCommand
 
 NOT_ERASED: Final = (
     "its location holds other data, which may be the only disk of another VM if quorum was forced before its "
-    "first start; remove this VM and create it again"
+    "first start; remove the new VM or disk and create it again"
 )
 
 
@@ -75,6 +75,11 @@ def _format(disk: FencedDisk) -> DiskSteps[LayerTree]:
             raise DiskError(f"a LUN of {capacity} blocks cannot hold a VHD")
     if disk.erases:
         yield from erase(tree.lun, tree.extent(tree.base)[1:])
+    elif disk.starts_empty:
+        # A blank anchor proves nothing: a leaf or a saved state has none, and an erasure may have been interrupted.
+        sectors = range(tree.base.data, tree.footer(tree.base))
+        if (yield from holds_data(tree.lun, sectors)):
+            raise DiskError(NOT_ERASED)
     if any((yield LunCommand(tree.lun, Read(tree.footer(tree.base), 1)))):
         yield from check_footer(tree)
     else:

@@ -19,11 +19,13 @@ class FencedDisk(Value):
             its LUN, unless the LUN is shared.
         erases: The disk is new, so what an earlier user has left in its place is erased.
         dynamic: The base layer takes only the space that was written.
+        starts_empty: The disk was created at run time, so data without its anchor is not its image.
     """
 
     known: LayerTree
     erases: bool = False
     dynamic: bool = False
+    starts_empty: bool = False
 
 
 class NewLeaves(Value):

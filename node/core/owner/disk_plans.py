@@ -61,7 +61,8 @@ def plan_task(virtual: VirtualDisks, run: Run, order: DiskOrder) -> tuple[DiskTa
 
 def _fenced_disk(virtual: VirtualDisks, disk: VirtualDisk, token: FencingToken) -> FencedDisk:
     tree = virtual.tree(disk)
-    return FencedDisk(tree, erases=not tree.generation and may_overwrite(disk.created, token), dynamic=disk.dynamic)
+    erases = not tree.generation and may_overwrite(disk.created, token)
+    return FencedDisk(tree, erases=erases, dynamic=disk.dynamic, starts_empty=disk.created > 0)
 
 
 def _anchor_of(virtual: VirtualDisks, disk: VirtualDisk, token: FencingToken) -> PlaceToFence:

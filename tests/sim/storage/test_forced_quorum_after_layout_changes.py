@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
-from model.cluster.vocabulary import GroupState, LunId, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, GroupState, LunId, ReservationKey
 from model.scenario.faults import (
     CrashVm,
     CutArray,
@@ -207,12 +207,19 @@ def test_disk_that_an_earlier_forced_database_counted_as_free_is_not_opened(star
     assert_serves(lab)
 
 
-@pytest.mark.parametrize(("started", "damage"), [(True, "Shop runs on blocks"), (False, "belongs to D1")])
-def test_disks_overlap_without_the_volume_header(started: bool, damage: str) -> None:
+def test_disks_overlap_without_the_volume_header() -> None:
     with applied(volume_forgets_who_allocated):
-        lab = forced_without_shop(started=started)
-        with pytest.raises(InvariantViolation, match=damage):
+        lab = forced_without_shop(started=True)
+        with pytest.raises(InvariantViolation, match="Shop runs on blocks"):
             force_old_database(lab)
+
+
+def test_unopened_disk_is_not_formatted_over_a_leaf_even_without_the_volume_header() -> None:
+    with applied(volume_forgets_who_allocated):
+        lab = forced_without_shop(started=False)
+        force_old_database(lab)
+        lab.submit(op.Online("Shop"), seconds=5)
+    assert group(lab, "Shop").reason == NOT_ERASED
 
 
 def test_forcing_the_wrong_node_loses_no_disk_until_it_creates_one() -> None:
@@ -266,3 +273,23 @@ def test_waiting_inspection_does_not_take_back_a_detached_disk() -> None:
     assert keys == {ReservationKey(stand_in.fencing_token, stand_in.owner).encode()}
     lab.perform(op.Online("D1"))
     assert_serves(lab)
+
+
+@pytest.mark.parametrize("leftover", [b"\0", b"x"])
+@pytest.mark.parametrize("place", ["Volume1", f"LUN {SPARE}"])
+def test_unopened_disk_is_formatted_only_if_all_its_sectors_are_blank(place: str, leftover: bytes) -> None:
+    """A freed saved state, or an interrupted erasure, leaves data behind a blank anchor."""
+    lab = Operator(volumes=1)
+    lab.submit(op.AddDisk(str(SPARE), "1 MiB"), seconds=1)
+    lab.perform(op.AddVm("Web", place, op.size_of(BLOCKS), start=False))
+    tree = database_of(lab).virtual.tree(group(lab, "Web").definition.disk)
+    medium = lab.world.array.media[tree.lun]
+    lba = tree.base.data + 100
+    medium.write(lba, leftover * BLOCK_BYTES)
+    force_old_database(lab)
+    lab.submit(op.Online("Web"), seconds=5)
+    if any(leftover):
+        assert group(lab, "Web").reason == NOT_ERASED
+        assert medium.block(lba) == leftover * BLOCK_BYTES
+    else:
+        assert group(lab, "Web").state is GroupState.ONLINE
