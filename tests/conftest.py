@@ -33,6 +33,7 @@ signal.signal(signal.SIGINT, signal.default_int_handler)
 """A shell's background jobs ignore SIGINT, and every program that a test starts would inherit that."""
 
 system_marker.enforce()
+pytest.register_assert_rewrite("tests.support")
 
 
 def amount(usual: int, nightly: int) -> int:

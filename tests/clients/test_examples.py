@@ -24,7 +24,7 @@ import hvcluster_client
 from chaoshvcluster import actions, control, labs, more_actions, probes
 from hvcluster_client import AsyncLab, Lab, LabError, NotFoundError, RefusedError, models, pytest_plugin
 from hvcluster_client.connection import _decode
-from tests.clients.test_pytest_plugin import run
+from tests.clients.plugin_runs import run
 from tools import client
 
 METHODS = {name: method for name, method in inspect.getmembers(Lab, inspect.isroutine) if not name.startswith("_")}

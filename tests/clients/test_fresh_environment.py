@@ -14,7 +14,7 @@ from pathlib import Path
 import pytest
 from packaging.requirements import Requirement
 
-from tests.clients.test_pytest_plugin import FAILOVER
+from tests.clients.plugin_runs import FAILOVER
 from tests.wheels import install_wheels
 
 pytestmark = pytest.mark.system

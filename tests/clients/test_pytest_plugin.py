@@ -3,22 +3,15 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from pathlib import Path
 
 import pytest
 
+from tests.clients.plugin_runs import FAILOVER, run
 from tools import client
 
 pytestmark = pytest.mark.system
 
-FAILOVER = """
-def test_vm_survives_host_failure(cluster):
-    host = cluster.vm("D1").owner
-    cluster.kill(host)
-    assert cluster.wait_until_online("D1").owner != host
-"""
 SHARED = """
 import pytest
 
@@ -48,24 +41,6 @@ def test_fails(cluster):
     cluster.wait_until(lambda status: status.nodes[1].state == "DOWN")
     assert cluster.status().healthy
 """
-
-
-def run(folder: Path, *options: str, **files: str) -> subprocess.CompletedProcess[str]:
-    """Write the test files and run pytest on them, without automatically loaded plugins."""
-    for name, text in files.items():
-        (folder / f"test_{name}.py").write_text(text)
-    command = [
-        sys.executable,
-        "-m",
-        "pytest",
-        "-p",
-        "hvcluster_client.pytest_plugin",
-        "-p",
-        "no:cacheprovider",
-        *options,
-    ]
-    environment = {**os.environ, "PYTHONPATH": str(client.CLIENT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-    return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
 
 
 def test_examples_pass() -> None:

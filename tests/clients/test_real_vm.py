@@ -11,7 +11,8 @@ import pytest
 from hvcluster_client import Lab
 from runtime.process import qemu
 from tests.echo_guest import ECHO_IMAGE
-from tests.orchestrator.test_real_vm_moves import LAB, WAIT_S, echo
+from tests.support.echo_lab import LAB, echo
+from tests.support.waiting import WAIT_S
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
 

@@ -35,10 +35,10 @@ from orchestrator.observe.array_status import accepted, executed, writes
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
-from tests.clients.powershell.test_failover_clusters import PWSH
+from tests.clients.powershell.scripts import PWSH
 from tests.docker import engine
-from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.console.conftest import CHROMIUM, QUIET, SOON_MS, needs_browser
+from tests.support.hvc import Hvc
 
 PROJECT = engine.PREFIX
 CONSOLE = f"http://127.0.0.1:{engine.CONSOLE_PORT}"

@@ -16,14 +16,13 @@ from typing import NamedTuple
 
 import pytest
 
-from orchestrator.images import programs
-from runtime.process import ports, qemu
+from runtime.process import ports
 from tests.docker import engine
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_real_vm_moves import until
+from tests.docker.guest_programs import MISSING
+from tests.support.hvc import Hvc
+from tests.support.waiting import until
 
 TIMEOUT_S = 1800
-MISSING = [program for program in (qemu.PROGRAM, *programs.PACKAGES) if not shutil.which(program)]
 
 pytestmark = [
     pytest.mark.system,

@@ -23,8 +23,8 @@ import pytest
 from model.vms.guest_network import guest_initiator
 from runtime.process import ports
 from tests.docker import engine
-from tests.docker.test_etcd_example import MISSING
-from tests.frontends.cli.test_cli import Hvc
+from tests.docker.guest_programs import MISSING
+from tests.support.hvc import Hvc
 
 WAIT_S = 600
 HOSTS = {"HV-1", "HV-2", "HV-3"}

@@ -14,8 +14,8 @@ from frontends.powershell.build import built
 from orchestrator.driver.compose import remove
 from runtime.process import ports
 from tests.docker import engine, restart_over_winrm
-from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.winrm.lab import ansible, needs_powershell
+from tests.support.hvc import Hvc
 
 PROJECT = f"{engine.PREFIX}-winrm"
 

@@ -22,9 +22,9 @@ from orchestrator.driver.driver import Addresses
 from orchestrator.observe.inventory import NOUNS
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
-from tests.model.lab.test_real_clusters import VALIDATOR
+from tests.model.lab.samples import VALIDATOR
 from tests.sim.lab import group_of, send_request, wait
-from tests.sim.test_redundancy import snapshot
+from tests.sim.small_cluster import snapshot
 
 LONGEST_TEXTS = {"network": "n" * 255, "iso": "D:\\" + "n" * 257, "notes": "n" * 1024}
 

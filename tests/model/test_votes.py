@@ -7,41 +7,19 @@ from itertools import chain, combinations, permutations, product
 
 import pytest
 
-from model.cluster.vocabulary import NO_NODE, NodeId, StoreId
-from model.cluster.votes import Configuration, Electorate, Voter, needs_witness, next_vote_change
-from model.values import field_names, replace
+from model.cluster.vocabulary import NodeId
+from model.cluster.votes import Configuration, Electorate, needs_witness, next_vote_change
+from model.values import replace
+from tests.model.electorates import LEADER, electorate, voter
 
-LEADER = NodeId(1)
 MODES = ((False, False), (True, False), (True, True))
 """(dynamic quorum, dynamic witness)"""
 WITNESSES = ((False, False, False), (True, False, False), (True, True, False), (True, True, True))
 """Configured, usable, ready."""
 
 
-def voter(node: int, disk: int = 0) -> Voter:
-    """Return a voter whose store has been wiped `disk` times."""
-    return Voter(NodeId(node), StoreId(node * 10 + disk))
-
-
 def subsets(nodes: range) -> Iterator[tuple[int, ...]]:
     return chain.from_iterable(combinations(nodes, size) for size in range(len(nodes) + 1))
-
-
-def electorate(entitled: tuple[Voter, ...], ready: tuple[Voter, ...], **more: object) -> Electorate:
-    """Return an Electorate; by default with dynamic quorum and no witness."""
-    nothing = dict.fromkeys(field_names(Electorate), False)
-    known = {
-        "leader": LEADER,
-        "entitled": entitled,
-        "ready": ready,
-        "lower_priority": NO_NODE,
-        "configured": (),
-        "weightless": (),
-        "outside": (),
-        "unreachable": (),
-    }
-    plain = Electorate(**{**nothing, **known, "dynamic_quorum": True, "dynamic_witness": True})  # type: ignore[arg-type]
-    return replace(plain, **more)  # type: ignore[arg-type]
 
 
 def all_cases(nodes: int) -> Iterator[tuple[Configuration, Electorate]]:

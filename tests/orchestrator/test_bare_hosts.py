@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit
-from tests.frontends.cli.test_cli import Hvc
+from tests.support.hvc import Hvc
 
 pytestmark = pytest.mark.system
 

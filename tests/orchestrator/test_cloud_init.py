@@ -11,8 +11,8 @@ from urllib.request import urlopen
 import pytest
 
 from model.errors import Exit
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.images.test_build import needs_builder
+from tests.orchestrator.images.root_trees import needs_builder
+from tests.support.hvc import Hvc
 
 TIMEOUT_S = 900
 pytestmark = [pytest.mark.system, pytest.mark.nightly, pytest.mark.timeout(3 * TIMEOUT_S), needs_builder]

@@ -28,7 +28,7 @@ from orchestrator.demos.stage import Stage
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.snapshot import Snapshot
-from tests.frontends.cli.test_cli import Hvc
+from tests.support.hvc import Hvc
 
 BOTH = lab_files.read(lab_files.BOTH)
 

@@ -9,85 +9,24 @@ import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
 
-import grpc.aio
 import pytest
 
-from model.cluster.vocabulary import FencingToken, LunId, NodeId, PathName
+from model.cluster.vocabulary import LunId, PathName
 from model.links.table import LinkKind
-from model.vms.guest_network import FloatingAddress, guest_initiator
-from node.net import vm_network
-from node.net.link_faults import LinkFaults, VmLinks
-from orchestrator.switch.guests import RealVmNetwork
+from model.vms.guest_network import guest_initiator
 from orchestrator.switch.packets import BROADCAST
-from orchestrator.switch.routes import Backend
-from runtime.process import config, logs, ports, qemu
+from runtime.process import config, ports, qemu
 from runtime.process.config import TARGET_NAME, ArrayConfig, GuestNetworkConfig, HostPort, LunMask
 from runtime.process.ethernet import EthernetSocket
-from sim.faults.labs import Plan
 from tests.node.net.link_faults import set_fault
-from tests.san.test_iscsi_programs import needs, run
+from tests.orchestrator.network_bench import network_bench, qemu_on
+from tests.support.programs import needs, run
 from tools.bench.labs import running_array
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="needs qemu-system-x86")]
 
 TCP_BROADCAST = BROADCAST + bytes(6) + b"\x08\x00" + bytes(9) + b"\x06" + bytes(10)
 """The switch keeps such frames for a guest that is not connected yet."""
-
-
-class NetworkBench:
-    """A switch, and one VmNetwork service with the faults of node 1. Each VM instance has its own fencing token."""
-
-    def __init__(self, guests: GuestNetworkConfig, tasks: asyncio.TaskGroup) -> None:
-        self.adapters: dict[int, EthernetSocket] = {}
-        self.unplugged: set[str] = set()
-        self.faults = LinkFaults(NodeId(1))
-        self.server = grpc.aio.server()
-        self._tasks = tasks
-        address = f"127.0.0.1:{self.server.add_insecure_port('127.0.0.1:0')}"
-        vm_network.add_to_server(self.server, self._find, self.unplugged, VmLinks(self.faults, Plan(1, 1).definition))
-        self.network = RealVmNetwork(guests, {}, lambda _: grpc.aio.insecure_channel(address), self._moved, logs.get())
-
-    def announce(self, vm: str, token: int, *, node: int = 1, resumed: bool = False) -> EthernetSocket:
-        """Make an instance the VM's owner, with port 7 published, and return its adapter."""
-        if token not in self.adapters:
-            self.adapters[token] = EthernetSocket()
-        self.network.follow(vm, Backend(token, node, "", 0), (7,), self._tasks, resumed=resumed)
-        return self.adapters[token]
-
-    def _find(self, _vm: str, token: FencingToken) -> EthernetSocket | None:
-        return self.adapters.get(token)
-
-    def _moved(self, floating: FloatingAddress, vm: str) -> None:
-        pytest.fail(f"{vm} took {floating.address}, but the bench has no floating address")
-
-
-@contextlib.asynccontextmanager
-async def network_bench(guests: GuestNetworkConfig) -> AsyncIterator[NetworkBench]:
-    async with asyncio.timeout(120), asyncio.TaskGroup() as tasks:
-        bench = NetworkBench(guests, tasks)
-        await bench.server.start()
-        try:
-            yield bench
-        finally:
-            bench.network.close()
-            await bench.server.stop(None)
-            for adapter in bench.adapters.values():
-                adapter.close()
-
-
-@contextlib.asynccontextmanager
-async def qemu_on(adapter: EthernetSocket, *arguments: str) -> AsyncIterator[None]:
-    """Run a QEMU whose network backend `net` is the adapter, and wait until its monitor greets."""
-    command = (qemu.PROGRAM, "-nodefaults", "-display", "none", "-qmp", "stdio", *adapter.netdev("net"), *arguments)
-    pipe = asyncio.subprocess.PIPE
-    process = await asyncio.create_subprocess_exec(*command, stdin=pipe, stdout=pipe, pass_fds=[adapter.fd])
-    try:
-        assert process.stdout is not None
-        assert await process.stdout.readline()
-        yield
-    finally:
-        process.kill()
-        await process.wait()
 
 
 def say(adapter: EthernetSocket, word: bytes) -> None:

@@ -13,10 +13,10 @@ import pytest
 from model.cluster.vocabulary import ReservationKey
 from model.errors import Exit
 from orchestrator.driver.state import marked
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
 from tests.san.iscsi.commands import GOOD, KEYS, PREEMPT, REGISTER, RESERVE, WE, WE_RO, out, reserve_in
 from tests.san.iscsi.libiscsi import Initiator, initiator, needed
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab
 
 pytestmark = pytest.mark.system
 

@@ -28,10 +28,9 @@ from orchestrator.operate import faults, links
 from orchestrator.operate.operations import perform
 from orchestrator.operate.vm_disk import choose_disks, locate_disks, session
 from runtime.process import ports, qemu
-from tests.orchestrator import test_postgres
-from tests.orchestrator.test_postgres import NODES, Database
+from tests.support.postgres_lab import MARKS, NODES, Database
 
-pytestmark = test_postgres.pytestmark
+pytestmark = MARKS
 
 LAB = """
 cluster = {{ name = "PGDISKS", time_scale = 0.25 }}

@@ -15,8 +15,9 @@ import pytest
 from model.errors import Exit
 from runtime.process import ports, qemu
 from tests.echo_guest import ECHO_IMAGE
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_real_vm_moves import EchoLab, echo, until
+from tests.support.echo_lab import EchoLab, echo
+from tests.support.hvc import Hvc
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
 

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 import pytest
 
 from model.errors import Exit
-from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc
+from tests.support.hvc import TIMEOUT_S, Hvc
 
 pytestmark = pytest.mark.system
 

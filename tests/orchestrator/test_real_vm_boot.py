@@ -16,11 +16,11 @@ from orchestrator.images.application import Application
 from orchestrator.images.build import MIB, build
 from runtime.process import qemu
 from tests.boot_image import boot_image
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.images.test_build import needs_builder, write_root
-from tests.orchestrator.images.test_vhd_file import qemu_img
-from tests.orchestrator.test_real_vm_guest import GuestLab, expect
-from tests.orchestrator.test_real_vm_moves import until
+from tests.orchestrator.images.disk_files import qemu_img
+from tests.orchestrator.images.root_trees import needs_builder, write_root
+from tests.support.guest_lab import GuestLab, expect
+from tests.support.hvc import Hvc
+from tests.support.waiting import until
 from tests.uefi_image import GIVE_UP, counting_loader, master_boot_record, write_gpt_disk, write_iso
 
 

@@ -11,7 +11,7 @@ from model.errors import Exit, Failure
 from model.lab import lab_file
 from orchestrator.launch import real_vms
 from runtime.process import qemu
-from tests.model.lab.test_real_vm_keys import REAL
+from tests.model.lab.real_vm_samples import REAL
 
 
 def test_image_needs_trust() -> None:

@@ -2,26 +2,21 @@
 
 from __future__ import annotations
 
-import contextlib
 import json
 import os
-import pty
 import shutil
 import subprocess
-import termios
 from collections.abc import Iterator
 
 import pytest
 
-from frontends.cli.cluster.connect import DETACH
 from model.errors import Exit
 from model.history.facts import VM_RESTORED_FROM_SAVE
 from runtime.process import qemu
 from tests.boot_image import RESTART_KEY, SHUT_DOWN_KEY, boot_image
-from tests.frontends.cli.preloaded import PROGRAM
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
-from tests.orchestrator.test_real_vm_moves import WAIT_S, until
+from tests.support.guest_lab import GuestLab, expect
+from tests.support.hvc import Hvc
+from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.system,
@@ -37,44 +32,6 @@ witness = { lun = 1 }
 volume = [{ name = "Volume1", lun = 2 }]
 vm = [{ name = "Guest", volume = "Volume1", image = "disk.vhdx", memory = "32 MiB" }]
 """
-
-
-class GuestLab(Lab):
-    """A lab whose first VM counts its boots."""
-
-    def console(self, vm: str = "Guest") -> str:
-        return self.ok("connect", vm, "--log")
-
-    def boots(self) -> int:
-        return self.console().count("boot ")
-
-    def other_node(self) -> str:
-        return "HV-2" if self.healthy()["owner"] == "HV-1" else "HV-1"
-
-    @contextlib.contextmanager
-    def attached(self) -> Iterator[int]:
-        """Run `hvc connect` on a terminal, and yield the descriptor that types on it."""
-        keyboard, terminal = pty.openpty()
-        before = termios.tcgetattr(terminal)
-        command = [PROGRAM, "connect", "Guest", "--lab", self.name]
-        with subprocess.Popen(command, stdin=terminal, stdout=terminal, env=self.hvc.environment) as process:
-            try:
-                until(lambda: termios.tcgetattr(terminal) != before)
-                yield keyboard
-                os.write(keyboard, DETACH)
-                assert process.wait(WAIT_S) == Exit.OK
-                assert termios.tcgetattr(terminal) == before
-            finally:
-                process.kill()
-                os.close(keyboard)
-                os.close(terminal)
-
-
-def expect(keyboard: int, text: bytes) -> None:
-    """Read the terminal until it shows `text`."""
-    shown = b""
-    while text not in shown:
-        shown += os.read(keyboard, 4096)
 
 
 @pytest.fixture(scope="module")

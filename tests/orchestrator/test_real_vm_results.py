@@ -14,9 +14,9 @@ from model.errors import Exit
 from runtime.process import qemu
 from tests.boot_image import boot_image
 from tests.echo_guest import ECHO_IMAGE
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_real_vm_guest import GuestLab
-from tests.orchestrator.test_real_vm_moves import until
+from tests.support.guest_lab import GuestLab
+from tests.support.hvc import Hvc
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
 

@@ -24,8 +24,8 @@ from orchestrator.images import vhd_file
 from orchestrator.observe.observer import Observer
 from orchestrator.operate import rolling_update
 from orchestrator.operate.operations import perform
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab
 
 pytestmark = pytest.mark.system
 

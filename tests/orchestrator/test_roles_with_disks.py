@@ -14,7 +14,7 @@ import pytest
 
 from model.errors import Exit
 from orchestrator.clients.role_probe import RoleProbe
-from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc, until_gone
+from tests.support.hvc import TIMEOUT_S, Hvc, until_gone
 
 pytestmark = pytest.mark.system
 

@@ -36,9 +36,9 @@ from orchestrator.validation.report import (
     warning,
 )
 from orchestrator.validation.scratch_disks import PREFIX, Scratch, is_left_over, scratch
-from tests.frontends.cli.test_tables import with_node
-from tests.orchestrator.observe.test_inventory import HEALTHY, with_routes
+from tests.orchestrator.observe.routed_snapshots import HEALTHY, with_routes
 from tests.san.san_process import SanProcess, array
+from tests.support.snapshots import with_node
 
 DEFINITION = lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee")
 ON_DISKS = [test for test in run.TESTS if test.disks is not None]

@@ -8,7 +8,7 @@ from model.errors import Exit
 from model.lab import lab_file
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
-from tests.frontends.cli.test_cli import Hvc
+from tests.support.hvc import Hvc
 
 LAB = '[cluster]\nname = "UNMARKED"\n[[node]]\nname = "HyperV-1"\n'
 REMEDY = "give it the `system` marker"

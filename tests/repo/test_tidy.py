@@ -47,6 +47,16 @@ def test_no_unfinished_work_markers() -> None:
     assert not found, f"markers of unfinished work: {found}"
 
 
+def test_no_module_imports_from_a_test_file() -> None:
+    found = set()
+    for path in tree.python_files():
+        module = tree.relative(path).removesuffix(".py").replace("/", ".")
+        for line, name in tree.imports(module, path):
+            if name.startswith("tests.") and ".test_" in name:
+                found.add(f"{tree.relative(path)}:{line}")
+    assert not found, f"move shared helpers to tests/support/, or to a module beside their tests: {sorted(found)}"
+
+
 def _docstring_lines(node: ast.FunctionDef | ast.AsyncFunctionDef) -> int:
     if ast.get_docstring(node) is None:
         return 0

@@ -15,7 +15,7 @@ from san.target.backing_store import Media
 from san.target.command_journal import CommandJournal
 from san.target.driver import Target
 from tests.san.san_process import LUN, array
-from tests.san.test_iscsi_programs import needs, run
+from tests.support.programs import needs, run
 
 pytestmark = pytest.mark.system
 

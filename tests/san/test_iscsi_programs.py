@@ -4,33 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import json
-import shutil
-import subprocess
 from pathlib import Path
 
 import pytest
 
 from orchestrator.images import vhd_file
 from tests.boot_image import boot_image
+from tests.support.programs import needs, run
 from tools.bench.iscsi_conformance import BLOCKS, TARGET, UNITS, array, parse_output, suite
 
 pytestmark = pytest.mark.system
-
-
-def needs(program: str, package: str) -> None:
-    if shutil.which(program) is None:
-        pytest.skip(f"{program} is not installed (package {package})")
-
-
-async def run(*command: str) -> str:
-    """Run a program, assert that it succeeds, and return its output."""
-
-    def go() -> str:
-        done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=False)
-        assert done.returncode == 0, f"{command[0]}: {done.stderr}"
-        return done.stdout
-
-    return await asyncio.to_thread(go)
 
 
 async def test_libiscsi_conformance_suite_passes(tmp_path: Path) -> None:

@@ -10,8 +10,8 @@ from model.errors import Exit
 from model.lab.scenario_file import Scenario, parse
 from orchestrator.scenario.run import run as run_on_processes
 from sim.scenario.run import run
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab
 
 ONE_NODE = """
 cluster = { name = "ALONE" }

@@ -3,21 +3,15 @@
 from __future__ import annotations
 
 import re
-from functools import cache
 from pathlib import Path
 
 import pytest
 
 from model.scenario.scenario import ScenarioError
-from sim.scenario.run import SimulationResult, run
+from sim.scenario.run import run
 from tests.conftest import amount
 from tests.scenarios.files import ALL, find, read
-
-
-@cache
-def played(path: Path) -> SimulationResult:
-    """Run a scenario in the simulator, once for all tests that read its facts."""
-    return run(read(path))
+from tests.scenarios.simulations import played
 
 
 def test_scenario_names_are_unique() -> None:

@@ -11,7 +11,7 @@ from model.history.facts import FactKind
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
 from tests.sim.lab import database, leader, send_request, since, votes, wait
-from tests.sim.votes.test_quorum_settings import lab
+from tests.sim.votes.quorum_labs import lab
 
 
 @pytest.mark.conforms("tie-breaker")

@@ -10,7 +10,6 @@ import pytest
 from model import operations as op
 from model.cluster.policy import Policy, Priority
 from model.cluster.vm import Vm
-from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from model.lab.scenario_file import parse
 from model.scenario.faults import (
@@ -27,18 +26,15 @@ from model.scenario.faults import (
     ThawProcess,
 )
 from model.status import health, redundancy
-from model.values import replace
 from node.core.membership.heartbeats import MAX_MISS_FACTS
 from orchestrator.observe import current_state, node_history
-from orchestrator.observe.snapshot import Snapshot
 from sim.checkers.lab import CheckedWorld
 from sim.checkers.lab_state import cluster_view, lab_state
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.scenario.run import run
 from tests.sim.lab import leader, perform, requested, running, since, wait
-
-ONE, TWO = NodeId(1), NodeId(2)
+from tests.sim.small_cluster import ONE, TWO, snapshot, two_hosts
 
 
 def inject(world: CheckedWorld, fault: Fault, seconds: float) -> None:
@@ -48,22 +44,6 @@ def inject(world: CheckedWorld, fault: Fault, seconds: float) -> None:
 
 def problems(world: CheckedWorld) -> list[str]:
     return [problem.text for problem in health.problems(lab_state(world, {}))]
-
-
-def snapshot(world: CheckedWorld) -> Snapshot:
-    return Snapshot(world.definition, cluster_view(world).replies, luns=())
-
-
-def two_hosts(host_mb: int = 0, **d1: Any) -> CheckedWorld:
-    """Start a lab with a VM of 1,024 MB on each of two hosts. `d1` changes the definition of the first VM."""
-    definition = Plan(nodes=2, vms=2).definition()
-    first, second = (replace(group, vm=replace(group.vm, memory_mb=1024)) for group in definition.groups)
-    groups = (replace(first, owner=ONE, **d1), replace(second, owner=TWO))
-    nodes = tuple(replace(node, memory_mb=host_mb) for node in definition.nodes)
-    world = CheckedWorld(replace(definition, nodes=nodes, groups=groups), 1)
-    world.start()
-    wait(world, 60)
-    return world
 
 
 @pytest.mark.parametrize(

@@ -7,10 +7,7 @@ pass on the code as it is, and fail with the fix reverted.
 from __future__ import annotations
 
 from collections.abc import Callable
-from functools import wraps
 from typing import Any
-
-import pytest
 
 from model import operations as op
 from model.cluster.definition import FileWitnessKind
@@ -39,8 +36,6 @@ from node.core.interface.messages import AppendEntries
 from node.core.interface.requests import Request
 from node.core.isolation import Isolation
 from node.core.leader.planner import Planner
-from node.core.leave import Leaving
-from node.core.membership.node_status import NodeStatusTracker
 from node.core.node import NodeCore
 from node.core.owner.groups import Phase
 from node.core.owner.volumes import Volumes
@@ -58,43 +53,17 @@ from sim.checkers.reservations import ReservationChecker
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.scenario.run import run as run_scenario
-from sim.world.interface import InvariantViolation
 from sim.world.machine import Machine
-from tests.model.test_votes import electorate, voter
-from tests.mutants.patching import Patch
+from tests.model.electorates import electorate, voter
 from tests.node.core.harness import NodeHarness, cluster
 from tests.scenarios.files import find, read
-from tests.sim.groups import test_host_shutdown as host_shutdown
 from tests.sim.lab import leader, owners, running, send_request, since, wait
-from tests.sim.storage import test_array_without_aptpl as without_aptpl
-from tests.sim.storage import test_late_registrations as late_registrations
-from tests.sim.votes import test_slow_elections as slow_elections
-from tests.sim.votes import test_voters_and_witness as voters_and_witness
-from tests.sim.votes.test_voters_and_witness import STATIC, followers
+from tests.sim.regressions import fails_with
+from tests.sim.storage.forgetful_array import forget_forced_owner
+from tests.sim.votes.voters import STATIC, followers
 
 SHARE = FileWitnessKind.FILE_SHARE
 SHORT_LOG = (("snapshot_entries", 10),)
-Test = Callable[[], None]
-
-
-def fails_with(owner: type, name: str, fixed: str, buggy: str) -> Callable[[Test], Test]:
-    """Run a test, then require it to fail with the source text `fixed` of `owner.name` replaced by `buggy`."""
-
-    def decorate(test: Test) -> Test:
-        @wraps(test)
-        def run_both() -> None:
-            test()
-            patch = Patch()
-            patch.edit(owner, name, fixed, buggy)
-            try:
-                with pytest.raises((AssertionError, InvariantViolation)):
-                    test()
-            finally:
-                patch.undo()
-
-        return run_both
-
-    return decorate
 
 
 def inject(world: CheckedWorld, fault: Fault) -> None:
@@ -144,12 +113,6 @@ def disk_only_with_evicted_node(*properties: tuple[str, int]) -> tuple[CheckedWo
 
 
 # Elections
-
-
-@fails_with(Parts, "may_campaign", "self.leaving.successors()", "(self.leaving.host or self.leaving.successors())")
-def test_voters_that_all_shut_down_still_campaign() -> None:
-    """Each deferred to the other, and both lost quorum."""
-    host_shutdown.test_voters_that_all_shut_down_elect_a_leader()
 
 
 @fails_with(Election, "_refusal", " and not campaigning", "")
@@ -215,12 +178,6 @@ def test_node_that_was_added_again_campaigns_although_its_snapshot_has_it_evicte
     assert node.core.replica.evicted
     wait(world, 60)
     assert anyone_leads(world)
-
-
-@fails_with(NodeCore, "_tick", "self._campaign_again(now)", "pass")
-def test_leader_campaigns_again_after_a_failed_hand_over() -> None:
-    """It had given up its lease and the witness for a successor that then failed."""
-    slow_elections.test_leader_regains_lease_and_witness_when_successor_dies()
 
 
 # Quorum and votes
@@ -311,22 +268,10 @@ def test_snapshot_excludes_entries_that_were_never_saved() -> None:
     assert core.state.log.snapshot_index < index
 
 
-@fails_with(NodeStatusTracker, "is_present", " and alive[1] == voter.store", "")
-def test_wiped_voter_is_not_present() -> None:
-    """Voters were compared by node, so a request was accepted that cost quorum."""
-    voters_and_witness.test_request_is_refused_when_quorum_would_rest_on_a_wiped_voter("weight")
-
-
 @fails_with(QuorumLease, "_leader_needs_witness", "self._nodes.is_present", "lambda v: self._beats.reachable(v.node)")
 def test_follower_does_not_count_a_wiped_voter_for_its_leader() -> None:
     """It concluded that the leader did not need the witness, and stopped waiting for the arbitration."""
     assert run_scenario(read(find("wiped-voter-during-arbitration"))).problem == ""
-
-
-@fails_with(Planner, "_is_kept", " and self.", " and self._resiliency.votes(member) and self.")
-def test_isolation_does_not_remove_the_third_vote() -> None:
-    """With compute resiliency, the last node was left with the only vote."""
-    voters_and_witness.test_isolated_node_keeps_the_third_vote()
 
 
 def test_witness_that_returns_after_the_other_node_failed_keeps_three_votes() -> None:
@@ -341,18 +286,6 @@ def test_witness_that_returns_after_the_other_node_failed_keeps_three_votes() ->
 
 
 # The witness
-
-
-@fails_with(Leaving, "refusal", "self._planner.witness_is_available(self._out.now)", "True")
-def test_stop_does_not_count_a_dead_witness() -> None:
-    """The stop was accepted, and timed out after the VMs had moved."""
-    voters_and_witness.test_stop_with_static_quorum_is_refused_when_the_witness_is_dead(stop_leader=False)
-
-
-@fails_with(Planner, "_quorum_without", "answered and ", "")
-def test_stop_does_not_count_a_witness_that_has_just_died() -> None:
-    """The leader notices that failure only at its next check, when the stopped node is already gone."""
-    voters_and_witness.test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s=0)
 
 
 @fails_with(DiskWitness, "_reacquire", " or waited_for", "")
@@ -410,12 +343,6 @@ def test_isolated_node_ends_a_role_that_was_going_offline() -> None:
     wait(world, 30)
     assert machine.guests
     assert not machine.monitor.online("R1")
-
-
-@fails_with(Volumes, "keep", "self._left_behind(key, lun, keys)", "False")
-def test_late_key_of_a_member_without_vms_is_removed() -> None:
-    """A frozen node passed a redirected registration on after its sender had rejoined under a newer key."""
-    late_registrations.test_late_key_of_rejoined_node_is_removed(has_vm=False)
 
 
 @fails_with(Volumes, "_adopted", "how is Adopted.PARTLY", "False")
@@ -541,7 +468,7 @@ def test_checker_expects_no_join_under_a_leader_that_lost_the_witness() -> None:
 @fails_with(ReservationChecker, "wrote", "(unwritten and ", "(False and ")
 def test_checker_allows_a_write_when_the_forced_owner_never_wrote() -> None:
     """The array has lost the forced side's reservation, and that side wrote nothing to the disk."""
-    world = without_aptpl.forget_forced_owner(FactKind.DISK_ONLINE)
+    world = forget_forced_owner(FactKind.DISK_ONLINE)
     wait(world, 30)
     assert "D1" in owners(world)
 

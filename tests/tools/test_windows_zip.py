@@ -22,7 +22,7 @@ from openpyxl import Workbook
 
 from model.errors import Exit
 from tests.analysis.explain.evtx_writer import chunk, evtx
-from tests.analysis.explain.test_export_formats import event
+from tests.analysis.explain.xml_events import event
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.repo.tree import ROOT
 from tools import windows_zip

@@ -14,20 +14,10 @@ from analysis.explain.logs.case import PHRASES
 from analysis.explain.logs.records import Log
 from model.errors import Failure
 from tests.analysis.explain.evtx_writer import CHUNK, chunk, evtx
+from tests.analysis.explain.xml_events import PROVIDER, event
 
-PROVIDER = "Microsoft-Windows-FailoverClustering"
 TEXT = "Cluster node 'HV-12' was removed.\n\nCheck the network."
 AT = datetime(2025, 2, 16, 18, 43, 45, tzinfo=UTC)
-NAMED = '<Data Name="NodeName">HV-12</Data>'
-
-
-def event(time: str = "2025-02-16T18:43:45.000000000Z", data: str = NAMED, number: str = "<EventID>1135") -> str:
-    """Return the XML of one event."""
-    return (
-        f'<Event xmlns="http://schemas.microsoft.com/win/2004/08/events/event"><System><Provider Name="{PROVIDER}"/>'
-        f'{number}</EventID><Level>1</Level><TimeCreated SystemTime="{time}"/>'
-        f"<Computer>HV-11.corp.example</Computer></System><EventData>{data}</EventData></Event>"
-    )
 
 
 def read(content: str | bytes, encoding: str = "utf-8") -> list[Log]:

@@ -45,7 +45,7 @@ from model.scenario.faults import (
 from orchestrator.observe import logs
 from tests.analysis.explain.inline_logs import causes_in, read_lines
 from tests.scenarios.files import ALL, find, read
-from tests.scenarios.test_in_simulator import played
+from tests.scenarios.simulations import played
 
 BEGAN_US: Final = 1_700_000_000_000_000
 _VM: Final = frozenset({"resource-failed"})

@@ -23,13 +23,13 @@ from model.errors import Exit
 from model.lab import lab_file
 from model.lab.lab import Lab, LabNetwork, LabPool, NetworkRole
 from model.lab.names import unportable_names
+from tests.analysis.importer.documents import Document, imported
 
 HERE = Path(__file__).parent
 EXPORT = HERE / "cluster.json"
 """What the script writes for the stand-ins. A test keeps it current, so that the other tests need no PowerShell."""
 PWSH = shutil.which("pwsh") or shutil.which("pwsh", path="/opt/pwsh/bin")
 needs_powershell = pytest.mark.skipif(PWSH is None, reason="PowerShell (pwsh) is not installed")
-Document = dict[str, Any]
 
 
 def powershell(commands: str, folder: Path) -> str:
@@ -45,13 +45,6 @@ def document() -> Document:
     """Return a fresh copy of the recorded export."""
     found: Document = json.loads(EXPORT.read_bytes())
     return found
-
-
-def imported(export: Document | bytes, naming: Naming = Naming.REAL) -> tuple[Lab, str]:
-    """Import an export, and return the lab and its notes on one line."""
-    data = export if isinstance(export, bytes) else json.dumps(export).encode()
-    draft = convert(read_export(data), naming)
-    return lab_file.parse(draft.text()), " ".join(" ".join(draft.summary()).split())
 
 
 @pytest.mark.system

@@ -16,7 +16,7 @@ from analysis.importer.vm_list import read_csv
 from model.lab import lab_file
 from model.lab.lab import Lab
 from tests.analysis.assess.designs import case, reasons, result_of
-from tests.analysis.importer.test_import import Document, imported
+from tests.analysis.importer.documents import Document, imported
 
 VOLUME = r"C:\ClusterStorage\Volume1"
 SQL = {

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from hvcluster_client import Lab
-from tests.clients.powershell.test_failover_clusters import HERE, PWSH, assert_passes
+from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
 
 pytestmark = pytest.mark.system
 

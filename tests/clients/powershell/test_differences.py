@@ -12,8 +12,8 @@ import pytest
 from frontends.powershell import build, differences
 from hvcluster_client import Lab
 from hvcluster_client.process import find_hvc
-from tests.clients.powershell.test_failover_clusters import HERE, PWSH, assert_passes
-from tests.frontends.test_difference_rules import SHOWN
+from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
+from tests.frontends.difference_cases import SHOWN
 from tests.repo.tree import ROOT
 from tools.docs.differences_reference import REASONS, admitted
 

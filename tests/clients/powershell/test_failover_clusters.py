@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import shutil
 import subprocess
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -21,11 +20,9 @@ from model.errors import Exit
 from model.lab import lab_file
 from model.values import replace
 from tests.clients.powershell.sandbox import sandboxed
+from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
 from tests.docker import engine
 from tests.repo.tree import ROOT
-
-HERE = Path(__file__).parent
-PWSH = shutil.which("pwsh") or shutil.which("pwsh", path="/opt/pwsh/bin")
 
 
 @pytest.fixture(scope="module")
@@ -51,12 +48,6 @@ def lab(shared_lab: Lab) -> Lab:
 def docker() -> None:
     if reason := engine.missing():
         pytest.skip(f"scripts that restart a computer run only in a container: {reason}")
-
-
-def assert_passes(done: subprocess.CompletedProcess[str], status: int = 0) -> None:
-    """The scripts provoke errors about what is not emulated, so the closing warning is allowed."""
-    assert not done.stderr.partition("WARNING: The script used what hvcluster does not emulate")[0], done.stderr
-    assert (done.stdout.splitlines()[-1:], done.returncode) == (["done"], status)
 
 
 @pytest.mark.system

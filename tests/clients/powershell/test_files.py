@@ -10,8 +10,11 @@ import pytest
 from frontends.cli import run
 from hvcluster_client import Lab
 from model.errors import Exit
-from tests.clients.powershell.test_failover_clusters import HERE, assert_passes
-from tests.clients.powershell.test_hosts import powershell  # noqa: F401  a fixture
+from tests.clients.powershell.scripts import (
+    HERE,
+    assert_passes,
+    powershell,  # noqa: F401  a fixture
+)
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
 

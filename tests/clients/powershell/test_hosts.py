@@ -18,7 +18,8 @@ from frontends.powershell import build, table
 from hvcluster_client import Lab
 from node.core.requests.vhds import MAX_STORAGE_MIGRATIONS
 from orchestrator.observe.inventory import NOUNS
-from tests.clients.powershell.test_failover_clusters import HERE, PWSH, assert_passes
+from tests.clients.powershell.scripts import HERE, assert_passes
+from tests.clients.powershell.scripts import powershell as powershell
 
 pytestmark = pytest.mark.system
 
@@ -36,13 +37,6 @@ def lab(shared_lab: Lab) -> Lab:
         if shared_lab.vm(name).owner != host:
             shared_lab.move(name, to=host)
     return shared_lab
-
-
-@pytest.fixture
-def powershell(monkeypatch: pytest.MonkeyPatch) -> None:
-    if PWSH is None:
-        pytest.skip("PowerShell (pwsh) is not installed")
-    monkeypatch.setenv("HVC_PWSH", PWSH)
 
 
 def request(lab: Lab, path: str, values: object = None, method: str = "PATCH") -> Any:

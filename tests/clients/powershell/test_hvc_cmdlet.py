@@ -13,9 +13,9 @@ import pytest
 from model.errors import Exit
 from orchestrator.driver.state import MARK, marked
 from runtime.process.process_table import start_time
-from tests.clients.powershell.test_failover_clusters import PWSH
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.clients.powershell.scripts import PWSH
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab
 
 pytestmark = pytest.mark.system
 

@@ -9,8 +9,8 @@ import pytest
 from defusedxml import ElementTree
 
 from frontends.cli.terminal.examples import EXAMPLES
-from tests.clients.powershell.test_failover_clusters import PWSH
-from tests.frontends.cli.test_cli import Hvc
+from tests.clients.powershell.scripts import PWSH
+from tests.support.hvc import Hvc
 
 pytestmark = pytest.mark.system
 

@@ -12,7 +12,8 @@ import pytest
 from frontends.powershell import build, parameters, reference, table
 from hvcluster_client import Lab
 from hvcluster_client.process import find_hvc
-from tests.clients.powershell.test_failover_clusters import HERE, PWSH, assert_passes
+from tests.clients.powershell.reference_gaps import gaps
+from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
 
 MODULES = table.read_modules(build.SOURCES)
 MISSING = "RolloutAudience"
@@ -27,15 +28,6 @@ def shared_lab() -> Iterator[Lab]:
         patch.setenv("HVC_PWSH", PWSH)
         with Lab.up(HERE / "small.toml", timeout=120) as lab:
             yield lab
-
-
-def gaps(done: subprocess.CompletedProcess[str]) -> list[str]:
-    """Return the lines of the closing warning, with one line for each property."""
-    lines = []
-    for line in done.stderr.partition("may behave differently on Windows Server:\n")[2].splitlines():
-        found = re.fullmatch(r"  The properties of (\w+): (.*)", line)
-        lines += [f"The property {found[1]}.{name}" for name in found[2].split(", ")] if found else [line.strip()]
-    return lines
 
 
 def test_no_signature_has_a_name_or_a_position_twice() -> None:

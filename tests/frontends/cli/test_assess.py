@@ -9,7 +9,7 @@ import pytest
 
 from model.errors import Exit
 from tests.analysis.assess.designs import SHARE, design_text
-from tests.frontends.cli.test_cli import Hvc
+from tests.support.hvc import Hvc
 
 pytestmark = pytest.mark.system
 

@@ -10,11 +10,11 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.powershell.test_failover_clusters import PWSH
-from tests.clients.powershell.test_reference import gaps
-from tests.clients.test_pytest_plugin import FAILOVER
-from tests.frontends.cli.test_cli import Hvc
+from tests.clients.plugin_runs import FAILOVER
+from tests.clients.powershell.reference_gaps import gaps
+from tests.clients.powershell.scripts import PWSH
 from tests.repo.tree import ROOT
+from tests.support.hvc import Hvc
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 TUTORIAL = (ROOT / "docs" / "tutorial.md").read_text(encoding="utf-8")

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab
 
 pytestmark = pytest.mark.system
 

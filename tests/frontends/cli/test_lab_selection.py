@@ -22,8 +22,8 @@ from orchestrator.driver import stored
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import RECORD, LabDir, ProcessRole, ProcessState, labs
 from orchestrator.launch import plan
-from tests.frontends.cli.test_cli import Hvc
-from tests.model.lab.test_lab_file import GOOD
+from tests.model.lab.samples import GOOD
+from tests.support.hvc import Hvc
 
 
 @pytest.fixture

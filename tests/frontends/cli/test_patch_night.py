@@ -11,8 +11,8 @@ import pytest
 
 from model.errors import Exit
 from orchestrator.driver.state import marked
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import LAB, Lab
+from tests.support.hvc import Hvc
+from tests.support.lab import LAB, Lab
 
 LARGE = 'memory_mb = 4096\ndefault_move_type = "quick"\n'
 """Saving this VM takes 4 s, long enough for a test to see it still on its node."""

@@ -2,13 +2,8 @@
 
 from __future__ import annotations
 
-import io
-from typing import Any
-
 import pytest
-from rich.console import Console
 
-from frontends.cli.terminal import tables
 from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name, make_volumes
 from model.cluster.vocabulary import (
@@ -18,74 +13,24 @@ from model.cluster.vocabulary import (
     LunId,
     NodeId,
     NodeState,
-    ReservationKey,
     ResourceState,
     VolumeState,
 )
-from model.lab import lab_file
-from model.lab.template import render
 from model.status.view import (
     GroupView,
-    NodeView,
     ProblemView,
     ResourceView,
-    RouteView,
     RunView,
     View,
     VolumeView,
 )
 from model.storage.space import Space
 from model.values import replace
-from orchestrator.driver.driver import Address, Addresses, LabMember
-from orchestrator.driver.state import ProcessRole, ProcessState
+from orchestrator.driver.driver import Addresses
 from orchestrator.observe import array_status, json_views
-from orchestrator.observe.snapshot import Snapshot
+from tests.support.snapshots import answer, format_status, snapshot, with_group, with_node
 
-REASON = "no heartbeats from node 1 are reaching node 2; fewest groups (0), lowest id among HyperV-2 and HyperV-3"
 LONG = "HYPERV-HOST-001"
-
-
-def answer(node: int, routes: list[tuple[str, int, bool]], down: tuple[int, ...] = ()) -> View:
-    """Return the status reply of one node in a three-node cluster."""
-    nodes = (NodeView(NodeId(n), f"HyperV-{n}", NodeState.DOWN if n in down else NodeState.UP) for n in (1, 2, 3))
-    return View(
-        NodeId(node),
-        leader=NodeId(2),
-        term=3,
-        nodes=tuple(nodes),
-        groups=(
-            GroupView(
-                "D1", GroupState.ONLINE, NodeId(2), FencingToken(2), LunId(2), desired_online=False, reason=REASON
-            ),
-        ),
-        routes=tuple(RouteView(bus, NodeId(peer), up) for bus, peer, up in routes),
-        runs=(RunView("D1", FencingToken(2)),) if node == 2 else (),
-        votes=3,
-        needed=2,
-        witness_lun=LunId(1),
-    )
-
-
-def with_node(view: View, node: int, **changes: Any) -> View:
-    """Return a view in which one node has other values."""
-    return replace(view, nodes=tuple(replace(row, **changes) if row.id == node else row for row in view.nodes))
-
-
-def with_group(view: View, **changes: Any) -> View:
-    """Return a view in which the only group has other values."""
-    return replace(view, groups=(replace(view.groups[0], **changes),))
-
-
-def snapshot(*answers: View, name: str = "HyperV-1") -> Snapshot:
-    """Return a snapshot of the template lab."""
-    definition = lab_file.parse(render("HVCLUSTER", "x").replace("HyperV-1", name)).definition("c0ffee")
-    members = tuple(LabMember(node.name, ProcessRole.NODE, ProcessState.RUNNING, node.id) for node in definition.nodes)
-    key = ReservationKey(FencingToken(2), NodeId(2)).encode()
-    holder = san_pb2.ScsiRegistration(
-        nexus=san_pb2.ScsiNexus(initiator=initiator_name("HyperV-2"), port="A"), key=key, holder=True
-    )
-    lun = san_pb2.LunRow(lun=2, blocks=131072, type=5, registrations=[holder])
-    return Snapshot(definition, {reply.node: reply for reply in answers}, members, (lun,))
 
 
 def test_journal_shows_iscsi_port_as_path_name() -> None:
@@ -94,16 +39,6 @@ def test_journal_shows_iscsi_port_as_path_name() -> None:
     assert " x/A WRITE" in array_status.journal_line(row)
     row.nexus.port = "00023d000001,1"
     assert " x/00023d000001,1 WRITE" in array_status.journal_line(row)
-
-
-def format_status(lab: Snapshot, width: int, *, guest: bool = False) -> str:
-    """Render the status for a terminal of the given width."""
-    console = Console(file=io.StringIO(), width=width, highlight=False)
-    addresses = Addresses(vms={"D1": Address("127.0.0.1", 32243)})
-    console.print(tables.status(lab, addresses, guest=guest))
-    file = console.file
-    assert isinstance(file, io.StringIO)
-    return file.getvalue()
 
 
 ALL = [(bus, peer, True) for bus in ("A", "B") for peer in (1, 3)]

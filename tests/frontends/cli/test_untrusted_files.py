@@ -22,8 +22,8 @@ from model.lab.scenario_file import parse
 from orchestrator import safe_output
 from orchestrator.images import vhd_file
 from orchestrator.scenario.lab import lab_for
-from tests.frontends.cli.test_cli import Hvc
 from tests.scenarios.files import ALL
+from tests.support.hvc import Hvc
 
 LAB = """
 [cluster]

@@ -17,8 +17,8 @@ from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from model.errors import Exit
 from tests.conftest import GROUPS
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import LAB
+from tests.support.hvc import Hvc
+from tests.support.lab import LAB
 from tools.page_checks import log_in
 
 CHROMIUM = next((name for name in ("chromium", "chromium-browser", "google-chrome") if shutil.which(name)), None)

@@ -21,10 +21,10 @@ from hvcluster_client import Lab, RefusedError
 from model.errors import Exit
 from runtime.security import access
 from runtime.security.access import HTTP_ROUTES, WEBSOCKET, AccessRole
-from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.console.conftest import Console, link_of, needs_browser, start_console, stop_console
 from tests.frontends.console.prometheus import until
-from tests.orchestrator.test_lab_end_to_end import LAB
+from tests.support.hvc import Hvc
+from tests.support.lab import LAB
 from tools.page_checks import log_in
 
 pytestmark = pytest.mark.system

@@ -24,9 +24,9 @@ from orchestrator.driver.initiator import ArraySession
 from runtime.process import ports
 from runtime.security.access import AccessRole
 from runtime.security.credentials import Credentials
-from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.console.conftest import Console, link_of, start_console, stop_console
 from tests.frontends.console.prometheus import MISSING, WATCH, Prometheus, until
+from tests.support.hvc import Hvc
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(bool(MISSING), reason=f"not installed: {', '.join(MISSING)}")]
 

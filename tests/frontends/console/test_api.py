@@ -19,28 +19,14 @@ from frontends.api.live.actions import ACTIONS
 from frontends.api.reference import example_body
 from model.errors import Exit
 from orchestrator.driver.state import marked
-from tests.frontends.cli.test_cli import Hvc
+from tests.frontends.console.api_calls import call_api
 from tests.frontends.console.conftest import Console, link_of, start_console, stop_console
 from tests.frontends.console.prometheus import until
+from tests.support.hvc import Hvc
 
 pytestmark = pytest.mark.system
 
 SOON_S = 60.0
-
-
-def call_api(console: Console, path: str, body: object = None, host: str = "") -> tuple[int, Any]:
-    """Send a GET, or a POST if there is a body. Return the status and the decoded response."""
-    data = None if body is None else json.dumps(body).encode()
-    request = urllib.request.Request(f"{console.address}api/v1/{path}", data, console.headers)
-    request.add_header("Content-Type", "application/json")
-    if host:
-        request.add_header("Host", host)
-    try:
-        with urllib.request.urlopen(request, timeout=60) as response:
-            return response.status, json.load(response)
-    except urllib.error.HTTPError as error:
-        text = error.read().decode()
-        return error.code, json.loads(text) if text.startswith("{") else text
 
 
 def open_url(console: Console, path: str) -> Any:

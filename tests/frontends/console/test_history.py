@@ -31,8 +31,7 @@ from sim.faults.labs import Plan, random_plan
 from sim.faults.schedule import ScheduledAction
 from sim.scenario.cluster import simulated_lab
 from tests.conftest import amount
-from tests.frontends.console.test_incidents import load
-from tests.frontends.console.test_playback import played
+from tests.frontends.console.histories import load, played
 
 FAULT_US = 40 * US_PER_S
 HOST = "HyperV-1"

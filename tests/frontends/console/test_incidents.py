@@ -7,17 +7,10 @@ from pathlib import Path
 import pytest
 
 from analysis.explain.analyse import analyse
-from analysis.explain.logs.case import read
 from frontends.console.state.recordings import IncidentRecording
 from orchestrator.observe import causes, explanation
 from tests.analysis.explain.inline_logs import read_lines
-
-LOGS = Path(__file__).parents[2] / "analysis" / "explain" / "logs"
-
-
-def load(name: str) -> IncidentRecording:
-    """Load a sample log as a recording."""
-    return IncidentRecording(analyse([read(LOGS / f"{name}.log")])[0].history)
+from tests.frontends.console.histories import LOGS, load
 
 
 def test_real_failover_is_replayed_and_explained() -> None:

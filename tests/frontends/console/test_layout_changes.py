@@ -8,9 +8,9 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from model.errors import Exit
-from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.console.conftest import link_of, needs_browser, start_console, stop_console
-from tests.orchestrator.disks.test_added_vms import LAB
+from tests.orchestrator.disks.layouts import LAB
+from tests.support.hvc import Hvc
 from tools.page_checks import log_in
 
 pytestmark = [pytest.mark.system, needs_browser]

@@ -14,8 +14,8 @@ from playwright.sync_api import Page, expect
 from frontends.console.state.lessons import FOLDER
 from orchestrator.demos.catalogue import LESSONS
 from orchestrator.driver.state import marked
-from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.console.conftest import SOON_MS, Console, link_of, needs_browser, start_console
+from tests.support.hvc import Hvc
 from tools.page_checks import log_in
 
 pytestmark = pytest.mark.system

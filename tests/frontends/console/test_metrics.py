@@ -21,10 +21,10 @@ from model.cluster.vocabulary import US_PER_S, LunId, NodeId
 from model.errors import Exit
 from model.history.recorded import CLIENT, RecordedFact
 from orchestrator.observe.snapshot import Snapshot
-from tests.frontends.cli.test_cli import Hvc
+from tests.frontends.console.api_calls import call_api
 from tests.frontends.console.conftest import Console, lab_with_console, link_of, start_console, stop_console
 from tests.frontends.console.prometheus import until
-from tests.frontends.console.test_api import call_api
+from tests.support.hvc import Hvc
 
 Series = dict[tuple[str, frozenset[tuple[str, str]]], float]
 

@@ -7,35 +7,13 @@ import pytest
 from frontends.api.live import playback
 from frontends.api.live.playback import FactHistory
 from frontends.api.live.scene import Scene
-from frontends.console.state.recordings import recorded
-from model.cluster.vocabulary import US_PER_S
-from model.scenario.faults import RepairAll
 from model.values import replace
 from orchestrator.observe.inventory import state_name
-from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan, random_plan
-from sim.faults.run_seed import FaultPlayer
-from sim.faults.schedule import ScheduledAction, draw
 from tests.conftest import amount
+from tests.frontends.console.histories import played
 
 MINUTES = 1.0
-RECOVERY_TIMEOUT_S = 1_200
-
-
-def played(plan: Plan, seed: int) -> tuple[CheckedWorld, FactHistory]:
-    """Run random faults, repair the lab, and return it with its fact log."""
-    lab = CheckedWorld(plan.definition(), seed)
-    play = FaultPlayer(lab, draw(plan, seed))
-    lab.start()
-    play.until(int(plan.minutes * 60 * US_PER_S))
-    performed = [*play.performed, ScheduledAction(lab.now, RepairAll())]
-    play.repair_all()
-    for _ in range(RECOVERY_TIMEOUT_S):
-        if not lab.checker.problems():
-            break
-        lab.run_for(US_PER_S)
-    lab.run_for(20 * US_PER_S)
-    return lab, FactHistory(lab.definition, recorded(lab.definition, lab.facts, performed))
 
 
 def owners(scene: Scene) -> dict[str, tuple[str, int, str]]:

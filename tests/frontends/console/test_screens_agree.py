@@ -37,7 +37,7 @@ from orchestrator.observe.snapshot import Snapshot
 from sim.checkers.lab_state import cluster_view
 from sim.faults.schedule import ScheduledAction
 from sim.scenario.cluster import simulated_lab
-from tests.frontends.cli.test_tables import format_status
+from tests.support.snapshots import format_status
 
 LAB = """cluster = { name = "SCREENS", profile = "ws2022" }
 node = [{ name = "A" }, { name = "B" }, { name = "C" }]

@@ -20,7 +20,7 @@ from pypsrp.wsman import WSMan
 
 from frontends.winrm.files import WinrmFiles
 from orchestrator.driver.state import LabDir
-from tests.frontends.cli.test_cli import Hvc
+from tests.support.hvc import Hvc
 
 PROGRAMS = Path(sys.executable).parent
 WAIT_S = 60.0

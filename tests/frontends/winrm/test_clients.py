@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.winrm.lab import WinrmLab, needs_powershell, ruby, running
+from tests.support.hvc import Hvc
 
 pytestmark = [pytest.mark.system, needs_powershell]
 

@@ -26,7 +26,6 @@ from frontends.cli.terminal.examples import EXAMPLES
 from frontends.winrm.endpoint import MAX_REQUEST_BYTES
 from frontends.winrm.shells import MAX_SHELLS
 from orchestrator.driver.state import marked
-from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.winrm.lab import (
     WinrmLab,
     ansible,
@@ -37,6 +36,7 @@ from tests.frontends.winrm.lab import (
     running,
     wait_until,
 )
+from tests.support.hvc import Hvc
 
 pytestmark = [pytest.mark.system, needs_powershell]
 

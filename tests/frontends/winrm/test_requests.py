@@ -11,7 +11,7 @@ from frontends.winrm import inventory, wsman
 from frontends.winrm.files import Endpoints, WinrmFiles
 from model.errors import Failure
 from orchestrator.driver.state import LabDir
-from tests.frontends.cli.test_cli import Hvc
+from tests.support.hvc import Hvc
 
 ENVELOPE = f'<s:Envelope xmlns:s="{wsman.NAMESPACES["s"]}" xmlns:w="{wsman.NAMESPACES["w"]}">{{}}</s:Envelope>'
 

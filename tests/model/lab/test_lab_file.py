@@ -22,35 +22,7 @@ from model.lab.lab_file import LabInvalid
 from model.lab.template import render
 from model.storage.scsi import Transport
 from model.values import replace
-
-GOOD = """[cluster]
-name = "C1"
-[[node]]
-name = "A"
-[[node]]
-name = "B"
-[[lun]]
-id = 1
-size = "1 MiB"
-[[lun]]
-id = 2
-size = "64 MiB"
-[witness]
-lun = 1
-[[vm]]
-name = "D1"
-lun = 2
-"""
-
-
-def problems(text: str) -> list[tuple[int, str]]:
-    """Return the problems of an invalid lab file as (line, message)."""
-    with pytest.raises(LabInvalid) as raised:
-        lab_file.parse(text, "x.toml")
-    for problem in raised.value.problems:
-        assert problem.file == "x.toml"
-        assert problem.remedy, f"no remedy for: {problem.text}"
-    return [(problem.line, f"{problem.text}; {problem.remedy}") for problem in raised.value.problems]
+from tests.model.lab.samples import GOOD, problems
 
 
 def test_template_describes_three_nodes_a_witness_and_one_vm() -> None:

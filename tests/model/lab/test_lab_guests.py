@@ -6,8 +6,8 @@ import pytest
 
 from model.lab import guest_clusters, lab_file
 from model.storage.scsi import Transport
-from tests.model.lab.test_lab_file import problems
-from tests.orchestrator.test_guest_clusters import LAB
+from tests.model.lab.samples import problems
+from tests.support.nested_lab import LAB
 
 HOSTS = LAB[: LAB.index("[[guest_cluster]]")]
 PORTS = """[buses]

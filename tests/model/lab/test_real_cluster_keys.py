@@ -18,8 +18,7 @@ from model.lab.real_cluster import not_emulated
 from orchestrator.driver.project_record import definition_of
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
-from tests.model.lab.test_lab_file import problems
-from tests.model.lab.test_real_clusters import VALIDATOR
+from tests.model.lab.samples import VALIDATOR, problems
 
 PLAIN = """\
 cluster = { name = "REAL", profile = "ws2022" }

@@ -17,7 +17,7 @@ from model.lab import lab_file
 from model.lab.schema import render_json_schema
 from model.lab.template import render, render_sized
 from sim.checkers.lab import CheckedWorld
-from tests.model.lab.test_lab_file import problems
+from tests.model.lab.samples import VALIDATOR, problems
 from tests.repo.tree import ROOT
 from tests.sim.lab import leader, wait
 
@@ -58,7 +58,6 @@ name = "SAP App Server [prod]"
 volume = "Cluster Virtual Disk (CSV01)"
 size = "1.5 TB"
 """
-VALIDATOR = jsonschema_rs.validator_for(json.loads(render_json_schema()))
 
 
 def test_real_cluster_is_read() -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from pathlib import Path
-from typing import Final
 
 import pytest
 from click.testing import CliRunner
@@ -12,16 +11,7 @@ from frontends.cli.lab.lab_files import check
 from model.formats.toml_reader import Report
 from model.lab import lab_file
 from model.lab.lab_document import document_of
-
-LAB: Final = """cluster = { name = "LAB" }
-node = [{ name = "A" }]
-lun = [{ id = 1, size = "64 MiB" }]
-volume = [{ name = "Volume1", lun = 1 }]
-[[vm]]
-name = "DB"
-volume = "Volume1"
-"""
-REAL: Final = LAB + 'image = "db.vhdx"\nports = [5432, 22]\nmemory = "512 MiB"\n'
+from tests.model.lab.real_vm_samples import LAB, REAL
 
 
 def test_image_is_relative_to_the_lab_file_and_reaches_the_nodes(tmp_path: Path) -> None:

@@ -27,7 +27,7 @@ from node.guest.interface import VmEnvironment
 from node.guest.nbd import NbdServer
 from node.guest.vm import VirtualMachine
 from runtime.process import ports
-from tests.node.guest.test_http import start_of
+from tests.node.guest.served_guest import start_of
 from tests.san.san_process import DEADLINE_S, LUN, TARGET, SanProcess, array, host, set_command_timeout
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which("qemu-io"), reason="needs qemu-io (qemu-utils)")]

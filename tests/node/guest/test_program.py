@@ -16,7 +16,7 @@ from model.formats import canonical_json
 from node.guest.host import VmHost
 from node.guest.interface import VmEnvironment
 from node.guest.program import OFFER, BadProgram, MigratableProgram, ProgramFile, find_marked, load
-from tests.node.guest.test_http import FIRST, LUN, Lab, San, get, lab, start_of
+from tests.node.guest.served_guest import FIRST, LUN, Lab, San, get, lab, start_of
 from tests.runtime.process.other_user import as_other_user, needs_root
 
 SERVES = """

@@ -26,9 +26,9 @@ from orchestrator.clients.role_probe import PrintSpoolerClient, RoleProbe
 from orchestrator.driver.driver import Address, Addresses
 from orchestrator.observe.client_check import request_errors
 from runtime.process import ports
-from tests.node.array.test_disk_export import BLOCK, NEW, OLD, Owner, blank, in_thread
-from tests.node.array.test_disk_export import owner as _owner
-from tests.node.array.test_disk_export import san as _san
+from tests.node.array.exported_disk import BLOCK, NEW, OLD, Owner, blank, in_thread
+from tests.node.array.exported_disk import owner as _owner
+from tests.node.array.exported_disk import san as _san
 from tests.san.san_process import DEADLINE_S, LUN, TARGET, SanProcess
 
 pytestmark = [pytest.mark.system, pytest.mark.asyncio(loop_scope="module")]

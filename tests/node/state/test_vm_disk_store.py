@@ -25,7 +25,7 @@ from node.guest.program_disks import NODE_JOURNAL_BLOCKS
 from node.state.initial_state import StateOrigin, load_initial_state
 from node.state.store import CannotSave, CorruptState
 from node.state.vm_disk_store import SystemDisk
-from tests.node.guest.test_http import FIRST, LUN, Lab, San, get, lab, start_of
+from tests.node.guest.served_guest import FIRST, LUN, Lab, San, get, lab, start_of
 
 FOUNDED = SavedState(
     StoreId(1 << 62),

@@ -17,8 +17,8 @@ from orchestrator.chaos.result import DOWNTIME, NO_LOSS, ONE_WRITER, SERVED
 from runtime.process import qemu
 from tests.echo_guest import ECHO_IMAGE
 from tests.frontends.cli.preloaded import PROGRAM
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab
 
 pytestmark = pytest.mark.system
 

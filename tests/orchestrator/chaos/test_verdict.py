@@ -13,7 +13,7 @@ from orchestrator.chaos.html_report import render
 from orchestrator.chaos.result import NO_FAULT, ChaosResult, FaultPeriod, KindDowntime, check_downtime, check_writes
 from orchestrator.clients.journal_check import JournalVerdict
 from orchestrator.clients.probe import ClientStats, Gap
-from tests.frontends.cli.test_cli import Hvc
+from tests.support.hvc import Hvc
 
 
 def recorded() -> ChaosResult:

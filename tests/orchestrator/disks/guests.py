@@ -16,9 +16,9 @@ from typing import Any, TypeAlias
 
 from model.errors import Exit
 from tests.boot_image import BLOCK, COUNTER_BLOCK, boot_image
-from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
-from tests.orchestrator.test_real_vm_moves import until
+from tests.support.hvc import TIMEOUT_S, Hvc
+from tests.support.lab import Lab
+from tests.support.waiting import until
 
 HOSTS = """
 cluster = { name = "DISKS", timing = "lab" }

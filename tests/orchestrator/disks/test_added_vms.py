@@ -14,18 +14,11 @@ from model.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
 from orchestrator.operate import luns
 from orchestrator.operate.requests import send
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.orchestrator.disks.layouts import LAB
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab
 
 pytestmark = pytest.mark.system
-
-LAB = """
-cluster = { name = "GROWS" }
-node = [{ name = "HyperV-1", transport = "iscsi" }, { name = "HyperV-2", transport = "iscsi" }]
-lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "4 MiB" }]
-witness = { lun = 1 }
-vm = [{ name = "D1", lun = 2, boot_delay_ms = 500 }]
-"""
 
 
 def test_changes_survive_a_restart_and_expose_no_old_data(tmp_path: Path) -> None:

@@ -19,8 +19,8 @@ from model.errors import Exit
 from model.storage.journal import JOURNAL_LBA, RecordKind, encode, genesis
 from orchestrator.driver.state import marked
 from orchestrator.images import vhd_file
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab
 
 pytestmark = pytest.mark.system
 

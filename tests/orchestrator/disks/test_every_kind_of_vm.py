@@ -12,8 +12,8 @@ from model.history.facts import VM_BOOTED, VM_RESTORED_FROM_SAVE
 from orchestrator.images import vhd_file
 from runtime.process import qemu
 from tests.orchestrator.disks.guests import DiskLab, GuestNodeLab, JournalVmLab, RealVmLab
-from tests.orchestrator.images.test_vhd_file import MIB, contents
-from tests.orchestrator.test_real_vm_moves import until
+from tests.orchestrator.images.disk_files import MIB, contents
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
 

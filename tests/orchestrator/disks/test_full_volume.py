@@ -12,9 +12,9 @@ import pytest
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit
 from model.storage.journal import JOURNAL_LBA, check, genesis
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.images.test_disk_formats import tool
-from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.orchestrator.images.disk_files import tool
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab
 
 pytestmark = pytest.mark.system
 

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_guest_clusters import LAB, NestedLab
+from tests.support.hvc import Hvc
+from tests.support.nested_lab import LAB, NestedLab
 
 pytestmark = pytest.mark.system
 

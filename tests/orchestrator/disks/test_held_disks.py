@@ -14,7 +14,7 @@ from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
 from orchestrator.images import vhd_file
 from orchestrator.observe.observer import Observer
-from tests.orchestrator.test_lab_end_to_end import Lab, fresh
+from tests.support.lab import Lab, fresh
 
 __all__ = ["fresh"]
 pytestmark = pytest.mark.system

@@ -18,10 +18,10 @@ from orchestrator.launch import launcher
 from orchestrator.launch.real_vms import machine_memory
 from orchestrator.observe.observer import Observer
 from runtime.process import qemu
-from tests.frontends.cli.test_cli import TIMEOUT_S, Hvc
-from tests.orchestrator.images.test_vhd_file import MIB, qemu_img
-from tests.orchestrator.test_lab_end_to_end import Lab
-from tests.orchestrator.test_real_vm_moves import until
+from tests.orchestrator.images.disk_files import MIB, qemu_img
+from tests.support.hvc import TIMEOUT_S, Hvc
+from tests.support.lab import Lab
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
 

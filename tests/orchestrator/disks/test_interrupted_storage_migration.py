@@ -15,7 +15,7 @@ from model.status.view import (
 )
 from model.storage.location import OrderState
 from orchestrator.operate.storage_migration import _outcome
-from tests.frontends.cli.test_tables import answer, snapshot, with_group
+from tests.support.snapshots import answer, snapshot, with_group
 
 
 @pytest.mark.parametrize(("owner", "command"), [(1, "`hvc move D1`"), (2, "`hvc storage cancel D1`")])

@@ -11,8 +11,7 @@ import pytest
 from model.cluster.guest_setup import GuestSetup
 from model.errors import Failure
 from orchestrator.images.bootable import APPLICATION_LABEL, SYSTEM_LABEL, iso_blocks, plan_boot
-from tests.orchestrator.images.test_disk_sizes import bootable_vhd
-from tests.orchestrator.images.test_vhd_file import MIB, qemu_img
+from tests.orchestrator.images.disk_files import MIB, bootable_vhd, qemu_img
 from tests.uefi_image import GIVE_UP, master_boot_record, write_gpt_disk, write_iso
 
 NTFS = 7

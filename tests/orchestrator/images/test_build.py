@@ -4,10 +4,7 @@ from __future__ import annotations
 
 import re
 import shutil
-import struct
 import subprocess
-import tarfile
-from io import BytesIO
 from pathlib import Path
 
 import pytest
@@ -17,10 +14,7 @@ from node.guest.guest_data import environment_arguments
 from orchestrator.images import debian, plain_qemu, programs
 from orchestrator.images.application import Application, resolve, signal_number
 from orchestrator.images.build import MIB, build
-from runtime.process import qemu
-
-MISSING = [*programs.missing_packages(), *([] if shutil.which(qemu.PROGRAM) else ["qemu-system-x86"])]
-needs_builder = pytest.mark.skipif(bool(MISSING), reason=f"not installed: {' '.join(MISSING)}")
+from tests.orchestrator.images.root_trees import needs_builder, write_root
 
 
 def test_modules_are_loaded_once_and_after_their_dependencies(tmp_path: Path) -> None:
@@ -57,33 +51,6 @@ def test_missing_programs_are_named_with_the_install_command(tmp_path: Path, mon
 @pytest.mark.parametrize(("name", "number"), [("3", 3), ("quit", 3), ("SIGWINCH", 28), ("SIGRTMIN+3", 37)])
 def test_stop_signal_may_have_any_form_that_docker_accepts(name: str, number: int) -> None:
     assert signal_number(name) == number
-
-
-SEEN = b"""
-echo "seen: $(id) $PWD $HOME [$GREETING] [$1] $(stat -c %u:%g:%a /srv/own)" > /dev/stdout || exit
-exec /bin/busybox sleep 3600
-"""
-NET_RAW = struct.pack("<5I", 0x0200_0001, 1 << 13, 0, 0, 0).decode()
-
-
-def write_root(file: Path, script: bytes = SEEN) -> None:
-    """Write a root file system whose program has the name of one of BusyBox's commands."""
-    busybox = (debian.boot_files(print) / "busybox").read_bytes()
-    files = {
-        "bin/busybox": (busybox, 0, 0o755),
-        "with capability/grep": (busybox, 0, 0o755),
-        "usr/bin/sleep": (b"#!/bin/busybox sh" + script, 0, 0o755),
-        "etc/passwd": (b"app:x:70:71::/home/app:/bin/sh\n", 0, 0o644),
-        "etc/group": (b"app:x:71:\nextra:x:72:app\n", 0, 0o644),
-        "srv/own": (b"", 70, 0o4750),
-    }
-    with tarfile.open(file, "w") as tar:
-        for name, (data, owner, mode) in files.items():
-            entry = tarfile.TarInfo(name)
-            entry.size, entry.uid, entry.gid, entry.mode = len(data), owner, owner, mode
-            if name.startswith("with capability"):
-                entry.pax_headers = {"SCHILY.xattr.security.capability": NET_RAW}
-            tar.addfile(entry, BytesIO(data))
 
 
 def console_of(folder: Path, script: bytes, application: Application, environment: tuple[str, ...]) -> str:

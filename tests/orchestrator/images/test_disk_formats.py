@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import os
 import random
-import shutil
 import struct
 import subprocess
 from pathlib import Path
@@ -20,7 +19,7 @@ from model.errors import Failure
 from model.storage import vhd
 from orchestrator.images import vhd_file
 from orchestrator.images.formats import DIFFERENCING, DYNAMIC, FIXED, detect
-from tests.orchestrator.images.test_vhd_file import MIB, changed, contents, dynamic, qemu_img, scattered
+from tests.orchestrator.images.disk_files import MIB, changed, contents, dynamic, qemu_img, scattered, tool
 
 SIZE = 5 * MIB
 FORMATS = {
@@ -30,14 +29,6 @@ FORMATS = {
     "qcow2": ("QCOW2", DYNAMIC),
     "raw": ("raw", FIXED),
 }
-
-
-def tool(name: str, package: str) -> str:
-    """Return the path of a program, or skip the test if it is not installed."""
-    found = shutil.which(name)
-    if found is None:
-        pytest.skip(f"{name} is not installed (package {package})")
-    return found
 
 
 @pytest.mark.system

@@ -11,18 +11,9 @@ from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit, Failure
 from model.lab import lab_file
 from model.lab.lab import Lab
-from orchestrator.images import vhd_file
 from orchestrator.images.bootable import plan_boot
 from orchestrator.images.disk_sizes import with_image_disks
-from tests.boot_image import boot_sector
-from tests.orchestrator.images.test_vhd_file import MIB, qemu_img
-
-
-def bootable_vhd(file: Path, size: int, sector: bytes | None = None) -> Path:
-    vhd_file.create(file, size)
-    with file.open("r+b") as opened:
-        opened.write(boot_sector("idle") if sector is None else sector)
-    return file
+from tests.orchestrator.images.disk_files import MIB, bootable_vhd, qemu_img
 
 
 def lab_with(folder: Path, disk: str = 'volume = "Volume1"', volume_size: str = "256 MiB") -> Lab:

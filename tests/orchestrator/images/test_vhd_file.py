@@ -3,11 +3,7 @@
 from __future__ import annotations
 
 import json
-import os
-import random
-import shutil
 import struct
-import subprocess
 from pathlib import Path
 
 import pytest
@@ -18,37 +14,14 @@ from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit, Failure
 from model.storage import vhd
 from orchestrator.images import vhd_file
+from tests.orchestrator.images.disk_files import MIB, changed, contents, dynamic, qemu_img, scattered
 
-MIB = 1 << 20
 ODD = (1_954, 20_481, 204_801, 2_097_153, 66_059_281)
 """Disk sizes, in blocks, that no CHS geometry can express."""
 
 
-def qemu_img(*command: str | Path) -> str:
-    tool = shutil.which("qemu-img")
-    if tool is None:
-        pytest.skip("qemu-img is not installed (package qemu-utils)")
-    return subprocess.run([tool, *command], capture_output=True, text=True, check=True, timeout=60).stdout
-
-
 def size_in_qemu(file: Path) -> int:
     return int(json.loads(qemu_img("info", "-f", "vpc", "--output=json", file))["virtual-size"])
-
-
-def contents(file: Path) -> bytes:
-    """Read a whole disk, in chunks that are not aligned with its blocks."""
-    with vhd_file.opened(file) as image:
-        return b"".join(image.read(at, min(4_099, image.blocks - at)) for at in range(0, image.blocks, 4_099))
-
-
-def scattered(file: Path, size: int) -> bytes:
-    """Write a raw disk with random data in a few blocks, including the last, and return its contents."""
-    rng = random.Random(size)
-    data = bytearray(size)
-    for at in (0, size - 512, *(rng.randrange(size // 512) * 512 for _ in range(20))):
-        data[at : at + 512] = rng.randbytes(512)
-    file.write_bytes(data)
-    return bytes(data)
 
 
 @pytest.mark.system
@@ -98,35 +71,6 @@ def test_qemu_size_is_predicted_for_each_creator(tmp_path: Path, creator: bytes)
     found = vhd_file.row(file)
     assert found["Size"] == 20_481 * BLOCK_BYTES
     assert found["QemuSize"] == size_in_qemu(file)
-
-
-def changed(file: Path, at: int, field: int, value: bytes, mark: int = 64, length: int = BLOCK_BYTES) -> None:
-    """Change a field of a footer or header, and update its checksum."""
-    with file.open("r+b") as opened:
-        start = opened.seek(at, os.SEEK_END if at < 0 else os.SEEK_SET)
-        block = bytearray(opened.read(length))
-        block[field : field + len(value)] = value
-        block[mark : mark + 4] = bytes(4)
-        block[mark : mark + 4] = struct.pack(">I", ~sum(block) & 0xFFFF_FFFF)
-        opened.seek(start)
-        opened.write(block)
-
-
-def dynamic(file: Path, size: int = 8 * MIB, block: int = 512 << 10) -> list[int]:
-    """Write a dynamic disk in which every other block is allocated, and return its block table."""
-    count = size // block
-    footer = bytearray(vhd.make_footer(size // BLOCK_BYTES, bytes(16)))
-    footer[16:24], footer[60:64], footer[64:68] = struct.pack(">Q", 512), struct.pack(">I", vhd.DYNAMIC), bytes(4)
-    footer[64:68] = struct.pack(">I", ~sum(footer) & 0xFFFF_FFFF)
-    header = bytearray(
-        struct.pack(">8sQQIIII", b"cxsparse", 2**64 - 1, 1536, 0x10000, count, block, 0).ljust(1024, b"\0")
-    )
-    header[36:40] = struct.pack(">I", ~sum(header) & 0xFFFF_FFFF)
-    stride = 1 + block // BLOCK_BYTES
-    table = [4 + number // 2 * stride if number % 2 == 0 else 0xFFFF_FFFF for number in range(count)]
-    blocks = b"".join(b"\xff" * 128 + bytes(384) + bytes((number + 1,)) * block for number in range(0, count, 2))
-    file.write_bytes(footer + header + struct.pack(f">{count}I", *table).ljust(512, b"\xff") + blocks + footer)
-    return table
 
 
 def test_a_sector_that_was_never_written_reads_as_zeros(tmp_path: Path) -> None:

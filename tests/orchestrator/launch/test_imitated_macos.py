@@ -15,8 +15,8 @@ import pytest
 from model.errors import Exit
 from orchestrator.demos import lab_files
 from runtime.process import process_table, python_child
-from tests.frontends.cli.test_cli import Hvc
 from tests.frontends.console.conftest import link_of, start_console
+from tests.support.hvc import Hvc
 
 pytestmark = pytest.mark.system
 

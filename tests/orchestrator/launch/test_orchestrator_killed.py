@@ -12,8 +12,8 @@ import pytest
 
 from orchestrator.driver.state import LabDir, marked
 from orchestrator.launch import launcher
-from tests.frontends.cli.test_cli import Hvc
-from tests.orchestrator.test_lab_end_to_end import Lab
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab
 
 pytestmark = pytest.mark.system
 

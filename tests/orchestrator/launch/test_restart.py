@@ -15,7 +15,7 @@ from model.lab.template import render
 from orchestrator.launch import container_credentials
 from orchestrator.launch.launcher import SECURE_VARIABLE
 from tests.frontends.cli import preloaded
-from tests.orchestrator.test_lab_end_to_end import Lab, fresh
+from tests.support.lab import Lab, fresh
 
 __all__ = ["fresh"]
 

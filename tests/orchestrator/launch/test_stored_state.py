@@ -34,7 +34,7 @@ from runtime.process import logs, termination
 from runtime.process.process_table import start_time
 from san.target.backing_store import Media, MediaError
 from san.target.command_journal import CommandJournal
-from tests.frontends.cli.test_cli import Hvc
+from tests.support.hvc import Hvc
 
 LAB = """
 cluster = { name = "demo-1", timing = "lab" }

@@ -17,7 +17,7 @@ from orchestrator.observe.causes import AssignmentHistory, FailoverPhase, Trigge
 from orchestrator.observe.explanation import format_lines, summary
 from orchestrator.observe.records import with_node_names
 from tests.scenarios.files import ALL, find, read
-from tests.scenarios.test_in_simulator import played
+from tests.scenarios.simulations import played
 
 DEFINITION = lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee")
 S = 1_000_000

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 from pathlib import Path
 
 import pytest
@@ -17,13 +16,10 @@ from model.lab.template import render
 from model.values import replace
 from orchestrator.observe import logs
 from orchestrator.observe.records import from_folder, merged
+from tests.orchestrator.observe.log_lines import LINE
 
 BEGAN_US = 1_402_386_874_099_000
 """2014/06/10-07:54:34.099 GMT."""
-LINE = re.compile(
-    r"(?:\[Verbose\] )?[0-9a-f]{8}\.[0-9a-f]{8}::\d{4}/\d\d/\d\d-\d\d:\d\d:\d\d\.\d{3} "
-    r"(DBG  |INFO |WARN |ERR  ) \[\w+\] .+"
-)
 
 
 def definition(profile: str = "ws2012r2") -> ClusterDefinition:

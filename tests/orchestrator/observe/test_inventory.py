@@ -27,22 +27,10 @@ from orchestrator.driver.driver import Address, Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.inventory import NOUNS, Row, network_state, state_name
 from orchestrator.observe.snapshot import Snapshot
-from tests.frontends.cli.test_tables import answer, snapshot, with_group, with_node
+from tests.orchestrator.observe.routed_snapshots import HEALTHY, routes, with_routes
+from tests.support.snapshots import answer, snapshot, with_group, with_node
 
 WHERE = Addresses(vms={"D1": Address("127.0.0.1", 32243)})
-
-
-def routes(peers: tuple[int, ...], *buses: str) -> list[tuple[str, int, bool]]:
-    """Return working routes to `peers` on each of `buses`."""
-    return [(bus, peer, True) for bus in buses for peer in peers]
-
-
-def with_routes(one: tuple[str, ...], two: tuple[str, ...], three: tuple[str, ...]) -> Snapshot:
-    """Return a snapshot of three nodes, each of which receives heartbeats on the given buses."""
-    return snapshot(answer(1, routes((2, 3), *one)), answer(2, routes((1, 3), *two)), answer(3, routes((1, 2), *three)))
-
-
-HEALTHY = with_routes(("A", "B"), ("A", "B"), ("A", "B"))
 
 
 def rows(noun: str, seen: Snapshot = HEALTHY) -> list[Row]:

@@ -12,7 +12,7 @@ from model.lab.readiness import ReadinessProbe
 from model.values import replace
 from orchestrator.driver.driver import Address, Addresses
 from orchestrator.observe.readiness import probe_error
-from tests.model.lab.test_real_vm_keys import REAL
+from tests.model.lab.real_vm_samples import REAL
 
 TCP = ReadinessProbe(80, send="PING", timeout_s=20)
 HTTP = ReadinessProbe(80, http="/up", timeout_s=20)

@@ -7,7 +7,7 @@ import pytest
 from model.history.recorded import RecordedFact, from_simulator
 from orchestrator.observe.logs import entries
 from tests.scenarios.files import find, read
-from tests.scenarios.test_in_simulator import played
+from tests.scenarios.simulations import played
 
 
 def facts_of(scenario: str) -> list[RecordedFact]:

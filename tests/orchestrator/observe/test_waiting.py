@@ -31,7 +31,7 @@ from orchestrator.driver.state import ProcessState
 from orchestrator.observe import observer, obstacles
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from tests.frontends.cli.test_tables import answer, snapshot, with_group, with_node
+from tests.support.snapshots import answer, snapshot, with_group, with_node
 
 Change = Callable[[View], View]
 PATH = PathName("A")

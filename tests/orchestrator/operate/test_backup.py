@@ -19,7 +19,7 @@ from orchestrator.operate import backups
 from orchestrator.operate.backups import Backup
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
-from tests.sim.groups.test_settings import BACK, perform
+from tests.sim.groups.operations import BACK, perform
 from tests.sim.lab import running
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)

@@ -15,8 +15,8 @@ from orchestrator.driver.driver import Driver
 from orchestrator.operate import guest_lab, links
 from sim.faults.labs import Plan
 from tests.orchestrator.fake_links import FakeLinks
-from tests.orchestrator.test_site_faults import RecordingDriver
-from tests.sim.test_redundancy import snapshot, two_hosts
+from tests.orchestrator.recording_driver import RecordingDriver
+from tests.sim.small_cluster import snapshot, two_hosts
 
 LAB = """
 cluster = { name = "MIXED" }

@@ -30,7 +30,7 @@ from orchestrator.operate.guest_lab import GuestLab
 from orchestrator.operate.operations import perform
 from runtime.process.process_table import start_time
 from runtime.process.system import boot_id
-from tests.orchestrator.test_guest_clusters import LAB
+from tests.support.nested_lab import LAB
 
 
 @pytest.fixture

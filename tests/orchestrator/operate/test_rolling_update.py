@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from orchestrator.operate.rolling_update import order
-from tests.frontends.cli.test_tables import answer, snapshot, with_node
+from tests.support.snapshots import answer, snapshot, with_node
 
 
 def test_update_order_skips_evicted_nodes_and_ends_with_the_leader() -> None:

@@ -25,7 +25,7 @@ from model.storage.witness_file import ACCESS_DENIED, NO_FILE, ReadFile, ShareOu
 from node.net.link_faults import LinkFaults
 from node.net.witness_client import WitnessClient
 from runtime.process import ports
-from tests.san.witness.test_witness_server import DEADLINE_S, exchange
+from tests.san.witness.exchanges import DEADLINE_S, exchange
 
 pytestmark = pytest.mark.system
 

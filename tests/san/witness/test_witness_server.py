@@ -17,7 +17,7 @@ from model.cluster.definition import FileWitnessKind, WitnessResource
 from model.cluster.vocabulary import NodeId
 from model.links.impairment import Impairment
 from model.links.table import WITNESS_END, LinkKind, LinkTable
-from model.storage.witness_file import NO_REPLY, ReadFile, ShareOutcome, ShareReply, ShareRequest, WriteFile
+from model.storage.witness_file import NO_REPLY, ReadFile, ShareOutcome, ShareReply, WriteFile
 from node.core.quorum.file_arbitration import TagRecord
 from node.net.link_faults import Direction, LinkFaults
 from node.net.witness_client import CONTAINER, WitnessClient, WitnessClients
@@ -25,8 +25,8 @@ from runtime.process import parent, ports, ready
 from runtime.witness import witness_file
 from runtime.witness.witness_file import FILE
 from tests.node.net.link_faults import set_fault
+from tests.san.witness.exchanges import DEADLINE_S, exchange
 
-DEADLINE_S = 20.0
 KINDS = list(FileWitnessKind)
 
 
@@ -66,22 +66,6 @@ async def connection(
         yield share, cuts
     finally:
         await share.close()
-
-
-async def exchange(share: WitnessClient, request: ShareRequest) -> ShareReply:
-    """Send one request and assert that it gets exactly one reply."""
-    answers: list[ShareReply] = []
-    answered = asyncio.Event()
-
-    def answer(reply: ShareReply) -> None:
-        answers.append(reply)
-        answered.set()
-
-    share.call(request, answer)
-    async with asyncio.timeout(2 * DEADLINE_S):
-        await answered.wait()
-    (reply,) = answers
-    return reply
 
 
 @pytest.mark.system

@@ -11,10 +11,12 @@ from model.history.facts import FactKind
 from model.values import replace
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
+from node.core.parts import Parts
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
-from tests.sim.groups.test_live_migration import TICKET
+from tests.sim.groups.operations import TICKET
 from tests.sim.lab import boots, leader, owners, since, wait
+from tests.sim.regressions import fails_with
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
@@ -133,3 +135,9 @@ def test_voters_that_all_shut_down_elect_a_leader() -> None:
     assert since(world, began, FactKind.LEADER_ELECTED)
     assert not since(world, began, FactKind.QUORUM_LOST)
     assert all(machine.exited for machine in left)
+
+
+@fails_with(Parts, "may_campaign", "self.leaving.successors()", "(self.leaving.host or self.leaving.successors())")
+def test_voters_that_all_shut_down_still_campaign() -> None:
+    """Each deferred to the other, and both lost quorum."""
+    test_voters_that_all_shut_down_elect_a_leader()

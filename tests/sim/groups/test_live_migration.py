@@ -13,15 +13,13 @@ from model.cluster.vocabulary import MigrationState, NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import DegradeLinks
 from model.values import replace
-from node.core.interface import events as ev
-from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
+from tests.sim.groups.operations import TICKET, submit
 from tests.sim.lab import leader, owners, since, wait
 from tests.sim.slow_links import degrade
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
-TICKET = 9
 
 
 def lab(*first: int, profile: str = "ws2012r2") -> CheckedWorld:
@@ -35,11 +33,6 @@ def lab(*first: int, profile: str = "ws2012r2") -> CheckedWorld:
     world.start()
     wait(world, 60)
     return world
-
-
-def submit(world: CheckedWorld, *requests: op.Operation) -> None:
-    for number, request in enumerate(requests):
-        leader(world).deliver(ev.Requested(TICKET + number, Request(request)))
 
 
 def kinds(world: CheckedWorld, kind: FactKind, began: int) -> list[str]:

@@ -16,30 +16,11 @@ from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
+from tests.sim.groups.operations import lab
 from tests.sim.lab import leader, owners, send_request, set_group, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 HOUR_S = 3600
-
-
-def lab(
-    *owners: int,
-    nodes: int = 3,
-    rules: tuple[AffinityRule, ...] = (),
-    sets: tuple[GroupSet, ...] = (),
-    preferred: tuple[int, ...] = (),
-    **policies: Policy,
-) -> CheckedWorld:
-    """Start a healthy lab. `owners` gives each VM's initial owner, and `policies` maps VM names to policies."""
-    definition = Plan(nodes=nodes, vms=len(owners)).definition()
-    groups = tuple(
-        replace(g, owner=NodeId(n), policy=policies.get(g.name, Policy()), preferred=tuple(map(NodeId, preferred)))
-        for g, n in zip(definition.groups, owners, strict=True)
-    )
-    world = CheckedWorld(replace(definition, groups=groups, rules=rules, sets=sets), 1)
-    world.start()
-    wait(world, 60)
-    return world
 
 
 @pytest.mark.conforms("drain")

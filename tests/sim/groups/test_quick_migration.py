@@ -15,7 +15,7 @@ from model.history.facts import FactKind
 from model.values import replace
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
-from tests.sim.groups.test_live_migration import TICKET, submit
+from tests.sim.groups.operations import TICKET, submit
 from tests.sim.lab import boots, leader, owners, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)

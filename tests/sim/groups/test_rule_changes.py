@@ -9,7 +9,7 @@ from model.cluster.policy import AffinityRule, RuleKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from sim.faults.labs import Plan
-from tests.sim.groups.test_operator_requests import lab
+from tests.sim.groups.operations import lab
 from tests.sim.lab import database, leader, owners, running, send_request, set_rule, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)

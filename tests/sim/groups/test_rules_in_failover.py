@@ -25,8 +25,8 @@ from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from tests.conftest import amount
-from tests.node.core.placement.test_search import NODES, PLACES, every_placement
-from tests.sim.groups.test_operator_requests import lab
+from tests.node.core.placement.brute_force import NODES, PLACES, every_placement
+from tests.sim.groups.operations import lab
 from tests.sim.lab import leader, owners, send_request, since, wait
 
 ONE, TWO, THREE, FOUR, FIVE = (NodeId(n) for n in range(1, 6))

@@ -9,7 +9,7 @@ from model.cluster.policy import GroupSet
 from model.history.facts import FactKind
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
-from tests.sim.groups.test_operator_requests import lab
+from tests.sim.groups.operations import lab
 from tests.sim.lab import send_request, since, wait
 
 FIRST = GroupSet("first", ("D1",), trigger_delay=False)

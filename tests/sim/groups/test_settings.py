@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
-from model.cluster.definition import ClusterDefinition
 from model.cluster.settings import ClusterSettings, CoreGroup, GroupSettings, Tenure
 from model.cluster.vm import Vm
 from model.values import replace
@@ -13,22 +12,14 @@ from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
+from tests.sim.groups.operations import BACK, FRONT, perform
 from tests.sim.lab import database, leader, running, send_request, wait
-
-FRONT, BACK = "Cluster Network A", "Cluster Network B"
 
 
 @pytest.fixture
 def world() -> CheckedWorld:
     """D1 has LUN 2."""
     return running(Plan(nodes=3, vms=1, connection_loss_detection=True))
-
-
-def perform(world: CheckedWorld, *operations: op.Operation) -> ClusterDefinition:
-    for operation in operations:
-        reply = send_request(world, operation, seconds=1)
-        assert reply.ok, reply.text
-    return world.definition
 
 
 def test_settings_survive_a_restart_and_end_with_their_vm(world: CheckedWorld) -> None:

@@ -8,17 +8,14 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
-from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
 from model.lab.scenario_file import parse
 from model.scenario.actions import Submit
 from model.scenario.faults import (
     FreezeProcess,
     KillArray,
-    KillProcess,
     PartitionNodes,
     StartArray,
-    StartForced,
     ThawProcess,
 )
 from node.core.disk import opening
@@ -28,8 +25,8 @@ from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.world.interface import InvariantViolation
 from tests.sim.lab import leader, owners, running, since, wait
+from tests.sim.storage.forgetful_array import LATE, _until, forget_forced_owner
 
-LATE = NodeId(5)
 ROLE_LAB = """
 why = "A role has no journal."
 [lab]
@@ -47,13 +44,6 @@ depends = "[Cluster Disk 2]"
 [[step]]
 wait_s = 1
 """
-
-
-def _until(world: CheckedWorld, kind: FactKind) -> None:
-    began = world.now
-    while not since(world, began, kind):
-        assert world.now < began + 60 * US_PER_S, f"no {kind.name} within a minute"
-        world.run_until(world._heap[0].at)
 
 
 def _thaw_superseded_owner(group: str) -> CheckedWorld:
@@ -100,28 +90,6 @@ def test_checker_reports_a_superseded_owner_that_takes_the_disk(group: str, monk
     world = _thaw_superseded_owner(group)
     with pytest.raises(InvariantViolation, match=f"took {group} with fencing token .* after the owner"):
         wait(world, 60)
-
-
-def forget_forced_owner(after: FactKind) -> CheckedWorld:
-    """Force quorum on a node that is cut off. Once it reports `after`, kill it and restart the array.
-
-    The other side still has quorum, and is about to bring D1 online again.
-    """
-    world = running(Plan(nodes=5, vms=1, witness=False, aptpl=False), LATE)
-    inject, forced = FaultInjector(world).inject, f"HyperV-{LATE}"
-    inject(KillProcess(forced))
-    inject(PartitionNodes(side=(forced,)))
-    wait(world, 30)
-    inject(Submit(op.Offline("D1"), via="HyperV-1"))
-    wait(world, 20)
-    inject(StartForced(forced))
-    _until(world, after)
-    inject(KillProcess(forced))
-    inject(KillArray())
-    inject(StartArray())
-    wait(world, 5)
-    inject(Submit(op.Online("D1"), via="HyperV-1"))
-    return world
 
 
 def test_vm_of_the_unforced_side_takes_the_disk_but_writes_nothing() -> None:

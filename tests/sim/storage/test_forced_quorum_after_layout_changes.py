@@ -26,9 +26,9 @@ from node.core.disk.opening import NOT_ERASED
 from sim.world.interface import InvariantViolation
 from tests.mutants.in_volumes import volume_forgets_who_allocated
 from tests.mutants.patching import applied
-from tests.sim.storage.test_checkpoints_and_space import Operator
-from tests.sim.storage.test_layout_changes import BLOCKS, SPARE, assert_serves, database_of, whole_disks
-from tests.sim.test_regressions import fails_with
+from tests.sim.regressions import fails_with
+from tests.sim.storage.disk_operator import Operator
+from tests.sim.storage.layouts import BLOCKS, SPARE, assert_serves, database_of, whole_disks
 
 OWN, VOLUME = LunId(2), LunId(10)
 

@@ -15,9 +15,9 @@ from model.storage.scsi import PersistentReserveOut, ReserveOut, Status, Synchro
 from tests.mutants import in_holds
 from tests.mutants.patching import Mutant, applied
 from tests.sim.lab import wait
-from tests.sim.storage.test_checkpoints_and_space import Operator
-from tests.sim.storage.test_foreign_initiator import ForeignInitiator
-from tests.sim.storage.test_layout_changes import database_of
+from tests.sim.storage.disk_operator import Operator
+from tests.sim.storage.foreign_initiator import ForeignInitiator
+from tests.sim.storage.layouts import database_of
 
 CONFLICTS = {
     "move": op.MoveStorage("D1", "LUN 9", blocks=(1 << 20) // BLOCK_BYTES),

@@ -20,12 +20,14 @@ from node.core.fencing.reservation import KeyState, read_keys
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps
 from node.core.owner import groups
+from node.core.owner.volumes import Volumes
 from san.core import interface as array_io
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.scenario.run import run
 from tests.sim.lab import leader, since, wait
+from tests.sim.regressions import fails_with
 
 SCENARIO = """
 why = "A host stalls while it registers on a disk; the command arrives after the takeover, and then the host is reset."
@@ -191,3 +193,9 @@ def test_owner_removes_late_registration_of_reset_host(seed: int, monkeypatch: p
     assert run(scenario, seed).problem == ""
     monkeypatch.setattr(groups, "check_reservation", keep_without_cleanup)
     assert "is still registered on LUN 2 of D1" in run(scenario, seed).problem
+
+
+@fails_with(Volumes, "keep", "self._left_behind(key, lun, keys)", "False")
+def test_late_key_of_a_member_without_vms_is_removed() -> None:
+    """A frozen node passed a redirected registration on after its sender had rejoined under a newer key."""
+    test_late_key_of_rejoined_node_is_removed(has_vm=False)

@@ -10,9 +10,9 @@ from sim.world.interface import InvariantViolation
 from tests.mutants import in_layers
 from tests.mutants.in_checkpoints import checkpoint_is_restored_at_every_start
 from tests.mutants.patching import Mutant, applied
-from tests.sim.storage.test_checkpoints_and_space import Operator
-from tests.sim.storage.test_layout_changes import assert_serves
-from tests.sim.storage.test_virtual_disks import with_two_disks
+from tests.sim.storage.disk_operator import Operator
+from tests.sim.storage.layouts import assert_serves
+from tests.sim.storage.two_disks import with_two_disks
 
 REASONS = {
     in_layers.bit_is_set_before_the_data: "a sector changed without a write .* has zeros",

@@ -13,8 +13,8 @@ from model.storage.layers import HEADER_BLOCKS
 from model.storage.location import OrderState
 from tests.conftest import amount
 from tests.sim.lab import wait
-from tests.sim.storage.test_checkpoints_and_space import Operator
-from tests.sim.storage.test_layout_changes import BLOCKS, SPARE, assert_serves, database_of, latest_move, whole_disks
+from tests.sim.storage.disk_operator import Operator
+from tests.sim.storage.layouts import BLOCKS, SPARE, assert_serves, database_of, latest_move, whole_disks
 
 OWN = LunId(2)
 

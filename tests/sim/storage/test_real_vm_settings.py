@@ -9,7 +9,7 @@ from model.cluster.definition import Role
 from model.errors import NOT_EMULATED
 from model.vms import vm_settings
 from model.vms.real_machine import machine_of
-from tests.sim.storage.test_checkpoints_and_space import Operator
+from tests.sim.storage.disk_operator import Operator
 
 SYSTEM = r"C:\ClusterStorage\Volume1\OS\OS.vhd"
 DATA = r"C:\ClusterStorage\Volume1\data.vhd"

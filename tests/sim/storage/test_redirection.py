@@ -10,33 +10,10 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import NodeId, VolumeState
 from model.history.facts import FactKind
-from sim.checkers.lab import CheckedWorld
 from tests.sim.lab import leader, owners, send_request, wait
-from tests.sim.storage.test_volumes import lab, nodes_registered, since, states, volume
+from tests.sim.storage.volumes import ALL_DIRECT, cut, lab, nodes_registered, reconnect, relay_of, since, states, volume
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
-ALL_DIRECT = {1: VolumeState.DIRECT, 2: VolumeState.DIRECT, 3: VolumeState.DIRECT}
-
-
-def cut(world: CheckedWorld, *nodes: NodeId) -> None:
-    """Cut all paths from these nodes to the array."""
-    for node in nodes:
-        for path in world.definition.paths:
-            link = world.machines[node].links[path]
-            link.cut_out = link.cut_in = True
-
-
-def reconnect(world: CheckedWorld) -> None:
-    """Restore all paths to the array."""
-    for machine in world.machines.values():
-        for link in machine.links.values():
-            link.cut_out = link.cut_in = False
-
-
-def relay_of(world: CheckedWorld, node: NodeId) -> NodeId:
-    """Return the node that relays this node's I/O."""
-    (path,) = [path for path, link in world.machines[node].links.items() if link.redirected]
-    return NodeId(int(path.removeprefix("via-")))
 
 
 @pytest.mark.conforms("csv-redirection", "csv-state")

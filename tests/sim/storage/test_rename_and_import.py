@@ -11,9 +11,9 @@ from model.vms import configuration, vm_settings
 from model.vms.real_machine import mac_address
 from node.core.disk_status import vhd_view
 from orchestrator.operate.register_vm import operations_for
-from tests.sim.storage.test_checkpoints_and_space import Operator
-from tests.sim.storage.test_layout_changes import database_of
-from tests.sim.storage.test_vhd_operations import ATTACH, DATA
+from tests.sim.storage.data_vhd import ATTACH, DATA
+from tests.sim.storage.disk_operator import Operator
+from tests.sim.storage.layouts import database_of
 
 
 def described(lab: Operator) -> tuple[object, ...]:

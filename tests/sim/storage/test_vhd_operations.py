@@ -9,12 +9,11 @@ from model.cluster.identity import vhd_path
 from model.scenario.faults import KillProcess
 from model.vms import vm_settings
 from tests.sim.lab import owners, wait
-from tests.sim.storage.test_checkpoints_and_space import Operator
-from tests.sim.storage.test_layout_changes import database_of
+from tests.sim.storage.data_vhd import ATTACH, DATA
+from tests.sim.storage.disk_operator import Operator
+from tests.sim.storage.layouts import database_of
 
 SYSTEM = r"C:\ClusterStorage\Volume1\D1\D1.vhd"
-DATA = r"C:\ClusterStorage\Volume2\data.vhdx"
-ATTACH = op.AddDevice("D1", "HardDrive", {"Path": DATA, "ControllerType": "SCSI"})
 
 
 @pytest.fixture

@@ -15,19 +15,10 @@ from sim.faults.labs import disk_plan
 from sim.faults.run_seed import run_seed
 from sim.world.interface import InvariantViolation
 from tests.conftest import amount
-from tests.sim.storage.test_checkpoints_and_space import Operator
-from tests.sim.storage.test_layout_changes import SPARE, assert_serves, database_of
-from tests.sim.test_regressions import fails_with
-
-DATA = "C:/ClusterStorage/Volume2/data.vhdx"
-ATTACH = op.AddDevice("D1", "HardDrive", {"ControllerType": "SCSI", "Path": DATA})
-
-
-def with_two_disks(*, real: bool = True) -> Operator:
-    """Return a lab in which D1 has its first disk on Volume1, and overwrites a second one on Volume2."""
-    lab = Operator(volumes=2, real=real)
-    lab.perform(op.AddVhd(DATA, "3 MiB", dynamic=True), ATTACH)
-    return lab
+from tests.sim.regressions import fails_with
+from tests.sim.storage.disk_operator import Operator
+from tests.sim.storage.layouts import SPARE, assert_serves, database_of
+from tests.sim.storage.two_disks import DATA, with_two_disks
 
 
 def layers(lab: Operator) -> list[int]:

@@ -20,8 +20,7 @@ from sim.faults.run_seed import run_history
 from sim.faults.schedule import ScheduledAction
 from sim.world.vm import SimGuest
 from tests.sim.lab import leader, owners, requested, send_request, wait
-from tests.sim.storage.test_redirection import ALL_DIRECT, cut, reconnect, relay_of
-from tests.sim.storage.test_volumes import ONE, THREE, TWO, since, states
+from tests.sim.storage.volumes import ALL_DIRECT, ONE, THREE, TWO, cut, reconnect, relay_of, since, states
 
 ALL_VMS = {"D1", "D2", "D3"}
 NAME = "Volume1"

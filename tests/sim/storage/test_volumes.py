@@ -8,46 +8,17 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
-from model.cluster.vocabulary import LunId, NodeId, VolumeState
-from model.history.facts import Fact, FactKind
+from model.cluster.vocabulary import NodeId, VolumeState
+from model.history.facts import FactKind
 from model.values import replace
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
-from node.core.status import view_of
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
 from tests.sim.lab import leader, owners, send_request, wait
+from tests.sim.storage.volumes import ONE, THREE, TWO, lab, nodes_registered, since, states, volume
 
-ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 TICKET = 9
-
-
-def lab(*first: int, paths: int = 1, every_us: int = 50_000) -> CheckedWorld:
-    """Start three nodes with all VMs on one volume. Clients write every `every_us` microseconds."""
-    definition = Plan(nodes=3, vms=len(first), volumes=1, on_volumes=len(first), paths=paths).definition()
-    groups = tuple(replace(g, owner=NodeId(n)) for g, n in zip(definition.groups, first, strict=True))
-    world = CheckedWorld(replace(definition, groups=groups), 1, append_every_us=every_us)
-    world.start()
-    wait(world, 60)
-    return world
-
-
-def volume(world: CheckedWorld) -> LunId:
-    return world.definition.volumes[0].lun
-
-
-def nodes_registered(world: CheckedWorld) -> set[str]:
-    return {nexus.initiator[-1] for nexus, _ in world.array.images[volume(world)].registrations}
-
-
-def since(world: CheckedWorld, began: int, kind: FactKind) -> list[Fact]:
-    return [fact for fact in world.facts if fact.at > began and fact.kind is kind]
-
-
-def states(world: CheckedWorld) -> dict[int, VolumeState]:
-    return {
-        int(node): view_of(machine.core, machine.clock()).volumes[0].state for node, machine in world.machines.items()
-    }
 
 
 @pytest.mark.conforms("csv", "csv-state")

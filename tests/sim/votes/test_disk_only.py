@@ -25,7 +25,7 @@ from sim.faults.impairments import slow_array
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from tests.sim.lab import database, leader, owners, send_request, since, votes, wait
-from tests.sim.votes.test_quorum_settings import lab
+from tests.sim.votes.quorum_labs import lab
 
 ONLY = op.SetQuorum("disk-only")
 DISK_VOTE_ONLY: tuple[set[int], bool] = (set(), True)

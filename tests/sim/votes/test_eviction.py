@@ -17,7 +17,7 @@ from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from tests.sim.lab import database, leader, owners, send_request, since, votes, wait
-from tests.sim.votes.test_quorum_settings import STATIC, lab
+from tests.sim.votes.quorum_labs import STATIC, lab
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 

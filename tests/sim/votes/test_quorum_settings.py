@@ -18,18 +18,9 @@ from sim.checkers.liveness import MajorityChecker
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from tests.sim.lab import database, leader, owners, send_request, since, votes, wait
+from tests.sim.votes.quorum_labs import STATIC, lab
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
-STATIC = (("dynamic_quorum", False), ("dynamic_witness", False))
-
-
-def lab(nodes: int, *, witness: bool, static: bool = False) -> CheckedWorld:
-    """Start a healthy lab with one VM per node."""
-    plan = Plan(nodes=nodes, vms=nodes, witness=witness, properties=STATIC if static else ())
-    world = CheckedWorld(plan.definition(), 1)
-    world.start()
-    wait(world, 60)
-    return world
 
 
 @pytest.mark.conforms("node-weight")

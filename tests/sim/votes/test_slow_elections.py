@@ -12,12 +12,14 @@ from model.lab.scenario_file import parse
 from model.scenario.faults import KillWitness, StartWitness
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
+from node.core.node import NodeCore
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
 from sim.scenario.run import run
 from tests.scenarios.files import find
 from tests.sim.lab import leader, owners, running, since, wait
+from tests.sim.regressions import fails_with
 from tests.sim.slow_links import delay_array, slow_network
 
 
@@ -249,3 +251,9 @@ def test_leader_does_not_resign_when_followers_reply_late() -> None:
         before = len(world.facts)
         world.run_for(120 * US_PER_S)
         assert FactKind.LEADER_RESIGNED not in [fact.kind for fact in world.facts[before:]], f"seed {seed}"
+
+
+@fails_with(NodeCore, "_tick", "self._campaign_again(now)", "pass")
+def test_leader_campaigns_again_after_a_failed_hand_over() -> None:
+    """It had given up its lease and the witness for a successor that then failed."""
+    test_leader_regains_lease_and_witness_when_successor_dies()

@@ -15,8 +15,8 @@ from node.core.quorum.lease import QuorumLease
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from tests.sim.lab import leader, owners, running, since, votes, wait
-from tests.sim.test_regressions import fails_with
-from tests.sim.votes.test_voters_and_witness import STATIC, followers
+from tests.sim.regressions import fails_with
+from tests.sim.votes.voters import STATIC, followers
 
 
 @fails_with(QuorumLease, "would_keep_quorum", "return now", "return True or now")

@@ -11,19 +11,18 @@ from model.history.facts import FactKind
 from model.scenario.faults import KillProcess, KillWitness, StartProcess, WipeNode
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
+from node.core.leader.planner import Planner
+from node.core.leave import Leaving
+from node.core.membership.node_status import NodeStatusTracker
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.world.machine import Machine
 from tests.sim.lab import leader, running, send_request, since, votes, wait
+from tests.sim.regressions import fails_with
+from tests.sim.votes.voters import STATIC, followers
 
 SHARE = FileWitnessKind.FILE_SHARE
-STATIC = (("dynamic_quorum", False), ("dynamic_witness", False))
-
-
-def followers(world: CheckedWorld) -> list[Machine]:
-    """Return the machines that do not lead, in order of their ids."""
-    return [machine for machine in world.machines.values() if machine is not leader(world)]
 
 
 def restart_wiped(world: CheckedWorld, machine: Machine) -> None:
@@ -108,3 +107,27 @@ def test_request_is_refused_when_quorum_would_rest_on_a_wiped_voter(kind: str) -
     }
     reply = send_request(world, requests[kind], node=node, seconds=1)
     assert (reply.ok, reply.code) == (False, "quorum")
+
+
+@fails_with(NodeStatusTracker, "is_present", " and alive[1] == voter.store", "")
+def test_wiped_voter_is_not_present() -> None:
+    """Voters were compared by node, so a request was accepted that cost quorum."""
+    test_request_is_refused_when_quorum_would_rest_on_a_wiped_voter("weight")
+
+
+@fails_with(Planner, "_is_kept", " and self.", " and self._resiliency.votes(member) and self.")
+def test_isolation_does_not_remove_the_third_vote() -> None:
+    """With compute resiliency, the last node was left with the only vote."""
+    test_isolated_node_keeps_the_third_vote()
+
+
+@fails_with(Leaving, "refusal", "self._planner.witness_is_available(self._out.now)", "True")
+def test_stop_does_not_count_a_dead_witness() -> None:
+    """The stop was accepted, and timed out after the VMs had moved."""
+    test_stop_with_static_quorum_is_refused_when_the_witness_is_dead(stop_leader=False)
+
+
+@fails_with(Planner, "_quorum_without", "answered and ", "")
+def test_stop_does_not_count_a_witness_that_has_just_died() -> None:
+    """The leader notices that failure only at its next check, when the stopped node is already gone."""
+    test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s=0)

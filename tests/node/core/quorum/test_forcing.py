@@ -32,7 +32,7 @@ from node.core.interface.messages import AppendEntries, AppendReply, Entry, Hear
 from node.core.interface.saved_state import RaftSnapshot, SavedState
 from node.core.quorum.force_quorum import Start, refusal
 from tests.node.core.harness import NodeHarness, cluster
-from tests.node.core.raft.test_replication import RaftNode, exchange, voters
+from tests.node.core.raft.raft_nodes import RaftNode, exchange, voters
 
 NODES = st.integers(1, MAX_NODES).map(NodeId)
 EPOCH = next_epoch(0, NodeId(3))

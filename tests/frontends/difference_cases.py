@@ -1,0 +1,42 @@
+"""Operations whose outcome differs from that on Windows Server."""
+
+from __future__ import annotations
+
+from typing import Any
+
+from model.cluster.vocabulary import FencingToken, NodeId
+from model.lab import lab_file
+from model.status.cluster_view import ClusterView
+from model.status.view import DiskJobView, GroupView, NodeView, RunView, View
+from model.storage.orders import OrderKind
+from model.values import replace
+from tests.repo.tree import ROOT
+
+HV1 = NodeId(1)
+DEFINITION = lab_file.parse((ROOT / "tests/clients/powershell/small.toml").read_text()).definition("lab")
+WORKGROUP = replace(DEFINITION, properties=replace(DEFINITION.properties, workgroup=True))
+WEB = GroupView("Web", owner=HV1)
+OFF = View(HV1, leader=HV1, nodes=(NodeView(HV1, "HV1"),), groups=(WEB,))
+RUNNING = replace(OFF, runs=(RunView("Web", FencingToken(0)),))
+
+
+def cluster(view: View, **changes: Any) -> ClusterView:
+    return ClusterView(DEFINITION, {HV1: replace(view, **changes)})
+
+
+MOVING = cluster(OFF, groups=(replace(WEB, disk_job=DiskJobView(OrderKind.MOVE.value)),))
+EVICTED = cluster(OFF, nodes=(NodeView(HV1, "HV1", outside=True),))
+MOVE = {"vm": "web", "to": None, "type": "live"}
+SUCCESSES: dict[str, tuple[str, dict[str, Any], ClusterView, ClusterView]] = {
+    "forced-quorum-lasts": ("restart", {"name": "hv1"}, cluster(OFF, forced=True), cluster(OFF)),
+    "cleared-node-rejoins": ("clear-node", {"name": "HV1"}, cluster(OFF), EVICTED),
+    "start-ends-storage-move": ("power-vm", {"vm": "Web", "action": "start"}, MOVING, cluster(OFF)),
+    "workgroup-migration": ("move", MOVE, ClusterView(WORKGROUP, {HV1: RUNNING}), cluster(RUNNING)),
+}
+"""An action, a cluster in which it meets the difference, and one in which it does not."""
+REFUSALS = {
+    "disk-is-busy": " has not ended",
+    "storage-after-forced-quorum": " has not been opened since quorum was forced",
+    "hosts-need-majority": " cannot be removed with so few nodes",
+}
+SHOWN = {*SUCCESSES, *REFUSALS}

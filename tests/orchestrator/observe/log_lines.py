@@ -1,0 +1,10 @@
+"""The format of a line of the cluster log."""
+
+from __future__ import annotations
+
+import re
+
+LINE = re.compile(
+    r"(?:\[Verbose\] )?[0-9a-f]{8}\.[0-9a-f]{8}::\d{4}/\d\d/\d\d-\d\d:\d\d:\d\d\.\d{3} "
+    r"(DBG  |INFO |WARN |ERR  ) \[\w+\] .+"
+)

@@ -1,0 +1,15 @@
+"""One simulation of each scenario, shared by the tests that read its facts."""
+
+from __future__ import annotations
+
+from functools import cache
+from pathlib import Path
+
+from sim.scenario.run import SimulationResult, run
+from tests.scenarios.files import read
+
+
+@cache
+def played(path: Path) -> SimulationResult:
+    """Run a scenario in the simulator, once for all tests that read its facts."""
+    return run(read(path))
