@@ -35,6 +35,7 @@ from .migration.offline import downgrade_live_moves
 from .migration.source import TIMER as MIGRATION_TIMER
 from .owner.groups import ALIVE_TIMER, RETRY_TIMER
 from .owner.redirected_io import is_redirected
+from .owner.report_retries import ReportRetries
 from .owner.workloads import TIMER as RESOURCES_TIMER
 from .parts import Hooks, Parts
 from .quorum.disk_witness import DiskWitness
@@ -55,8 +56,6 @@ STALL_DELAYS = 2
 MAX_ROUNDS: Final = 5_000
 """The limit on planning rounds per event, which turns an endless planning loop into a crash."""
 
-Report = msg.GroupReport | msg.MoveReport | msg.StorageReport
-
 
 class NodeCore(Parts):
     """One incarnation of a node's cluster service. `handle` is the only entry point for events."""
@@ -66,7 +65,8 @@ class NodeCore(Parts):
     ) -> None:
         super().__init__(definition, node, saved, start, Hooks(self._won, self._mark_dirty, self._leave, self._propose))
         self._dirty = False  # an input of the planner has changed
-        self._reported: set[Command] = set()  # reports already proposed; owners repeat them until committed
+        self._report_retries = ReportRetries(self.timing.delay * timeout_factor(len(self.beats.peers)))
+        self._reported: dict[msg.Report, int] = {}  # the log index of each report that this leader has proposed
         self._led = False
         self._announced = (0, 0)
         self._replied: tuple[NodeId, StoreId] | None = None  # the sender, if the current event is an AppendReply
@@ -423,8 +423,7 @@ class NodeCore(Parts):
                 state.resign(f"the followers are alive but have not acknowledged the log entries after {state.commit}")
         if self.leaving.give_up(now):
             self.node_status.leaving = False
-        if self.beats.sequence % timeout_factor(len(self.beats.peers)) == 0:
-            self._resend_reports()
+        self._resend_reports(now)
         self.groups.check_pending(now)
         self.array_access.tick(now)
         self._redirect(now)
@@ -490,36 +489,41 @@ class NodeCore(Parts):
         audience = self.beats.audience(now, self.state.leader)
         self.beats.send(now, heartbeat_of(self, now, audience), audience)
 
-    def _resend_reports(self) -> None:
-        for report in tuple(self.groups.reports.values()):
+    def _resend_reports(self, now: Instant) -> None:
+        pending: list[msg.Report] = [
+            *self.groups.reports.values(),
+            *self.migrations.reports.values(),
+            *self.groups.disk_orders.reports.values(),
+        ]
+        for report in self._report_retries.take_due(now, pending, leader=self.state.leader, term=self.state.term):
             self._send_report(report)
-        for move_report in tuple(self.migrations.reports.values()):
-            self._send_report(move_report)
-        for storage_report in tuple(self.groups.disk_orders.reports.values()):
-            self._send_report(storage_report)
 
-    def _send_report(self, report: Report) -> None:
+    def _send_report(self, report: msg.Report) -> None:
         leader = self.state.leader
         if leader == self.me:
             self._report(self.me, self.incarnation, report)
         elif leader != NO_NODE:
             self.out.send(leader, report)
 
-    def _report(self, sender: NodeId, incarnation: Incarnation, report: Report) -> None:
-        if self.state.leads:
-            command: Command | None
-            if isinstance(report, msg.MoveReport):
+    def _report(self, sender: NodeId, incarnation: Incarnation, report: msg.Report) -> None:
+        """Propose the command for a report, unless an earlier copy is waiting in the log."""
+        if not self.state.leads or self._reported.get(report, 0) > self.replica.applied:
+            return
+        command = self._command_for(sender, incarnation, report)
+        if command is not None:
+            self._propose((command,))
+            self._reported[report] = self.state.log.last_index
+
+    def _command_for(self, sender: NodeId, incarnation: Incarnation, report: msg.Report) -> Command | None:
+        """Return the command for a report, or None if the report is stale or the database reflects it."""
+        match report:
+            case msg.MoveReport():
                 able = self.group_planner.candidates().groups
-                command = handover.decide(self.replica.database, able, sender, incarnation, report)
-            elif isinstance(report, msg.StorageReport):
-                command = report.command if self.replica.database.virtual.is_new(report.command) else None
-            else:
-                command = self.group_planner.report(sender, incarnation, report)
-                if command is None or command in self._reported:
-                    return
-                self._reported.add(command)
-            if command is not None:
-                self._propose((command,))
+                return handover.decide(self.replica.database, able, sender, incarnation, report)
+            case msg.StorageReport():
+                return report.command if self.replica.database.virtual.is_new(report.command) else None
+            case msg.GroupReport():
+                return self.group_planner.report(sender, incarnation, report)
 
     # Leadership
 
@@ -647,6 +651,7 @@ class NodeCore(Parts):
         fresh = tuple(self.groups.fresh)
         self.groups.fresh.clear()
         for report in fresh:
+            self._report_retries.sent(self.out.now, report, leader=self.state.leader, term=self.state.term)
             self._send_report(report)
         return bool(fresh)
 

@@ -42,6 +42,7 @@ MIN_DEADLINE_S: Final = 0.1
 MAX_QUEUED: Final = 512
 """Limit on messages queued per peer. The queue of a responsive peer never exceeds about one report per group."""
 MAX_BATCH_BYTES: Final = MAX_ENVELOPE_BYTES - 1024
+JOIN_OVERHEAD_BYTES: Final = 8
 MAX_BATCH: Final = 256
 """Limit on messages per call, so that one peer cannot occupy the receiver for too long."""
 SERVICE: Final = consensus_pb2.DESCRIPTOR.services_by_name["Consensus"].full_name
@@ -152,13 +153,14 @@ class _PeerQueue:
         self._log = log
         self._by_bus = by_bus
         self._queued: deque[tuple[float, bytes, bool]] = deque()  # (expiry, envelope, already sent on the buses)
+        self._for_buses: list[bytes] = []
         self._wake = asyncio.Event()
         self._last = CallOutcome.OK
         self.dropped: Counter[str] = Counter()
 
     def push(self, envelope: bytes, on_buses: bool) -> None:
         if self._last is not CallOutcome.OK and not on_buses:
-            self._by_bus(self._node, envelope)
+            self._queue_for_buses(envelope)
             on_buses = True
         if len(self._queued) >= MAX_QUEUED:
             self._queued.popleft()
@@ -202,7 +204,19 @@ class _PeerQueue:
         unsent += [envelope for _, envelope, on_buses in self._queued if not on_buses]
         self._queued = deque((expires, envelope, True) for expires, envelope, _ in self._queued)
         for envelope in unsent:
-            self._by_bus(self._node, envelope)
+            self._queue_for_buses(envelope)
+
+    def _queue_for_buses(self, envelope: bytes) -> None:
+        """Collect the messages of one turn of the event loop. A late peer would fall further behind on single ones."""
+        if not self._for_buses:
+            asyncio.get_running_loop().call_soon(self._send_by_buses)
+        elif len(self._for_buses) >= MAX_BATCH or _joined_size([*self._for_buses, envelope]) > MAX_BATCH_BYTES:
+            self._send_by_buses()
+        self._for_buses.append(envelope)
+
+    def _send_by_buses(self) -> None:
+        self._by_bus(self._node, codec.join(self._for_buses))
+        self._for_buses = []
 
     def _next_batch(self) -> list[tuple[bytes, bool]]:
         """Dequeue the next batch, dropping expired messages."""
@@ -216,7 +230,7 @@ class _PeerQueue:
                 break
             else:
                 batch.append((envelope, on_buses))
-                size += len(envelope) + 8
+                size += len(envelope) + JOIN_OVERHEAD_BYTES
             self._queued.popleft()
         return batch
 
@@ -225,6 +239,10 @@ class _PeerQueue:
         if outcome is not self._last:
             self._last = outcome
             self._log.debug("messages to peer", peer=self._node, outcome=outcome.value, detail=detail[:200])
+
+
+def _joined_size(envelopes: list[bytes]) -> int:
+    return sum(map(len, envelopes)) + JOIN_OVERHEAD_BYTES * len(envelopes)
 
 
 def _deliver(channel: grpc.aio.Channel) -> grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]:

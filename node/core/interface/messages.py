@@ -115,7 +115,7 @@ class MoveReport(Tagged):
 
 
 class StorageReport(Tagged):
-    """The owner's report on the end of a storage migration. Repeated to the leader until the database reflects it."""
+    """The owner's report on a VM's disks. Repeated to the leader until the database reflects it."""
 
     command: ReportDisks
 
@@ -276,6 +276,9 @@ class GroupReport(Value):
     reason: str
     revision: int = 0
     resources: tuple[tuple[str, ResourceState], ...] = ()
+
+
+Report: TypeAlias = GroupReport | MoveReport | StorageReport
 
 
 class Forward(Value):

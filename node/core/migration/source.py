@@ -10,6 +10,7 @@ so the handover and its limits are our own.
 
 from __future__ import annotations
 
+from dataclasses import dataclass
 from enum import Enum
 
 from model.cluster.vocabulary import US_PER_S, FencingToken, Incarnation, Instant, NodeId
@@ -18,15 +19,15 @@ from model.formats.wording import describe_size
 from model.history.facts import FactKind
 from node.core.database.context import NodeContext
 from node.core.database.database import Database, Group
+from node.core.interface.backoff import Backoff
 from node.core.interface.effects import CancelMemory, ContinueVm, PauseVm, RedirectVm, SendMemory
 from node.core.interface.events import MemorySent, VmPaused
 from node.core.interface.messages import (
-    GroupReport,
     GuestImage,
     LastOfVm,
     MoveReport,
     OfferVm,
-    StorageReport,
+    Report,
     VmServed,
     VmTaken,
     WhereIsVm,
@@ -43,6 +44,7 @@ COMPRESSED = 2
 MAX_ROUNDS = 10
 """After this many rounds, a VM that changes memory faster than it can be copied is paused anyway (our assumption)."""
 TIMEOUT_DELAYS = 10  # timeout for the target's reply and for the outstanding write, in heartbeat intervals
+MAX_WAIT_DELAYS = 2  # between repeats; short, because the VM may be paused or its clients waiting
 REDIRECT_DELAYS = 30  # how long requests are held for redirection to the new owner
 
 
@@ -60,7 +62,7 @@ class MigrationStage(Enum):
 class Outgoing:
     """One outgoing live migration."""
 
-    def __init__(self, now: Instant, group: Group) -> None:
+    def __init__(self, now: Instant, group: Group, backoff: Backoff) -> None:
         self.group = group.name
         self.fencing_token = group.fencing_token
         self.move = group.moves
@@ -73,6 +75,7 @@ class Outgoing:
         self.is_real = group.definition.vm.is_real  # QEMU copies all the memory in what counts as a single round
         self.step = MigrationStage.OFFERING
         self.since = now
+        self.backoff = backoff  # of the message that the current stage repeats
         self.size = self.memory_mb * MIB  # bytes in the current round
         self.rounds = 0
         self.token = 0
@@ -88,6 +91,16 @@ class Outgoing:
         return self.step is MigrationStage.HANDED
 
 
+@dataclass(frozen=True, slots=True)
+class _Departed:
+    """A migrated VM whose new address is awaited. `fencing_token` is that of the instance on the target."""
+
+    fencing_token: FencingToken
+    target: NodeId
+    until: Instant
+    backoff: Backoff
+
+
 class Migrations:
     """This node's outgoing live migrations, and the redirection of clients after a VM has moved."""
 
@@ -99,9 +112,9 @@ class Migrations:
         self._tokens = 0
         self._admitted_in: tuple[Database, int] | None = None
         self._admitted_names: frozenset[str] = frozenset()
-        self._left: dict[str, tuple[FencingToken, NodeId, Instant]] = {}  # migrated VMs whose new address is awaited
+        self._left: dict[str, _Departed] = {}
         self.moves: dict[str, Outgoing] = {}
-        self.fresh: list[GroupReport | MoveReport | StorageReport] = []
+        self.fresh: list[Report] = []
         """This node's reports that have not been sent yet."""
         self.reports: dict[str, MoveReport] = {}
         """The reports that the database does not reflect yet."""
@@ -123,7 +136,7 @@ class Migrations:
             return
         if group.name not in self._admitted():
             return
-        move = self.moves[group.name] = Outgoing(now, group)
+        move = self.moves[group.name] = Outgoing(now, group, self._backoff(now))
         reason = f"to {self._out.name(move.target)}, with {move.memory_mb} MiB of memory in use"
         self._fact(FactKind.MIGRATION_STARTED, reason, move, target=move.target)
         self._offer(move)
@@ -155,7 +168,7 @@ class Migrations:
     def handed_over(self, now: Instant, move: Outgoing) -> None:
         """Start asking the target for the VM's new address, so that waiting clients can be redirected."""
         until = Instant(now + REDIRECT_DELAYS * self._timing.delay)
-        self._left[move.group] = (FencingToken(move.fencing_token + 1), move.target, until)
+        self._left[move.group] = _Departed(FencingToken(move.fencing_token + 1), move.target, until, self._backoff(now))
         self._arm(now)
 
     # Migration steps
@@ -228,9 +241,9 @@ class Migrations:
     def served(self, sender: NodeId, message: VmServed) -> None:
         """Redirect waiting clients to the address that the new owner reports."""
         left = self._left.get(message.group)
-        if left is not None and left[1] == sender and message.fencing_token >= left[0]:
+        if left is not None and left.target == sender and message.fencing_token >= left.fencing_token:
             del self._left[message.group]
-            self._out.add(RedirectVm(message.group, FencingToken(left[0] - 1), message.address))
+            self._out.add(RedirectVm(message.group, FencingToken(left.fencing_token - 1), message.address))
 
     def timer(self, now: Instant) -> None:
         """Resend unanswered messages, and fail timed-out migrations that have not been handed over."""
@@ -241,17 +254,17 @@ class Migrations:
                     self._fail(move, f"{self._out.name(move.target)} did not respond")
                 case MigrationStage.PAUSING if late:
                     self._fail(move, "the VM's outstanding write did not finish in time")
-                case MigrationStage.OFFERING:
+                case MigrationStage.OFFERING if move.backoff.try_repeat(now):
                     self._offer(move)
-                case MigrationStage.GIVING:
+                case MigrationStage.GIVING if move.backoff.try_repeat(now):
                     self._send_final(move)
                 case _:
                     pass
-        for name, (fencing_token, target, until) in tuple(self._left.items()):
-            if now >= until:
+        for name, left in tuple(self._left.items()):
+            if now >= left.until:
                 del self._left[name]
-            else:
-                self._out.send(target, WhereIsVm(name, fencing_token))
+            elif left.backoff.try_repeat(now):
+                self._out.send(left.target, WhereIsVm(name, left.fencing_token))
         self._arm(now)
 
     def _arm(self, now: Instant) -> None:
@@ -261,6 +274,11 @@ class Migrations:
     def _enter(self, now: Instant, move: Outgoing, step: MigrationStage) -> None:
         move.step = step
         move.since = now
+        move.backoff = self._backoff(now)
+
+    def _backoff(self, now: Instant) -> Backoff:
+        # The timer fires once per heartbeat interval, which is the wait before the first repeat.
+        return Backoff(now, min_wait_us=0, max_wait_us=MAX_WAIT_DELAYS * self._timing.delay)
 
     def _offer(self, move: Outgoing) -> None:
         self._out.send(move.target, OfferVm(move.group, move.fencing_token, move.move, move.memory_mb))

@@ -14,6 +14,7 @@ from model.cluster.properties import Timing, timeout_factor
 from model.cluster.vocabulary import Instant, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter, has_quorum
 from model.history.facts import FactKind
+from node.core.interface.backoff import Backoff
 from node.core.interface.commands import Command
 from node.core.interface.messages import AppendEntries, AppendReply, Entry, InstallSnapshot, Nominate
 from node.core.interface.outbox import Outbox
@@ -35,8 +36,7 @@ class Progress:
         self.commit_sent = 0
         self.acked_request_at = Instant(0)  # when the last acknowledged request was first sent
         self.last_reply_at = Instant(0)  # when the last reply of any kind arrived
-        self.in_flight_since: Instant | None = None
-        self.sent_at = Instant(0)  # when the request in flight was last sent
+        self.in_flight: Backoff | None = None  # of the request that is not answered yet
 
 
 class Replication:
@@ -96,14 +96,15 @@ class Replication:
         therefore still counts.
         """
         progress = self.follower(node, store)
-        if progress.in_flight_since is None:
+        if progress.in_flight is None:
             self._probe += 1
             progress.probe = self._probe
-            progress.in_flight_since = now
-        elif now - progress.sent_at < 2 * self._delay * timeout_factor(len(self.progress)):
+            wait_us = 2 * self._delay * timeout_factor(len(self.progress))
+            # A leader resigns if nobody replies for one detection time, so a lossy link needs several tries in it.
+            progress.in_flight = Backoff(now, min_wait_us=wait_us, max_wait_us=2 * wait_us)
+        elif not progress.in_flight.try_repeat(now):
             return
         state = self.state
-        progress.sent_at = now
         progress.commit_sent = state.commit
         previous = progress.next - 1
         previous_term = state.log.term_at(previous) if previous >= state.log.snapshot_index else None
@@ -126,9 +127,9 @@ class Replication:
         if not self.state.leads or reply.term != self.state.term or progress is None or progress.store != store:
             return False
         progress.last_reply_at = now
-        if reply.probe == progress.probe and progress.in_flight_since is not None:
-            progress.acked_request_at = progress.in_flight_since
-            progress.in_flight_since = None
+        if reply.probe == progress.probe and progress.in_flight is not None:
+            progress.acked_request_at = progress.in_flight.first_sent_at
+            progress.in_flight = None
         if reply.success:
             progress.match = max(progress.match, min(reply.match, self.state.log.last_index))
             progress.next = max(progress.next, progress.match + 1)

@@ -40,6 +40,7 @@ class Node:
         self.cuts = LinkFaults(NodeId(number))
         self.ignored = logs.OncePerSender(logs.get())
         self.received: list[Delivery] = []
+        self.bus_payloads = 0
         self.peers = Peers(
             {other: (ports.LOOPBACK, other_port)},
             membership=self.membership,
@@ -52,6 +53,7 @@ class Node:
         self.peers.identify(StoreId(7), Incarnation(8))
 
     def receive_from_bus(self, payload: bytes) -> None:
+        self.bus_payloads += 1
         peers.deliver_payload(payload, "bus A", self.membership, self, self.cuts, self.ignored)
 
     def message(self, delivery: Delivery) -> None:
@@ -128,7 +130,9 @@ async def test_messages_use_the_buses_while_direct_calls_fail() -> None:
             one.peers.send(NodeId(2), TimeoutNow(term))
         await until(lambda: len(two.received) == 5)
         one.peers.send(NodeId(2), TimeoutNow(5))
+        await asyncio.sleep(0)  # one turn of the event loop
         assert two.terms() == [0, 1, 2, 3, 4, 5], "later messages must not wait for another failed call"
+        assert two.bus_payloads == 2, "messages of one turn share a payload"
         beat = Heartbeat(
             NodeId(1), StoreId(7), Incarnation(8), 1, True, 1, NodeId(1), True, 0, 0, True, False, (), (), False
         )
