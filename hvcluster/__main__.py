@@ -4,10 +4,15 @@
 private packages as a program, such as `node` or `san`.
 """
 
+import atexit
+import gc
 import runpy
 import sys
 
 from hvcluster import bootstrap
+
+_YOUNG_OBJECTS = 10_000
+"""New objects between two garbage collections of a command. Its imports create many objects, but almost no garbage."""
 
 
 def main() -> None:
@@ -18,6 +23,8 @@ def main() -> None:
             sys.argv[1:] = arguments
             runpy.run_module(module, run_name="__main__", alter_sys=True)
         case _:
+            gc.set_threshold(_YOUNG_OBJECTS)
+            atexit.register(gc.freeze)  # otherwise Python searches all modules for garbage before it exits
             from frontends import cli
 
             cli.main()

@@ -24,8 +24,9 @@ from starlette.websockets import WebSocketClose
 from frontends.api import problems
 from frontends.api.tokens import ServerAccess
 from runtime.process import logs
-from runtime.security.access import WEBSOCKET, AccessRole, http_callers, http_route
+from runtime.security.access import AccessRole
 from runtime.security.credentials import derive, matches
+from runtime.security.http_access import WEBSOCKET, http_callers, http_route
 
 STORED_TOKEN: Final = 'JSON.parse(localStorage.getItem("authorized"))?.token?.value ?? ""'
 """The JavaScript expression for the token that login.html has stored."""

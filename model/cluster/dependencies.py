@@ -9,9 +9,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Collection, Mapping
-from dataclasses import dataclass
 from functools import lru_cache
 from typing import Final, TypeAlias
+
+from model.values import Value
 
 MAX_TEXT: Final = 4096
 """The maximum length of an expression; enough for about sixty typical names."""
@@ -25,22 +26,19 @@ class ExpressionError(ValueError):
     """The text is not a valid dependency expression. The message gives the position."""
 
 
-@dataclass(frozen=True, slots=True)
-class Needs:
+class Needs(Value):
     """True if the named resource is online."""
 
     name: str
 
 
-@dataclass(frozen=True, slots=True)
-class All:
+class All(Value):
     """True if all terms are true."""
 
     of: tuple[Expression, ...]
 
 
-@dataclass(frozen=True, slots=True)
-class Any:
+class Any(Value):
     """True if any term is true."""
 
     of: tuple[Expression, ...]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
 from model.storage.checkpoints import MAX_CHECKPOINT_NAME
@@ -19,7 +18,6 @@ def _check_name(name: str) -> None:
         raise usage(f"a checkpoint name has up to {MAX_CHECKPOINT_NAME} printable characters and no surrounding spaces")
 
 
-@dataclass(frozen=True)
 class TakeCheckpoint(Operation):
     """Take a checkpoint of a VM's disks and settings. The VM keeps running, and its memory is not included.
 
@@ -40,7 +38,6 @@ class TakeCheckpoint(Operation):
         _check_name(self.name)
 
 
-@dataclass(frozen=True)
 class RenameCheckpoint(Operation):
     """Give a checkpoint another name.
 
@@ -62,7 +59,6 @@ class RenameCheckpoint(Operation):
         _check_name(self.new_name)
 
 
-@dataclass(frozen=True)
 class RestoreCheckpoint(Operation):
     """Turn a VM off and start it from a checkpoint, discarding all later writes.
 
@@ -81,7 +77,6 @@ class RestoreCheckpoint(Operation):
     SPEC = Spec("group", "restore vm", {"vm": "D1", "name": "monday"}, on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class RemoveCheckpoint(Operation):
     """Remove a checkpoint, and merge its differencing disks. The VM keeps running and keeps its data.
 

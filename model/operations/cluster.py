@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from ipaddress import IPv4Address
 from typing import Annotated, Final, Literal, TypeAlias
+
+from msgspec import field
 
 from model.cluster.creation import CREATE_REMEDY, NO_CLUSTER
 from model.cluster.definition import (
@@ -40,7 +41,6 @@ def require_cluster(definition: ClusterDefinition) -> None:
         raise no_cluster()
 
 
-@dataclass(frozen=True)
 class NewCluster(Operation):
     """Create a cluster from bare hosts.
 
@@ -89,7 +89,6 @@ def _is_host_address(text: str) -> bool:
     return not (address.is_multicast or address.is_unspecified or address.is_loopback or address.is_reserved)
 
 
-@dataclass(frozen=True)
 class RemoveCluster(Operation):
     """Destroy the cluster, so that its nodes are bare hosts.
 
@@ -109,7 +108,6 @@ class RemoveCluster(Operation):
     SPEC = Spec("cluster", "remove cluster", {"force": True})
 
 
-@dataclass(frozen=True)
 class SetCluster(Operation):
     """Change cluster properties.
 
@@ -155,7 +153,6 @@ class SetCluster(Operation):
         return found
 
 
-@dataclass(frozen=True)
 class SetQuorum(Operation):
     """Stop using a witness (`none`), use the `configured` one again, or replace it with another one.
 

@@ -9,21 +9,22 @@ The docstring is the operation's public description. Its `Raises:` section lists
 
 from __future__ import annotations
 
-import dataclasses
 import inspect
 import json
 import re
 import shlex
 import typing
 from collections.abc import Mapping
-from dataclasses import dataclass
 from enum import Enum, auto
 from functools import cache
 from types import NoneType, UnionType
 from typing import Annotated, Any, ClassVar, Final, Literal, Self, TypeAlias, get_args, get_origin
 
+import msgspec
+
 from model.errors import Exit, Failure
 from model.formats.suggestions import suggest
+from model.values import Value
 
 MAX_NAME: Final = 256
 """The most characters in a field that has a `Ref`."""
@@ -70,8 +71,7 @@ class Ref(Enum):
     PATH = auto()
 
 
-@dataclass(frozen=True, slots=True)
-class Between:
+class Between(Value):
     """The inclusive range of a number."""
 
     minimum: float
@@ -81,8 +81,7 @@ class Between:
         return f"from {self.minimum:g} to {self.maximum:g}"
 
 
-@dataclass(frozen=True, slots=True)
-class Cli:
+class Cli(Value):
     """A field's spelling on the command line: its option, or none for an argument.
 
     By default a required field is an argument, and any other is an option with the field's name. The option for a
@@ -100,8 +99,7 @@ MEASURED: Final = object()
 """Marks a field that the lab fills in from the array or from a file. It is not offered to users."""
 
 
-@dataclass(frozen=True, slots=True)
-class Spec:
+class Spec(Value):
     """The rest of the definition of an operation, or of a fault that has a command.
 
     Attributes:
@@ -127,8 +125,7 @@ class Spec:
     on_bare_hosts: bool = False
 
 
-@dataclass(frozen=True, slots=True)
-class Field:
+class Field(Value):
     """A field of an operation or fault. `type` is str, int, float, bool, tuple or dict, and `hint` is the full type."""
 
     name: str
@@ -146,7 +143,7 @@ class Field:
     @property
     def required(self) -> bool:
         """Whether the field has no default."""
-        return self.default is dataclasses.MISSING
+        return self.default is msgspec.NODEFAULT
 
     @property
     def option(self) -> str:
@@ -199,8 +196,7 @@ _EXPECTED: Final = {
 _SURROGATE: Final = re.compile("[\ud800-\udfff]")
 
 
-@dataclass(frozen=True)
-class ActionValue:
+class ActionValue(Value):
     """What operations and faults share: described fields, their checks, and their spelling in a command."""
 
     NAME: ClassVar[str]
@@ -211,8 +207,7 @@ class ActionValue:
     @cache
     def fields(cls) -> tuple[Field, ...]:
         """Return the fields in the order of their definition."""
-        hints = typing.get_type_hints(cls, include_extras=True)
-        return tuple(_field(field.name, hints[field.name], _default(field)) for field in dataclasses.fields(cls))
+        return tuple(_field(field.name, field.type, _default(field)) for field in msgspec.structs.fields(cls))
 
     @classmethod
     def offered_fields(cls) -> list[Field]:
@@ -269,9 +264,8 @@ OPERATIONS: Final[dict[str, type[Operation]]] = {}
 """Every operation, by `NAME`."""
 
 
-@dataclass(frozen=True)
 class Operation(ActionValue):
-    """The base of all operations. A subclass is a frozen dataclass that sets `SPEC`."""
+    """The base of all operations. A subclass sets `SPEC`."""
 
     def __init_subclass__(cls) -> None:
         cls.NAME = re.sub(r"(?<=.)(?=[A-Z])", "-", cls.__name__).lower()
@@ -290,8 +284,8 @@ def _is_json(value: object) -> bool:
         return False
 
 
-def _default(field: dataclasses.Field[Any]) -> Any:
-    return field.default if field.default_factory is dataclasses.MISSING else field.default_factory()
+def _default(field: msgspec.structs.FieldInfo) -> Any:
+    return field.default if field.default_factory is msgspec.NODEFAULT else field.default_factory()
 
 
 def _field(name: str, annotated: Any, default: Any) -> Field:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Annotated, Any, Final, Literal, TypeAlias
 
 from model.cluster.policy import Policy
@@ -31,7 +30,6 @@ _Kind: TypeAlias = Annotated[
 ]
 
 
-@dataclass(frozen=True)
 class Move(Operation):
     """Move a VM to another node.
 
@@ -55,7 +53,6 @@ class Move(Operation):
     SPEC = Spec("group", "move", {"vm": "D1", "to": "HyperV-2"}, lasts=True, on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class CancelMove(Operation):
     """Cancel a running or queued live migration. The VM stays on its current node.
 
@@ -69,7 +66,6 @@ class CancelMove(Operation):
     SPEC = Spec("group", "move", {"vm": "D1"}, flags=("--cancel",), on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class MoveCsv(Operation):
     """Move the coordinator role of a shared volume to another node, without interrupting its VMs.
 
@@ -84,7 +80,6 @@ class MoveCsv(Operation):
     SPEC = Spec("volume", "move", {"volume": "Volume1", "to": "HyperV-2"}, flags=("--volume",))
 
 
-@dataclass(frozen=True)
 class Online(Operation):
     """Bring a VM, role or resource online.
 
@@ -102,7 +97,6 @@ class Online(Operation):
     SPEC = Spec("group", "online", {"name": "D1"}, lasts=True, on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class Offline(Operation):
     """Take a VM, role or resource offline.
 
@@ -120,7 +114,6 @@ class Offline(Operation):
     SPEC = Spec("group", "offline", {"name": "D1"}, lasts=True, on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class FailResource(Operation):
     """Fail a resource of a role (Test-ClusterResourceFailure).
 
@@ -136,7 +129,6 @@ class FailResource(Operation):
     SPEC = Spec("resource", "break resource", {"resource": "Shop name"})
 
 
-@dataclass(frozen=True)
 class SetGroup(Operation):
     """Change a VM's policy, preferred owners or possible owners.
 

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated
 
 from .definition import Cli, NodeName, Operation, Ref, Spec
 
 
-@dataclass(frozen=True)
 class SetSwitch(Operation):
     """Add a virtual switch to a host, or remove it.
 
@@ -30,7 +28,6 @@ class SetSwitch(Operation):
     SPEC = Spec("node", "set switch", {"name": "Production", "node": "HyperV-2"}, on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class AddSwitch(Operation):
     """Create a virtual switch on a host (New-VMSwitch).
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated, Literal, TypeAlias
 
 from .definition import MEASURED, Cli, NodeName, Operation, Ref, Spec, usage
@@ -10,7 +9,6 @@ from .definition import MEASURED, Cli, NodeName, Operation, Ref, Spec, usage
 FailbackType: TypeAlias = Literal["none", "immediate", "policy"]
 
 
-@dataclass(frozen=True)
 class Pause(Operation):
     """Pause a node so that no new VMs are placed on it. It keeps its vote and, unless it is drained, its VMs.
 
@@ -37,7 +35,6 @@ class Pause(Operation):
         return [word for word in super().arguments() if word != "--drain"] + ([] if self.drain else ["--pause-only"])
 
 
-@dataclass(frozen=True)
 class Resume(Operation):
     """Let a paused node host VMs again.
 
@@ -58,7 +55,6 @@ class Resume(Operation):
     SPEC = Spec("node", "resume", {"name": "HyperV-2", "failback": "immediate"}, lasts=True)
 
 
-@dataclass(frozen=True)
 class Stop(Operation):
     """Stop a node gracefully, after moving its VMs to other nodes.
 
@@ -73,7 +69,6 @@ class Stop(Operation):
     SPEC = Spec("node", "stop", {"name": "HyperV-3"}, receiver="name", on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class Shutdown(Operation):
     """Shut down a host. Its VMs are migrated first, or saved if drain_on_shutdown is off.
 
@@ -89,7 +84,6 @@ class Shutdown(Operation):
     SPEC = Spec("node", "stop", {"name": "HyperV-3"}, flags=("--shutdown",), receiver="name", on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class ClearQuarantine(Operation):
     """Let a quarantined node rejoin, and reset its count of ungraceful exits.
 
@@ -103,7 +97,6 @@ class ClearQuarantine(Operation):
     SPEC = Spec("node", "start", {"name": "HyperV-3"}, flags=("--clear-quarantine",))
 
 
-@dataclass(frozen=True)
 class SetNode(Operation):
     """Grant or remove a node's vote.
 
@@ -120,7 +113,6 @@ class SetNode(Operation):
     SPEC = Spec("node", "set node", {"name": "HyperV-3", "weight": 0})
 
 
-@dataclass(frozen=True)
 class AddNode(Operation):
     """Add a node that was evicted or is marked `outside` in the lab file.
 
@@ -136,7 +128,6 @@ class AddNode(Operation):
     SPEC = Spec("node", "add node", {"name": "HyperV-3"})
 
 
-@dataclass(frozen=True)
 class RemoveNode(Operation):
     """Evict a node, whether it is up or down.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated, Literal, TypeAlias
 
 from .definition import Cli, Operation, Ref, Spec
@@ -15,7 +14,6 @@ _New: TypeAlias = Annotated[
 ]
 
 
-@dataclass(frozen=True)
 class SetAffinityRule(Operation):
     """Create or change an affinity rule.
 
@@ -37,7 +35,6 @@ class SetAffinityRule(Operation):
     SPEC = Spec("cluster", "set affinityrule", {"name": "apart", "kind": "different-node", "add": ["D1", "Web"]})
 
 
-@dataclass(frozen=True)
 class RemoveAffinityRule(Operation):
     """Remove an affinity rule.
 
@@ -51,7 +48,6 @@ class RemoveAffinityRule(Operation):
     SPEC = Spec("cluster", "remove affinityrule", {"name": "apart"})
 
 
-@dataclass(frozen=True)
 class SetGroupSet(Operation):
     """Create or change a group set, which defines the start order.
 
@@ -84,7 +80,6 @@ class SetGroupSet(Operation):
     )
 
 
-@dataclass(frozen=True)
 class RemoveGroupSet(Operation):
     """Remove a group set on which no other set depends.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated, Final
 
 from model.cluster.parameters import DISK_PARAMETER, PARAMETERS, ParameterName
@@ -12,7 +11,6 @@ from .definition import Operation, Ref, Spec, usage
 MAX_METRIC: Final = 0xFFFFFFFF
 
 
-@dataclass(frozen=True)
 class SetDescription(Operation):
     """Set the description of a node, group, resource or network, or else of the cluster.
 
@@ -44,7 +42,6 @@ class SetDescription(Operation):
         return " - ".join(name for name in names if name is not None) or "the cluster"
 
 
-@dataclass(frozen=True)
 class SetNetwork(Operation):
     """Change the name, role or metric of a cluster network.
 
@@ -73,7 +70,6 @@ class SetNetwork(Operation):
             raise usage(f"{self.metric} is not a valid metric", f"use 0 to {MAX_METRIC}")
 
 
-@dataclass(frozen=True)
 class SetParameter(Operation):
     """Store a property that scripts set and read, but that has no effect on a lab.
 

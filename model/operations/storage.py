@@ -9,8 +9,9 @@ from __future__ import annotations
 import ntpath
 import re
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Annotated, Any, Final, TypeAlias
+
+from msgspec import field
 
 from model.cluster.definition import MAX_GUEST_PORTS, ClusterDefinition, Role, VirtualDisk
 from model.cluster.guest_setup import GuestSetup
@@ -95,7 +96,6 @@ def vhd_named(cluster: ClusterDefinition, name: str) -> tuple[Role | None, Virtu
     return matches[0]
 
 
-@dataclass(frozen=True)
 class AddVm(Operation):
     """Create a VM with an empty or an existing disk, and start it.
 
@@ -140,11 +140,9 @@ class AddVm(Operation):
         "Give the VM a hard drive. Without one, its journal still takes `size` on the storage.",
     ] = True
     settings: Annotated[Mapping[str, Any], SET, "The VM's first settings, as for `hvc set vm`, and its Generation."] = (
-        field(default_factory=dict, hash=False)
+        field(default_factory=dict)
     )
-    setup: Annotated[Mapping[str, Any], MEASURED, "The fields of a real VM's GuestSetup."] = field(
-        default_factory=dict, hash=False
-    )
+    setup: Annotated[Mapping[str, Any], MEASURED, "The fields of a real VM's GuestSetup."] = field(default_factory=dict)
     vm_id: Annotated[str, MEASURED, "The GUID of an imported VM, in lower case."] = ""
 
     SPEC = Spec(
@@ -176,7 +174,6 @@ class AddVm(Operation):
             raise usage(f"ports must be at most {MAX_GUEST_PORTS} different numbers from 1 to 65535")
 
 
-@dataclass(frozen=True)
 class RemoveVm(Operation):
     """Remove a VM or role. Its checkpoints are lost, and so are its disks unless they are kept.
 
@@ -195,7 +192,6 @@ class RemoveVm(Operation):
     SPEC = Spec("group", "remove vm", {"name": "Web"}, ("hvc offline Web", "hvc remove vm Web"), on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class AddDisk(Operation):
     """Add a disk to Available Storage. A missing LUN is created.
 
@@ -215,7 +211,6 @@ class AddDisk(Operation):
         blocks_of(self.size)
 
 
-@dataclass(frozen=True)
 class AddVolume(Operation):
     """Add a Cluster Shared Volume. A missing LUN is created.
 
@@ -241,7 +236,6 @@ class AddVolume(Operation):
             raise usage(f"a volume cannot be named {self.name!r}, because that means a LUN", "choose another name")
 
 
-@dataclass(frozen=True)
 class RenameDisk(Operation):
     """Rename a shared volume or its folder, the disk witness, or a disk in Available Storage.
 
@@ -265,7 +259,6 @@ class RenameDisk(Operation):
             raise usage("no new name was given", "give a name, a folder or both")
 
 
-@dataclass(frozen=True)
 class RemoveVolume(Operation):
     """Return an empty shared volume to Available Storage. The disk keeps its name.
 
@@ -279,7 +272,6 @@ class RemoveVolume(Operation):
     SPEC = Spec("volume", "remove volume", {"volume": "Volume2"})
 
 
-@dataclass(frozen=True)
 class RemoveDisk(Operation):
     """Remove an available disk or an empty shared volume. Its LUN stays on the array.
 
@@ -299,7 +291,6 @@ class RemoveDisk(Operation):
     SPEC = Spec("volume", "remove disk", {"disk": "7"}, ("hvc remove disk 7", "hvc remove disk Volume2"))
 
 
-@dataclass(frozen=True)
 class MoveStorage(Operation):
     """Move a VM's disks and checkpoints to a shared volume, a LUN number, or a `new` LUN.
 
@@ -334,7 +325,6 @@ class MoveStorage(Operation):
     )
 
 
-@dataclass(frozen=True)
 class CancelMoveStorage(Operation):
     """Cancel a storage migration. The VM keeps its current disk.
 
@@ -348,7 +338,6 @@ class CancelMoveStorage(Operation):
     SPEC = Spec("group", "storage cancel", {"vm": "D1"}, on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class HoldDisk(Operation):
     """Hold a VM's disks for a program outside the cluster, so that they are not moved, merged, restored or removed.
 
@@ -370,7 +359,6 @@ class HoldDisk(Operation):
     SPEC = Spec("group", "storage hold", {"vm": "D1", "holder": "nightly"}, on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class ReleaseDisk(Operation):
     """End the holds on a VM's disk, such as that of an import or export that was killed.
 
@@ -387,7 +375,6 @@ class ReleaseDisk(Operation):
     SPEC = Spec("group", "storage release", {"vm": "D1"}, on_bare_hosts=True)
 
 
-@dataclass(frozen=True)
 class FillVolume(Operation):
     """Fill a volume with a file, so that its VMs become Paused-Critical.
 
@@ -406,7 +393,6 @@ class FillVolume(Operation):
     )
 
 
-@dataclass(frozen=True)
 class CleanVolume(Operation):
     """Delete the file that filled a volume. Its VMs resume if that leaves free space.
 
@@ -420,7 +406,6 @@ class CleanVolume(Operation):
     SPEC = Spec("volume", "volume clean", {"volume": "Volume1"})
 
 
-@dataclass(frozen=True)
 class GrowVolume(Operation):
     """Grow a volume, and its LUN if necessary. VMs that were paused for lack of space resume.
 
@@ -439,7 +424,6 @@ class GrowVolume(Operation):
         blocks_of(self.size, BLOCK_BYTES)
 
 
-@dataclass(frozen=True)
 class ClearDiskReservation(Operation):
     """Clear the keys and reservations that non-cluster hosts hold on disks.
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated, TypeAlias
 
 from model.cluster.identity import UNC_PATH
@@ -25,7 +24,6 @@ def vhd_blocks(size: str) -> int:
     return blocks_of(size) + 1
 
 
-@dataclass(frozen=True)
 class AddVhd(Operation):
     """Create an empty virtual disk that no VM uses yet (New-VHD).
 
@@ -60,7 +58,6 @@ class AddVhd(Operation):
             raise usage(f"{self.external_path!r} is not a UNC path of a disk", r"write it as \\HOST\d$\data.vhdx")
 
 
-@dataclass(frozen=True)
 class GrowVhd(Operation):
     """Grow a virtual disk on a volume (Resize-VHD). Its VM may keep running if the disk is on a SCSI controller.
 
@@ -80,7 +77,6 @@ class GrowVhd(Operation):
         blocks_of(self.size)
 
 
-@dataclass(frozen=True)
 class MoveVhd(Operation):
     """Move or rename one virtual disk, with its checkpoints. Its VM keeps running or stays off.
 
@@ -110,7 +106,6 @@ class MoveVhd(Operation):
     )
 
 
-@dataclass(frozen=True)
 class RemoveVhd(Operation):
     """Delete a virtual disk that is not attached to a VM. Its data is lost.
 

@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass, field
 from typing import Annotated, Any, Literal, TypeAlias
+
+from msgspec import field
 
 from model.vms import vm_settings
 
@@ -15,7 +16,6 @@ PowerAction: TypeAlias = Literal[
 ]  # fmt: skip
 
 
-@dataclass(frozen=True)
 class PowerVm(Operation):
     """Start, stop, save, pause or reset a VM.
 
@@ -44,7 +44,6 @@ class PowerVm(Operation):
     )
 
 
-@dataclass(frozen=True)
 class AddRole(Operation):
     """Make a VM highly available (Add-ClusterVirtualMachineRole).
 
@@ -61,7 +60,6 @@ class AddRole(Operation):
     SPEC = Spec("group", "add role", {"vm": "D1"})
 
 
-@dataclass(frozen=True)
 class RemoveRole(Operation):
     """Remove a VM's cluster role, and keep the VM (Remove-ClusterGroup).
 
@@ -78,7 +76,6 @@ class RemoveRole(Operation):
     SPEC = Spec("group", "remove role", {"vm": "D1"})
 
 
-@dataclass(frozen=True)
 class SetVm(Operation):
     """Change the settings of a VM and of its devices.
 
@@ -112,7 +109,6 @@ class SetVm(Operation):
             raise usage("no setting was given", "see `hvc set vm --help`")
 
 
-@dataclass(frozen=True)
 class RenameVm(Operation):
     """Rename a VM that is off or saved, together with its role (Rename-VM).
 
@@ -137,7 +133,6 @@ class RenameVm(Operation):
     )
 
 
-@dataclass(frozen=True)
 class AddDevice(Operation):
     """Add a hard drive, DVD drive or network adapter to a VM.
 
@@ -168,7 +163,6 @@ class AddDevice(Operation):
         vm_settings.parsed({f"{self.kind}1.{name}": given for name, given in self.settings.items()})
 
 
-@dataclass(frozen=True)
 class RemoveDevice(Operation):
     """Remove a drive or network adapter from a VM. A hard drive's virtual disk is kept.
 

@@ -2,13 +2,11 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
 from typing import Annotated
 
 from .definition import Cli, Operation, Spec, VolumeName
 
 
-@dataclass(frozen=True)
 class OfflineVolume(Operation):
     """Take a shared volume offline on all nodes.
 
@@ -31,7 +29,6 @@ class OfflineVolume(Operation):
     )
 
 
-@dataclass(frozen=True)
 class OnlineVolume(Operation):
     """Bring an offline or failed shared volume online.
 
@@ -47,7 +44,6 @@ class OnlineVolume(Operation):
     SPEC = Spec("volume", "volume online", {"volume": "Volume1"})
 
 
-@dataclass(frozen=True)
 class FailVolume(Operation):
     """Make a shared volume fail, to test its restart policy.
 
@@ -63,7 +59,6 @@ class FailVolume(Operation):
     SPEC = Spec("volume", "volume fail", {"volume": "Volume1"})
 
 
-@dataclass(frozen=True)
 class RedirectVolume(Operation):
     """Turn redirected access to a shared volume on or off.
 

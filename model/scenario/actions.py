@@ -3,17 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
 from model.operations import OPERATIONS, Operation, Ref
-from model.values import replace
+from model.values import Value, replace
 
 from .faults import FAULTS, LEADER, OWNER_OF, ROLE_TARGETS, Fault
 
 
-@dataclass(frozen=True, slots=True)
-class Submit:
+class Submit(Value):
     """An operation that an operator sends. Its node fields and `via` may hold roles, such as "leader".
 
     Attributes:

@@ -13,10 +13,10 @@ A fault domain is written as `site:London` or `rack:R1`. If several sites have a
 from __future__ import annotations
 
 from collections.abc import Iterator
-from dataclasses import dataclass
 from typing import Final, TypeAlias
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition
+from model.values import Value
 
 from .faults import (
     ARRAY_LINKS,
@@ -42,8 +42,7 @@ DomainFault: TypeAlias = KillProcess | StartProcess | CutLinks | HealLinks
 """A fault whose target may be a site or rack."""
 
 
-@dataclass(frozen=True, slots=True)
-class Domain:
+class Domain(Value):
     """The nodes of a site or rack. `site` is the site's name, or "" for a rack."""
 
     nodes: tuple[NodeDefinition, ...]

@@ -10,7 +10,6 @@ witness". `fault_domains` describes the faults of sites and racks.
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
 from enum import Enum
 from typing import Annotated, ClassVar, Final, Literal, TypeAlias, get_args
 
@@ -76,9 +75,8 @@ FAULTS: Final[dict[str, type[Fault]]] = {}
 """Every fault, by `NAME`."""
 
 
-@dataclass(frozen=True)
 class Fault(ActionValue):
-    """The base of all faults. A subclass with a `name` is a fault. One that adds fields is a frozen dataclass."""
+    """The base of all faults. A subclass that sets `NAME` is a fault."""
 
     TARGET: ClassVar[StepTarget | None] = None
     STEP_NOTE: ClassVar[str] = ""
@@ -88,10 +86,9 @@ class Fault(ActionValue):
     IN_CAMPAIGNS: ClassVar[bool] = True
     """False if campaigns are not meant to cover it: other faults do, it needs an operator, or it is not simulated."""
 
-    def __init_subclass__(cls, name: str = "") -> None:
-        if name:
-            cls.NAME = name
-            FAULTS[name] = cls
+    def __init_subclass__(cls) -> None:
+        if "NAME" in vars(cls):
+            FAULTS[cls.NAME] = cls
 
     @property
     def kind(self) -> type[Fault]:
@@ -107,7 +104,6 @@ class Fault(ActionValue):
         return self
 
 
-@dataclass(frozen=True)
 class TargetedFault(Fault):
     """A fault of one part of the lab, which by default is a node."""
 
@@ -141,8 +137,7 @@ def interactive_faults() -> dict[str, type[Fault]]:
 # Processes
 
 
-@dataclass(frozen=True)
-class KillProcess(TargetedFault, name="kill"):
+class KillProcess(TargetedFault):
     """Kill a process, site or rack (SIGKILL) to simulate a power failure.
 
     Killing a site kills its nodes. It also kills the witness if the witness is at that site, and the array if the
@@ -155,6 +150,7 @@ class KillProcess(TargetedFault, name="kill"):
 
     target: _ProcessOrDomain
 
+    NAME = "kill"
     SPEC = Spec(
         "process",
         "kill",
@@ -163,8 +159,7 @@ class KillProcess(TargetedFault, name="kill"):
     )
 
 
-@dataclass(frozen=True)
-class StartProcess(TargetedFault, name="start"):
+class StartProcess(TargetedFault):
     """Restart a dead process, site or rack.
 
     The result comes when the process accepts requests. For a node in quarantine, it says how to let the node join. A
@@ -190,6 +185,7 @@ class StartProcess(TargetedFault, name="start"):
         "the cluster.",
     ] = "normal"
 
+    NAME = "start"
     TARGET = StepTarget.NAMED_NODE
     STEP_NOTE = "A step does not take `rejoin-empty`; use `wipe` first."
     SPEC = Spec(
@@ -215,26 +211,28 @@ class StartInMode(TargetedFault):
     TARGET = StepTarget.NAMED_NODE
 
 
-class StartForced(StartInMode, name="start-forced"):
+class StartForced(StartInMode):
     """Start a node with forced quorum."""
 
+    NAME = "start-forced"
     mode = "force-quorum"
 
 
-class StartPrevented(StartInMode, name="start-prevented"):
+class StartPrevented(StartInMode):
     """Start a node with prevented quorum: it can join a cluster but not form one."""
 
+    NAME = "start-prevented"
     mode = "prevent-quorum"
 
 
-class StartIgnoring(StartInMode, name="start-ignoring"):
+class StartIgnoring(StartInMode):
     """Start a node. If it helps to form the cluster, all groups stay offline."""
 
+    NAME = "start-ignoring"
     mode = "ignore-persistent-state"
 
 
-@dataclass(frozen=True)
-class FreezeProcess(TargetedFault, name="freeze"):
+class FreezeProcess(TargetedFault):
     """Freeze a process (SIGSTOP) to simulate a stalled machine.
 
     Raises:
@@ -245,11 +243,11 @@ class FreezeProcess(TargetedFault, name="freeze"):
     target: _Process
     at_effect: Annotated[_Effect, Between(0, 1000)] = 0
 
+    NAME = "freeze"
     SPEC = Spec("process", "freeze", {"target": "HyperV-3"}, step_only=("at_effect",))
 
 
-@dataclass(frozen=True)
-class ThawProcess(TargetedFault, name="thaw"):
+class ThawProcess(TargetedFault):
     """Resume a frozen process (SIGCONT).
 
     Raises:
@@ -259,18 +257,20 @@ class ThawProcess(TargetedFault, name="thaw"):
 
     target: _Process
 
+    NAME = "thaw"
     TARGET = StepTarget.NAMED_NODE
     SPEC = Spec("process", "thaw", {"target": "HyperV-3"})
 
 
-@dataclass(frozen=True)
-class CrashNode(TargetedFault, name="crash"):
+class CrashNode(TargetedFault):
     """Kill a node's process in the middle of its work."""
 
     at_effect: _Effect
 
+    NAME = "crash"
 
-class WipeNode(TargetedFault, name="wipe"):
+
+class WipeNode(TargetedFault):
     """Erase the stored state of a dead node.
 
     When you start the node again, it joins as a new member.
@@ -280,16 +280,17 @@ class WipeNode(TargetedFault, name="wipe"):
         REFUSED: The node is not dead, or belongs to a guest cluster.
     """
 
+    NAME = "wipe"
     TARGET = StepTarget.NAMED_NODE
     SPEC = Spec("node", "wipe", {"target": "HyperV-3"})
 
 
-@dataclass(frozen=True)
-class DriftClock(TargetedFault, name="drift"):
+class DriftClock(TargetedFault):
     """Change the rate of a node's clock."""
 
     fraction: Annotated[float, Between(-MAX_CLOCK_DRIFT / 2, MAX_CLOCK_DRIFT / 2), "How much faster the clock runs."]
 
+    NAME = "drift"
     TARGET = StepTarget.NAMED_NODE
     SIMULATED_ONLY = "all processes of one machine share its clock"
 
@@ -297,8 +298,7 @@ class DriftClock(TargetedFault, name="drift"):
 # VMs and resources
 
 
-@dataclass(frozen=True)
-class BreakVm(TargetedFault, name="break-vm"):
+class BreakVm(TargetedFault):
     """Inject a fault into a VM.
 
     The VM's policy determines how the cluster responds. A restart fixes most faults. Corruption and viruses are stored
@@ -314,6 +314,7 @@ class BreakVm(TargetedFault, name="break-vm"):
         str, "crash, hang, application, disk-full, os-corruption, app-corruption, virus or service:NAME."
     ] = "crash"
 
+    NAME = "break-vm"
     TARGET = StepTarget.VM
     IN_CAMPAIGNS = False
     STEP_NOTE = "A step does not take `service:NAME`."
@@ -336,7 +337,6 @@ class BreakVm(TargetedFault, name="break-vm"):
         return kinds[self.fault](self.target)
 
 
-@dataclass(frozen=True)
 class FaultInVm(TargetedFault):
     """A `BreakVm` with a fixed fault, which campaigns count as a fault of its own."""
 
@@ -346,80 +346,90 @@ class FaultInVm(TargetedFault):
     TARGET = StepTarget.VM
 
 
-class CrashVm(FaultInVm, name="crash-vm"):
+class CrashVm(FaultInVm):
     """Stop a VM as if its worker process had died."""
 
+    NAME = "crash-vm"
     fault = "crash"
 
 
-class HangVm(FaultInVm, name="hang-vm"):
+class HangVm(FaultInVm):
     """Hang a VM's guest: it stops serving requests and sending heartbeats."""
 
+    NAME = "hang-vm"
     fault = "hang"
 
 
-class CrashApp(FaultInVm, name="crash-app"):
+class CrashApp(FaultInVm):
     """Crash the application in a VM."""
 
+    NAME = "crash-app"
     fault = "application"
 
 
-class CorruptOs(FaultInVm, name="corrupt-os"):
+class CorruptOs(FaultInVm):
     """Corrupt the operating system on a VM's disk: the VM crashes and cannot boot on any node."""
 
+    NAME = "corrupt-os"
     fault = "os-corruption"
 
 
-class CorruptApp(FaultInVm, name="corrupt-app"):
+class CorruptApp(FaultInVm):
     """Corrupt the application on a VM's disk: the application fails after every start."""
 
+    NAME = "corrupt-app"
     fault = "app-corruption"
 
 
-class InfectVm(FaultInVm, name="infect"):
+class InfectVm(FaultInVm):
     """Infect a VM, so that it returns wrong replies and infects other VMs on its network."""
 
+    NAME = "infect"
     fault = "virus"
 
 
-class FillDisk(FaultInVm, name="fill-disk"):
+class FillDisk(FaultInVm):
     """Fill the disk of a VM: it rejects further writes."""
 
+    NAME = "fill-disk"
     fault = "disk-full"
 
 
-@dataclass(frozen=True)
-class CrashResource(TargetedFault, name="crash-resource"):
+class CrashResource(TargetedFault):
     """Make a resource fail silently."""
 
     target: Annotated[str, Ref.RESOURCE, "A resource of a role."]
 
+    NAME = "crash-resource"
     TARGET = StepTarget.RESOURCE
     SIMULATED_ONLY = "real resources are the user's own scripts and applications"
 
 
-class CrashMonitor(TargetedFault, name="crash-monitor"):
+class CrashMonitor(TargetedFault):
     """Kill a node's resource monitor."""
 
+    NAME = "crash-monitor"
 
-class HangMonitor(TargetedFault, name="hang-monitor"):
+
+class HangMonitor(TargetedFault):
     """Hang every call to a node's resource monitor."""
 
+    NAME = "hang-monitor"
 
-@dataclass(frozen=True)
-class SlowTurnOff(TargetedFault, name="slow-off"):
+
+class SlowTurnOff(TargetedFault):
     """Make a node slow to turn off its VMs."""
 
     delay_s: Annotated[float, Between(0, 60), "The delay in seconds. 0 ends the fault."]
 
+    NAME = "slow-off"
     SIMULATED_ONLY = "a real node turns its VMs off immediately"
 
 
 # Links
 
 
-@dataclass(frozen=True)
-class CutLinks(TargetedFault, name="cut"):
+class CutLinks(TargetedFault):
     """Cut a node's links, or cut off a site or rack.
 
     A site or rack is cut off from everything else, unless one other site is given as the link. If the links are
@@ -436,6 +446,7 @@ class CutLinks(TargetedFault, name="cut"):
     links: _Links = ()
     direction: _Way = "both"
 
+    NAME = "cut"
     TARGET = StepTarget.DOMAIN
     IN_CAMPAIGNS = False
     STEP_NOTE = "A step cuts only a site or rack, and takes no `direction`. For a node, see the `cut_` steps."
@@ -455,8 +466,7 @@ class CutLinks(TargetedFault, name="cut"):
     )
 
 
-@dataclass(frozen=True)
-class DegradeLinks(TargetedFault, name="degrade"):
+class DegradeLinks(TargetedFault):
     """Make links slow or lossy.
 
     The links are those of `hvc cut`; the node `all` means every node. Each direction gets the full amounts, so a delay
@@ -482,6 +492,7 @@ class DegradeLinks(TargetedFault, name="degrade"):
     duration: Annotated[str, Cli("--for", "TIME"), "When the fault ends, such as 30s. Default: when healed."] = ""
     every: Annotated[str, Cli("--every", "TIME"), "Repeat a fault that has a duration at this interval."] = ""
 
+    NAME = "degrade"
     TARGET = StepTarget.NODE_OR_ALL
     STEP_NOTE = "A step omits `target` for all nodes. Its times follow the lab's time scale; a command's are real."
     SPEC = Spec(
@@ -515,8 +526,7 @@ class DegradeLinks(TargetedFault, name="degrade"):
         self.impairment().check()
 
 
-@dataclass(frozen=True)
-class HealLinks(TargetedFault, name="heal"):
+class HealLinks(TargetedFault):
     """Restore links that were cut or degraded.
 
     If no link is given, all links of the node, site or rack are restored. This does not start or thaw any process. If
@@ -532,6 +542,7 @@ class HealLinks(TargetedFault, name="heal"):
     target: Annotated[_NodeOrDomain, Cli(metavar="[NODE]")] = ""
     links: _Links = ()
 
+    NAME = "heal"
     TARGET = StepTarget.NODE_OR_ALL
     SPEC = Spec(
         "node",
@@ -541,66 +552,71 @@ class HealLinks(TargetedFault, name="heal"):
     )
 
 
-@dataclass(frozen=True)
-class CutBuses(TargetedFault, name="cut-buses"):
+class CutBuses(TargetedFault):
     """Cut a node from the heartbeat networks."""
 
     direction: _Way = "both"
     link: Annotated[str, Ref.BUS, "One heartbeat network: A or B. Default: both."] = ""
 
+    NAME = "cut-buses"
 
-@dataclass(frozen=True)
-class CutPeers(TargetedFault, name="cut-peers"):
+
+class CutPeers(TargetedFault):
     """Cut a node's direct connections to other nodes."""
 
     direction: _Way = "both"
     side: Annotated[tuple[str, ...], Ref.NODE, "The other nodes, by name or role. Default: all."] = ()
 
+    NAME = "cut-peers"
 
-@dataclass(frozen=True)
-class CutArray(TargetedFault, name="cut-array"):
+
+class CutArray(TargetedFault):
     """Cut a node from the array."""
 
     direction: _Way = "both"
     link: _Path = ""
 
+    NAME = "cut-array"
 
-@dataclass(frozen=True)
-class CutWitness(TargetedFault, name="cut-witness"):
+
+class CutWitness(TargetedFault):
     """Cut a node from a file share or cloud witness."""
 
     direction: _Way = "both"
 
+    NAME = "cut-witness"
 
-@dataclass(frozen=True)
-class CutNetwork(TargetedFault, name="cut-network"):
+
+class CutNetwork(TargetedFault):
     """Disconnect a node from the VM networks."""
 
     link: Annotated[str, Ref.NETWORK, "One VM network. Default: all."] = ""
 
+    NAME = "cut-network"
 
-@dataclass(frozen=True)
-class HoldPath(TargetedFault, name="hold-path"):
+
+class HoldPath(TargetedFault, kw_only=True):
     """Deliver a node's commands to the array late, in their order."""
 
     direction: Annotated[Direction, "`both` also delays new logins."] = "both"
     link: _Path = ""
-    delay_s: Annotated[float, Between(0.001, 600), "The delay in seconds."] = field(kw_only=True)
+    delay_s: Annotated[float, Between(0.001, 600), "The delay in seconds."]
 
+    NAME = "hold-path"
     SIMULATED_ONLY = "a stalled real connection is closed, and its queued data is lost"
 
 
-@dataclass(frozen=True)
-class PartitionNodes(Fault, name="partition"):
+class PartitionNodes(Fault):
     """Separate some nodes from all others. The array and the witness stay reachable."""
 
     side: Annotated[tuple[str, ...], Ref.NODE, "The nodes on one side, by name or role."]
+
+    NAME = "partition"
 
 
 # The buses, the array and the witness
 
 
-@dataclass(frozen=True)
 class BusFault(TargetedFault):
     """A fault of a heartbeat network's broker."""
 
@@ -609,74 +625,93 @@ class BusFault(TargetedFault):
     TARGET = StepTarget.BUS
 
 
-class KillBus(BusFault, name="bus-kill"):
+class KillBus(BusFault):
     """Kill a heartbeat network's broker."""
 
+    NAME = "bus-kill"
 
-class StartBus(BusFault, name="bus-start"):
+
+class StartBus(BusFault):
     """Start a heartbeat network's broker."""
 
+    NAME = "bus-start"
 
-class KillArray(Fault, name="san-kill"):
+
+class KillArray(Fault):
     """Kill the array."""
 
+    NAME = "san-kill"
 
-@dataclass(frozen=True)
-class CrashArray(Fault, name="san-crash"):
+
+class CrashArray(Fault):
     """Kill the array in the middle of its work, possibly during a write."""
 
     at_effect: _Effect
 
+    NAME = "san-crash"
 
-class CutArrayPower(Fault, name="san-power-loss"):
+
+class CutArrayPower(Fault):
     """Cut the array's power: unflushed writes may be lost."""
 
+    NAME = "san-power-loss"
 
-class StartArray(Fault, name="san-start"):
+
+class StartArray(Fault):
     """Start the array."""
 
+    NAME = "san-start"
 
-@dataclass(frozen=True)
-class HideLun(Fault, name="mask-lun"):
+
+class HideLun(Fault):
     """Hide a volume, a disk or the disk witness from every node, until `repair`."""
 
     lun: Annotated[int, Between(0, MAX_LUNS - 1), "The number of its LUN."]
 
+    NAME = "mask-lun"
     IN_CAMPAIGNS = False
 
 
-class KillWitness(Fault, name="witness-kill"):
+class KillWitness(Fault):
     """Kill the process that hosts the file share or cloud witness."""
 
+    NAME = "witness-kill"
 
-class StartWitness(Fault, name="witness-start"):
+
+class StartWitness(Fault):
     """Start the file share or cloud witness."""
+
+    NAME = "witness-start"
 
 
 # The whole lab
 
 
-class KillAll(Fault, name="kill-all"):
+class KillAll(Fault):
     """Kill all nodes simultaneously."""
 
+    NAME = "kill-all"
     IN_CAMPAIGNS = False
 
 
-class StartAll(Fault, name="start-all"):
+class StartAll(Fault):
     """Start all nodes."""
 
+    NAME = "start-all"
     IN_CAMPAIGNS = False
 
 
-class RepairAll(Fault, name="repair"):
+class RepairAll(Fault):
     """Restore all links and processes, resume or readmit all nodes, and make all volumes clean, online and direct."""
 
+    NAME = "repair"
     IN_CAMPAIGNS = False
 
 
-class KillOrchestrator(Fault, name="orchestrator-kill"):
+class KillOrchestrator(Fault):
     """Kill the process that started the lab."""
 
+    NAME = "orchestrator-kill"
     IN_CAMPAIGNS = False
 
 

@@ -7,12 +7,12 @@ takes what its VM has written. A checkpoint freezes the disk, so later writes ta
 from __future__ import annotations
 
 from collections.abc import Iterable
-from dataclasses import dataclass
 from itertools import chain
 from typing import Final
 
 from model.cluster.definition import Role, VirtualDisk, VolumeDefinition
 from model.cluster.vocabulary import BLOCK_BYTES
+from model.values import Value
 
 from .layers import HEADER_BLOCKS
 from .orders import FoundDisk
@@ -27,8 +27,7 @@ DISK_FULL: Final = "there is not enough space on the disk (0x80070070)"
 """ERROR_DISK_FULL, as Hyper-V reports it."""
 
 
-@dataclass(frozen=True, slots=True)
-class Space:
+class Space(Value):
     """How a volume's blocks are used.
 
     Attributes:

@@ -106,6 +106,8 @@ START_TIMEOUT_S: Final = 30.0
 class Compose:
     """The `Driver` for one compose project. All methods raise Failure on errors."""
 
+    hosts = None
+
     def __init__(self, project: str, record: ProjectRecord | None = None, proxy: ContainerEngine | None = None) -> None:
         """Create the driver. Without `record`, it is read from the project. `proxy` reaches the Docker engine."""
         self.project = project

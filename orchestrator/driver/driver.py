@@ -143,6 +143,11 @@ class Driver(Protocol):
     """Controls the processes of one lab."""
 
     @property
+    def hosts(self) -> Driver | None:
+        """The driver of the host lab if this is a guest cluster, otherwise None."""
+        ...
+
+    @property
     def known_layout(self) -> KnownLayout:
         """The cache behind `definition`, which `Observer.poll` refreshes."""
         ...

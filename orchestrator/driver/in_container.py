@@ -60,6 +60,8 @@ def node_address(name: str, credentials: Credentials | None = None) -> Address:
 class InContainer:
     """The `Driver` for a container without access to the Docker engine."""
 
+    hosts = None
+
     def __init__(self, definition: Path) -> None:
         self.known_layout = KnownLayout()
         self.link_store = LinkStore()

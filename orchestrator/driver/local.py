@@ -48,6 +48,8 @@ class Local:
     While `forks` is running, restarted processes are forked from it.
     """
 
+    hosts = None
+
     def __init__(
         self, directory: LabDir, children: Mapping[str, Child] | None = None, forks: ForkServer | None = None
     ) -> None:

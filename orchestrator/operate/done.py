@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import dataclass
 from typing import Annotated, TypeAlias
+
+from model.values import Value
 
 Node: TypeAlias = Annotated[str, "A node's name (case-insensitive) or id."]
 Vm: TypeAlias = Annotated[str, "A VM's name (case-insensitive)."]
@@ -22,8 +23,7 @@ def no_progress(_: str) -> None:
     """Discard a progress message."""
 
 
-@dataclass(frozen=True, slots=True)
-class OperationResult:
+class OperationResult(Value):
     """An operation's result. `text` describes it, `then` suggests a next step, and `command` performs that step."""
 
     text: str

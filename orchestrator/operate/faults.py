@@ -117,7 +117,6 @@ def _observing(driver: Driver, observer: Observer | None) -> AbstractAsyncContex
 
 async def kill(driver: Driver, name: str) -> OperationResult:
     """Kill a process, site or rack with SIGKILL to simulate a power failure."""
-    from .guest_lab import GuestDriver
 
     if is_domain(name):
         return await fault_domains.kill(driver, name)
@@ -126,7 +125,7 @@ async def kill(driver: Driver, name: str) -> OperationResult:
         raise Failure(Exit.REFUSED, f"{found.name} is already dead", f"start it with `hvc start {found.name}`")
     await driver.kill(found.name)
     text = f"{found.name} killed" + (f" (pid {found.pid})" if found.pid else "")
-    if isinstance(driver, GuestDriver) and found.role is ProcessRole.NODE:
+    if driver.hosts is not None and found.role is ProcessRole.NODE:
         return OperationResult(text, f"its VM has crashed, and lab {driver.hosts.definition.name} will restart that VM")
     return OperationResult(text, "start it again", f"hvc start {found.name}")
 

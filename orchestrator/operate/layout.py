@@ -16,7 +16,7 @@ from orchestrator.observe.snapshot import Snapshot
 from . import luns
 from .done import OperationResult
 from .following import follow
-from .guest_lab import GuestDriver, guest_lab_of
+from .guest_lab import guest_lab_of
 from .requests import OutgoingRequest, send
 from .steps import Caller, run
 
@@ -26,7 +26,7 @@ ADDRESS_TIMEOUT_S: Final = 5.0
 
 async def current(observer: Observer) -> Snapshot:
     """Return a snapshot of a lab whose VMs and disks can be changed. Raises Failure for a guest cluster."""
-    if isinstance(observer.driver, GuestDriver):
+    if observer.driver.hosts is not None:
         text = "VMs and disks cannot be added, removed or moved in a guest cluster"
         remedy = "change the lab file and create the lab again"
         raise Failure(Exit.REFUSED, text, remedy, code=NOT_EMULATED)

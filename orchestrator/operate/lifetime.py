@@ -13,7 +13,7 @@ from orchestrator.observe.snapshot import Snapshot
 
 from . import luns
 from .done import OperationResult
-from .guest_lab import GuestDriver, guest_labs
+from .guest_lab import guest_labs
 from .nodes import restore_access
 from .requests import START_S, send
 from .steps import Caller, run
@@ -42,7 +42,7 @@ def with_luns(operation: op.NewCluster, snapshot: Snapshot) -> op.NewCluster:
 async def _remove_cluster(operation: op.RemoveCluster, caller: Caller) -> OperationResult:
     observer = caller.observer
     driver = observer.driver
-    if isinstance(driver, GuestDriver) or guest_labs(driver):
+    if driver.hosts is not None or guest_labs(driver):
         raise not_emulated("removing a cluster in a lab with guest clusters", "remove the lab with `hvc down --purge`")
     evicted = [node.name for node in (await observer.poll_all()).nodes if node.outside]
     try:

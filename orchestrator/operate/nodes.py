@@ -22,7 +22,6 @@ from orchestrator.observe.snapshot import Snapshot
 from . import access, faults
 from .access import AccessChange
 from .done import Node, OperationResult
-from .guest_lab import GuestDriver
 from .requests import OutgoingRequest, send
 from .steps import Caller, run
 
@@ -160,7 +159,7 @@ async def clear(
     """
     driver = observer.driver
     found = await member(driver, name, ProcessRole.NODE)
-    if isinstance(driver, GuestDriver):
+    if driver.hosts is not None:
         await driver.wipe(found.name)  # always raises, so call it before killing the node
     snapshot = await observer.poll()
     require_cluster(snapshot.definition)

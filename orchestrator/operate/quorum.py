@@ -24,7 +24,6 @@ from orchestrator.observe.snapshot import Snapshot
 
 from . import luns
 from .done import OperationResult
-from .guest_lab import GuestDriver
 from .requests import send
 from .steps import Caller, run
 
@@ -79,7 +78,7 @@ async def _provide_server(observer: Observer, resource: WitnessResource) -> str:
         raise Failure(Exit.REFUSED, f"{profile} has no cloud witness", "use a file share witness or a disk witness")
     if not resource.name:
         return ""
-    if isinstance(driver, GuestDriver):
+    if driver.hosts is not None:
         text = "a file share or cloud witness cannot be added to a guest cluster"
         raise Failure(Exit.REFUSED, text, "use a disk witness, or change the lab file and create the lab again")
     if not isinstance(driver, Local):

@@ -46,7 +46,7 @@ from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.readiness import boot_allowance_s, console_tails
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate.guest_lab import GuestDriver, GuestLab, guest_labs
+from orchestrator.operate.guest_lab import GuestLab, guest_labs
 from orchestrator.operate.guest_power import power_cuts_since
 from orchestrator.waiting import ActiveWait, waiting_for
 
@@ -156,7 +156,7 @@ async def run_in_running_lab(
 @contextlib.asynccontextmanager
 async def attached(driver: Driver, progress: Progress = launcher.silent) -> AsyncIterator[list[ClusterUnderTest]]:
     """Yield the host cluster and the guest clusters of a running lab. Raises Failure USAGE for a guest's driver."""
-    if isinstance(driver, GuestDriver):
+    if driver.hosts is not None:
         remedy = f"choose the lab {driver.hosts.definition.name}, which includes it"
         raise Failure(Exit.USAGE, f"{driver.definition.name} is a guest cluster", remedy)
     async with contextlib.AsyncExitStack() as stack:

@@ -1,20 +1,15 @@
-"""The access table: which callers may use each gRPC method, HTTP route and MQTT topic.
+"""The access table: which callers may use each gRPC method and MQTT topic. `http_access` has the HTTP routes.
 
 The servers and both brokers enforce this table, and SECURITY.md is generated from it. Methods and topics that are not
 listed are refused. In a secure lab, the caller's certificate determines its role. In a default lab, the lab's token
-grants everything that the table lists. HTTP has one token for the owner and one for viewers in both kinds of lab.
+grants everything that the table lists.
 """
 
 from __future__ import annotations
 
 import enum
-import functools
-import re
-from dataclasses import dataclass
 from typing import Final
 
-from model.operations import OPERATIONS
-from model.scenario.faults import interactive_faults
 from model.values import Value
 
 
@@ -95,89 +90,7 @@ GRPC_METHODS: Final[dict[str, frozenset[AccessRole]]] = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class HttpRule:
-    """Routes with the same callers. `methods` and `paths` are separated by spaces, and each path follows `prefix`.
-
-    A path is written as in its route: `{name}` is one segment and `{name:path}` is any text.
-    """
-
-    methods: str
-    prefix: str
-    paths: str
-    callers: frozenset[AccessRole]
-
-
-WEBSOCKET: Final = "WEBSOCKET"
-"""The method of a request that opens a WebSocket."""
-METRICS: Final = "GET /metrics"
-HTTP_RULES: Final = (
-    HttpRule("GET", "", "/login /metrics", PUBLIC),
-    HttpRule("POST", "", "/login", READERS),
-    HttpRule(
-        "GET",
-        "",
-        """/ /assess /events /events/{name:path} /lessons /lessons/{name} /networks /networks/{name:path} /nodes
-        /nodes/{name:path} /quorum /storage /storage/{name:path} /timeline /vms /vms/{name:path} /what-if
-        /docs /docs/oauth2-redirect /redoc /openapi.json /favicon.ico
-        /static-offline-docs/{file:path} /_nicegui/{file:path}""",
-        READERS,
-    ),
-    HttpRule(f"GET POST {WEBSOCKET}", "", "/_nicegui_ws/{file:path}", READERS),  # the pages check each action
-    HttpRule(
-        "GET",
-        "/api/v1/",
-        """cluster computers computers/{name} computers/{name}/power disks events facts groups log networks nodes
-        objects/{noun} objects/{noun}/{name} quorum resources why/{group} windows windows/cim windows/cim/{name}
-        windows/counters windows/{collection} windows/{collection}/{name}""",
-        READERS,
-    ),
-    HttpRule("GET POST", "/api/v1/", "windows/files/{id}/data", OWNER),  # the content of a VM's disk
-    HttpRule("PATCH", "/api/v1/", "windows/{collection}/{name}", OWNER),
-    HttpRule(
-        "POST",
-        "/api/v1/",
-        """windows/cim windows/disks/{number} windows/import-vm clear-node reset restart resume-vm start-cluster
-        stop-cluster update validate wait abort-shutdown schedule-shutdown windows/entries/{kind}""",
-        OWNER,
-    ),
-    HttpRule("POST", "/api/v1/", " ".join(sorted(interactive_faults())), OWNER),
-    HttpRule("POST", "/api/v1/", " ".join(sorted(OPERATIONS)), OWNER),
-)
-HTTP_ROUTES: Final = {
-    f"{method} {rule.prefix}{path}": rule.callers
-    for rule in HTTP_RULES
-    for method in rule.methods.split()
-    for path in rule.paths.split()
-}
-
-
-def http_route(method: str, path: str) -> str | None:
-    """Return the first key of HTTP_ROUTES that matches a request, or None. HEAD counts as GET."""
-    request = f"{'GET' if method == 'HEAD' else method} {path}"
-    return next((route for route, pattern in _http_patterns() if pattern.fullmatch(request)), None)
-
-
-@functools.cache
-def _http_patterns() -> list[tuple[str, re.Pattern[str]]]:
-    def pattern(route: str) -> str:
-        return re.sub(r"{\w+(:path)?}", lambda found: ".*" if found[1] else "[^/]+", route.replace(".", r"\."))
-
-    return [(route, re.compile(pattern(route))) for route in HTTP_ROUTES]
-
-
-def http_callers(route: str | None, *, secure: bool) -> frozenset[AccessRole]:
-    """Return the callers of a route from `http_route`. Only the owner may request a route that is not listed.
-
-    A `secure` server may be on a network, so its metrics are not public.
-    """
-    if route is None:
-        return OWNER
-    return READERS if secure and route == METRICS else HTTP_ROUTES[route]
-
-
-@dataclass(frozen=True, slots=True)
-class TopicRule:
+class TopicRule(Value):
     """One kind of topic below `hvcluster/CLUSTER-ID/`. Only nodes publish, and only within their own cluster.
 
     In `pattern`, `{sender}` must be the id of the publishing node, and `{receiver}` that of a node that reads.
@@ -200,8 +113,7 @@ MQTT_USER: Final = "lab"
 """The MQTT user name in a default lab. The password is the lab's token."""
 
 
-@dataclass(frozen=True, slots=True)
-class TopicAccess:
+class TopicAccess(Value):
     """The MQTT topic filters that one client may publish to and read from."""
 
     publish: tuple[str, ...]

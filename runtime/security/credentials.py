@@ -25,7 +25,7 @@ from typing import Any, Final
 from model.formats import canonical_json
 from model.formats.addresses import is_loopback
 from model.values import Value
-from runtime.process import logs, termination
+from runtime.process import termination
 
 from .access import AccessRole, Principal
 
@@ -198,6 +198,8 @@ class Credentials:
             await asyncio.sleep(RELOAD_S)
 
     def _poll(self) -> None:
+        from runtime.process import logs  # structlog is slow to load, and commands log nothing
+
         version, problem = self.version, ""
         try:
             self.reload()

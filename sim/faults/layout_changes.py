@@ -111,7 +111,7 @@ def _interruption(chance: random.Random, vm: str) -> Action:
             CrashNode(owner, at_effect=effects),
             CrashNode(LEADER, at_effect=effects),
             FreezeProcess(owner, at_effect=effects),
-            HoldPath(owner, "out", delay_s=effects, link="A"),
+            HoldPath(owner, direction="out", delay_s=effects, link="A"),
             CrashArray(at_effect=effects),
             CutArrayPower(),
             slow_array(delay_ms=10 * effects),

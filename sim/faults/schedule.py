@@ -113,7 +113,7 @@ def _trouble(chance: random.Random, victim: str, nodes: Sequence[str], vms: Sequ
         case 3:
             return CutPeers(other, chance.choice(DIRECTIONS))
         case 4:
-            return HoldPath(victim, "out", delay_s=float(chance.randrange(1, 30)))
+            return HoldPath(victim, direction="out", delay_s=float(chance.randrange(1, 30)))
         case 5:
             return FreezeProcess(victim)
         case _:
@@ -386,7 +386,7 @@ class _Draw:
             return
         for _ in range(1 + chance.randrange(3)):
             at, held = chance.randrange(1, end), chance.randrange(5, 40)
-            self._schedule.append(ScheduledAction(at, HoldPath(LEADER, "both", delay_s=float(held))))
+            self._schedule.append(ScheduledAction(at, HoldPath(LEADER, direction="both", delay_s=float(held))))
             side = PartitionNodes(side=(LEADER,))
             self._schedule.append(ScheduledAction(at + chance.randrange(1, US_PER_S), side, held * US_PER_S))
 
@@ -496,7 +496,7 @@ class _Draw:
         direction: Direction = "both" if self._random.random() < 0.5 else "out"
         link = self._paths[self._random.randrange(len(self._paths))] if self._paths else ""
         delay_s = float(self._random.randrange(1, 40))
-        scheduled = ScheduledAction(at, HoldPath(self._target(), direction, delay_s=delay_s, link=link))
+        scheduled = ScheduledAction(at, HoldPath(self._target(), direction=direction, delay_s=delay_s, link=link))
         self._schedule.append(scheduled)
 
     def _partition(self, at: int) -> None:

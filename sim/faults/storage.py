@@ -55,7 +55,7 @@ def _interruption(chance: random.Random, vm: str) -> Action:
             KillProcess(owner),
             CrashNode(owner, at_effect=effects),
             FreezeProcess(owner, at_effect=effects),
-            HoldPath(owner, "out", delay_s=effects, link="A"),
+            HoldPath(owner, direction="out", delay_s=effects, link="A"),
             CrashArray(at_effect=effects),
             Submit(op.TakeCheckpoint(vm), retry=True),
             CrashVm(vm),

@@ -7,11 +7,11 @@ from collections.abc import Iterable, Iterator
 from pathlib import Path
 from typing import Final
 
-from runtime.security import access
+from runtime.security import access, http_access
 from runtime.security.access import AccessRole
 
 FILE: Final = Path(__file__).resolve().parents[2] / "SECURITY.md"
-BEGIN: Final = "<!-- Generated from runtime/security/access.py by `make generate`. Do not edit. -->\n"
+BEGIN: Final = "<!-- Generated from the access tables in runtime/security by `make generate`. Do not edit. -->\n"
 END: Final = "<!-- End of the generated part. -->\n"
 
 
@@ -31,7 +31,7 @@ def _grpc() -> Iterator[str]:
 
 def _http() -> Iterator[str]:
     yield from ("| HTTP method | Paths | Callers |", "|---|---|---|")
-    for rule in access.HTTP_RULES:
+    for rule in http_access.HTTP_RULES:
         paths = ", ".join(f"`{path}`" for path in rule.paths.split())
         below = f"below `{rule.prefix}`: " if rule.prefix else ""
         yield f"| {', '.join(rule.methods.split())} | {below}{paths} | {_names(rule.callers)} |"

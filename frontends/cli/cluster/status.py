@@ -50,7 +50,6 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
         raise Failure(Exit.USAGE, "--watch cannot be combined with --check, --wait or --json", "remove one of them")
 
     async def work(driver: Driver) -> int:
-        from orchestrator.observe import json_views
         from orchestrator.observe.observer import Observer
         from orchestrator.observe.snapshot import unverified_note
 
@@ -60,6 +59,8 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
             snapshot = await observer.snapshot() if wait is None else await observer.until_healthy(wait)
             addresses = await driver.addresses()
         if as_json:
+            from orchestrator.observe import json_views
+
             click.echo(json.dumps(json_views.as_json(snapshot, addresses), indent=2))
         elif check:
             problems = summarize(snapshot.unhealthy())
@@ -79,9 +80,8 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
 
 def _screen(driver: Driver, snapshot: Snapshot, addresses: Addresses, *, show_all: bool) -> RenderableType:
     from frontends.cli.terminal import tables
-    from orchestrator.operate.guest_lab import GuestDriver
 
-    return tables.status(snapshot, addresses, show_all=show_all, guest=isinstance(driver, GuestDriver))
+    return tables.status(snapshot, addresses, show_all=show_all, guest=driver.hosts is not None)
 
 
 async def _watch(driver: Driver, *, show_all: bool) -> None:

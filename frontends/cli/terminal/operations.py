@@ -19,7 +19,6 @@ _COMPLETIONS: Final = {
     Ref.ANY_GROUP: complete.groups,
     Ref.VM: complete.groups,
     Ref.VM_OR_VHD: complete.groups,
-    Ref.VM_OR_VHD: complete.groups,
     Ref.GROUP_OR_RESOURCE: complete.groups,
     Ref.VOLUME: complete.volumes,
     Ref.DISK: complete.volumes,

@@ -26,7 +26,6 @@ from model.storage.space import Space
 from model.values import replace
 from orchestrator.operate import fault_domains
 from orchestrator.operate.done import OperationResult, nothing_changed
-from orchestrator.operate.guest_lab import GuestDriver
 
 NO_QUORUM: Final = "The cluster has no quorum."
 
@@ -216,7 +215,7 @@ def _node(lab: LiveLab, name: str) -> dict[str, list[Command]]:
     ]
     if state == "Quarantined":
         operate.append(_operation(lab, "End quarantine", op.ClearQuarantine(name)))
-    if node["process"] == "dead" and not cluster["quorum"] and not isinstance(lab.driver, GuestDriver):
+    if node["process"] == "dead" and not cluster["quorum"] and lab.driver.hosts is None:
         body = {"name": name, "mode": "force-quorum"}
         warning = (
             f"The cluster database of {name} replaces those of the other nodes. "
@@ -273,7 +272,7 @@ def _new_vm(lab: LiveLab, refusal: str, storage: str = "", node: str | None = No
     taken = {name.lower() for name in lab.scene["groups"]}
     name = next(f"VM{number}" for number in range(1, len(taken) + 2) if f"vm{number}" not in taken)
     create = _operation(lab, "New VM", op.AddVm(name, storage, node=node), refusal)
-    return {} if isinstance(lab.driver, GuestDriver) else {"Virtual machines": [create]}
+    return {} if lab.driver.hosts is not None else {"Virtual machines": [create]}
 
 
 def _new_storage(lab: LiveLab) -> dict[str, list[Command]]:
@@ -282,12 +281,12 @@ def _new_storage(lab: LiveLab) -> dict[str, list[Command]]:
         _operation(lab, "Add a disk", op.AddDisk(), refusal),
         _operation(lab, "Add a shared volume", op.AddVolume(), refusal),
     ]
-    return {} if isinstance(lab.driver, GuestDriver) else {"Storage": commands}
+    return {} if lab.driver.hosts is not None else {"Storage": commands}
 
 
 def _disk(lab: LiveLab, lun: str) -> dict[str, list[Command]]:
     """Return the commands for a volume, or for a LUN that nothing uses."""
-    if isinstance(lab.driver, GuestDriver):
+    if lab.driver.hosts is not None:
         return {}
     refusal, disk = _first((not lab.scene["cluster"]["quorum"], NO_QUORUM)), f"LUN{lun}"
     users = [group.name for group in lab.definition.groups if int(lun) in group.luns]
@@ -311,7 +310,7 @@ def _disk(lab: LiveLab, lun: str) -> dict[str, list[Command]]:
 
 def _vm_storage(lab: LiveLab, vm: str, no_quorum: str, not_ready: str) -> dict[str, list[Command]]:
     """Return the commands that move a VM's disk or cancel the move, and that remove the VM."""
-    if isinstance(lab.driver, GuestDriver):
+    if lab.driver.hosts is not None:
         return {}
     move = lab.snapshot.storage_move(vm) if lab.snapshot is not None else None
     if move is not None and move.state.active:

@@ -101,7 +101,7 @@ def resolved(operation: OperationT, database: Database) -> OperationT:
     for field in operation.fields():
         ref, given = field.ref, getattr(operation, field.name)
         if ref is Ref.GROUP_OR_RESOURCE:
-            changes["kind"] = vars(operation)["kind"] or _kind_of(given, database)
+            changes["kind"] = operation.values().get("kind") or _kind_of(given, database)
             ref = Ref.GROUP if changes["kind"] == "group" else Ref.RESOURCE
         if ref is None or ref not in _KNOWN or given is None:
             continue

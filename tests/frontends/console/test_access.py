@@ -20,7 +20,8 @@ from frontends.console.pages import permission
 from hvcluster_client import Lab, RefusedError
 from model.errors import Exit
 from runtime.security import access
-from runtime.security.access import HTTP_ROUTES, WEBSOCKET, AccessRole
+from runtime.security.access import AccessRole
+from runtime.security.http_access import HTTP_ROUTES, WEBSOCKET
 from tests.frontends.console.conftest import Console, link_of, needs_browser, start_console, stop_console
 from tests.frontends.console.prometheus import until
 from tests.support.hvc import Hvc

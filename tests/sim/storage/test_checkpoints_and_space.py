@@ -74,7 +74,7 @@ def test_delayed_command_cannot_destroy_records_written_after_the_restore(delay_
     lab.submit(op.RestoreCheckpoint("D1"), retry=True)
     lab.run_until(lambda: lab.count(FactKind.VM_STARTING) == 2)
     lab.world.run_for(delay_us)
-    lab.do(HoldPath("HyperV-1", "both", delay_s=40, link="A"), seconds=45)
+    lab.do(HoldPath("HyperV-1", direction="both", delay_s=40, link="A"), seconds=45)
     assert lab.restores() == list(lab.checkpoints().values())
     assert lab.world.checker.problems() == []
 

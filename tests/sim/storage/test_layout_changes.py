@@ -218,13 +218,19 @@ def test_names_and_luns_in_use_are_refused() -> None:
     """A LUN that held a VM cannot become a volume, because the VM's keys could outrank the nodes' keys."""
     lab = Operator()
     own, spare = "LUN 2", f"LUN {SPARE}"
-    refusals: dict[op.Operation, str] = {
-        op.AddVm("d1", spare): "exists", op.AddVm("HyperV-1", spare): "exists", op.AddVm("a/b", spare): "refused",
-        op.AddVm("Web", own): "in-use", op.AddDisk(own): "in-use", op.RemoveDisk(own): "in-use",
-        op.RemoveDisk(spare): "unknown-disk", op.MoveStorage("D1", own): "refused",
-        op.CancelMoveStorage("D1"): "refused", op.AddVm("Cluster Group", spare): "exists",
-    }  # fmt: skip
-    assert {request: lab.send(request, 0.1).code for request in refusals} == refusals
+    refusals = [
+        (op.AddVm("d1", spare), "exists"),
+        (op.AddVm("HyperV-1", spare), "exists"),
+        (op.AddVm("Cluster Group", spare), "exists"),
+        (op.AddVm("a/b", spare), "refused"),
+        (op.AddVm("Web", own), "in-use"),
+        (op.AddDisk(own), "in-use"),
+        (op.RemoveDisk(own), "in-use"),
+        (op.RemoveDisk(spare), "unknown-disk"),
+        (op.MoveStorage("D1", own), "refused"),
+        (op.CancelMoveStorage("D1"), "refused"),
+    ]
+    assert [(request, lab.send(request, 0.1).code) for request, _ in refusals] == refusals
     assert lab.send(op.RemoveVm("D1", force=True), 0.1).ok
     assert "stays reserved" in lab.send(op.AddVolume(own, op.size_of(BLOCKS), name="Volume1"), 0.1).text
     assert lab.send(op.RemoveDisk(own), 0.1).ok

@@ -23,7 +23,7 @@ either_disk = pytest.mark.parametrize("plan", [OWN_LUN, VOLUME], ids=["own LUN",
 
 def delayed(plan: Plan, path: str, *then: Action) -> SeedVerdict:
     """Hold back all that D1's host sends on `path` ("" for all) for 40 s, and perform `then` two seconds into that."""
-    hold = HoldPath(f"{OWNER_OF}D1", "both", delay_s=40.0, link=path)
+    hold = HoldPath(f"{OWNER_OF}D1", direction="both", delay_s=40.0, link=path)
     schedule = [ScheduledAction(20 * US_PER_S, hold), *(ScheduledAction(22 * US_PER_S, action) for action in then)]
     return run_history(plan, 1, schedule, keep_facts=True)
 

@@ -9,6 +9,8 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from dataclasses import dataclass
 from typing import Any, Final, TypeAlias
 
+import msgspec
+
 from frontends.api.live.monitor import LiveLab
 from frontends.api.script_session import is_script, report_difference
 from frontends.api.windows import history
@@ -112,7 +114,7 @@ async def reporting(lab: LiveLab, name: str, values: Mapping[str, Any]) -> Async
 
 async def perform_reporting(lab: LiveLab, operation: Operation) -> None:
     """Perform an operation for an assignment or a CIM method, and report its differences. Raises Failure."""
-    async with reporting(lab, operation.NAME, vars(operation)):
+    async with reporting(lab, operation.NAME, msgspec.structs.asdict(operation)):
         await perform(lab.observer, operation)
 
 
