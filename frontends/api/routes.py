@@ -78,7 +78,7 @@ class ActionResult(BaseModel):
 
 
 def router(monitor: LabMonitor) -> APIRouter:
-    """Return the API routes for the monitored lab."""
+    """Return the API routes for the monitored lab. They outlive it, so keep a lab's state in its `LiveLab`."""
     errors: dict[int | str, dict[str, Any]] = {
         status: {"model": ProblemDetails, "content": {MEDIA_TYPE: {}}, "description": description}
         for status, description in {

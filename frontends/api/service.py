@@ -10,7 +10,7 @@ from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from typing import Final, Literal, Protocol
 
 import uvicorn
-from fastapi import FastAPI
+from fastapi import APIRouter, FastAPI
 from fastapi.exceptions import RequestValidationError
 from fastapi_offline import FastAPIOffline
 from starlette.exceptions import HTTPException
@@ -24,6 +24,7 @@ from frontends.api.script_session import ScriptSessionMiddleware
 from frontends.api.tokens import DEFAULT_PORT, ServerAccess
 from model.errors import Failure
 from orchestrator import waiting
+from orchestrator.driver.driver import Driver
 from runtime.process.connections import raise_open_file_limit
 from runtime.security.credentials import Credentials
 
@@ -45,9 +46,16 @@ class BackgroundTask(Protocol):
 
 
 def application(
-    monitor: LabMonitor, access: ServerAccess, *background: BackgroundTask, hosts: Sequence[str] = LOCAL
+    monitor: LabMonitor,
+    access: ServerAccess,
+    *background: BackgroundTask,
+    hosts: Sequence[str] = LOCAL,
+    api: APIRouter | None = None,
 ) -> FastAPI:
-    """Return the application. The `background` tasks run with it; `hosts` are the accepted Host headers."""
+    """Return the application. The `background` tasks run with it; `hosts` are the accepted Host headers.
+
+    `api` is the result of `routes.router(monitor)`, if the caller already has it.
+    """
 
     @contextlib.asynccontextmanager
     async def lifespan(_: FastAPI) -> AsyncIterator[None]:
@@ -72,9 +80,23 @@ def application(
     app.add_exception_handler(HTTPException, problems.on_http_error)
     guard.protect(app, access, hosts)
     app.add_middleware(ScriptSessionMiddleware)
-    app.routes.extend(routes.router(monitor).routes)  # `include_router` would build every route a second time
+    api = api or routes.router(monitor)
+    app.routes.extend(api.routes)  # `include_router` would build every route a second time
     app.include_router(metrics.router(monitor))
     return app
+
+
+class ApplicationSeries:
+    """Builds the applications of labs that run one after another. They share the routes, which are slow to build."""
+
+    def __init__(self, first: Driver) -> None:
+        self._monitor = LabMonitor(lambda: first)
+        self._api = routes.router(self._monitor)
+
+    def application(self, driver: Driver, access: ServerAccess) -> FastAPI:
+        """Return the application of a lab. The previous application must have stopped."""
+        self._monitor.reset(lambda: driver)
+        return application(self._monitor, access, api=self._api)
 
 
 class _Server(uvicorn.Server):

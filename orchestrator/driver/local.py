@@ -90,9 +90,13 @@ class Local:
     @property
     def runtime(self) -> Runtime:
         """The lab's record, reloaded on every access because other commands can change it."""
+        self.reap()
+        return self.directory.load() or self._first
+
+    def reap(self) -> None:
+        """Collect the exit status of each child process that has exited, so that it does not remain as a zombie."""
         for child in self._children.values():
             child.reap()
-        return self.directory.load() or self._first
 
     async def members(self) -> tuple[LabMember, ...]:
         """Return every process with its current state."""

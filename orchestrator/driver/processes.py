@@ -220,8 +220,10 @@ async def end(records: Sequence[ProcessRecord], boot: str, grace_s: float = STOP
             await wait_for_exit(record, boot, STOP_S)
 
 
-async def sweep(lab: LabDir) -> int:
+async def sweep(lab: LabDir, spared: int | None = None) -> int:
     """Kill every process whose MARK variable names the lab, wait for them to exit, and return how many there were.
+
+    The process with the pid `spared` keeps running.
 
     Raises Failure TIMEOUT if a process survives SIGKILL, for example because it is in uninterruptible I/O.
     """
@@ -229,13 +231,13 @@ async def sweep(lab: LabDir) -> int:
     deadline = loop.time() + READY_S
     killed: dict[int, int] = {}
     while True:
-        for pid in marked(lab.path):  # scan on every pass: a process may have forked before it was killed
+        for pid in marked(lab.path, spared):  # scan on every pass: a process may have forked before it was killed
             killed[pid] = start_time(pid)
             with contextlib.suppress(ProcessLookupError, PermissionError):
                 os.kill(pid, signal.SIGKILL)
         # An exiting process loses its environment, including MARK, before it releases its files and ports.
         left = [pid for pid, started in killed.items() if started and start_time(pid) == started]
-        if not left and not (killed and marked(lab.path)):
+        if not left and not (killed and marked(lab.path, spared)):
             return len(killed)
         if loop.time() >= deadline:
             text = f"processes of lab {lab.name!r} did not exit after SIGKILL: {', '.join(map(str, left))}"

@@ -429,6 +429,6 @@ def process_state(record: ProcessRecord, boot: str) -> ProcessState:
     return ProcessState.FROZEN if process.stopped else ProcessState.RUNNING
 
 
-def marked(path: Path) -> list[int]:
-    """Return the pids of all processes whose MARK variable names the lab in `path`."""
-    return process_table.with_variable(MARK, str(path.absolute()))
+def marked(path: Path, spared: int | None = None) -> list[int]:
+    """Return the pids of all processes whose MARK variable names the lab in `path`, except the pid `spared`."""
+    return [pid for pid in process_table.with_variable(MARK, str(path.absolute())) if pid != spared]

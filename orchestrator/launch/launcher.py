@@ -48,13 +48,12 @@ from runtime.process.process_table import start_time
 from runtime.witness import witness_file
 
 from . import plan, real_vms
+from .preloader import Preloader
 
 Progress = Callable[[str], None]
 
 _WAVES = ((ProcessRole.BUS, ProcessRole.SAN, ProcessRole.WITNESS), (ProcessRole.NODE, ProcessRole.SWITCH))
 """Start order. Nodes retry their connections, but the lab is healthy sooner if the buses and storage start first."""
-FORKED: Final = ("node", "san", "orchestrator.switch")
-"""The programs that the fork server preloads. Every lab runs them."""
 _STORE_FAILURES: Final = (os.EX_DATAERR, os.EX_IOERR)
 """Exit statuses of a node that cannot read or write its own store."""
 SECURE_VARIABLE: Final = "HVC_SECURE"
@@ -95,14 +94,15 @@ async def up(lab: Lab, directory: LabDir, options: StartOptions, progress: Progr
 
     Raises Failure, after stopping any processes that were started.
     """
-    with contextlib.ExitStack() as stack:
-        return await _up(lab, directory, options, progress, stack)
+    with contextlib.closing(Preloader()) as preloader:
+        driver, _ = await _up(lab, directory, options, progress, preloader)
+    return driver
 
 
 async def _up(
-    lab: Lab, directory: LabDir, options: StartOptions, progress: Progress, stack: contextlib.ExitStack
-) -> Local:
-    """Start a lab. Its fork server runs until `stack` is closed."""
+    lab: Lab, directory: LabDir, options: StartOptions, progress: Progress, preloader: Preloader
+) -> tuple[Local, int]:
+    """Start a lab. Return its driver, and the descriptor that must stay open while a tied lab runs (otherwise -1)."""
     require_portable_names(lab)
     lab = secured(lab)
     if not lab.secure and not is_loopback(lab.bind):
@@ -111,16 +111,17 @@ async def _up(
     _require_supported(lab)
     real_vms.check({vm.name: vm.role.vm.memory_mb for vm in lab.real_vms})
     with await directory.lock(create=True):
+        _require_stopped(directory, fresh=options.fresh, spared=preloader.pid)
         runtime = _prepare(lab, directory, options)
         if KnownLayout(directory.layout).apply_to(runtime.definition).real_vms:  # including those added later
             await real_vms.choose_accelerator(directory)
         tie_fd = _open_tie(directory) if options.tied else -1
         try:
-            forks = await _fork_server(directory, stack)
+            forks = await preloader.server_for(directory)
             tie = Tie(own=True) if options.tied else NO_TIE
-            return Local(directory, await _start(runtime, directory, tie, forks, progress), forks)
+            return Local(directory, await _start(runtime, directory, tie, forks, progress), forks), tie_fd
         except BaseException:
-            stack.close()
+            preloader.close()
             await _stop(directory, silent)
             directory.forget()
             if tie_fd >= 0:
@@ -154,18 +155,8 @@ async def _start(
     return children
 
 
-async def _fork_server(directory: LabDir, stack: contextlib.ExitStack) -> ForkServer | None:
-    """Return a fork server for the nodes, the array and the switch, or None if one cannot be started."""
-    try:
-        server = stack.enter_context(ForkServer(FORKED, processes.environment(directory)))
-    except OSError:
-        return None
-    return server if await server.loaded() else None
-
-
 def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
     """Check the lab's stored data, then write the files that its processes need. The caller must hold the lock."""
-    _require_stopped(directory, fresh=options.fresh)
     try:
         stored.check_location(directory)
     except Failure:
@@ -207,7 +198,7 @@ def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
     return runtime
 
 
-def _require_stopped(directory: LabDir, *, fresh: bool) -> None:
+def _require_stopped(directory: LabDir, *, fresh: bool, spared: int | None) -> None:
     """Raise Failure REFUSED if the lab has running processes, or if its record is unreadable and `fresh` is not set."""
     if not fresh:
         stored.check_format(directory)
@@ -215,7 +206,7 @@ def _require_stopped(directory: LabDir, *, fresh: bool) -> None:
     runtime = _record(directory)
     running = [f"{p.spec.name} (pid {p.pid})" for p in alive(runtime)]
     if runtime is None:
-        running = [f"pid {pid}" for pid in marked(directory.path)]
+        running = [f"pid {pid}" for pid in marked(directory.path, spared)]
     if running:
         remedy = f"stop it with `hvc down --lab {directory.name}`, or rename the new lab"
         raise Failure(Exit.REFUSED, f"lab {directory.name!r} is already running: {', '.join(running[:4])}", remedy)
@@ -266,23 +257,31 @@ def with_real_vms(directory: LabDir, *, only_own: bool = False) -> Local | None:
         return None
 
 
-async def down(directory: LabDir, purge: bool = False, progress: Progress = silent, *, only_own: bool = False) -> int:
+async def down(
+    directory: LabDir,
+    purge: bool = False,
+    progress: Progress = silent,
+    *,
+    only_own: bool = False,
+    spared: int | None = None,
+) -> int:
     """Stop every process of a lab, wait for them to exit, and return how many were stopped.
 
     Data and logs are kept unless `purge` is set. If `only_own` is set, a running lab that is not tied to this process
-    is left alone, because another command must have started it. Raises Failure TIMEOUT.
+    is left alone, because another command must have started it. `spared` is the pid of a fork server that keeps
+    running. Raises Failure TIMEOUT.
     """
     try:
         lock = await directory.lock()
     except Failure as error:
         if error.status is not Exit.NOT_FOUND:
             raise
-        return await processes.sweep(directory)
+        return await processes.sweep(directory, spared)
     with lock:
         runtime = _record(directory)
         if only_own and runtime is not None and runtime.tied_to != os.getpid():
             return 0
-        stopped = await _stop(directory, progress)
+        stopped = await _stop(directory, progress, spared)
         if purge:
             directory.purge()
         else:
@@ -290,7 +289,7 @@ async def down(directory: LabDir, purge: bool = False, progress: Progress = sile
     return stopped
 
 
-async def _stop(directory: LabDir, progress: Progress) -> int:
+async def _stop(directory: LabDir, progress: Progress, spared: int | None = None) -> int:
     runtime = _record(directory)
     running = alive(runtime)
     if runtime is not None:
@@ -299,26 +298,36 @@ async def _stop(directory: LabDir, progress: Progress) -> int:
             if records:
                 progress(f"stopping {', '.join(p.spec.name for p in records)}")
                 await processes.end(records, runtime.boot, grace_s)
-    return len(running) + await processes.sweep(directory)
+    return len(running) + await processes.sweep(directory, spared)
 
 
 @contextlib.asynccontextmanager
 async def tied(
-    lab: Lab, directory: LabDir, options: StartOptions | None = None, progress: Progress = silent, purge: bool = True
+    lab: Lab,
+    directory: LabDir,
+    options: StartOptions | None = None,
+    progress: Progress = silent,
+    purge: bool = True,
+    *,
+    preloader: Preloader | None = None,
 ) -> AsyncIterator[Local]:
     """Run a lab for the duration of the block. Its processes stop even if this process is killed with SIGKILL.
 
     The fork server stays up, so the driver restarts a node or the array without waiting for Python to load. That delay
-    would lengthen every outage, and by more than the cluster's timeouts on a busy machine.
+    would lengthen every outage, and by more than the cluster's timeouts on a busy machine. With a `preloader`, the
+    fork server also outlasts the block.
     """
     options = options or StartOptions(tied=True)
-    stack = contextlib.ExitStack()
-    driver = await _up(lab, directory, options, progress, stack)
-    try:
-        with stack:
+    with contextlib.ExitStack() as stack:
+        preloader = preloader or stack.enter_context(contextlib.closing(Preloader()))
+        driver, tie_fd = await _up(lab, directory, options, progress, preloader)
+        if tie_fd >= 0:
+            stack.callback(os.close, tie_fd)
+        try:
             yield driver
-    finally:
-        await asyncio.shield(down(directory, purge, only_own=options.tied))
+        finally:
+            await asyncio.shield(down(directory, purge, only_own=options.tied, spared=preloader.pid))
+            driver.reap()
 
 
 def demo_directory(home: Path) -> LabDir:

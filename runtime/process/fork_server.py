@@ -19,12 +19,12 @@ import os
 import socket
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from importlib import import_module
 from pathlib import Path
 from typing import Any, Final
 
-from . import python_child, system
+from . import loop, python_child, system
 
 _PR_SET_CHILD_SUBREAPER: Final = 36
 _REQUEST_BYTES: Final = 64 * 1024
@@ -71,7 +71,7 @@ kill, so a process that starts many labs would otherwise accumulate zombies.
 
 
 class ForkServer:
-    """A server that preloads the `__main__` modules of the given packages. Close it when it is no longer needed."""
+    """A server that preloads packages or modules that `python -m` can run. Close it when it is no longer needed."""
 
     def __init__(self, packages: Sequence[str], environment: Mapping[str, str]) -> None:
         """Start the server. Raises OSError outside Linux or if the process cannot be created."""
@@ -94,6 +94,11 @@ class ForkServer:
     async def loaded(self) -> bool:
         """Wait until the server is ready. Return False if an import failed; the error is on standard error."""
         return bool(await asyncio.get_running_loop().sock_recv(self._socket, 1))
+
+    @property
+    def pid(self) -> int:
+        """The server's process id."""
+        return self._process.pid
 
     @property
     def running(self) -> bool:
@@ -161,7 +166,8 @@ def main(arguments: Sequence[str]) -> int:
     """Serve fork requests until the launcher disconnects. In a forked child, run its program instead."""
     packages = arguments[1].split(",")
     gc.disable()  # importing creates almost no garbage
-    mains = {package: import_module(f"{package}.__main__").main for package in packages}
+    mains = {package: _main_of(package) for package in packages}
+    loop.factory("auto")  # imports uvloop, which each program would otherwise do
     gc.freeze()  # a collection would write to shared pages
     gc.enable()
     with socket.socket(fileno=int(arguments[0])) as launcher:
@@ -172,8 +178,16 @@ def main(arguments: Sequence[str]) -> int:
         return 0
     _set_command_line(python_child.command(request["package"], *request["arguments"]))
     sys.argv = [request["package"], *request["arguments"]]
-    status: int = mains[request["package"]](request["arguments"])
-    return status
+    return mains[request["package"]](request["arguments"])
+
+
+def _main_of(name: str) -> Callable[[Sequence[str]], int]:
+    """Import the module that `python -m name` runs, and return its function `main`."""
+    module = import_module(name)
+    if hasattr(module, "__path__"):
+        module = import_module(f"{name}.__main__")
+    function: Callable[[Sequence[str]], int] = module.main
+    return function
 
 
 def _serve(launcher: socket.socket) -> dict[str, Any] | None:

@@ -10,7 +10,7 @@ from typing import Final
 
 ENTRIES: Final = {
     "Benchmarks": "failover requests guest migration storage-migration scale secure iscsi limit costs assess explain "
-    "console powershell real-vm guest-network disk snapshot links",
+    "console powershell real-vm guest-network disk snapshot links startup",
     "Checks": "mutants histories model-check agreement operators soak docker-chaos swarm iscsi-conformance "
     "iscsi-kills iscsi-fuzz screenshots reference-examples",
 }

@@ -5,10 +5,12 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import selectors
 import shutil
 import subprocess
 import sys
 import tempfile
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
 
@@ -20,8 +22,117 @@ STOP_TIMEOUT_S: Final = 30.0
 """A lab that takes longer than this to stop is killed."""
 
 
+@dataclass(frozen=True, slots=True)
+class _Invocation:
+    """What a running `hvc serve` cannot change."""
+
+    command: tuple[str, ...]
+    folder: Path
+    environment: dict[str, str] = field(repr=False)
+
+    @classmethod
+    def current(cls, timeout: float | None, *, trust: bool) -> _Invocation:
+        command = [find_hvc(), "serve", "--reuse"]
+        if timeout is not None:
+            command += ["--timeout", f"{timeout:g}"]
+        if trust:
+            command.append("--trust")
+        environment = dict(os.environ)
+        environment.pop("PYTEST_CURRENT_TEST", None)  # differs for every test
+        return cls(tuple(command), Path.cwd(), environment)
+
+
+class _ServeProcess:
+    """An `hvc serve` child process, which runs one lab at a time and begins with that of `file`."""
+
+    def __init__(self, invocation: _Invocation, file: str) -> None:
+        self.invocation = invocation
+        self._stderr = tempfile.TemporaryFile("a+b", buffering=0)  # noqa: SIM115 - see `close`
+        self._process = subprocess.Popen(
+            [*invocation.command, file],
+            bufsize=0,
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=self._stderr,
+            env=invocation.environment,
+            start_new_session=True,  # Ctrl-C reaches only this process, which then stops the lab
+        )
+        assert self._process.stdin is not None
+        assert self._process.stdout is not None
+        self._requests = self._process.stdin
+        self._replies = self._process.stdout
+
+    def request(self, file: str | None) -> None:
+        """Ask for the lab of `file`, or for no lab, in place of the current one."""
+        self._stderr.truncate(0)  # an error must not quote the output of an earlier lab
+        with contextlib.suppress(BrokenPipeError):  # the missing reply reports this
+            self._requests.write(json.dumps({"file": file}).encode() + b"\n")
+
+    def wait_for_lab(self) -> Path:
+        """Wait until the requested lab is healthy, and return its state directory. Raises LabError."""
+        line = self._replies.readline()
+        if not line:
+            status = self._process.wait()
+            self._stderr.seek(0)
+            raise _start_error(self._stderr.read().decode(errors="replace"), status)
+        return Path(json.loads(line)["state"])
+
+    def make_idle(self) -> bool:
+        """Delete the lab, if there is one. Return False if the process has exited, or is killed for not replying."""
+        self.request(None)
+        with selectors.DefaultSelector() as selector:
+            selector.register(self._replies, selectors.EVENT_READ)
+            if selector.select(STOP_TIMEOUT_S):
+                return bool(self._replies.readline())
+        self._process.kill()
+        return False
+
+    def close(self) -> None:
+        """Stop the process and its lab."""
+        self._requests.close()
+        try:
+            self._process.wait(STOP_TIMEOUT_S)
+        except subprocess.TimeoutExpired:
+            self._process.kill()  # its children exit with it
+            self._process.wait()
+        self._replies.close()
+        self._stderr.close()
+
+
+class ProcessPool:
+    """Keeps the `hvc serve` of a stopped lab for the next lab. It keeps only one, because each takes over 100 MiB."""
+
+    def __init__(self) -> None:
+        self._idle: _ServeProcess | None = None
+
+    def acquire(self, invocation: _Invocation, file: str) -> _ServeProcess:
+        """Return a process that is starting the lab of `file`: the idle one if it matches and replies, or a new one."""
+        process = self._idle
+        if process is None or process.invocation != invocation or not process.make_idle():
+            self.close()
+            return _ServeProcess(invocation, file)
+        self._idle = None
+        process.request(file)
+        return process
+
+    def release(self, process: _ServeProcess) -> None:
+        """Delete the lab of a process, and keep the process in place of the idle one."""
+        self.close()
+        with contextlib.ExitStack() as on_failure:
+            on_failure.callback(process.close)
+            if process.make_idle():
+                self._idle = process
+                on_failure.pop_all()
+
+    def close(self) -> None:
+        """Stop the idle process."""
+        if self._idle is not None:
+            self._idle.close()
+            self._idle = None
+
+
 class LabProcess:
-    """An `hvc serve` child process. `server` is its API; `state_dir` holds its data and logs."""
+    """A lab in an `hvc serve` child process. `server` is its API; `state_dir` holds its data and logs."""
 
     def __init__(
         self,
@@ -30,49 +141,32 @@ class LabProcess:
         options: dict[str, Any],
         *,
         trust: bool = False,
+        pool: ProcessPool | None = None,
     ) -> None:
         """Start a lab from `file` or from the `options` of `lab_file.render`. Raises LabError."""
         if file is not None and options:
             raise TypeError(f"pass either a lab file or options, not both: {', '.join(options)}")
+        self._pool = pool
         with contextlib.ExitStack() as stack:
             if file is None:
                 folder = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hvcluster-client-")))
                 file = folder / "lab.toml"
                 file.write_text(lab_file.render(**options), encoding="utf-8")
-            progress = stack.enter_context(tempfile.TemporaryFile())
-            limit = [] if timeout is None else ["--timeout", f"{timeout:g}"]
-            self._process = subprocess.Popen(
-                [find_hvc(), "serve", os.fspath(file), *limit, *(["--trust"] if trust else [])],
-                stdin=subprocess.PIPE,
-                stdout=subprocess.PIPE,
-                stderr=progress,
-                start_new_session=True,  # Ctrl-C reaches only this process, which then stops the lab
-            )
-            assert self._process.stdout is not None
+            start = _ServeProcess if pool is None else pool.acquire
+            self._process = start(_Invocation.current(timeout, trust=trust), os.fspath(file))
             try:
-                line = self._process.stdout.readline()
+                self.state_dir = self._process.wait_for_lab()
+                self.server = Server.parse((self.state_dir / "api.json").read_bytes())
             except BaseException:
-                self.stop()
+                self._process.close()
                 raise
-            if not line:
-                status = self._process.wait()
-                progress.seek(0)
-                raise _start_error(progress.read().decode(errors="replace"), status)
-        ready = json.loads(line)
-        self.state_dir = Path(ready["state"])
-        self.server = Server.parse((self.state_dir / "api.json").read_bytes())
 
     def stop(self) -> None:
         """Stop the lab and delete its files."""
-        assert self._process.stdin is not None
-        assert self._process.stdout is not None
-        self._process.stdin.close()
-        try:
-            self._process.wait(STOP_TIMEOUT_S)
-        except subprocess.TimeoutExpired:
-            self._process.kill()  # its children exit with it
-            self._process.wait()
-        self._process.stdout.close()
+        if self._pool is None:
+            self._process.close()
+        else:
+            self._pool.release(self._process)
 
 
 def find_hvc() -> str:

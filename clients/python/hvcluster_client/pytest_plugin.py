@@ -7,6 +7,8 @@ includes the lab's timeline.
 
 from __future__ import annotations
 
+import contextlib
+import os
 from collections.abc import Generator, Iterator
 from typing import Any, Final
 
@@ -14,6 +16,7 @@ import pytest
 
 from .errors import LabError
 from .lab import Lab
+from .process import LabProcess, ProcessPool
 
 RESET_TIMEOUT_S: Final = 20.0
 """A shared lab that takes longer than this to become healthy after a reset is replaced."""
@@ -26,8 +29,11 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 @pytest.fixture
-def cluster(request: pytest.FixtureRequest) -> Iterator[Lab]:
+def cluster(request: pytest.FixtureRequest, _process_pool: ProcessPool) -> Iterator[Lab]:
     """Provide a new lab for this test, and stop it afterwards.
+
+    The lab's processes, disks and credentials are new. The program that starts them is loaded once for the pytest run,
+    and again if the environment, the working directory, `timeout` or `trust` differs from that of the previous test.
 
     Yields:
         A healthy `Lab`. Without a marker, it has three nodes, a disk witness and the VM D1.
@@ -45,8 +51,28 @@ def cluster(request: pytest.FixtureRequest) -> Iterator[Lab]:
             assert cluster.wait_until_online("web").owner != host
     """
     args, kwargs = _marker_arguments(request)
-    with Lab.up(*args, **kwargs) as lab:
+    with _pooled_lab(_process_pool, *args, **kwargs) as lab:
         yield lab
+
+
+@pytest.fixture(scope="session")
+def _process_pool() -> Iterator[ProcessPool]:
+    with contextlib.closing(ProcessPool()) as pool:
+        yield pool
+
+
+def _pooled_lab(
+    pool: ProcessPool,
+    /,
+    file: str | os.PathLike[str] | None = None,
+    *,
+    timeout: float | None = None,
+    trust: bool = False,
+    **options: Any,
+) -> Lab:
+    """Start a lab as `Lab.up` does, in a process of the pool."""
+    process = LabProcess(file, timeout, options, trust=trust, pool=pool)
+    return Lab(process.server, process)
 
 
 @pytest.fixture

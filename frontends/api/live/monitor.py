@@ -379,8 +379,12 @@ class LabMonitor:
     """
 
     def __init__(self, choose: Callable[[], Driver], retarget: Callable[[str], str] = str) -> None:
-        self._choose = choose
         self._retarget = retarget
+        self.reset(choose)
+
+    def reset(self, choose: Callable[[], Driver]) -> None:
+        """Forget the last lab and its event loop. Call this only between two calls of `run`."""
+        self._choose = choose
         self.lab: LiveLab | None = None
         self._changed = asyncio.Event()
         self.has_tried = asyncio.Event()
