@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from analysis.assess.start_state import StartState
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, initiator_name
 from model.cluster.policy import Priority
-from model.cluster.properties import with_changes
+from model.cluster.properties import with_changes, with_values
 from model.cluster.vocabulary import BLOCK_BYTES, GroupState, NodeId, NodeState
 from model.errors import Exit, Failure
 from model.formats.wording import listed
@@ -17,6 +17,7 @@ from model.lab.embedded import at_time_scale
 from model.lab.guest_clusters import combine_labs
 from model.lab.lab import BUS_NAMES, Assumption, Lab, LabNode
 from model.lab.lab_document import lab_of
+from model.lab.scenario_file import Scenario
 from model.links.names import describe_links
 from model.operations.cluster import require_cluster
 from model.scenario.actions import Action, Submit
@@ -29,6 +30,9 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import luns
 from orchestrator.operate.backups import backup_of
+
+if TYPE_CHECKING:
+    from orchestrator.chaos.run import ChaosResult
 
 SERVICE_FAULTS: Final = {
     **{f"bus-{bus}": KillBus(bus) for bus in BUS_NAMES},
@@ -114,6 +118,20 @@ def lab_for_scenarios(snapshots: Sequence[Snapshot]) -> Lab:
         nodes = tuple(_with_transports(node, snapshot) for node in lab.nodes)
         labs.append(replace(lab, nodes=nodes, luns=sized, assumptions=(), witness_server=""))
     return at_time_scale(combine_labs(labs[0], labs[1:]), 1.0)
+
+
+def scenario_of(name: str, result: ChaosResult) -> Scenario:
+    """Return the scenario that replays a chaos run."""
+    from orchestrator.chaos.thresholds import SUSPENDED
+
+    lab = lab_for_scenarios(result.start)
+    if not result.criteria.watch:  # no step can suspend the thresholds of a guest cluster
+        guests = (replace(guest, properties=with_values(guest.properties, SUSPENDED)) for guest in lab.guests)
+        lab = replace(lab, guests=tuple(guests))
+    why = f"Recorded by `hvc chaos`, whose verdict was: {result.verdict.headline}"
+    interval_s = min((stats.interval_s for stats in result.verdict.timeline.clients.values()), default=1.0)
+    every_s = max(0.01, round(interval_s / result.start[0].definition.properties.time_scale, 2))
+    return Scenario(name, why, lab, result.steps, requests_every_s=every_s, criteria=result.criteria)
 
 
 def _with_transports(node: LabNode, snapshot: Snapshot) -> LabNode:

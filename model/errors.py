@@ -34,6 +34,8 @@ class Exit(IntEnum):
     """A port that the lab needs is in use by another process; none of the lab's processes is left running."""
     UNREACHABLE = 8
     """No process that could handle the request was reachable."""
+    INCONCLUSIVE = 9
+    """Nothing failed, but the evidence is not enough to pass."""
 
 
 class Failure(Exception):

@@ -233,7 +233,9 @@ class SanAdminService(san_pb2_grpc.SanAdminServicer):
         """Return the counters accumulated since the array started."""
         media = {"image_commits": self._media.commits, "block_syncs": self._media.syncs}
         luns = {int(lun): _tally(tally) for lun, tally in self._target.counters.luns().items()}
-        return san_pb2.SanCounters(counters={**self._target.counts, **media}, luns=luns)
+        return san_pb2.SanCounters(
+            counters={**self._target.counts, **media}, luns=luns, next_journal_sequence=self._journal.next_sequence
+        )
 
     async def ReadJournal(
         self, request: san_pb2.SanJournalRequest, context: Context

@@ -15,15 +15,15 @@ _NOT_IN_XML: Final = re.compile("[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\
 
 
 class JunitOutcome(Enum):
-    """UNKNOWN means that the evidence could not be collected. Like FAILED, it fails the run."""
+    """INCONCLUSIVE means that the evidence is not enough. The run then does not pass."""
 
     PASSED = "passed"
     FAILED = "failed"
-    UNKNOWN = "unknown"
+    INCONCLUSIVE = "inconclusive"
     SKIPPED = "not checked"
 
 
-_ELEMENTS: Final = {JunitOutcome.FAILED: "failure", JunitOutcome.UNKNOWN: "error", JunitOutcome.SKIPPED: "skipped"}
+_ELEMENTS: Final = {JunitOutcome.FAILED: "failure", JunitOutcome.INCONCLUSIVE: "error", JunitOutcome.SKIPPED: "skipped"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,7 +49,7 @@ def format_junit(suite: str, cases: Sequence[JunitCase]) -> str:
         "name": suite,
         "tests": str(len(cases)),
         "failures": str(counts[JunitOutcome.FAILED]),
-        "errors": str(counts[JunitOutcome.UNKNOWN]),
+        "errors": str(counts[JunitOutcome.INCONCLUSIVE]),
         "time": f"{sum(case.seconds for case in cases):.3f}",
     }
     root = ElementTree.Element("testsuites", totals)

@@ -1,21 +1,23 @@
 """Checks the history of a real lab, using the array's command journal and the facts that nodes recorded.
 
-Each function returns a description of every violation. The simulator's checkers (`sim/checkers`) see all state and can
-check more.
+Each function describes the first violations that it finds. The simulator's checkers (`sim/checkers`) see all state
+and can check more.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping, Sequence
+import bisect
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass
-from itertools import pairwise
+from typing import Final
 
-from model.cluster.definition import ClusterDefinition, Extent
+from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import MAX_LUN_BLOCKS, NO_NODE, FencingToken, LunId, NodeId, ReservationKey
 
 from .facts import FactKind
 from .recorded import RecordedFact
 
+MAX_VIOLATIONS: Final = 100
 WRITES = ("WRITE", "COMPARE AND WRITE", "ORWRITE")
 TAKES = ("PERSISTENT RESERVE OUT RESERVE", "PERSISTENT RESERVE OUT PREEMPT", "PERSISTENT RESERVE OUT PREEMPT AND ABORT")
 
@@ -39,6 +41,8 @@ def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -
     found: list[str] = []
     newest: dict[LunId, FencingToken] = {}
     for row in executed:
+        if len(found) >= MAX_VIOLATIONS:
+            break
         group = luns.get(row.lun)
         if group is None or row.command not in (*WRITES, *TAKES):
             continue
@@ -56,81 +60,148 @@ def one_writer(executed: Iterable[ExecutedCommand], luns: Mapping[LunId, str]) -
     return found
 
 
-def claimed_extents(
-    executed: Iterable[ExecutedCommand], definition: ClusterDefinition
-) -> dict[str, tuple[LunId, Extent]]:
-    """Return the extents of the VMs' base layers, and all others that were ever claimed, for the next check.
+@dataclass(frozen=True, slots=True)
+class NamedExtent:
+    """The blocks from `first` up to `end` of a shared volume, which hold a disk's anchor and base layer."""
 
-    The length of such another extent is not recorded, so it is taken to reach the next claim.
-    """
-    found = {}
+    name: str
+    lun: LunId
+    first: int
+    end: int
+
+
+@dataclass(frozen=True, slots=True)
+class HeldExtent:
+    """An extent that `node` had claimed before the first recorded command."""
+
+    lun: LunId
+    first: int
+    node: NodeId
+    differencing: bool = False
+
+
+@dataclass(frozen=True, slots=True)
+class ArrayLayout:
+    """Where one cluster's disks are: the groups with a LUN of their own, the shared volumes, and the disks on those."""
+
+    group_luns: dict[LunId, str]
+    volumes: dict[LunId, str]
+    extents: tuple[NamedExtent, ...]
+    held: tuple[HeldExtent, ...] = ()
+
+
+def array_layout(definition: ClusterDefinition, held: Iterable[HeldExtent] = ()) -> ArrayLayout:
+    """Return the layout of a cluster, with those of the `held` extents that lie on its volumes."""
+    volumes = {volume.lun: volume.name for volume in definition.volumes}
+    group_luns = {}
+    extents = []
     for vm, disk in definition.virtual_disks():
-        if vm is not None and disk.extent is not None:
-            found[vm.name if disk == vm.disk else f"{disk.drive or 'Firmware'} of {vm.name}"] = (disk.lun, disk.extent)
-    current = {(lun, extent.first) for lun, extent in found.values()}
-    claims = current | {(row.lun, row.lba) for row in executed if row.command == "COMPARE AND WRITE"}
-    for volume in definition.volumes:
-        starts = sorted(first for lun, first in claims if lun == volume.lun)
-        for first, end in pairwise((*starts, MAX_LUN_BLOCKS)):
-            if (volume.lun, first) not in current:
-                found[f"the extent at block {first} of {volume.name}"] = (volume.lun, Extent(first, end - first))
-    return found
+        if vm is None:
+            continue
+        if disk.extent is None:
+            group_luns[disk.lun] = vm.name
+        else:
+            name = vm.name if disk == vm.disk else f"{disk.drive or 'Firmware'} of {vm.name}"
+            extents.append(NamedExtent(name, disk.lun, disk.extent.first, disk.extent.end))
+    return ArrayLayout(group_luns, volumes, tuple(extents), tuple(extent for extent in held if extent.lun in volumes))
 
 
-def one_writer_per_extent(
-    executed: Sequence[ExecutedCommand], extents: Mapping[str, tuple[LunId, Extent]], volumes: Mapping[LunId, str]
-) -> list[str]:
+@dataclass(slots=True)
+class _Extent:
+    """An extent and its latest claim. `claimed_at` is a position in the journal."""
+
+    name: str
+    first: int
+    end: int
+    differencing: bool = False
+    claimant: NodeId | None = None
+    claimed_at: int = 0
+    has_written: bool = False
+
+
+class _Volume:
+    """Follows the claims on one shared volume."""
+
+    def __init__(self, name: str, named: Iterable[NamedExtent], other_starts: Iterable[int]) -> None:
+        self._named = {extent.first: _Extent(extent.name, extent.first, extent.end) for extent in named}
+        self._named_starts = sorted(self._named)
+        self._starts = sorted({*self._named, *other_starts})
+        # The length of any other extent is not recorded, so it is taken to reach the next one.
+        others = {at: _Extent(f"the extent at block {at} of {name}", at, MAX_LUN_BLOCKS) for at in self._starts}
+        self._extents = others | self._named
+        self._latest_claims: dict[NodeId, int] = {}
+
+    def extent_at(self, lba: int) -> _Extent | None:
+        for starts in (self._named_starts, self._starts):
+            index = bisect.bisect_right(starts, lba)
+            if index and lba < self._extents[starts[index - 1]].end:
+                return self._extents[starts[index - 1]]
+        return None
+
+    def write(self, position: int, node: NodeId, lba: int) -> str:
+        """Process a write. Return how it breaks the rule, or ""."""
+        extent = self.extent_at(lba)
+        if extent is None:
+            return f"the write of node {node} is in no VM's extent"
+        is_claim = lba == extent.first
+        has_newer_anchor = extent.claimant is not None and self._latest_claims.get(node, 0) > extent.claimed_at
+        if is_claim:
+            self._latest_claims[node] = position
+        if is_claim or (extent.claimant != node and extent.differencing and has_newer_anchor):
+            extent.claimant = node
+            extent.claimed_at = position
+        if extent.claimant == node:
+            extent.has_written = not is_claim
+        elif extent.has_written or extent.claimant is None:
+            return f"node {node} wrote to {extent.name}, which node {extent.claimant} has claimed"
+        return ""
+
+
+def _volumes(executed: Iterable[ExecutedCommand], layout: ArrayLayout) -> dict[LunId, _Volume]:
+    """Return each volume with all extents that it ever had, and with the claims that were held at the start."""
+    starts = {(held.lun, held.first) for held in layout.held}
+    bitmaps = set()
+    for row in executed:
+        if row.command == "COMPARE AND WRITE":
+            starts.add((row.lun, row.lba))
+        elif row.command == "ORWRITE":
+            bitmaps.add((row.lun, row.lba))
+    volumes = {}
+    for lun, name in layout.volumes.items():
+        named = (extent for extent in layout.extents if extent.lun == lun)
+        volumes[lun] = _Volume(name, named, (first for other, first in starts if other == lun))
+    for held in layout.held:
+        if (extent := volumes[held.lun].extent_at(held.first)) is not None:
+            extent.claimant = held.node
+            extent.differencing = held.differencing
+    for lun, lba in bitmaps:
+        if lun in volumes and (extent := volumes[lun].extent_at(lba)) is not None:
+            extent.differencing = True
+    return volumes
+
+
+def one_writer_per_extent(executed: Iterable[ExecutedCommand], layout: ArrayLayout) -> list[str]:
     """Check that no extent is written before it is claimed, or by another node once the claimant has written to it.
 
-    A claim is a write to the extent's first block. `extents` maps groups to blocks, and `volumes` maps LUNs to names.
+    A claim is a write to the extent's first block. `executed` is iterated twice.
 
     A new owner claims only a disk's anchor, and the array's journal does not show to which disk a differencing layer
     belongs. Such a layer, known by the ORWRITE to its bitmap, therefore passes to a writer with any newer claim there.
     """
+    if not layout.volumes:
+        return []
+    volumes = _volumes(executed, layout)
     found: list[str] = []
-    claimed: dict[str, NodeId] = {}
-    began: set[str] = set()
-    claimed_at: dict[str, int] = {}
-    latest_claim: dict[tuple[LunId, NodeId], int] = {}
-    differencing: set[str] = set()
-    for row in executed:
-        if row.command == "ORWRITE":
-            differencing.update(_extents_at(row, extents))
-    for position, row in enumerate(executed):
-        if row.lun not in volumes or row.command not in WRITES:
+    for position, row in enumerate(executed, 1):
+        if row.lun not in volumes or row.command not in WRITES or len(found) >= MAX_VIOLATIONS:
             continue
         key = ReservationKey.decode(row.key) if row.key is not None else None
-        owners = _extents_at(row, extents)
-        where = f"{volumes[row.lun]}, block {row.lba}"
+        where = f"{layout.volumes[row.lun]}, block {row.lba}"
         if key is None:
             found.append(f"{where}: {row.command} of {row.initiator} was executed without a registered cluster key")
-        elif key.node == NO_NODE:
-            continue
-        elif not owners:
-            found.append(f"{where}: {row.command} of node {key.node} is in no VM's extent")
-        elif row.lba == extents[owners[0]][1].first:
-            claimed[owners[0]] = key.node
-            began.discard(owners[0])
-            claimed_at[owners[0]] = latest_claim[row.lun, key.node] = position
-        elif claimed.get(owners[0]) == key.node:
-            began.add(owners[0])
-        elif owners[0] in differencing and latest_claim.get((row.lun, key.node), 0) > claimed_at.get(
-            owners[0], position
-        ):
-            claimed[owners[0]] = key.node
-            claimed_at[owners[0]] = position
-            began.add(owners[0])
-        elif owners[0] in began or owners[0] not in claimed:
-            found.append(
-                f"{where}: node {key.node} wrote to {owners[0]}, which node {claimed.get(owners[0])} has claimed"
-            )
+        elif key.node != NO_NODE and (problem := volumes[row.lun].write(position, key.node, row.lba)):
+            found.append(f"{where}: {problem}")
     return found
-
-
-def _extents_at(row: ExecutedCommand, extents: Mapping[str, tuple[LunId, Extent]]) -> list[str]:
-    return sorted(
-        name for name, (lun, extent) in extents.items() if lun == row.lun and extent.first <= row.lba < extent.end
-    )
 
 
 def one_leader_per_term(facts: Iterable[RecordedFact]) -> list[str]:

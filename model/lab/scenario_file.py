@@ -15,6 +15,7 @@ from model.formats.toml_groups import NOT_BLANK
 from model.formats.toml_reader import Key, Report, Schema, Table, TomlSyntaxError, parse_toml
 from model.operations import NewCluster
 from model.scenario.actions import Submit
+from model.scenario.criteria import CRITERIA_KEYS, Criteria, read_criteria
 from model.scenario.faults import LEADER, OWNER_OF, KillProcess, StartAll
 from model.scenario.read_steps import LabNames, read_steps
 from model.scenario.scenario import Expectation, ScenarioError, ScenarioStep
@@ -29,6 +30,7 @@ _FILE_KEYS: Final[Schema] = {
     "seed": Key(int, limits=(0, 2**63 - 1)),
     "requests_every_s": Key(float, 1.0, limits=(0.01, 3600)),
     "lab": Key(object),
+    "verdict": Key(dict, keys=CRITERIA_KEYS),
     "step": Key(dict, many=True),
 }
 
@@ -38,7 +40,8 @@ class Scenario:
     """A parsed scenario file.
 
     If its first step has `at_us`, it begins when the lab starts; otherwise it begins once the lab is healthy. `seed`
-    (None for any) and `requests_every_s`, the interval between a client's writes, apply only to the simulator.
+    (None for any) applies only to the simulator, and `criteria` only to real processes. `requests_every_s` is the
+    interval between a client's writes.
     `outside_file` is the lab file that the scenario names, if that is not in or below the scenario's own folder.
     """
 
@@ -49,6 +52,7 @@ class Scenario:
     seed: int | None = None
     requests_every_s: float = 1.0
     outside_file: Path | None = None
+    criteria: Criteria | None = None
 
     @property
     def timed(self) -> bool:
@@ -88,9 +92,11 @@ def parse(file: str, data: str | bytes, lab: Lab | None = None) -> Scenario:
         raise ScenarioError(file, top.report.messages())
     hosts, *guests = (LabNames.of(cluster_lab.definition(name)) for cluster_lab in (lab, *lab.guests))
     steps = read_steps(top, hosts, guests[0] if guests else None)
+    criteria = read_criteria(top.table("verdict")) if "verdict" in top else None
     lab = _checked(top, lab)
     inside = path is None or path.resolve().is_relative_to(Path(file).parent.resolve())
-    return Scenario(name, why, lab, steps, seed, interval_s, None if inside or path is None else path.resolve())
+    outside_file = None if inside or path is None else path.resolve()
+    return Scenario(name, why, lab, steps, seed, interval_s, outside_file, criteria)
 
 
 def _checked(top: Table, lab: Lab) -> Lab:

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+import msgspec
+
 from model.cluster.vocabulary import US_PER_S
 from model.formats.toml_writer import format_entry, format_value
 from model.scenario.actions import keys_of
@@ -24,6 +26,10 @@ def _lines(scenario: Scenario) -> Iterator[str]:
         yield f"seed = {scenario.seed}"
     if scenario.requests_every_s != 1.0:
         yield f"requests_every_s = {scenario.requests_every_s!r}"
+    if scenario.criteria is not None:
+        yield from ("", "[verdict]")
+        for key, value in msgspec.to_builtins(scenario.criteria).items():
+            yield format_entry(key, list(value) if isinstance(value, tuple) else value)
     yield from ("", "[lab]")
     for key, value in document_of(scenario.lab).items():
         if isinstance(value, list):

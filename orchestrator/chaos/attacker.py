@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import math
 import time
 from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
 from typing import Final
 
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
-from model.formats.counts import count
-from model.formats.junit import JunitCase, JunitOutcome
-from model.formats.wording import format_seconds, listed
+from model.formats.wording import format_seconds
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import DegradeLinks
 from model.scenario.scenario import OK
@@ -21,169 +21,160 @@ from model.status import health
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.links import bypass_warnings
 from orchestrator.operate.requests import OutgoingRequest
+from orchestrator.recording.recorder import RunRecorder
+from orchestrator.recording.schedule import Schedule
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.requests import reply_to
+from orchestrator.verdict.failovers import FailoverEnding
+from orchestrator.verdict.records import ClientKind, RecoveryEnded
 
 from .attacks import Attack, AttackRound, aimed_at_vms
-from .clients import LabClients
-from .recording import ChaosRecorder
-from .result import INJECTED, RECOVERS, FaultPeriod
 
 POLL_S: Final = 0.25
 REPORT_EVERY_S: Final = 10.0
 
 
+@dataclass(slots=True)
+class _ActiveAttack:
+    attack: Attack
+    fault: int
+    no_effect: str = ""
+
+
 class Attacker:
     """Attacks one lab. `clusters` has the host cluster first.
 
-    `recovery_s` limits the wait for health after a repair, and `failover_s` the wait for a failover before it. Setting
-    `stop` shortens the current round, but never skips its repair.
+    `recovery_s` limits the wait for health after a repair. Setting `stop` shortens the current round, but never skips
+    its repair. `is_unrecovered` is set if the lab has missed that limit.
     """
 
     def __init__(
         self,
         clusters: Sequence[ClusterUnderTest],
         attacks: Sequence[Attack],
-        clients: LabClients,
-        recorder: ChaosRecorder,
+        recorder: RunRecorder,
+        schedule: Schedule,
         stop: asyncio.Event,
         *,
         recovery_s: float,
-        failover_s: float,
     ) -> None:
+        self.is_unrecovered = False
         self._clusters = clusters
         self._attacks = attacks
-        self._clients = clients
         self._recorder = recorder
-        self._result = recorder.result
+        self._timeline = recorder.timeline
+        self._schedule = schedule
         self._stop = stop
         self._recovery_s = recovery_s
-        self._failover_s = failover_s
         self._detection_s = max(cluster.driver.definition.timing().detection for cluster in clusters) / US_PER_S
-        self._errors: list[str] = []
-        self._unrecovered = ""
-        self._recoveries_s: list[float] = []
-        self._effective = 0
+        self._has_missed_failover = False
 
-    async def run(self, rounds: Iterable[AttackRound], until_s: float) -> list[JunitCase]:
-        """Play rounds until a monotonic time, or until one goes wrong. Return the checks of injection and recovery."""
+    async def run(self, rounds: Iterable[AttackRound], until_s: float) -> None:
+        """Play rounds until a monotonic time, or until one goes wrong."""
+        self._clusters[0].injector.stale_clients.vms = self._recorder.vms_with_room
         for attack_round in rounds:
-            await self._pause(self._detection_s)
-            is_late = bool(self._result.faults) and time.monotonic() >= until_s
+            is_late = bool(self._timeline.faults) and time.monotonic() >= until_s
+            if not is_late:
+                await self._pause(self._detection_s)
             if is_late or self._stop.is_set():
                 break
             try:
                 await self._play(attack_round)
             except Failure as error:
-                self._errors.append(error.text)
-            if self._errors or self._unrecovered:
+                self._recorder.error(error.text)
+            if self._timeline.errors or self.is_unrecovered or self._has_missed_failover:
                 break
-        return [self._check_recovery(), self._check_injection()]
-
-    def _check_recovery(self) -> JunitCase:
-        if self._unrecovered:
-            return JunitCase(RECOVERS, JunitOutcome.FAILED, self._unrecovered)
-        if not self._recoveries_s:
-            return JunitCase(RECOVERS, JunitOutcome.SKIPPED, "no round was completed")
-        return JunitCase(RECOVERS, JunitOutcome.PASSED, f"healthy within {format_seconds(max(self._recoveries_s))}")
-
-    def _check_injection(self) -> JunitCase:
-        if self._errors or not self._effective:
-            return JunitCase(INJECTED, JunitOutcome.UNKNOWN, health.summarize(self._errors) or "no fault took effect")
-        text = f"{self._effective} of {count(len(self._result.faults), 'fault')} took effect"
-        return JunitCase(INJECTED, JunitOutcome.PASSED, text)
 
     async def _play(self, attack_round: AttackRound) -> None:
         attacks = attack_round.attacks
         if attack_round.aim is not None:
             snapshot = await self._clusters[attacks[0].cluster].observer.poll()
             attacks = (aimed_at_vms(attacks[0], self._attacks, snapshot, attack_round.aim),)
-        active: list[tuple[Attack, FaultPeriod]] = []
+        survivable = len(attacks) == 1 and not attacks[0].risk
+        active: list[_ActiveAttack] = []
         try:
             for attack in attacks:
-                period = FaultPeriod(attack.kind, str(attack), time.monotonic())
-                active.append((attack, period))  # before the injection, which may fail halfway
-                await self._inject(attack, period)
+                active.append(self._begin(attack, survivable=survivable))  # first, because it may fail halfway
+                await self._inject(active[-1])
                 await self._pause((attack_round.pause if attack.repair else 1.0) * self._detection_s)
                 if self._stop.is_set():
                     break
-            if len(active) == 1 and not attack_round.brief:
-                await self._await_failover(*active[0])
+            if not attack_round.brief:
+                self._has_missed_failover = not await self._recorder.until_failed_over(self._stop)
+                self._schedule_failovers()
         except Failure as error:
-            self._errors.append(f"{active[-1][0]} could not be injected: {error.text}")
+            self._recorder.error(f"{active[-1].attack} could not be injected: {error.text}")
         finally:
-            for attack, period in reversed(active):
-                await self._repair(attack, period)
-        if problems := await self._recover():
-            names = listed([period.text for _, period in active])
-            self._unrecovered = f"{self._recovery_s:g} s after the repair of {names}: {health.summarize(problems)}"
-            return
-        for _, period in active:
-            period.recovered_s = time.monotonic()
-        downtime_s = self._result.downtime_s(active[0][1])
-        gap = f"the longest gap was {format_seconds(downtime_s)}" if downtime_s else "no client saw a gap"
-        self._recorder.say(f"  healthy; {gap}")
+            for injected in reversed(active):
+                await self._repair(injected)
+        await self._recover()
+        if not self.is_unrecovered:
+            downtime_s = self._timeline.downtime_s(self._timeline.faults[active[0].fault])
+            gap = f"the longest gap was {format_seconds(downtime_s)}" if downtime_s else "no client saw a gap"
+            self._recorder.say(f"  healthy; {gap}")
+
+    def _begin(self, attack: Attack, *, survivable: bool) -> _ActiveAttack:
+        self._recorder.say(str(attack))
+        group = self._recorder.group(attack.target) if attack.kind in ("crash-vm", "move") else None
+        # Other VMs may depend on a guest node or on a real VM, but not on a built-in one.
+        client = group.client if group is not None and group.service.kind is ClientKind.WRITER else ""
+        fault = self._recorder.begin_fault(
+            attack.kind, str(attack), attack.impact, client=client, survivable=survivable
+        )
+        return _ActiveAttack(attack, fault)
 
     async def _perform(self, cluster: int, action: Action) -> str:
         """Perform and record a step. Return why it did not take effect, or "". Raises Failure."""
         injector = self._clusters[cluster].injector
         before = injector.fault_state()
-        self._recorder.action(action)
+        self._schedule.action(action)
         await injector.inject(action)
         if isinstance(action, Submit):
             reply = injector.last_reply()
             return "" if reply is not None and reply.code == OK else f"the request {reply}"
         return "it changed nothing" if injector.fault_state() == before else ""
 
-    async def _inject(self, attack: Attack, period: FaultPeriod) -> None:
-        self._recorder.say(str(attack))
-        self._result.faults.append(period)
-        period.remark = await self._perform(attack.cluster, attack.action)
+    async def _inject(self, active: _ActiveAttack) -> None:
+        attack = active.attack
+        active.no_effect = await self._perform(attack.cluster, attack.action)
         if isinstance(attack.action, DegradeLinks):
             for warning in bypass_warnings(self._clusters[attack.cluster].driver, attack.action):
-                self._note(warning)
+                self._recorder.note(warning)
+        if active.no_effect:
+            self._recorder.say(f"  {active.no_effect}")
+            self._recorder.note(f"{attack} had no effect: {active.no_effect}")
         if attack.repair is None:
-            period.repaired_s = time.monotonic()
-        if period.remark:
-            self._recorder.say(f"  {period.remark}")
-        else:
-            self._effective += 1
+            self._recorder.end_fault(active.fault, active.no_effect)
 
-    async def _repair(self, attack: Attack, period: FaultPeriod) -> None:
+    async def _repair(self, active: _ActiveAttack) -> None:
+        attack = active.attack
         if attack.repair is None:
             return
         self._recorder.say(f"  repairing {attack.target}")
         try:
             await self._perform(attack.cluster, attack.repair)
         except Failure as error:
-            self._errors.append(f"{attack} could not be repaired: {error.text}")
+            self._recorder.error(f"{attack} could not be repaired: {error.text}")
         else:
-            period.repaired_s = time.monotonic()
+            self._recorder.end_fault(active.fault, active.no_effect)
 
     async def _pause(self, seconds: float) -> None:
         began_s = time.monotonic()
         with contextlib.suppress(TimeoutError):
             await asyncio.wait_for(self._stop.wait(), seconds)
-        self._recorder.wait(time.monotonic() - began_s)
+        self._schedule.wait(time.monotonic() - began_s)
 
-    async def _await_failover(self, attack: Attack, period: FaultPeriod) -> None:
-        if attack.repair is None or attack.risk:
-            return
-        began_s = time.monotonic()
-        report_at_s = began_s + REPORT_EVERY_S
-        while (down := self._clients.unserved_since(began_s)) and not self._stop.is_set():
-            if time.monotonic() - began_s >= self._failover_s:
-                period.remark = f"{listed(down)} did not fail over within {self._failover_s:g} s"
-                self._note(f"{attack}: {period.remark}")
-                return
-            if time.monotonic() >= report_at_s:
-                self._recorder.say(f"  waiting for {listed(down)} to fail over")
-                report_at_s += REPORT_EVERY_S
-            await self._pause(POLL_S)
+    def _schedule_failovers(self) -> None:
+        """Make a replay wait for the failovers of this round, however long they take then."""
+        began_s = min((fault.began.at_s for fault in self._timeline.active_faults()), default=math.inf)
+        recent = [owed for owed in self._timeline.failovers() if owed.begin_s >= began_s]
+        if awaited := [owed for owed in recent if owed.ending is not FailoverEnding.WAIVED]:
+            names = tuple(dict.fromkeys(owed.client for owed in awaited))
+            self._schedule.expect(max(owed.allowed_s for owed in awaited), served=names)
 
-    async def _recover(self) -> list[str]:
-        """Wait until the lab is healthy and every client is served. Return the problems that remain at the limit."""
-        self._record_recovery()
+    async def _recover(self) -> None:
+        """Wait until the lab is healthy and every client is served, and record the result."""
+        self._schedule_recovery()
         began_s = time.monotonic()
         report_at_s = began_s + REPORT_EVERY_S
         while True:
@@ -192,11 +183,13 @@ class Attacker:
                 snapshot = await cluster.observer.snapshot()
                 problems += snapshot.unhealthy()
                 await self._retry_witness(cluster, snapshot)
-            problems = problems or [f"{vm} does not serve its client" for vm in self._clients.unserved_since(began_s)]
-            elapsed_s = time.monotonic() - began_s
-            if not problems or elapsed_s >= self._recovery_s:
-                self._recoveries_s.append(elapsed_s)
-                return problems
+            if not problems:
+                left_s = began_s + self._recovery_s - time.monotonic()
+                problems = [f"{vm} does not serve its client" for vm in await self._recorder.until_served(left_s)]
+            if not problems or time.monotonic() - began_s >= self._recovery_s:
+                self._recorder.history.add(RecoveryEnded(began_s, tuple(problems)))
+                self.is_unrecovered = bool(problems)
+                return
             if time.monotonic() >= report_at_s:
                 self._recorder.say(f"  waiting for a healthy lab ({health.summarize(problems, limit=3)})")
                 report_at_s += REPORT_EVERY_S
@@ -207,15 +200,11 @@ class Attacker:
         witness = snapshot.definition.file_witness
         if witness is not None and health.NO_WITNESS_VOTE in health.problems(snapshot.lab_state()):
             await reply_to(OutgoingRequest(cluster.observer, op.Online(witness.resource_name)).once())
-            self._note("this run brought the witness online after repairs, without waiting for WitnessRestartInterval")
+            self._recorder.note("this run brought the witness online without waiting for WitnessRestartInterval")
 
-    def _record_recovery(self) -> None:
+    def _schedule_recovery(self) -> None:
         """Record the retry of the witness whether or not it is needed now, because a replay may need it."""
         if (witness := self._clusters[0].driver.definition.file_witness) is not None:
-            self._recorder.wait(self._detection_s)
-            self._recorder.action(Submit(op.Online(witness.resource_name), retry=True))
-        self._recorder.expect(self._recovery_s, healthy=True)
-
-    def _note(self, text: str) -> None:
-        if text not in self._result.notes:
-            self._result.notes.append(text)
+            self._schedule.wait(self._detection_s)
+            self._schedule.action(Submit(op.Online(witness.resource_name), retry=True))
+        self._schedule.expect(self._recovery_s, healthy=True)

@@ -16,13 +16,14 @@ from typing import Final
 from model import operations as op
 from model.cluster.policy import RestartAction
 from model.cluster.vocabulary import BUS_NAMES
-from model.cluster.votes import majority
 from model.errors import Exit, Failure, find
 from model.scenario import faults
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import domains, has_array, has_witness
 from model.status.cluster_view import ClusterView
 from model.values import replace
+from orchestrator.recording.conditions import ends_quorum
+from orchestrator.verdict.records import FaultImpact
 
 KINDS: Final = {
     "kill": "kill a host",
@@ -68,6 +69,13 @@ class Attack:
     def __str__(self) -> str:
         return f"{self.kind} {self.target}" + (f" ({self.detail})" if self.detail else "")
 
+    @property
+    def impact(self) -> FaultImpact:
+        """The outage that the attack accounts for. Losing one of two redundant parts accounts for none."""
+        if isinstance(self.action, faults.KillBus | faults.CutBuses | faults.KillWitness):
+            return FaultImpact.NONE
+        return FaultImpact.LASTING if isinstance(self.action, faults.DegradeLinks) else FaultImpact.FAILOVER
+
 
 @dataclass(frozen=True, slots=True)
 class AttackRound:
@@ -106,16 +114,7 @@ def _members(cluster: ClusterView) -> list[str]:
 
 
 def _quorum_risk(cluster: ClusterView, lost: Collection[str], *, with_witness: bool = False) -> str:
-    """Return NO_MAJORITY if losing these nodes at once can end quorum, wherever the tie breaker is by then."""
-    assert cluster.best is not None, "the lab is healthy"
-    witness = cluster.best.witness_dynamic_weight
-    total = sum(node.dynamic_weight for node in cluster.nodes) + witness
-    lost_votes = sum(node.weight for node in cluster.nodes if node.name in lost and not node.outside)
-    if cluster.best.disk_only:
-        return "" if set(_members(cluster)).difference(lost) else NO_MAJORITY
-    if with_witness:
-        lost_votes += witness
-    return "" if total - lost_votes >= majority(total) else NO_MAJORITY
+    return NO_MAJORITY if ends_quorum(cluster, lost, with_witness=with_witness) else ""
 
 
 def _on_hosts(cluster: ClusterView) -> Iterator[Attack]:
@@ -196,6 +195,22 @@ def select(attacks: Sequence[Attack], *, kinds: Sequence[str], targets: Sequence
     return [attack for attack in matching if risky or not attack.risk]
 
 
+def opening_round(attacks: Sequence[Attack], cluster: ClusterView) -> AttackRound:
+    """Return the kill of the host with VMs that is hardest to replace. Every design must survive it, risky or not."""
+    stranded = {found.group for found in cluster.stranded}
+    memory_mb = {role.name: role.vm.memory_mb for role in cluster.definition.groups}
+    nodes = {node.name: node for node in cluster.definition.nodes}
+
+    def difficulty(kill: Attack) -> tuple[bool, bool, int, int]:
+        node = nodes[kill.target]
+        groups = [group for group in cluster.groups if group.owner == node.id and group.desired_online]
+        has_stranded = any(group.name in stranded or not group.clustered for group in groups)
+        return bool(groups), has_stranded, node.memory_mb, sum(memory_mb[group.name] for group in groups)
+
+    kill = max((attack for attack in attacks if attack.kind == "kill"), key=difficulty)
+    return AttackRound((replace(kill, risk=""),), pause=2.0, brief=False, aim=None)
+
+
 def draw_rounds(attacks: Sequence[Attack], seed: int, overlap: int = 1) -> Iterator[AttackRound]:
     """Yield rounds of 1 to `overlap` attacks without end. Every kind starts a round before any kind starts another."""
     rng = random.Random(seed)
@@ -203,7 +218,10 @@ def draw_rounds(attacks: Sequence[Attack], seed: int, overlap: int = 1) -> Itera
     # An operation or a crash needs a working cluster, so only faults with a repair follow another attack.
     lasting = [attack for attack in attacks if isinstance(attack.repair, faults.Fault) and attack.cluster == 0]
     for cycle in itertools.count():
-        for kind in rng.sample(kinds, len(kinds)):
+        order = rng.sample(kinds, len(kinds))
+        if cycle == 0:  # only a thawed host tests fencing, and `opening_round` has a kill
+            order.sort(key=lambda kind: (kind != "freeze", kind == "kill"))
+        for kind in order:
             chosen = [rng.choice([attack for attack in attacks if attack.kind == kind])]
             for _ in range(rng.randrange(overlap)):
                 taken = {attack.target for attack in chosen}
@@ -211,7 +229,8 @@ def draw_rounds(attacks: Sequence[Attack], seed: int, overlap: int = 1) -> Itera
                     chosen.append(rng.choice(others))
             brief = cycle > 0 and rng.random() < BRIEF_SHARE  # even a short run must measure whole failovers
             pause = rng.uniform(0.2, 1.5) if brief else rng.uniform(2.0, 4.0)
-            aim = rng.random() if len(chosen) == 1 and rng.random() < AIMED_SHARE else None
+            is_aimed = len(chosen) == 1 and (rng.random() < AIMED_SHARE or cycle == 0)
+            aim = rng.random() if is_aimed else None
             yield AttackRound(tuple(chosen), pause, brief, aim)
 
 

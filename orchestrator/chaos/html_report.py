@@ -4,16 +4,21 @@ from __future__ import annotations
 
 import math
 import statistics
-from dataclasses import dataclass
+from collections import Counter
+from collections.abc import Iterable
+from dataclasses import dataclass, field
 from typing import Final
 
 from model.formats.html_page import report_templates
 from model.formats.junit import JunitOutcome
 from model.formats.wording import format_seconds
-from orchestrator.clients.probe import ClientStats
+from orchestrator.verdict.gaps import ClientStats
+from orchestrator.verdict.judge import RunVerdict
+from orchestrator.verdict.records import ClientKind, HistoryRecord, RequestEnded, RequestOutcome
+from orchestrator.verdict.report import context_lines
+from orchestrator.verdict.timeline import RunTimeline
 
 from .attacks import KINDS
-from .result import ChaosResult
 
 LEFT: Final = 52
 RIGHT: Final = 1090
@@ -29,7 +34,7 @@ _TICKS_S: Final = (1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 1800)
 _TONES: Final = {
     JunitOutcome.PASSED: "good",
     JunitOutcome.FAILED: "bad",
-    JunitOutcome.UNKNOWN: "wait",
+    JunitOutcome.INCONCLUSIVE: "wait",
     JunitOutcome.SKIPPED: "plain",
 }
 _COLOURS: Final = (
@@ -39,42 +44,52 @@ _COLOURS: Final = (
 _OTHER_COLOUR: Final = "#868e96"
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(slots=True)
 class LatencyChart:
-    """One client's chart. `replies` and `failures` are SVG paths with one dot for each occupied pixel."""
+    """One client's chart. `replies` and `failures` have an SVG path for each occupied pixel."""
 
     stats: ClientStats
-    replies: str
-    failures: str
-    median_s: float
-    downtime_s: float
+    replies: set[str] = field(default_factory=set)
+    failures: set[str] = field(default_factory=set)
+    latencies_ms: Counter[int] = field(default_factory=Counter)
+
+    @property
+    def median_s(self) -> float:
+        return statistics.median(self.latencies_ms.elements()) / 1000
+
+    @property
+    def downtime_s(self) -> float:
+        return sum(gap.seconds for gap in self.stats.all_gaps)
 
 
-def render(result: ChaosResult) -> str:
+def render(verdict: RunVerdict, history: Iterable[HistoryRecord]) -> str:
     """Return the page: the verdict, the charts with the worst first, the downtime per kind of fault, and the faults."""
-    charts = [_chart(result, stats) for stats in result.clients.values()]
-    tick_s = next((tick for tick in _TICKS_S if result.seconds / tick <= MAX_TICKS), 3600)
+    timeline = verdict.timeline
+    charts = _charts(timeline, history)
+    tick_s = next((tick for tick in _TICKS_S if timeline.seconds / tick <= MAX_TICKS), 3600)
     colours = dict(zip(KINDS, _COLOURS, strict=False))
     environment = report_templates(__file__)
     environment.filters["seconds"] = format_seconds
-    environment.filters["x"] = lambda at_s: _x(result, at_s)
+    environment.filters["x"] = lambda at_s: _x(timeline, at_s)
     environment.filters["y"] = _y
     environment.filters["colour"] = lambda kind: colours.get(kind, _OTHER_COLOUR)
     return environment.get_template("chaos.html").render(
-        result=result,
+        verdict=verdict,
+        context=context_lines(verdict),
+        timeline=timeline,
         charts=sorted(charts, key=lambda chart: -chart.downtime_s),
         open_charts=OPEN_CHARTS,
-        kinds=result.downtime_by_kind(),
+        kinds=timeline.downtime_by_kind(),
         descriptions=KINDS,
-        ticks=range(0, int(result.seconds) + 1, tick_s),
+        ticks=range(0, int(timeline.seconds) + 1, tick_s),
         latencies=LATENCIES_S,
         plot={"left": LEFT, "right": RIGHT, "top": TOP, "bottom": BOTTOM},
         tones=_TONES,
     )
 
 
-def _x(result: ChaosResult, at_s: float) -> int:
-    return _between(LEFT, RIGHT, (at_s - result.begin_s) / result.seconds)
+def _x(timeline: RunTimeline, at_s: float) -> int:
+    return _between(LEFT, RIGHT, (at_s - timeline.begin_s) / timeline.seconds)
 
 
 def _y(latency_s: float) -> int:
@@ -86,16 +101,17 @@ def _between(start: int, end: int, fraction: float) -> int:
     return round(start + (end - start) * min(1.0, max(0.0, fraction)))
 
 
-def _chart(result: ChaosResult, stats: ClientStats) -> LatencyChart:
-    requests = stats.requests or []
-    dots: dict[bool, set[str]] = {True: set(), False: set()}
-    for request in requests:
-        dots[request.succeeded].add(f"M{_x(result, request.sent_s)} {_y(request.seconds)}h0")
-    latencies = [request.seconds for request in requests if request.succeeded]
-    return LatencyChart(
-        stats,
-        replies="".join(sorted(dots[True])),
-        failures="".join(sorted(dots[False])),
-        median_s=statistics.median(latencies or [0.0]),
-        downtime_s=sum(gap.seconds for gap in stats.all_gaps),
-    )
+def _charts(timeline: RunTimeline, history: Iterable[HistoryRecord]) -> list[LatencyChart]:
+    charts = {vm: LatencyChart(stats) for vm, stats in timeline.clients.items() if stats.kind is not ClientKind.STATE}
+    for record in history:
+        if not isinstance(record, RequestEnded) or record.client not in charts:
+            continue
+        chart = charts[record.client]
+        latency_s = record.at_s - record.sent_s
+        dot = f"M{_x(timeline, record.sent_s)} {_y(latency_s)}h0"
+        if record.outcome is RequestOutcome.ACKNOWLEDGED:
+            chart.replies.add(dot)
+            chart.latencies_ms[round(1000 * latency_s)] += 1
+        elif record.outcome is not RequestOutcome.ABANDONED:
+            chart.failures.add(dot)
+    return list(charts.values())

@@ -1,42 +1,43 @@
-"""Runs `hvc chaos` on a healthy lab: starts the clients, attacks or watches, and collects the verdict."""
+"""Attacks or watches a running lab, and returns the verdict with what a replay needs."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
+import itertools
 import time
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final
 
-import psutil
-
-from model.cluster.vocabulary import US_PER_S
-from model.errors import Failure
-from model.formats.junit import JunitCase, JunitOutcome
+from model.cluster.vocabulary import NodeState
+from model.errors import Exit, Failure
 from model.formats.wording import listed
-from model.links.names import describe_links
 from model.operations.cluster import require_cluster
-from model.status.health import summarize
-from orchestrator.clients.probe import REQUEST_S, Gap
+from model.scenario.criteria import Criteria
+from model.scenario.scenario import ScenarioStep
+from model.status import health
+from model.values import replace
+from orchestrator.driver.driver import Driver
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.recording.judged_run import JudgedRun, judged_run
+from orchestrator.recording.recorder import RecorderOptions, RunRecorder
+from orchestrator.recording.schedule import Schedule
+from orchestrator.recording.visible_faults import link_fault, process_faults
 from orchestrator.scenario.cluster import ClusterUnderTest
-from orchestrator.scenario.run import healthy_limit_s, stretched
-from orchestrator.waiting import waiting_for
+from orchestrator.scenario.run import attached, healthy_limit_s, until_healthy
+from orchestrator.verdict.availability import ACCOUNTED
+from orchestrator.verdict.judge import RunVerdict
+from orchestrator.verdict.writes import NO_LOSS
 
-from . import commands, thresholds
-from .attacker import POLL_S, Attacker
-from .attacks import draw_rounds, possible_attacks, select
-from .clients import LabClients
-from .recording import ChaosRecorder
-from .result import ONE_WRITER, SERVED, ChaosResult, check_downtime, check_writes
-from .watcher import FaultWatcher
+from . import thresholds
+from .attacker import Attacker
+from .attacks import draw_rounds, opening_round, possible_attacks, select
 
-BUSY_S: Final = 0.2
-"""A stall this long means that the machine is too busy for 100 ms heartbeats."""
-TICK_S: Final = 0.05
-FAILOVER_S: Final = 20.0
-"""How long a fault waits for the failover at lab timing, after any period for which the cluster itself waits."""
+MAX_SECONDS: Final = 2 * 3600.0
+"""Bounds the history's file, which grows by up to 100 MB an hour."""
+USUAL_SECONDS: Final = 120.0
+POLL_S: Final = 0.05
 
 
 @dataclass(frozen=True, slots=True)
@@ -45,180 +46,142 @@ class ChaosOptions:
 
     seconds: float
     seed: int
+    criteria: Criteria
     kinds: tuple[str, ...] = ()
     targets: tuple[str, ...] = ()
     risky: bool = False
     overlap: int = 1
-    watch: bool = False
-    workload: str | None = None
-    verify: str | None = None
-    max_downtime_s: float | None = None
-    max_recovery_s: float | None = None
     interval_s: float | None = None
+    history: Path | None = None
     lab_variables: Mapping[str, str] = field(default_factory=dict)
     """The environment variables with which `hvc` selects this lab in the user's commands."""
 
 
-class ChaosRun:
-    """One run. `clusters` has the host cluster first, and `start` a snapshot of each that shows it healthy.
+@dataclass(frozen=True, slots=True)
+class ChaosResult:
+    """The verdict, and the parts of a scenario that replays the run. `start` has a snapshot of each cluster."""
 
-    Setting `stop` ends the faults early. The run still repairs them and gives its verdict.
+    verdict: RunVerdict
+    start: Sequence[Snapshot]
+    steps: tuple[ScenarioStep, ...]
+    criteria: Criteria
+
+
+class ChaosRun:
+    """One run.
+
+    Attributes:
+        stop: Set it to end the faults early. The run still repairs them and gives its verdict.
+        began: It is set once the clients are running.
     """
 
-    def __init__(
-        self,
-        clusters: Sequence[ClusterUnderTest],
-        start: Sequence[Snapshot],
-        options: ChaosOptions,
-        stop: asyncio.Event,
-        progress: Callable[[str], None],
-    ) -> None:
-        """Raises Failure if the options select no attack."""
-        definition = start[0].definition
-        require_cluster(definition)
-        self._clusters = clusters
-        self._start = start
+    def __init__(self, driver: Driver, options: ChaosOptions, progress: Callable[[str], None]) -> None:
+        self.stop = asyncio.Event()
+        self.began = asyncio.Event()
+        self._driver = driver
         self._options = options
-        self._stop = stop
-        self._possible = possible_attacks(start)
-        self._attacks = select(self._possible, kinds=options.kinds, targets=options.targets, risky=options.risky)
-        self._result = ChaosResult(definition.name, None if options.watch else options.seed)
-        self._recorder = ChaosRecorder(self._result, definition.properties.time_scale, progress)
+        self._progress = progress
 
     async def run(self) -> ChaosResult:
-        """Return the record and the verdict. Raises Failure if the lab can no longer be inspected."""
-        options = self._options
-        result = self._result
-        say = self._recorder.say
-        addresses = [await cluster.driver.addresses() for cluster in self._clusters]
-        clients = LabClients(list(zip(self._start, addresses, strict=True)), options.interval_s)
-        variables = {**options.lab_variables, **commands.address_variables(clients.endpoints)}
-        recovery_s = options.max_recovery_s or await healthy_limit_s(self._clusters)
-        result.clients = clients.stats
-        result.notes += clients.notes
-        for snapshot in self._start:
-            if snapshot.link_faults:
-                links = describe_links(snapshot.definition, snapshot.link_faults)
-                result.notes.append(f"the run began with link faults, which the saved schedule lacks: {links}")
-        result.begin_s = time.monotonic()
-        async with clients, contextlib.AsyncExitStack() as stack:
-            load = asyncio.create_task(self._measure_load(), name="measure the load")
-            stack.callback(load.cancel)
-            await self._check_served(clients, recovery_s)
-            say(f"clients are running: {listed(list(clients.stats) or ['none'])}")
-            workload = None
-            if options.workload:
-                workload = await stack.enter_async_context(
-                    commands.started("workload", options.workload, variables, say)
-                )
-            checks = []
-            if options.watch:
-                await self._watch(workload, recovery_s)
-            else:
-                checks = await self._attack(clients, recovery_s)
-            result.interrupted = self._stop.is_set()
-            has_waited = any(check.outcome is JunitOutcome.FAILED for check in checks)
-            served = await self._check_served(clients, REQUEST_S if has_waited else recovery_s)
-            await clients.pause()
-            result.end_s = time.monotonic()
-            load.cancel()
-            if workload is not None:
-                if workload.has_exited and not options.watch:
-                    result.notes.append("the workload exited before the run ended, so it may have missed faults")
-                checks.append(await workload.stop())
-            say("reading back the acknowledged writes and the array's journal")
-            result.checks = [check_writes(await clients.verify()), await self._check_writers(), served]
-            result.checks += [check_downtime(result, options.max_downtime_s), *checks]
-        if options.verify:
-            async with commands.started("verify", options.verify, variables, say) as verify:
-                with waiting_for("the --verify command"):
-                    result.checks.append(await verify.result(commands.VERIFY_S))
-        return result
+        """Return the result. Raises Failure if the options select no attack, or the lab is not fit for a run."""
+        async with attached(self._driver) as clusters:
+            return await (self._watch(clusters) if self._options.criteria.watch else self._attack(clusters))
 
-    async def _attack(self, clients: LabClients, recovery_s: float) -> list[JunitCase]:
+    def _recorder(self, clusters: Sequence[ClusterUnderTest], criteria: Criteria) -> RunRecorder:
         options = self._options
-        definition = self._start[0].definition
-        resiliency_s = definition.timing().of_ms(definition.properties.resiliency_default_period_ms) / US_PER_S
-        failover_s = resiliency_s + await stretched(FAILOVER_S, self._clusters[0])
-        failover_s = max(failover_s, options.max_downtime_s or 0.0)  # a repair must not hide an exceeded limit
-        attacker = Attacker(
-            self._clusters,
-            self._attacks,
-            clients,
-            self._recorder,
-            self._stop,
-            recovery_s=recovery_s,
-            failover_s=failover_s,
+        recorder_options = RecorderOptions(
+            "watched" if criteria.watch else f"seed {options.seed}",
+            criteria,
+            history=options.history,
+            interval_s=options.interval_s,
+            planned_s=0.0 if criteria.watch else options.seconds,
         )
-        rounds = draw_rounds(self._attacks, options.seed, options.overlap)
-        observers = [cluster.observer for cluster in self._clusters]
-        async with thresholds.suspended(list(zip(observers, self._start, strict=True)), self._recorder):
-            checks = await attacker.run(rounds, self._result.begin_s + options.seconds)
-        if untried := {attack.kind for attack in self._attacks} - {fault.kind for fault in self._result.faults}:
-            self._result.notes.append(f"the run ended before it tried: {', '.join(sorted(untried))}")
-        matching = select(self._possible, kinds=options.kinds, targets=options.targets, risky=True)
-        if left_out := [str(attack) for attack in matching if attack not in self._attacks]:
-            self._result.notes.append(f"left out as beyond this design (see --risky): {listed(left_out)}")
-        return checks
+        return RunRecorder([cluster.observer for cluster in clusters], recorder_options, self._progress)
 
-    async def _watch(self, workload: commands.UserCommand | None, recovery_s: float) -> None:
-        until_s = self._result.begin_s + self._options.seconds
+    async def _attack(self, clusters: Sequence[ClusterUnderTest]) -> ChaosResult:
+        options = self._options
+        start = await until_healthy(clusters)
+        require_cluster(start[0].definition)
+        possible = possible_attacks(start)
+        attacks = select(possible, kinds=options.kinds, targets=options.targets, risky=options.risky)
+        matching = select(possible, kinds=options.kinds, targets=options.targets, risky=True)
+        rounds = draw_rounds(attacks, options.seed, options.overlap)
+        require_failover = not options.targets and any(attack.kind == "kill" for attack in matching)
+        if require_failover:
+            rounds = itertools.chain([opening_round(matching, start[0])], rounds)
+        recorder = self._recorder(clusters, replace(options.criteria, require_failover=require_failover))
+        schedule = Schedule(self._driver.definition.properties.time_scale)
+        healthy_s = await healthy_limit_s(clusters)
+        async with judged_run(recorder, healthy_s, watch_faults=False, variables=options.lab_variables) as run:
+            self.began.set()
+            _schedule_link_faults(start, recorder, schedule)
+            attacker = Attacker(clusters, attacks, recorder, schedule, self.stop, recovery_s=run.recovery_s)
+            observers = [cluster.observer for cluster in clusters]
+            async with thresholds.suspended(list(zip(observers, start, strict=True)), recorder, schedule):
+                await attacker.run(rounds, recorder.timeline.begin_s + options.seconds)
+            tried = {fault.began.kind for fault in recorder.timeline.faults.values() if not fault.no_effect}
+            if untried := {attack.kind for attack in possible} - tried:
+                recorder.note(f"kinds of fault that were not tried: {', '.join(sorted(untried))}")
+            if left_out := [str(attack) for attack in matching if attack not in attacks]:
+                recorder.note(f"not drawn, as beyond this design (see --risky): {listed(left_out)}")
+            verdict = await run.conclude(interrupted=self.stop.is_set(), has_waited=attacker.is_unrecovered)
+        return _result(run, verdict, start, schedule)
 
-        def is_finished() -> bool:
-            return self._stop.is_set() or time.monotonic() >= until_s or (workload is not None and workload.has_exited)
-
-        watcher = FaultWatcher(self._clusters[0].driver, self._possible, self._recorder)
-        await watcher.run(self._start[0].members, is_finished)
-        if workload is not None and not workload.has_exited and not self._stop.is_set():
-            self._result.notes.append("the workload had not finished when the time was up; raise --minutes if it must")
-        if self._result.clients:
-            self._recorder.expect(recovery_s, served=tuple(self._result.clients))
-
-    async def _measure_load(self) -> None:
-        psutil.cpu_percent()  # starts the measurement
-        try:
-            while True:
-                due_s = time.monotonic() + TICK_S
-                await asyncio.sleep(TICK_S)
-                if time.monotonic() - due_s >= BUSY_S:
-                    self._result.stalls.append(Gap(due_s, time.monotonic()))
-        finally:
-            self._result.cpu_percent = psutil.cpu_percent()
-
-    async def _check_served(self, clients: LabClients, limit_s: float) -> JunitCase:
-        """Wait until every VM and role that was served at the start is served, and its client has had a reply."""
-        began_s = time.monotonic()
-        with waiting_for("every VM to be served") as wait:
-            while True:
-                expected = []
-                reasons: dict[str, str] = {}
-                for cluster, start in zip(self._clusters, self._start, strict=True):
-                    snapshot = await cluster.observer.snapshot()
-                    names = [group.name for group in start.groups if not start.why_unserved(group.name)]
-                    expected += names
-                    reasons |= {name: snapshot.why_unserved(name) for name in names if snapshot.why_unserved(name)}
-                for name in clients.unserved_since(began_s):
-                    reasons.setdefault(name, clients.stats[name].error or "no reply")
-                if not expected:
-                    return JunitCase(SERVED, JunitOutcome.SKIPPED, "no VM was running at the start")
-                if not reasons:
-                    return JunitCase(SERVED, JunitOutcome.PASSED, listed(expected))
-                wait.reason = summarize([f"{name}: {reason}" for name, reason in reasons.items()], limit=3)
-                if time.monotonic() - began_s >= limit_s + clients.interval_s:
-                    return JunitCase(SERVED, JunitOutcome.FAILED, wait.reason)
+    async def _watch(self, clusters: Sequence[ClusterUnderTest]) -> ChaosResult:
+        options = self._options
+        healthy_s = await healthy_limit_s(clusters)
+        start = [await cluster.observer.until(_is_settled, "a healthy lab", healthy_s) for cluster in clusters]
+        require_cluster(start[0].definition)
+        if start[0].luns is None:
+            raise Failure(Exit.UNREACHABLE, "the array is not responding", "start it with `hvc start san`")
+        recorder = self._recorder(clusters, options.criteria)
+        async with judged_run(recorder, healthy_s, watch_faults=True, variables=options.lab_variables) as run:
+            self.began.set()
+            until_s = time.monotonic() + options.seconds
+            while not self.stop.is_set() and time.monotonic() < until_s:
+                if run.workload is not None and run.workload.has_exited:
+                    break
                 await asyncio.sleep(POLL_S)
+            verdict = await run.conclude()
+        schedule = run.watcher.schedule
+        known = {group.name for snapshot in start for group in snapshot.groups}
+        if served := tuple(stats.vm for stats in verdict.timeline.expected_clients() if stats.vm in known):
+            schedule.expect(run.recovery_s, served=served)
+        return _result(run, verdict, start, schedule)
 
-    async def _check_writers(self) -> JunitCase:
-        violations: list[str] = []
-        try:
-            journal = await self._clusters[0].observer.journal()
-            if journal and journal[0].sequence > 1:
-                text = "the array has dropped the start of its journal; use a fresh lab and a shorter run"
-                return JunitCase(ONE_WRITER, JunitOutcome.UNKNOWN, text)
-            for cluster in self._clusters:
-                violations += await cluster.violations()
-        except Failure as error:
-            return JunitCase(ONE_WRITER, JunitOutcome.UNKNOWN, error.text)
-        if violations:
-            return JunitCase(ONE_WRITER, JunitOutcome.FAILED, summarize(violations, limit=3))
-        return JunitCase(ONE_WRITER, JunitOutcome.PASSED, f"checked {len(journal):,} commands in the array's journal")
+
+def _is_settled(snapshot: Snapshot) -> bool:
+    """Return True if a lab is healthy, or has a leader and will stay degraded until someone repairs it."""
+    problems = health.problems(snapshot.lab_state())
+    has_faults = bool(snapshot.link_faults) or any(process_faults(snapshot.members))
+    is_paused = any(node.state is NodeState.PAUSED for node in snapshot.nodes)
+    needs_operator = any(problem.needs_operator for problem in problems)
+    return snapshot.has_leader and (not problems or has_faults or is_paused or needs_operator)
+
+
+def _schedule_link_faults(start: Sequence[Snapshot], recorder: RunRecorder, schedule: Schedule) -> None:
+    """Begin the schedule with the link faults that the lab already has."""
+    for snapshot in start:
+        for rule in snapshot.link_faults:
+            fault = link_fault(snapshot.definition, rule)
+            recorder.note(f"the run began with the link fault {fault.text}")
+            for step in fault.steps:
+                schedule.action(step)
+
+
+def _result(run: JudgedRun, verdict: RunVerdict, start: Sequence[Snapshot], schedule: Schedule) -> ChaosResult:
+    definition = start[0].definition
+    omits = list(dict.fromkeys(schedule.omitted))
+    unmet = [check.name for check in verdict.problems]
+    if ACCOUNTED in unmet:
+        omits.append("the unknown cause of an outage")
+    elif NO_LOSS in unmet:
+        omits.append("what the recorded lab's disks held, and what other programs did to them")
+    criteria = replace(
+        run.criteria,
+        time_scale=definition.properties.time_scale,
+        images=tuple(sorted(definition.real_vms)),
+        omits=tuple(omits),
+        reproduces=unmet[0] if unmet else "",
+    )
+    return ChaosResult(verdict, start, tuple(schedule.steps), criteria)

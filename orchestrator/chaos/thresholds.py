@@ -16,14 +16,16 @@ from model.scenario.actions import Submit
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.requests import send
-
-from .recording import ChaosRecorder
+from orchestrator.recording.recorder import RunRecorder
+from orchestrator.recording.schedule import Schedule
 
 SUSPENDED: Final = {"failover_threshold": 1000, "quarantine_threshold": 0}
 
 
 @contextlib.asynccontextmanager
-async def suspended(clusters: Sequence[tuple[Observer, Snapshot]], recorder: ChaosRecorder) -> AsyncIterator[None]:
+async def suspended(
+    clusters: Sequence[tuple[Observer, Snapshot]], recorder: RunRecorder, schedule: Schedule
+) -> AsyncIterator[None]:
     """Set SUSPENDED in each healthy cluster, hosts first, and restore the values afterwards. Raises Failure."""
 
     async def restore(observer: Observer, values: dict[str, int]) -> None:
@@ -31,7 +33,7 @@ async def suspended(clusters: Sequence[tuple[Observer, Snapshot]], recorder: Cha
             await send(observer, op.SetCluster(values))
         except Failure as error:
             problem = f"the thresholds of {observer.driver.definition.name} were not restored ({error.text})"
-            recorder.result.notes.append(f"{problem}; run `hvc set cluster {_assignments(values)}`")
+            recorder.note(f"{problem}; run `hvc set cluster {_assignments(values)}`")
 
     async with contextlib.AsyncExitStack() as stack:
         for number, (observer, snapshot) in enumerate(clusters):
@@ -46,9 +48,9 @@ async def suspended(clusters: Sequence[tuple[Observer, Snapshot]], recorder: Cha
             stack.push_async_callback(restore, observer, original)
             await send(observer, op.SetCluster(wanted))
             if number == 0:  # a step cannot change the properties of a guest cluster
-                recorder.action(Submit(op.SetCluster(wanted), retry=True))
-                stack.callback(recorder.action, Submit(op.SetCluster(original), retry=True))
-        recorder.result.notes.append("the failover threshold and quarantine were suspended, so they were not tested")
+                schedule.action(Submit(op.SetCluster(wanted), retry=True))
+                stack.callback(schedule.action, Submit(op.SetCluster(original), retry=True))
+        recorder.note("the failover threshold and quarantine were suspended, so they were not tested")
         yield
 
 

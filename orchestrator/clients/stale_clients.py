@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+from collections.abc import Callable, Collection
 from types import TracebackType
 from typing import Final
 
@@ -17,6 +18,7 @@ from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
 from orchestrator.switch.routes import split_address
 
+MAX_VMS: Final = 3
 CLIENTS: Final = 4
 LATE: Final = 8
 """How many requests each client queues, so that the thawed host reads at least one before it stops the VM."""
@@ -74,23 +76,28 @@ def _request(payload: str) -> bytes:
 
 
 class StaleClients:
-    """Manages a `LateWriter` for each VM of every frozen host. Does nothing unless `enabled` is set."""
+    """Manages a `LateWriter` for the VMs of every frozen host. `vms`, if set, returns those that may get one."""
 
     def __init__(self, driver: Driver, observer: Observer) -> None:
-        self.enabled = False
+        self.vms: Callable[[], Collection[str]] | None = None
         self._driver = driver
         self._observer = observer
         self._stack = contextlib.AsyncExitStack()
         self._writers: dict[NodeId, list[LateWriter]] = {}
 
     async def connect(self, node: NodeId) -> None:
-        """Connect to the VMs of a host that is about to be frozen. Raises Failure if the host does not reply."""
-        if not self.enabled:
+        """Connect to the VMs of a host that is about to be frozen."""
+        if self.vms is None:
             return
-        snapshot = await self._observer.until(lambda seen: node in seen.replies, "a reply from the host", TIMEOUT_S)
-        reply = snapshot.replies[node]
+        if not self._writers:
+            await self.close()  # the connections to hosts that were thawed earlier
+        reply = (await self._observer.poll_all()).replies.get(node)
+        if reply is None:
+            return
         host = (await self._driver.addresses()).nodes.get(node)
-        for vm in reply.runs if host is not None else ():
+        allowed = self.vms()
+        runs = [run for run in reply.runs if run.group in allowed]
+        for vm in runs[:MAX_VMS]:
             place = split_address(vm.address)
             if host is not None and place is not None:  # use the address at which this process reaches the host
                 writer = await self._stack.enter_async_context(LateWriter(f"{host.host}:{place[1]}"))

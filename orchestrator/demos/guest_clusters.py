@@ -238,7 +238,7 @@ class OnlyHost:
         self._fencing_token = (await stage.owner(ROLE)).fencing_token
         async with stage.narrating() as self._died_us:
             narrator.action((await faults.kill(stage.hosts.driver, host)).text)
-            await stage.probe.until_failure(ROLE, OUTAGE_S)  # a reply may still be in flight
+            await stage.probe.until(lambda: bool(seen.error), OUTAGE_S)  # a reply may still be in flight
             replies = seen.successes
             await stage.probe.until_acknowledged(ROLE, narrator.now_us() / US_PER_S, OUTAGE_S)
         narrator.check(

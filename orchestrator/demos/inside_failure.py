@@ -71,7 +71,8 @@ class BrokenVm:
     def __init__(self, vm: str, part: str, how: str) -> None:
         self._vm, self._part, self._how = vm, part, how
         self._fault_us = 0
-        self._checkpointed: frozenset[str] = frozenset()
+        self._checkpointed = 0
+        self._checkpoint_sequence = 0
         """The appends that were acknowledged before the checkpoint."""
 
     def _file(self, stage: Stage) -> Path:
@@ -86,9 +87,10 @@ class BrokenVm:
             f"The file is a complete copy of {vm}. Later writes exist only on the live disk.",
         )
         await stage.warm(vm)
-        self._checkpointed = frozenset(stage.probe.stats[vm].acknowledged)
+        self._checkpointed = stage.probe.stats[vm].acknowledged
+        self._checkpoint_sequence = stage.probe.stats[vm].sequence
         disk, *_ = await exports.export(stage.hosts, vm, self._file(stage), force=True)
-        stage.narrator.note(f"{disk.file.name} ({disk.size >> 20} MiB) contains {len(self._checkpointed)} appends.")
+        stage.narrator.note(f"{disk.file.name} ({disk.size >> 20} MiB) contains {self._checkpointed} appends.")
         await stage.warm(vm)
 
     async def corrupt(self, stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
@@ -138,11 +140,11 @@ class BrokenVm:
         if not stage.was_read(verdict):
             return
         narrator.check(
-            not verdict.lost & self._checkpointed,
-            f"{vm} has all {len(self._checkpointed)} appends from before the checkpoint",
+            not verdict.lost or verdict.first_lost > self._checkpoint_sequence,
+            f"{vm} has all {self._checkpointed} appends from before the checkpoint",
             "appends from before the checkpoint are lost",
         )
-        lost = f"{len(verdict.lost)} appends since the checkpoint"
+        lost = f"{verdict.lost} appends since the checkpoint"
         narrator.note(f"Lost: {lost}. {vm} was down for {gap.seconds:.1f} s.")
         host_action = f"restarts {vm}, fails it over, then gives up"
         fault = f"{self._part} of {vm} corrupted"

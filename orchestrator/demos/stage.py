@@ -20,8 +20,7 @@ from model.history.recorded import RecordedFact
 from model.lab import guest_clusters
 from model.lab.lab import Lab
 from model.values import replace
-from orchestrator.clients.journal_check import JournalVerdict
-from orchestrator.clients.probe import STALL_S, Gap, Probe
+from orchestrator.clients.probe import EARLIER_RECORDS, INTERVAL_S, Probe
 from orchestrator.disks import images
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
@@ -32,6 +31,12 @@ from orchestrator.observe.readiness import boot_allowance_s
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import OperationResult
 from orchestrator.operate.guest_lab import GuestLab
+from orchestrator.recording.group_clients import ClientChoice
+from orchestrator.recording.recorder import RecorderOptions, RunRecorder
+from orchestrator.verdict.check import PASSED
+from orchestrator.verdict.gaps import Gap
+from orchestrator.verdict.writers import check_writers
+from orchestrator.verdict.writes import ReadBackResult, check_writes
 
 from . import topology
 from .outcomes import FaultOutcome
@@ -69,11 +74,15 @@ class Stage:
     hosts: Observer
     guests: Observer | None
     narrator: Narrator
-    probe: Probe
+    recorder: RunRecorder
     warnings: tuple[str, ...] = ()
     outcomes: list[FaultOutcome] = field(default_factory=list)
     load: contextlib.AsyncExitStack = field(default_factory=contextlib.AsyncExitStack)
     """The demo's own clients, which are stopped before the lab."""
+
+    @property
+    def probe(self) -> Probe:
+        return self.recorder.probe
 
     def level(self, group: str) -> Observer:
         """Return the observer of the cluster that contains a group."""
@@ -101,12 +110,9 @@ class Stage:
         """Check that each group acknowledges WARM_WRITES more appends from its client."""
         for group in groups:
             seen = self.probe.stats[group]
-            before = len(seen.acknowledged)
-            with contextlib.suppress(TimeoutError):
-                async with asyncio.timeout(WARM_S):
-                    while len(seen.acknowledged) < before + WARM_WRITES:
-                        await self.probe.until_acknowledged(group, seen.last_s or 0.0, 1.0)
-            count = len(seen.acknowledged) - before
+            before = seen.acknowledged
+            await self.probe.until_written(group, WARM_WRITES, WARM_S)
+            count = seen.acknowledged - before
             self.narrator.check(
                 count >= WARM_WRITES,
                 f"{group} serves its client: {count} appends acknowledged",
@@ -165,31 +171,34 @@ class Stage:
         gaps = [gap for gap in self.probe.stats[group].gaps if gap.end_s > fault_us / US_PER_S]
         return max(gaps, key=lambda gap: gap.seconds, default=None)
 
-    def was_read(self, verdict: JournalVerdict) -> bool:
+    def was_read(self, verdict: ReadBackResult) -> bool:
         """Return True if the data could be read. Otherwise fail a check: nothing is known about loss."""
-        if not verdict.complete:
-            self.narrator.check(False, "", f"the data of {verdict.vm} is not verified: {verdict.problems[-1]}")
-        return verdict.complete
+        if verdict.error:
+            self.narrator.check(False, "", f"the data of {verdict.vm} is not verified: {verdict.error}")
+        return not verdict.error
 
-    async def verify(self, group: str) -> JournalVerdict:
+    async def verify(self, group: str) -> None:
         """Stop the clients, read a group's records back, and check that every acknowledged append is there."""
         await self.probe.pause()
         verdict = await self.probe.verify(group)
         if not self.was_read(verdict):
-            return verdict
+            return
         fencing_tokens = ", ".join(map(str, verdict.fencing_tokens))
         counts = f"{verdict.records} records with fencing tokens {fencing_tokens}"
         self.narrator.note(f"{group} holds {counts}. The client saw {verdict.acknowledged} acknowledgements.")
+        writes = check_writes(self.recorder.timeline, {group: verdict})
         self.narrator.check(
-            not verdict.problems,
+            writes.outcome is PASSED,
             "every acknowledged append is on disk, in one unbroken chain; fencing tokens never decrease",
-            "; ".join(verdict.problems[:3]),
+            writes.text,
         )
-        lost = f"{len(verdict.lost)} appends" if verdict.lost else "none"
+        await self.recorder.catch_up()
+        writers = check_writers(self.recorder.history)
+        self.narrator.check(writers.outcome is PASSED, "no disk ever had two writers", writers.text)
+        lost = f"{verdict.lost} appends" if verdict.lost else "none"
         self.outcomes = [
             replace(row, lost=lost) if row.client == group and not row.lost else row for row in self.outcomes
         ]
-        return verdict
 
 
 def owner_in(snapshot: Snapshot, group: str) -> Owner:
@@ -217,8 +226,9 @@ async def open_stage(home: Path, lab: Lab, narrator: Narrator) -> AsyncIterator[
             guests = await stack.enter_async_context(Observer(GuestLab(directory.guest(guest.name))))
             await guests.until_healthy(HEALTHY_S)
             clients |= (await guests.driver.addresses()).vms
-        # A request can wait out a whole failover and then succeed. That is an outage too.
-        probe = await stack.enter_async_context(Probe(clients, stall_s=STALL_S))
-        stage = Stage(directory, hosts, guests, narrator, probe, tuple(guest_clusters.warnings(lab)))
+        choice = ClientChoice(only=clients, earlier_records=EARLIER_RECORDS)
+        options = RecorderOptions("demo", interval_s=INTERVAL_S, own_lab=True, clients=choice)
+        recorder = await stack.enter_async_context(RunRecorder([hosts] if guests is None else [hosts, guests], options))
+        stage = Stage(directory, hosts, guests, narrator, recorder, tuple(guest_clusters.warnings(lab)))
         async with stage.load:
             yield stage

@@ -86,6 +86,18 @@ def processes_of(definition: ClusterDefinition, record: ProjectRecord) -> tuple[
     return (*buses, ("san", ProcessRole.SAN, 0), *witness, *nodes, ("switch", ProcessRole.SWITCH, 0), *guests)
 
 
+def _needed_networks(name: str, role: ProcessRole) -> tuple[str, ...]:
+    match role:
+        case ProcessRole.NODE:
+            return NETWORKS
+        case ProcessRole.BUS:
+            return (name.lower().replace("bus", "heartbeat"),)
+        case ProcessRole.SWITCH:
+            return tuple(network for network in NETWORKS if network != "storage")
+        case _:
+            return ("storage",)
+
+
 def networks_of(links: LinkRule) -> tuple[str, ...]:
     """Return the Docker networks that these links need."""
     if links.kind is LinkKind.BUS:
@@ -163,11 +175,15 @@ class Compose:
         """Return every process with its current state."""
         processes = processes_of(self.definition, self.record)
         known = await self._engine.containers(self.project)
-        states = {service: found.state for service, found in known.items()}
-        return tuple(
-            LabMember(name, role, states.get(service_of(name, role), ProcessState.DEAD), NodeId(node))
-            for name, role, node in processes
-        )
+        members = []
+        for name, role, node in processes:
+            found = known.get(service_of(name, role))
+            if found is None or found.state is ProcessState.DEAD:
+                members.append(LabMember(name, role, ProcessState.DEAD, NodeId(node)))
+            else:
+                missing = tuple(network for network in _needed_networks(name, role) if network not in found.networks)
+                members.append(LabMember(name, role, found.state, NodeId(node), disconnected=missing))
+        return tuple(members)
 
     async def addresses(self) -> Addresses:
         """Return the address of each container, taken from any network that the container is still connected to."""

@@ -127,6 +127,10 @@ class LabMember:
     """Why a dead process exited, if it recorded a reason."""
     is_inferred: bool = False
     """Whether the state was inferred from a port. Then a process that is only slow or cut off appears to be dead."""
+    instance: str = ""
+    """A text that changes whenever the process is started again, or "" if that is unknown."""
+    disconnected: tuple[str, ...] = ()
+    """The Docker networks that its container needs, but is not connected to."""
 
     @property
     def is_needed(self) -> bool:

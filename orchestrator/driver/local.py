@@ -109,7 +109,8 @@ class Local:
     def _member(self, record: ProcessRecord, state: ProcessState, aliases: Mapping[str, str]) -> LabMember:
         spec = record.spec
         reason = termination.read(self.directory.termination(spec.name)) if state is ProcessState.DEAD else ""
-        return LabMember(aliases.get(spec.name, spec.name), spec.role, state, NodeId(spec.node), record.pid, reason)
+        name = aliases.get(spec.name, spec.name)
+        return LabMember(name, spec.role, state, NodeId(spec.node), record.pid, reason, instance=str(record.pid or ""))
 
     def _aliases(self) -> dict[str, str]:
         """Return the processes that are shown under another name: the configured witness is always "witness"."""

@@ -408,16 +408,21 @@ class Observer:
 
     async def journal(self, start: int = 1) -> list[san_pb2.SanJournalRow]:
         """Return the array's journal of state-changing and rejected commands. Raises Failure UNREACHABLE."""
-        address = await self.san_address()
         rows: list[san_pb2.SanJournalRow] = []
+        async for chunk in self.journal_chunks(start):
+            rows += chunk
+        return rows
+
+    async def journal_chunks(self, start: int) -> AsyncIterator[Sequence[san_pb2.SanJournalRow]]:
+        """Yield the journal from row `start` on, or from its oldest row. Raises Failure UNREACHABLE."""
+        address = await self.san_address()
         try:
             request = san_pb2.SanJournalRequest(from_sequence=start)
             async for chunk in self.san_stub(address).ReadJournal(request, timeout=READ_S):
-                rows.extend(chunk.rows)
+                yield chunk.rows
         except grpc.aio.AioRpcError as error:
             text = f"cannot read the array's journal: {error.details()}"
             raise Failure(Exit.UNREACHABLE, text, "start it with `hvc start san`") from None
-        return rows
 
 
 def _reason(snapshot: Snapshot) -> str:

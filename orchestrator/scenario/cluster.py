@@ -1,19 +1,12 @@
-"""Observes one cluster of a scenario, and checks its invariants using the array's journal and the nodes' facts."""
+"""Observes one cluster of a scenario."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Final
 
 from model.cluster.definition import initiator_name
 from model.history.facts import FactKind
-from model.history.invariants import (
-    claimed_extents,
-    one_leader_per_term,
-    one_owner_per_fencing_token,
-    one_writer,
-    one_writer_per_extent,
-)
 from model.scenario.scenario import (
     Expectation,
     Observation,
@@ -22,7 +15,7 @@ from model.scenario.scenario import (
 )
 from model.values import replace
 from orchestrator.driver.driver import Driver
-from orchestrator.observe.array_status import conflicts, executed, is_write
+from orchestrator.observe.array_status import conflicts, is_write
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 
@@ -67,23 +60,6 @@ class ClusterUnderTest:
         names = {initiator_name(node.name): node.name for node in self.driver.definition.nodes}
         rows = conflicts(row for row in await self.observer.journal() if is_write(row))
         return frozenset(names[row.nexus.initiator] for row in rows if row.nexus.initiator in names)
-
-    async def violations(self) -> Iterator[str]:
-        """Return the invariant violations found in the array's journal and the nodes' facts."""
-        definition = self.driver.definition
-        groups = {disk.lun: group.name for group, disk in definition.virtual_disks() if group and disk.extent is None}
-        volumes = {volume.lun: volume.name for volume in definition.volumes}
-        rows = executed(await self.observer.journal())
-        extents = claimed_extents(rows, definition)
-        facts = await self.observer.all_facts()
-        return iter(
-            [
-                *one_writer(rows, groups),
-                *one_writer_per_extent(rows, extents, volumes),
-                *one_leader_per_term(facts),
-                *one_owner_per_fencing_token(facts),
-            ]
-        )
 
     async def last_facts(self) -> list[tuple[int, str]]:
         """Return the latest facts as (monotonic time in microseconds, text). A repeated fact appears only once."""

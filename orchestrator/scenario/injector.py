@@ -65,7 +65,6 @@ from orchestrator.operate.fault_domains import processes_of
 from orchestrator.operate.requests import OutgoingRequest
 
 from .requests import StepRequests, reply_to
-from .vm_clients import VmClients
 
 RETRY_S: Final = 0.2
 ROLE_TIMEOUT_S: Final = 5.0
@@ -96,8 +95,7 @@ class LabFaultInjector:
         self._observer = observer
         self._progress = progress
         self._orchestrator = orchestrator
-        self.clients = VmClients(observer)
-        self._requests = StepRequests(observer, self.clients)
+        self.requests = StepRequests(observer)
         self.stale_clients = StaleClients(driver, observer)
         self._tasks: set[asyncio.Task[Any]] = set()
         self._masked: set[int] = set()
@@ -117,7 +115,6 @@ class LabFaultInjector:
             task.cancel()
         await asyncio.gather(*tasks, return_exceptions=True)
         await self.stale_clients.close()
-        await self.clients.close()
 
     # Targets
 
@@ -290,7 +287,7 @@ class LabFaultInjector:
         """Send the request of a step in the background. With `retry`, wait for its reply."""
         self._progress(describe_action(submit))
         at = None if submit.retry and not submit.via else await self._receiver(submit.receiver)
-        self._last_request = self._later(self._reply(await self._requests.prepared(submit, at)), "a step's request")
+        self._last_request = self._later(self._reply(await self.requests.prepared(submit, at)), "a step's request")
         if at is not None and submit.kind in (op.Stop, op.Shutdown):
             self._leaving[self._driver.definition.node_name(at)] = self._last_request
         if submit.retry:

@@ -1,4 +1,4 @@
-"""Sends the operations of a scenario to real nodes, and keeps the VMs' clients in step with them."""
+"""Sends the operations of a scenario to real nodes, and records the data that they discard."""
 
 from __future__ import annotations
 
@@ -24,9 +24,10 @@ from orchestrator.operate.quorum import provide_witness
 from orchestrator.operate.requests import UNANSWERED, OutgoingRequest
 from orchestrator.operate.vm import state
 from orchestrator.operate.vm_disk import find_vm
+from orchestrator.recording.recorder import RunRecorder
+from orchestrator.verdict.records import WritesDiscarded
 
 from .lab import LUN_BYTES
-from .vm_clients import VmClients
 
 _CODES: Final = {Exit.USAGE: "invalid", Exit.NOT_FOUND: "unknown-name"}
 """The codes for the failures that the lab finds before it sends an operation."""
@@ -49,9 +50,10 @@ async def reply_to(request: Awaitable[str]) -> RequestReply:
 class StepRequests:
     """Sends the requests of a scenario's steps to one cluster."""
 
-    def __init__(self, observer: Observer, clients: VmClients) -> None:
+    def __init__(self, observer: Observer) -> None:
         self._observer = observer
-        self._clients = clients
+        self.recorder: RunRecorder | None = None
+        """Learns which writes a step gives up on purpose."""
 
     async def prepared(self, submit: Submit, at: NodeId | None) -> Awaitable[RequestReply]:
         """Do the lab's part of an operation, such as creating a LUN. Return the rest, which sends it to `at`."""
@@ -75,19 +77,28 @@ class StepRequests:
         if isinstance(operation, op.NewCluster):
             return with_luns(operation, await observer.poll_all())
         if isinstance(operation, op.RemoveVm):
-            await self._clients.removing(operation.name, await layout.current(observer))
-        if isinstance(operation, op.RenameVm):
-            self._clients.adding(operation.new_name, await layout.current(observer), old_name=operation.vm)
+            await self._read_back_before_removal(operation.name)
         if not isinstance(operation, op.LunOperation):
             return operation
         snapshot = await layout.current(observer)
-        if isinstance(operation, op.AddVm):
-            self._clients.adding(operation.name, snapshot)
         operation = op.measured(operation, snapshot.definition, luns.sizes(snapshot))
         wanted = op.lun_wanted(operation, snapshot.definition)
         if wanted is None or wanted[0] in luns.sizes(snapshot):
             return operation
         return op.on_lun(operation, await luns.create(observer, max(wanted[1], LUN_BYTES // BLOCK_BYTES), wanted[0]))
+
+    async def _read_back_before_removal(self, vm: str) -> None:
+        if self.recorder is None:
+            return
+        await self.recorder.poll()  # the VM may just have started
+        group = self.recorder.group(vm)
+        if group is None:
+            return
+        group.removal_planned = True
+        if (await layout.current(self._observer)).why_unserved(group.role.name):
+            self.recorder.note(f"{vm} was not running when a step removed it, so its writes were not read back")
+        else:
+            await self.recorder.probe.read_back(group.client)
 
     async def _send(self, operation: op.Operation, at: NodeId | None, *, retry: bool) -> RequestReply:
         if not retry:
@@ -118,8 +129,12 @@ class StepRequests:
         self, operation: op.RestoreCheckpoint, records: int, at: NodeId | None, *, retry: bool
     ) -> RequestReply:
         reply = await self._send(operation, at, retry=retry)
-        if reply.code in _MAY_HAVE_STARTED:
-            self._clients.restored(find_vm(self._observer, operation.vm).name, records)
+        if (
+            self.recorder is not None
+            and reply.code in _MAY_HAVE_STARTED
+            and (group := self.recorder.group(operation.vm))
+        ):
+            self.recorder.history.add(WritesDiscarded(group.client, records))
         return reply
 
     async def _stop(self, operation: op.Stop | op.Shutdown, at: NodeId | None) -> str:

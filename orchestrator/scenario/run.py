@@ -1,7 +1,7 @@
 """Runs a scenario file on real processes or containers, in real time.
 
 A scenario gets its own lab, which is removed afterward, or uses a running lab. `model.scenario` evaluates the
-expectations. At the end, the lab is repaired, and the invariants and acknowledged writes are verified.
+expectations. At the end, the lab is repaired, and `orchestrator.verdict` judges the recorded history.
 """
 
 from __future__ import annotations
@@ -9,22 +9,28 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
-from collections.abc import AsyncIterator, Callable, Sequence
-from dataclasses import dataclass
+import time
+from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
-from model.formats.counts import count
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
-from model.scenario.actions import Action, Submit
+from model.scenario.actions import Action, Submit, describe_action, name_of
 from model.scenario.faults import (
     LAB_WIDE_FAULTS,
+    BreakVm,
     CorruptApp,
     CorruptOs,
+    CrashMonitor,
+    CrashResource,
+    FaultInVm,
     FillDisk,
+    HangMonitor,
+    HideLun,
     InfectVm,
     KillOrchestrator,
     PartitionNodes,
@@ -37,9 +43,9 @@ from model.scenario.scenario import Expectation, Observation, ScenarioStep, unme
 from model.status import health, redundancy
 from model.storage.scsi import Transport
 from model.values import replace
-from orchestrator.clients.probe import INTERVAL_S, Probe
+from orchestrator.clients.probe import INTERVAL_S
 from orchestrator.disks import images
-from orchestrator.driver.driver import Address, Driver
+from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import compose_project, launcher
 from orchestrator.launch.launcher import StartOptions
@@ -48,19 +54,27 @@ from orchestrator.observe.readiness import boot_allowance_s, console_tails
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.guest_lab import GuestLab, guest_labs
 from orchestrator.operate.guest_power import power_cuts_since
+from orchestrator.recording.group_clients import ClientChoice
+from orchestrator.recording.judged_run import JudgedRun, judged_run
+from orchestrator.recording.recorder import RecorderOptions, RunRecorder
+from orchestrator.verdict.judge import RunVerdict
+from orchestrator.verdict.records import FaultImpact, RecoveryEnded, StepsEnded
 from orchestrator.waiting import ActiveWait, waiting_for
 
 from . import detached
 from .cluster import ClusterUnderTest
 from .injector import Orchestrator
 from .lab import fault_kinds, lab_for, require_no_own_lab, require_real
-from .vm_clients import VmClients
+from .replay import criteria_for
 
 HEALTHY_S: Final = 60.0
 POLL_S: Final = 0.1
 """Polling interval: one heartbeat at the lab's time scale."""
 ON_DISK: Final = (CorruptOs, CorruptApp, InfectVm, FillDisk)
 """Faults that a restart does not repair."""
+UNSEEN: Final = (Submit, BreakVm, FaultInVm, CrashResource, CrashMonitor, HangMonitor, HideLun)
+"""The actions that `FaultWatcher` cannot see."""
+MAX_WORKLOAD_S: Final = 2 * 3600.0
 GUESTS_HEALTHY_S: Final = 120.0
 """How long to wait for a healthy guest cluster, whose nodes start only after their VMs have booted."""
 
@@ -74,6 +88,8 @@ class RunningLab:
     driver: Driver
     orchestrator: Orchestrator | None = None
     guests: Driver | None = None
+    variables: Mapping[str, str] = field(default_factory=dict)
+    """The environment variables with which `hvc` selects this lab."""
 
 
 SLACK_S: Final = 12.0
@@ -93,17 +109,20 @@ Docker's cgroupfs driver gives all containers together the CPU weight of one pro
 
 @dataclass(frozen=True, slots=True)
 class ScenarioResult:
-    """The result of a scenario. `broken` is empty if all expectations were met and all invariants held."""
+    """The result of a scenario."""
 
     name: str
-    broken: str
+    verdict: RunVerdict
     seconds: float
     no_effect: tuple[str, ...] = ()
     """A note for each step whose fault changed nothing."""
-    unverified: tuple[str, ...] = ()
-    """The real VMs without a readiness probe, about whose guests the result says nothing."""
     power_cuts: tuple[str, ...] = ()
     """A warning for each guest of a real VM that lost its power."""
+
+    @property
+    def broken(self) -> str:
+        """The first reason why the scenario has not passed, or ""."""
+        return next((check.text for check in self.verdict.problems), "")
 
 
 async def run(
@@ -117,10 +136,12 @@ async def run(
     """Run a scenario in a new lab: in containers of `image` if one is given, otherwise as local processes.
 
     `transports` are assigned to the nodes round-robin; by default they keep those of the lab. `time_scale` defaults to
-    LAB_TIME_SCALE, or CONTAINER_TIME_SCALE in containers. Raises Failure if the lab cannot be started or a fault cannot
-    be injected.
+    that of a recorded run, and otherwise to LAB_TIME_SCALE, or CONTAINER_TIME_SCALE in containers. Raises Failure if
+    the lab cannot be started or a fault cannot be injected.
     """
     require_real(scenario)
+    if time_scale is None and scenario.criteria is not None:
+        time_scale = scenario.criteria.time_scale
     config = lab_for(scenario, transports, time_scale or (LAB_TIME_SCALE if image is None else CONTAINER_TIME_SCALE))
     loop = asyncio.get_running_loop()
     began = loop.time()
@@ -131,23 +152,24 @@ async def run(
         levels = [ClusterUnderTest(lab.driver, hosts, progress, lab.orchestrator)]
         if lab.guests is not None:
             levels.append(ClusterUnderTest(lab.guests, await stack.enter_async_context(Observer(lab.guests)), progress))
-        result = await _run_in(scenario, levels, progress)
+        result = await _run_in(scenario, levels, progress, lab.variables, own_lab=True)
     return replace(result, seconds=loop.time() - began)
 
 
 async def run_in_running_lab(
-    scenario: Scenario, driver: Driver, progress: Progress = launcher.silent
+    scenario: Scenario, driver: Driver, progress: Progress = launcher.silent, variables: Mapping[str, str] | None = None
 ) -> ScenarioResult:
     """Run a scenario in a lab that stays, at that lab's timing. Raises Failure as `run` does.
 
-    Its faults are undone even if it fails or is cancelled. Its operations, such as adding a VM, are not.
+    Its faults are undone even if it fails or is cancelled. Its operations, such as adding a VM, are not. `variables`
+    select the lab in the scenario's commands.
     """
     require_real(scenario)
     require_no_own_lab(scenario)
     async with attached(driver, progress) as levels:
         await until_healthy(levels)  # so that the repair undoes no fault that the user injected earlier
         try:
-            return await _run_in(scenario, levels, progress)
+            return await _run_in(scenario, levels, progress, variables or {}, own_lab=False)
         finally:
             for level in levels:
                 await level.injector.undo_faults(start=level is levels[0])  # guest nodes start with their VMs
@@ -180,56 +202,81 @@ async def until_healthy(levels: Sequence[ClusterUnderTest]) -> list[Snapshot]:
     return [await level.observer.until_healthy(limit_s) for level in levels]
 
 
-async def _run_in(scenario: Scenario, levels: Sequence[ClusterUnderTest], progress: Progress) -> ScenarioResult:
+async def _run_in(
+    scenario: Scenario,
+    levels: Sequence[ClusterUnderTest],
+    progress: Progress,
+    variables: Mapping[str, str],
+    *,
+    own_lab: bool,
+) -> ScenarioResult:
     loop = asyncio.get_running_loop()
     began = loop.time()
     hosts = levels[0].observer
-    real_vms = hosts.driver.definition.real_vms
-    unverified = tuple(sorted(real_vms.difference((await hosts.driver.addresses()).probes)))
-    runner = ScenarioRunner(scenario, levels, progress)
-    before = await hosts.poll() if real_vms else None
-    try:
-        broken = await _play(scenario, levels, runner)
-        power_cuts = [] if before is None else await power_cuts_since(hosts, before)
-    finally:
-        await runner.end()
-    return ScenarioResult(
-        scenario.name,
-        broken,
-        loop.time() - began,
-        no_effect=tuple(runner.no_effect),
-        unverified=unverified,
-        power_cuts=tuple(power_cuts),
-    )
-
-
-async def _play(scenario: Scenario, levels: Sequence[ClusterUnderTest], runner: ScenarioRunner) -> str:
-    """Run the steps and the final checks. Return the first failure, or ""."""
-    switched_on = asyncio.get_running_loop().time()
+    before = await hosts.poll() if hosts.driver.definition.real_vms else None
     if not scenario.timed:
         for snapshot in await until_healthy(levels):
             if warning := redundancy.warning_line(snapshot):
-                runner.progress(warning)
-    hosts = levels[0]
-    for vm in sorted(hosts.driver.definition.real_vms):
-        runner.progress(f"{vm}: its data is not verified, because it runs a real operating system")
-    every_s = max(INTERVAL_S, scenario.requests_every_s * hosts.driver.definition.properties.time_scale)
-    async with Probe(await _served(levels), every_s) as probe:
-        hosts.injector.clients.probe = probe
-        hosts.injector.stale_clients.enabled = any(
-            step.expect is not None and step.expect.refused for step in scenario.steps
-        )
-        broken = await runner.run_steps(switched_on)
-        await probe.pause()
-        broken = (
-            broken
-            or await runner.check_recovery()
-            or await _verify(hosts.injector.clients, runner.progress)
-            or await _check_invariants(levels)
-        )
-        if broken:
-            await runner.explain()
-        return broken
+                progress(warning)
+    recorder = _recorder(scenario, levels, progress, own_lab=own_lab)
+    healthy_s = await healthy_limit_s(levels)
+    async with judged_run(
+        recorder, healthy_s, watch_faults=True, variables=variables, wait_for_service=not scenario.timed
+    ) as judged:
+        runner = ScenarioRunner(scenario, levels, progress, judged)
+        try:
+            verdict = await _play(scenario, runner, judged, began)
+            power_cuts = [] if before is None else await power_cuts_since(hosts, before)
+        finally:
+            await runner.end()
+    return ScenarioResult(scenario.name, verdict, loop.time() - began, tuple(runner.no_effect), tuple(power_cuts))
+
+
+def _recorder(
+    scenario: Scenario, levels: Sequence[ClusterUnderTest], progress: Progress, *, own_lab: bool
+) -> RunRecorder:
+    """Return the recorder for a scenario, and tell the injectors about it."""
+    definition = levels[0].driver.definition
+    criteria = criteria_for(scenario, definition, in_recorded_lab=not own_lab)
+    options = RecorderOptions(
+        scenario.name,
+        criteria,
+        interval_s=max(INTERVAL_S, scenario.requests_every_s * definition.properties.time_scale),
+        own_lab=own_lab,
+        clients=ClientChoice(guest_nodes=criteria is not None),
+    )
+    recorder = RunRecorder([level.observer for level in levels], options, None if criteria is None else progress)
+    for level in levels:
+        level.injector.requests.recorder = recorder
+    if criteria is not None or any(step.expect is not None and step.expect.refused for step in scenario.steps):
+        levels[0].injector.stale_clients.vms = recorder.vms_with_room
+    return recorder
+
+
+async def _play(scenario: Scenario, runner: ScenarioRunner, judged: JudgedRun, switched_on: float) -> RunVerdict:
+    recorder = judged.recorder
+    recorded_scale = None if scenario.criteria is None else scenario.criteria.time_scale
+    if recorded_scale not in (None, judged.criteria.time_scale):
+        recorder.note(f"the limits were recorded at a time scale of {recorded_scale:g}, and converted in proportion")
+    if judged.criteria.watch and judged.workload is not None:
+        recorder.note("the workload causes the faults, so the steps were not run; remove `workload` to run those")
+        await judged.workload.until_exit(MAX_WORKLOAD_S)
+        return await judged.conclude()
+    problem = await runner.run_steps(switched_on)
+    recorder.history.add(StepsEnded(len(scenario.steps), problem))
+    if not problem:
+        if recorder.timeline.began.criteria is not None:
+            await recorder.until_failed_over()  # the repair would hide a failover that does not happen
+        repaired_s = time.monotonic()
+        problem = await runner.check_recovery()
+        await judged.watcher.poll()
+        recorder.history.add(RecoveryEnded(repaired_s, (problem,) if problem else ()))
+    verdict = await judged.conclude(has_waited=bool(problem))
+    for check in verdict.checks:
+        runner.progress(f"{check.outcome.value}: {check.name}: {check.text}")
+    if verdict.problems:
+        await runner.explain()
+    return verdict
 
 
 async def stretched(timeout_s: float, level: ClusterUnderTest) -> float:
@@ -238,56 +285,44 @@ async def stretched(timeout_s: float, level: ClusterUnderTest) -> float:
     return timeout_s * factor + await boot_allowance_s(level.driver)
 
 
-async def _served(levels: Sequence[ClusterUnderTest]) -> dict[str, Address]:
-    """Return the client addresses of all VMs and roles, except real VMs and VMs that are guest nodes."""
-    nodes = {node.name for level in levels for node in level.driver.definition.nodes}
-    without_journal = nodes | levels[0].driver.definition.real_vms
-    found = [(await level.driver.addresses()).vms for level in levels]
-    return {name: address for vms in found for name, address in vms.items() if name not in without_journal}
-
-
 @contextlib.asynccontextmanager
 async def _start_lab(
     scenario: Scenario, lab: Lab, home: Path, progress: Progress, image: str | None
 ) -> AsyncIterator[RunningLab]:
     """Start the scenario's lab, from a separate process if the scenario kills the orchestrator."""
     name = f"scenario-{scenario.name[:40]}-{secrets.token_hex(6)}"  # unique, and too long for a cluster name
+    variables = {"HVC_COMPOSE": "0", "HVC_STATE": str(home.absolute()), "HVC_LAB": name}
     if image is not None:
         async with compose_project.up(lab, name, image, progress) as driver:
             yield RunningLab(
-                driver, compose_project.OrchestratorContainer(driver), guests=next(iter(guest_labs(driver)), None)
+                driver,
+                compose_project.OrchestratorContainer(driver),
+                guests=next(iter(guest_labs(driver)), None),
+                variables={"HVC_COMPOSE": "1", "HVC_PROJECT": driver.project},
             )
     elif KillOrchestrator in fault_kinds(scenario):
         async with detached.started(lab, LabDir(home / name)) as (driver_alone, orchestrator):
-            yield RunningLab(driver_alone, orchestrator)
+            yield RunningLab(driver_alone, orchestrator, variables=variables)
     else:
         directory = LabDir(home / name)
         async with launcher.tied(lab, directory, StartOptions(tied=True)) as tied:
             if scenario.guests is None:
-                yield RunningLab(tied)
+                yield RunningLab(tied, variables=variables)
             else:
-                yield RunningLab(tied, guests=GuestLab(directory.guest(scenario.guests.name)))
-
-
-async def _verify(clients: VmClients, progress: Progress) -> str:
-    for verdict in await clients.verify():
-        if verdict.problems:
-            return f"{verdict.vm}: {'; '.join(verdict.problems[:3])}"
-        progress(f"{verdict.vm}: verified {count(verdict.acknowledged, 'acknowledged write')}")
-    return ""
-
-
-async def _check_invariants(levels: Sequence[ClusterUnderTest]) -> str:
-    found = [problem for level in levels for problem in await level.violations()]
-    return "; ".join(found[:3])
+                yield RunningLab(tied, guests=GuestLab(directory.guest(scenario.guests.name)), variables=variables)
 
 
 class ScenarioRunner:
     """Runs a scenario's steps in a running lab. `levels` holds the host cluster, then the guest cluster if any."""
 
     def __init__(
-        self, scenario: Scenario, levels: Sequence[ClusterUnderTest], progress: Progress = launcher.silent
+        self,
+        scenario: Scenario,
+        levels: Sequence[ClusterUnderTest],
+        progress: Progress = launcher.silent,
+        judged: JudgedRun | None = None,
     ) -> None:
+        self._judged = judged
         self._scenario = scenario
         self._levels = levels
         self.progress = progress
@@ -329,7 +364,7 @@ class ScenarioRunner:
             try:
                 await level.observer.until(lambda now: not self._missing(now), "a healthy lab", limit_s, clients=True)
             except Failure as error:
-                return f"after everything was repaired: {error.text}"
+                return error.text
         return ""
 
     def _missing(self, snapshot: Snapshot) -> list[str]:
@@ -347,6 +382,22 @@ class ScenarioRunner:
         facts = sorted([fact for level in self._levels for fact in await level.last_facts()])
         for at_us, line in facts:
             self.progress(f"{(at_us - facts[-1][0]) / US_PER_S:+8.3f} s  {line}")
+
+    async def _inject_and_record(self, action: Action) -> None:
+        """Inject an action, and record it unless the watcher can see it."""
+        if self._judged is None:
+            await self._inject(action)
+            return
+        recorder = self._judged.recorder
+        if recorder.pending_failovers() and recorder.timeline.began.criteria is not None:
+            await recorder.poll()  # the new owners must be known before a lost host returns
+        if not isinstance(action, UNSEEN):
+            await self._inject(action)
+            await self._judged.watcher.poll()
+            return
+        fault = recorder.begin_fault(name_of(action.kind), describe_action(action), FaultImpact.FAILOVER)
+        await self._inject(action)
+        recorder.end_fault(fault)
 
     async def _inject(self, fault: Action) -> None:
         """Inject a fault into the host cluster, the guest cluster or both, depending on its target."""
@@ -377,7 +428,7 @@ class ScenarioRunner:
             self._remembered = await self._observe()
         if step.action is not None:
             before = self._fault_state()
-            await self._inject(step.action)
+            await self._inject_and_record(step.action)
             self.no_effect += no_effect_notes(number, step.action, before, self._fault_state())
             guests = self._scenario.guests
             level = self._levels[guests is not None and targets_guests(step.action, guests)]

@@ -2,10 +2,12 @@
 
 from __future__ import annotations
 
-from model.cluster.definition import Extent
 from model.cluster.vocabulary import FencingToken, LunId, NodeId, ReservationKey
 from model.history.invariants import (
+    ArrayLayout,
     ExecutedCommand,
+    HeldExtent,
+    NamedExtent,
     one_leader_per_term,
     one_owner_per_fencing_token,
     one_writer,
@@ -64,14 +66,14 @@ def test_assignment_with_two_owners_or_no_reason_is_reported() -> None:
 
 
 def test_write_to_extent_claimed_by_another_node_is_reported() -> None:
-    extents, volumes = {"D1": (LunId(2), Extent(1, 9)), "D2": (LunId(2), Extent(10, 9))}, {LunId(2): "Volume1"}
+    extents = (NamedExtent("D1", LunId(2), 1, 10), NamedExtent("D2", LunId(2), 10, 19))
 
     def write(node: int, lba: int) -> ExecutedCommand:
         key = ReservationKey(FencingToken(5), NodeId(node)).encode()
         return ExecutedCommand(LunId(2), "WRITE", f"node-{node}", key, lba)
 
-    def violations(*rows: ExecutedCommand) -> list[str]:
-        return one_writer_per_extent(rows, extents, volumes)
+    def violations(*rows: ExecutedCommand, held: tuple[HeldExtent, ...] = ()) -> list[str]:
+        return one_writer_per_extent(rows, ArrayLayout({}, {LunId(2): "Volume1"}, extents, held))
 
     good = [write(1, 1), write(1, 2), write(2, 10), write(2, 11), write(1, 3), write(2, 1)]
     assert violations(*good, write(1, 4), write(2, 4)) == [], "the old owner may write until the new one does"
@@ -85,3 +87,6 @@ def test_write_to_extent_claimed_by_another_node_is_reported() -> None:
     assert violations(*layer, write(2, 1), write(2, 11)) == [], "a differencing layer follows its anchor"
     assert violations(*layer, write(2, 11)), "the writer has claimed no anchor"
     assert violations(*layer, write(2, 1), write(2, 11), write(1, 12)), "the old owner writes to the layer"
+    held = (HeldExtent(LunId(2), 1, NodeId(1)), HeldExtent(LunId(2), 30, NodeId(1), differencing=True))
+    assert violations(write(1, 2), write(1, 31), write(2, 1), write(2, 32), held=held) == [], "claimed before the run"
+    assert violations(write(1, 31), write(2, 32), held=held), "an earlier claim protects its extent too"

@@ -16,11 +16,11 @@ from model.cluster.vocabulary import (
 )
 from model.errors import Exit
 from model.lab.lab import Lab
+from model.scenario.criteria import Criteria
 from model.status.view import (
     GroupView,
     View,
 )
-from orchestrator.clients.journal_check import JournalVerdict
 from orchestrator.demos import lab_files, outcomes, topology
 from orchestrator.demos.catalogue import DEFAULT, DEMOS, LESSONS, lab_text
 from orchestrator.demos.outcomes import NO_CLUSTER, FaultOutcome
@@ -28,6 +28,9 @@ from orchestrator.demos.stage import Stage
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.verdict.timeline import RunTimeline
+from orchestrator.verdict.writes import compare_writes
+from tests.orchestrator.verdict.histories import ImaginedRun
 from tests.support.hvc import Hvc
 
 BOTH = lab_files.read(lab_files.BOTH)
@@ -143,11 +146,15 @@ def test_guest_cluster_demo_passes_its_checks_and_cleans_up(hvc: Hvc, name: str)
     assert not any((hvc.folder / "state" / "hvcluster").iterdir())
 
 
-@pytest.mark.parametrize(("problems", "lost"), [((), "none"), (("the journal cannot be read: no reply",), "unknown")])
-async def test_summary_reports_no_loss_only_if_the_data_was_read(problems: tuple[str, ...], lost: str) -> None:
-    probe, narrator = AsyncMock(), Mock()
-    probe.verify.return_value = JournalVerdict("D1", 0, 0, (), problems, complete=not problems)
-    stage = Stage(Mock(), Mock(), None, narrator, probe, outcomes=[FaultOutcome("Kill", "D1", "", NO_CLUSTER, 1.0)])
+@pytest.mark.parametrize(("error", "lost"), [("", "none"), ("no reply", "unknown")])
+async def test_summary_reports_no_loss_only_if_the_data_was_read(error: str, lost: str) -> None:
+    run = ImaginedRun(Criteria())
+    run.fail_over()
+    history = run.end(error)
+    narrator = Mock()
+    recorder = AsyncMock(history=history, timeline=RunTimeline(history))
+    recorder.probe.verify.return_value = compare_writes(history)["D1"]
+    stage = Stage(Mock(), Mock(), None, narrator, recorder, outcomes=[FaultOutcome("Kill", "D1", "", NO_CLUSTER, 1.0)])
     await stage.verify("D1")
     assert rendered(outcomes.table(stage.outcomes))[3].split("|")[-2].strip() == lost
-    assert narrator.check.call_args.args[0] is (not problems)
+    assert narrator.check.call_args.args[0] is (not error)

@@ -13,7 +13,8 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit
-from orchestrator.clients.role_probe import RoleProbe
+from orchestrator.clients.probe import Probe
+from orchestrator.clients.services import ROLE_CLIENTS
 from tests.support.hvc import TIMEOUT_S, Hvc, until_gone
 
 pytestmark = pytest.mark.system
@@ -90,20 +91,21 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 async def test_role_loses_no_write_when_owners_are_frozen_and_killed(shop: Shop) -> None:
     address = shop.groups()["Orders"]["Address"]
-    async with RoleProbe("Orders", "Database", address) as probe:
-        assert await probe.until_acknowledged(10, TIMEOUT_S)
+    async with Probe({}) as probe:
+        probe.add("Orders", ROLE_CLIENTS["Database"](address))
+        assert await probe.until_written("Orders", 10, TIMEOUT_S)
         for break_it, node in (("freeze", NODES[0]), ("kill", "")):
             owner = node or shop.groups()["Orders"]["OwnerNode"]
             await asyncio.to_thread(shop.ok, break_it, owner)
             await asyncio.to_thread(shop.until, partial(shop.away_from, owner))
-            assert await probe.until_acknowledged(10, TIMEOUT_S)
+            assert await probe.until_written("Orders", 10, TIMEOUT_S)
             if break_it == "freeze":
                 await asyncio.to_thread(shop.ok, "thaw", owner)
                 # If the frozen node held the witness, only two votes count until the witness is won or the node votes
                 # again. Killing one of those two would rightly end quorum.
                 await asyncio.to_thread(shop.ok, "status", "--wait", str(TIMEOUT_S))
         await probe.pause()
-        verdict = await probe.verify()
+        verdict = await probe.verify("Orders")
         assert verdict.problems == ()
         assert verdict.acknowledged >= 30
 

@@ -17,7 +17,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from model.errors import Exit, Failure
-from orchestrator.clients.journal_check import JournalVerdict
+from orchestrator.verdict.writes import ReadBackResult
 from tools.bench import __main__ as bench
 from tools.bench import harness, labs, model_check, mutants
 from tools.bench.harness import BenchRun
@@ -72,8 +72,8 @@ def test_failed_check_and_failure_are_reported_with_the_figures_so_far() -> None
 
 
 def test_lost_writes_are_unknown_if_any_journal_is_unreadable() -> None:
-    read = JournalVerdict("D1", 3, 5, (1,), ("two are lost",), frozenset({"a", "b"}))
-    unread = JournalVerdict("D2", 0, 5, (), ("the journal cannot be read: no reply",), complete=False)
+    read = ReadBackResult("D1", 5, lost=2)
+    unread = ReadBackResult("D2", 5, error="no reply")
     assert (labs.lost_writes([read, read]), labs.lost_writes([read, unread])) == (4, "unknown")
 
 

@@ -18,12 +18,12 @@ from model.cluster.vocabulary import LunId, NodeId
 from model.history.recorded import RecordedFact
 from model.lab.lab import Lab, LabLun, LabNode, LabVm
 from model.status.view import View
-from orchestrator.clients.journal_check import JournalVerdict
 from orchestrator.disks import images
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
+from orchestrator.verdict.writes import ReadBackResult
 from runtime.process import parent, ready
 
 DEADLINE_S: Final = 60.0
@@ -79,11 +79,9 @@ async def healthy_status(observer: Observer, deadline_s: float = DEADLINE_S) -> 
     return best
 
 
-def lost_writes(verdicts: Sequence[JournalVerdict]) -> int | str:
+def lost_writes(verdicts: Sequence[ReadBackResult]) -> int | str:
     """Return the number of acknowledged writes that are lost, or "unknown" if a journal could not be read."""
-    return (
-        sum(len(verdict.lost) for verdict in verdicts) if all(verdict.complete for verdict in verdicts) else "unknown"
-    )
+    return "unknown" if any(verdict.error for verdict in verdicts) else sum(verdict.lost for verdict in verdicts)
 
 
 def now_us() -> int:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import time
 from typing import TYPE_CHECKING, Any
 
 import click
@@ -14,8 +15,10 @@ from model.errors import Exit, Failure
 from model.formats.counts import count
 
 if TYPE_CHECKING:
-    from orchestrator.clients.journal_check import JournalVerdict
-    from orchestrator.clients.probe import ClientStats, Gap
+    from orchestrator.driver.driver import Driver
+    from orchestrator.verdict.gaps import ClientStats, Gap
+    from orchestrator.verdict.judge import RunVerdict
+    from orchestrator.verdict.writes import ReadBackResult
 
 
 @click.command()
@@ -34,8 +37,8 @@ def probe(
     request that takes at least half a second. A gap that is still in progress when the probe ends is reported too. The
     probe also verifies the last 10,000 records written before it started.
 
-    Exits with status 1 if an acknowledged write is lost, the record chain is broken, a fencing token decreases, the
-    journal is unreadable, or no request succeeds.
+    Exit status: 1 if an acknowledged write is lost, the record chain is broken, a disk had two writers, or a VM is down
+    at the end; 9 if the evidence is not enough to pass. `hvc chaos --watch` also judges the gaps.
 
     \b
     hvc probe D1 --seconds 30      in another terminal: hvc kill HyperV-1
@@ -44,8 +47,9 @@ def probe(
     driver = current_driver(selector)
 
     async def work() -> int:
-        from orchestrator.clients.probe import STALL_S, Probe
         from orchestrator.operate.groups import group_name
+        from orchestrator.verdict.judge import EXIT_STATUSES
+        from orchestrator.verdict.report import describe_check
 
         addresses = (await driver.addresses()).vms
         real = driver.definition.real_vms
@@ -61,24 +65,42 @@ def probe(
             if candidates:
                 remedy = f"probe one of: {candidates}"
             raise Failure(Exit.REFUSED, f"{text} client endpoint", remedy)
-        targets = {name: addresses[name] for name in names}
-        async with Probe(targets, interval_ms / 1000, write=not read_only, stall_s=STALL_S) as client:
-            await client.run(seconds)
-            broken = False
-            for name in names:
-                row = _probe_row(client.stats[name], None if read_only else await client.verify(name))
-                broken = broken or bool(row["problems"]) or not row["answers"]
-                click.echo(json.dumps(row) if as_json else _probe_line(row))
-        return Exit.FAILED if broken else Exit.OK
+        verdict = await _record(driver, names, seconds, interval_ms / 1000, write=not read_only)
+        for name, stats in verdict.timeline.clients.items():
+            row = _probe_row(stats, verdict.read_backs.get(name))
+            click.echo(json.dumps(row) if as_json else _probe_line(row))
+        for check in verdict.problems:
+            click.echo(f"{check.outcome.value}: {check.name}: {describe_check(check)}", err=True)
+        for note in verdict.timeline.notes:
+            click.echo(f"note: {note}", err=True)
+        return EXIT_STATUSES[verdict.outcome]
 
     return asyncio.run(work())
 
 
-def _probe_row(seen: ClientStats, verdict: JournalVerdict | None) -> dict[str, Any]:
+async def _record(driver: Driver, vms: list[str], seconds: float, interval_s: float, *, write: bool) -> RunVerdict:
+    from orchestrator.clients.probe import EARLIER_RECORDS, REQUEST_S
+    from orchestrator.observe.observer import Observer
+    from orchestrator.recording.group_clients import ClientChoice
+    from orchestrator.recording.recorder import RecorderOptions, RunRecorder
+
+    clients = ClientChoice(only=vms, write=write, earlier_records=EARLIER_RECORDS)
+    options = RecorderOptions("probe", interval_s=interval_s, planned_s=seconds, clients=clients)
+    async with Observer(driver) as observer, RunRecorder([observer], options) as recorder:
+        await asyncio.sleep(seconds)
+        # A request that hangs has neither failed nor succeeded yet.
+        ended_s = time.monotonic()
+        stats = recorder.probe.stats.values()
+        await recorder.probe.until(lambda: all(one.error or one.is_served_since(ended_s) for one in stats), REQUEST_S)
+        await recorder.finish()
+        return await recorder.verdict()
+
+
+def _probe_row(seen: ClientStats, verdict: ReadBackResult | None) -> dict[str, Any]:
     def ms(gap: Gap | None) -> float | None:
         return None if gap is None else round(gap.seconds * 1000, 1)
 
-    checked = verdict if verdict is not None and verdict.complete else None
+    checked = verdict if verdict is not None and not verdict.error else None
     return {
         "vm": seen.vm,
         "answers": seen.successes,

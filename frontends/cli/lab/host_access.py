@@ -7,7 +7,7 @@ from __future__ import annotations
 
 import json
 import shlex
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
@@ -18,6 +18,7 @@ from model.formats.addresses import is_loopback
 from model.formats.toml_resources import SCRIPT
 from model.lab import blob_account
 from model.lab.lab import Lab
+from model.scenario.criteria import Criteria
 
 _HARMLESS_PROPERTIES: Final = frozenset({"name", "port"})
 """Resource properties that are safe without `--trust`. Any other property, including a new one, requires it."""
@@ -63,9 +64,21 @@ def host_access(lab: Lab, lab_file: Path | None = None) -> list[HostAccess]:
     return found
 
 
+def commands_of(criteria: Criteria | None) -> list[HostAccess]:
+    """Return the commands in a scenario's `[verdict]`."""
+    commands = {} if criteria is None else {"workload": criteria.workload, "verify": criteria.verify}
+    return [HostAccess(f"`{key}`", "runs the command", command) for key, command in commands.items() if command]
+
+
 def require_trust(file: object, lab: Lab, lab_file: Path | None = None, *, trusted: bool) -> None:
     """Raise Failure (REFUSED) listing the results of `host_access`, unless there are none or `file` is trusted."""
-    if not trusted and (found := host_access(lab, lab_file)):
+    if not trusted:
+        refuse_access(file, host_access(lab, lab_file))
+
+
+def refuse_access(file: object, found: Sequence[HostAccess]) -> None:
+    """Raise Failure (REFUSED) if an untrusted file asks for any access."""
+    if found:
         text = "\n".join([f"{file} reaches outside its lab; nothing was started", *map(str, found)])
         raise Failure(Exit.REFUSED, text, "if you accept all of this, add --trust")
 

@@ -22,7 +22,7 @@ from orchestrator.driver.state_home import state_home
 from orchestrator.waiting import reporting
 from runtime.process import loop
 
-from .host_access import require_trust
+from .host_access import commands_of, host_access, refuse_access
 from .lab_files import other_lab_option, print_not_emulated, read_lab, read_scenario, scenario_files
 
 if TYPE_CHECKING:
@@ -49,7 +49,7 @@ if TYPE_CHECKING:
 @click.option(
     "--time-scale",
     type=click.FloatRange(*LIMITS["time_scale"]),
-    help="Multiply Windows Server's timers by this factor. Default: 0.1, or 0.3 with --compose.",
+    help="Multiply Windows Server's timers by this factor. Default: as recorded, 0.1, or 0.3 with --compose.",
 )
 @state_option
 @junit_option
@@ -85,7 +85,8 @@ def run(
     If you pass a lab file, it runs with a default scenario in which one host fails and then returns.
 
     Exit status: 1 if an expectation fails, an invariant is violated or an acknowledged write is lost; 2 if a fault is
-    available only in the simulator; 3 if a file is missing; 4 if a file needs --trust; 6 if a file is invalid.
+    available only in the simulator; 3 if a file is missing; 4 if a file needs --trust; 6 if a file is invalid; 9 if
+    nothing failed, but the evidence is not enough to pass.
 
     \b
     hvc run node-killed
@@ -104,11 +105,12 @@ def run(
     if running and not compose:  # the variable selects a running lab, and must not move new labs into containers
         compose = click.BOOL(os.environ.get("HVC_COMPOSE") or "0")
     files = scenario_files(paths)
-    driver = _selector(name, state, compose=compose).driver() if running else None
+    selector = _selector(name, state, compose=compose)
+    driver = selector.driver() if running else None
     if driver is None:
         scenarios = _read_for_new_labs(files, lab_file, trust=trust, secure=secure)
     else:
-        scenarios = _read_for_running_lab(files, driver)
+        scenarios = _read_for_running_lab(files, driver, trust=trust)
 
     def print_step(text: str) -> None:
         if verbose:
@@ -116,7 +118,7 @@ def run(
 
     async def play(scenario: Scenario) -> ScenarioResult:
         if driver is not None:
-            return await run_in_running_lab(scenario, driver, print_step)
+            return await run_in_running_lab(scenario, driver, print_step, selector.variables())
         container_image = (image or IMAGE) if compose else None
         kinds = [Transport(transport) for transport in transports]
         return await run_in_new_lab(scenario, state or state_home(), print_step, container_image, kinds, time_scale)
@@ -138,11 +140,12 @@ def _read_for_new_labs(files: Sequence[Path], lab_file: Path | None, *, trust: b
     scenarios = [read_scenario(file, lab) for file in files]
     require_real(*scenarios)
     for file, scenario in zip(files, scenarios, strict=True):
-        require_trust(file, scenario.lab, scenario.outside_file, trusted=trust)
+        if not trust:
+            refuse_access(file, [*host_access(scenario.lab, scenario.outside_file), *commands_of(scenario.criteria)])
     return [replace(scenario, lab=secured(scenario.lab, requested=secure)) for scenario in scenarios]
 
 
-def _read_for_running_lab(files: Sequence[Path], driver: Driver) -> list[Scenario]:
+def _read_for_running_lab(files: Sequence[Path], driver: Driver, *, trust: bool) -> list[Scenario]:
     """Read scenarios, and check their names against the running lab. Their own labs are ignored."""
     from frontends.running_lab import lab_for_scenarios
     from orchestrator.scenario.lab import require_real
@@ -156,6 +159,9 @@ def _read_for_running_lab(files: Sequence[Path], driver: Driver) -> list[Scenari
         lab = asyncio.run(current_lab())
     scenarios = [read_scenario(file, lab) for file in files]
     require_real(*scenarios)
+    for file, scenario in zip(files, scenarios, strict=True):
+        if not trust:
+            refuse_access(file, commands_of(scenario.criteria))
     return scenarios
 
 
@@ -168,40 +174,68 @@ def _play_all(
     as_json: bool,
 ) -> int:
     """Run the scenarios in turn, report their results, and return the exit status."""
-    from model.formats.junit import scenario_case
-    from orchestrator.observe.snapshot import unverified_note
+    from model.formats.junit import JunitCase, JunitOutcome
 
-    async def work() -> bool:
-        all_passed = True
+    async def work() -> Exit:
         for number, scenario in enumerate(scenarios, 1):
             if len(scenarios) > 1:
                 click.echo(f"{number} of {len(scenarios)}: {scenario.name}", err=True)
             with reporting(progress if scenario.lab.real_vms else None):  # a guest can take minutes to boot
-                outcome = await play(scenario)
-            all_passed = all_passed and not outcome.broken
-            notes = (unverified_note(outcome.unverified), *outcome.no_effect, *outcome.power_cuts)
-            cases.append(scenario_case(outcome.name, outcome.broken, outcome.seconds, notes))
-            click.echo(_line(outcome, where, as_json))
+                result = await play(scenario)
+            cases.append(
+                JunitCase(result.name, result.verdict.outcome, result.broken, result.seconds, _details(result))
+            )
+            click.echo(_json_line(result, where) if as_json else _lines(result))
             print_not_emulated(scenario.lab)
-        return all_passed
+        outcomes = {case.outcome for case in cases}
+        if JunitOutcome.FAILED in outcomes:
+            return Exit.FAILED
+        return Exit.INCONCLUSIVE if JunitOutcome.INCONCLUSIVE in outcomes else Exit.OK
 
-    async def until_stopped() -> bool | None:
+    async def until_stopped() -> Exit | None:
         return await loop.until_stopped(loop.install(), work(), "scenarios")
 
     with junit_report(junit, "hvc run") as cases:
-        passed = asyncio.run(until_stopped())
-        if passed is None:
+        status = asyncio.run(until_stopped())
+        if status is None:
             raise KeyboardInterrupt
-    return Exit.OK if passed else Exit.FAILED
+    return status
 
 
-def _line(outcome: ScenarioResult, where: str, as_json: bool) -> str:
-    from orchestrator.observe.snapshot import unverified_note
+def _details(result: ScenarioResult) -> tuple[str, ...]:
+    """Return the lines below a scenario's result: the checks that have not passed, their context, and the notes."""
+    from orchestrator.verdict.check import NOT_CHECKED
+    from orchestrator.verdict.report import context_lines, describe_check
 
-    if as_json:
-        fields = {"scenario": outcome.name, "on": where, "ok": not outcome.broken, "problem": outcome.broken}
-        notes = {"no_effect": outcome.no_effect, "not_verified": outcome.unverified, "power_cuts": outcome.power_cuts}
-        return json.dumps({**fields, "seconds": round(outcome.seconds, 1), **notes})
-    verdict = f"FAILED  {outcome.broken}" if outcome.broken else "passed" + unverified_note(outcome.unverified, "; ")
-    verdict += "".join(f"\n  note: {note}" for note in (*outcome.no_effect, *outcome.power_cuts))
-    return f"{outcome.name:<32} {outcome.seconds:5.1f} s  {verdict}"
+    verdict = result.verdict
+    lines = [f"-> {check.remedy}" for check in verdict.problems[:1] if check.remedy]
+    others = verdict.problems[1:] + [check for check in verdict.checks if check.outcome is NOT_CHECKED]
+    lines += [f"{check.outcome.value}: {check.name}: {describe_check(check)}" for check in others]
+    lines += context_lines(verdict)
+    lines += [f"note: {note}" for note in (*result.no_effect, *result.power_cuts, *verdict.timeline.notes)]
+    if verdict.problems and verdict.busy_warning:
+        lines.append(f"warning: {verdict.busy_warning}")
+    return tuple(lines)
+
+
+def _lines(result: ScenarioResult) -> str:
+    outcome = f"{result.verdict.outcome.name}  {result.broken}" if result.broken else "passed"
+    return "\n  ".join([f"{result.name:<32} {result.seconds:5.1f} s  {outcome}", *_details(result)])
+
+
+def _json_line(result: ScenarioResult, where: str) -> str:
+    from orchestrator.verdict.report import check_documents
+
+    document = {
+        "scenario": result.name,
+        "on": where,
+        "outcome": result.verdict.outcome.value,
+        "ok": not result.verdict.problems,
+        "problem": result.broken,
+        "seconds": round(result.seconds, 1),
+        "checks": check_documents(result.verdict),
+        "notes": result.verdict.timeline.notes,
+        "no_effect": result.no_effect,
+        "power_cuts": result.power_cuts,
+    }
+    return json.dumps(document)

@@ -19,6 +19,8 @@ from model.lab.scenario_file import Scenario
 from sim.explore.trace import digest, trace
 from sim.scenario.run import run
 
+NO_VERDICT = "the simulator checks neither the limits nor the commands in [verdict]; `hvc run` does"
+
 
 @click.command("run")
 @click.argument("paths", metavar="FILES...", nargs=-1, required=True, type=FileOrExample("scenarios", "labs"))
@@ -93,10 +95,11 @@ def _run_seeds(
 ) -> Iterator[JunitCase]:
     """Run a scenario with each seed. Yield and print each result."""
     guests = [vm.name for vm in scenario.lab.real_vms]
+    unchecked = [] if scenario.criteria is None else [NO_VERDICT]
     for seed in seeds:
         began_s = time.monotonic()
         outcome = run(scenario, seed)
-        notes = (outcome.warning, *outcome.no_effect, *(f"{vm}: not verified" for vm in guests))
+        notes = (outcome.warning, *outcome.no_effect, *(f"{vm}: not verified" for vm in guests), *unchecked)
         yield scenario_case(f"{scenario.name} (seed {seed})", outcome.problem, time.monotonic() - began_s, notes)
         if facts:
             for fact in outcome.facts:
@@ -111,6 +114,7 @@ def _run_seeds(
                 "virtual_s": outcome.virtual_s,
                 "trace": digest(trace(outcome.facts, outcome.problem)),
                 "not_verified": guests,
+                "notes": unchecked,
             }
             print(json.dumps(values), flush=True)
             continue
@@ -118,7 +122,7 @@ def _run_seeds(
         print(f"{scenario.name}: {verdict} ({outcome.virtual_s:.1f} virtual seconds, seed {seed})")
         if outcome.warning:
             click.echo(f"  {outcome.warning}", err=True)
-        for note in outcome.no_effect:
+        for note in (*outcome.no_effect, *unchecked):
             print(f"  note: {note}")
         if console:
             from frontends.cli.lab.console import show_history

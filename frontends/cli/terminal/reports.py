@@ -49,7 +49,7 @@ def junit_report(path: Path | None, suite: str) -> Iterator[list[JunitCase]]:
         yield cases
     except BaseException as error:
         reason = error.text if isinstance(error, Failure) else f"it was ended by {type(error).__name__}"
-        cases.append(JunitCase("the run finishes", JunitOutcome.UNKNOWN, reason))
+        cases.append(JunitCase("the run finishes", JunitOutcome.INCONCLUSIVE, reason))
         raise
     finally:
         if path is not None:

@@ -1300,6 +1300,9 @@ class SanCounters(_message.Message):
 
     COUNTERS_FIELD_NUMBER: _builtins.int
     LUNS_FIELD_NUMBER: _builtins.int
+    NEXT_JOURNAL_SEQUENCE_FIELD_NUMBER: _builtins.int
+    next_journal_sequence: _builtins.int
+    """the number of the next row of the journal"""
     @_builtins.property
     def counters(self) -> _containers.ScalarMap[_builtins.str, _builtins.int]: ...
     @_builtins.property
@@ -1309,10 +1312,11 @@ class SanCounters(_message.Message):
         *,
         counters: _abc.Mapping[_builtins.str, _builtins.int] | None = ...,
         luns: _abc.Mapping[_builtins.int, Global___SanTally] | None = ...,
+        next_journal_sequence: _builtins.int = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["counters", b"counters", "luns", b"luns"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["counters", b"counters", "luns", b"luns", "next_journal_sequence", b"next_journal_sequence"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

@@ -22,7 +22,8 @@ from node.rhs.lun import DISK_TIMEOUT_S, DiskGone, LunDevice
 from node.rhs.services.ipp import DelimiterTag, Message, Tag, decode, encode, values_of
 from node.rhs.services.service import HttpService
 from node.rhs.types import CannotRun, ResourceEntryPoints
-from orchestrator.clients.role_probe import PrintSpoolerClient, RoleProbe
+from orchestrator.clients.probe import Probe
+from orchestrator.clients.services import ROLE_CLIENTS, PrintSpoolerClient
 from orchestrator.driver.driver import Address, Addresses
 from orchestrator.observe.client_check import request_errors
 from runtime.process import ports
@@ -48,8 +49,9 @@ async def test_terminate_does_not_wait_for_a_frozen_array(owner: Owner, san: San
     service = TYPES["Database"]({"disk": owner.address})
     assert isinstance(service, HttpService)
     await in_thread(service.online)
-    async with RoleProbe("Shop", "Database", service.serves, 0.0) as probe:
-        assert await probe.until_acknowledged(1, DEADLINE_S)
+    async with Probe({}, 0.0) as probe:
+        probe.add("Shop", ROLE_CLIENTS["Database"](service.serves))
+        assert await probe.until_written("Shop", 1, DEADLINE_S)
         san.signal(SIGSTOP)
         try:
             async with asyncio.timeout(DISK_TIMEOUT_S / 2):
@@ -126,22 +128,23 @@ async def test_acknowledged_writes_survive_failover(owner: Owner, kind: str) -> 
         assert isinstance(first, HttpService)
         await in_thread(first.online)
         assert await in_thread(first.is_alive)
-        async with RoleProbe("Shop", kind, first.serves, 0.0) as probe:
-            assert await probe.until_acknowledged(20, DEADLINE_S)
+        async with Probe({}, 0.0) as probe:
+            probe.add("Shop", ROLE_CLIENTS[kind](first.serves))
+            assert await probe.until_written("Shop", 20, DEADLINE_S)
             await owner.take(owner.two, NEW, victim=OLD)
             async with asyncio.timeout(DEADLINE_S):
                 while (reason := await in_thread(partial(health_error, first))) == "":
                     pass
             assert reason == "the disk has another owner: a write was refused"
-            acknowledged = probe.stats.successes
+            acknowledged = probe.stats["Shop"].acknowledged
             await in_thread(first.terminate)
 
             second = TYPES[kind]({"disk": successor.export("Shop", NEW.fencing_token, LUN), "port": port})
             services.append(second)
             await in_thread(second.online)
-            assert await probe.until_acknowledged(20, DEADLINE_S)
+            assert await probe.until_written("Shop", 20, DEADLINE_S)
             await probe.pause()
-            verdict = await probe.verify()
+            verdict = await probe.verify("Shop")
             assert verdict.problems == ()
             assert verdict.acknowledged >= acknowledged + 20
             await in_thread(second.offline)
@@ -165,7 +168,7 @@ async def test_probe_finds_job_printed_between_its_two_queries() -> None:
     app = web.Application()
     app.router.add_post("/", answer)
     async with TestServer(app) as server, ClientSession() as session:
-        assert await PrintSpoolerClient().read(session, str(server.make_url("/"))) == ["word"]
+        assert await PrintSpoolerClient(f"{server.host}:{server.port}").values(session, "") == ["word"]
 
 
 async def fetch(session: ClientSession, verb: str, url: str, data: bytes = b"", **headers: str) -> tuple[int, bytes]:

@@ -1,4 +1,4 @@
-"""Runs the user's `--workload` and `--verify` commands, and turns their exit status into a check."""
+"""Runs the user's `--workload` and `--verify` commands, and reports how they end."""
 
 from __future__ import annotations
 
@@ -8,10 +8,12 @@ import os
 import re
 import signal
 import subprocess
+import time
 from collections.abc import AsyncIterator, Callable, Mapping
 from typing import Final
 
-from model.formats.junit import JunitCase, JunitOutcome
+from model.values import replace
+from orchestrator.verdict.records import CommandEnded, CommandEnding
 
 STOP_S: Final = 10.0
 """How long a workload may take to exit after SIGTERM."""
@@ -33,6 +35,7 @@ class UserCommand:
         self._process = process
         self._progress = progress
         self._last_line = ""
+        self._output_ended_s: float | None = None
         self._reader = asyncio.create_task(self._read(), name=f"output of {option}")
 
     @property
@@ -47,6 +50,7 @@ class UserCommand:
             for line in lines:
                 self._show(line)
         self._show(pending)
+        self._output_ended_s = time.monotonic()
 
     def _show(self, line: bytes) -> None:
         if text := line.decode(errors="replace").strip():
@@ -57,30 +61,34 @@ class UserCommand:
         with contextlib.suppress(ProcessLookupError, PermissionError):
             os.killpg(self._process.pid, number)
 
-    async def stop(self) -> JunitCase:
-        """Send SIGTERM and return the result. Ending because of that signal counts as success."""
+    async def stop(self) -> CommandEnded:
+        """Send SIGTERM, and return how the command has ended."""
         was_running = not self.has_exited
         self._signal(signal.SIGTERM)
         await asyncio.wait([self._reader], timeout=STOP_S)  # the shell may exit before its children have finished
-        result = await self.result(STOP_S)
-        if was_running and self._process.returncode in (-signal.SIGTERM, 128 + signal.SIGTERM):
-            return JunitCase(result.name, JunitOutcome.PASSED, "it ran until it was stopped")
-        return result
+        ended = await self.wait(STOP_S)
+        if not was_running:
+            return replace(ended, at_s=self._output_ended_s or ended.at_s)
+        if ended.ending is CommandEnding.TIMED_OUT:
+            return ended
+        was_terminated = ended.status in (-signal.SIGTERM, 128 + signal.SIGTERM)
+        return replace(ended, ending=CommandEnding.TERMINATED if was_terminated else CommandEnding.STOPPED)
 
-    async def result(self, limit_s: float) -> JunitCase:
-        """Wait for the command to exit. The outcome is unknown if it is still running after `limit_s` seconds."""
-        name = f"--{self._option} succeeds"
-        try:
+    async def until_exit(self, limit_s: float) -> bool:
+        """Wait for the command to exit. Return False if it is still running after `limit_s` seconds."""
+        with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(limit_s):
                 while not self.has_exited:  # noqa: ASYNC110 - `wait` would also wait for children that keep the pipe open
                     await asyncio.sleep(POLL_S)
-        except TimeoutError:
-            return JunitCase(name, JunitOutcome.UNKNOWN, f"it did not exit within {limit_s:g} s")
-        finally:
-            await self.kill()
-        status = self._process.returncode
-        text = f"it exited with status {status}" + (f": {self._last_line}" if self._last_line else "")
-        return JunitCase(name, JunitOutcome.FAILED if status else JunitOutcome.PASSED, text)
+        return self.has_exited
+
+    async def wait(self, limit_s: float) -> CommandEnded:
+        """Wait for the command to exit, or kill it after `limit_s` seconds."""
+        has_exited = await self.until_exit(limit_s)
+        await self.kill()
+        if not has_exited:
+            return CommandEnded(self._option, CommandEnding.TIMED_OUT)
+        return CommandEnded(self._option, CommandEnding.EXITED, self._process.returncode or 0, self._last_line)
 
     async def kill(self) -> None:
         """End the command and its children, and read the rest of the output."""

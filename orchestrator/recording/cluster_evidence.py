@@ -1,0 +1,90 @@
+"""Records what one cluster reports during a run: its condition and its nodes' facts."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+
+from model.cluster.vocabulary import US_PER_S, NodeId
+from model.history.recorded import RecordedFact
+from orchestrator.driver.driver import Addresses
+from orchestrator.observe.observer import Observer
+from orchestrator.observe.snapshot import Snapshot
+from orchestrator.verdict import records as rec
+from orchestrator.verdict.history import HistoryFile
+
+from .conditions import GroupConditions, lost_hosts, why_blocked
+from .group_clients import GroupClients
+
+
+class ClusterEvidence:
+    """Follows one cluster. `snapshot` is the latest one."""
+
+    def __init__(
+        self, number: int, observer: Observer, clients: GroupClients, history: HistoryFile, start: Snapshot
+    ) -> None:
+        self.number = number
+        self.observer = observer
+        self.clients = clients
+        self.snapshot = start
+        self.conditions: dict[str, rec.GroupCondition] = {}
+        self._history = history
+        self._recorded: tuple[bool, dict[str, str], str] | None = None
+        self._last_facts: dict[NodeId, int] = {}
+        self._facts_from_us = 0
+        self._polling = asyncio.Lock()
+
+    def skip_earlier(self) -> None:
+        """Leave out the facts from before the run."""
+        self._last_facts = {node: view.last_fact for node, view in self.snapshot.replies.items()}
+        self._facts_from_us = time.time_ns() // 1000  # for the nodes that are down now
+
+    async def poll(self, hosts_allowed_s: float) -> None:
+        """Record what has changed. A guest cluster may also have to wait `hosts_allowed_s`. Raises Failure."""
+        async with self._polling:
+            self.snapshot = await self.observer.poll()
+            addresses = await self.observer.driver.addresses()
+            await self.clients.follow(self.snapshot, addresses)
+            self._record_condition(addresses, hosts_allowed_s)
+
+    def _record_condition(self, addresses: Addresses, hosts_allowed_s: float) -> None:
+        snapshot = self.snapshot
+        changed = {}
+        if snapshot.quorum:  # otherwise the database may be outdated
+            conditions = GroupConditions(snapshot)
+            for followed in self.clients.groups.values():
+                group = snapshot.group(followed.role.name)
+                if group is None:
+                    continue
+                probe = addresses.probes.get(group.name)
+                extra_s = hosts_allowed_s + (0.0 if probe is None else probe.boot_s)
+                condition = conditions.of(followed.role, group, extra_s=extra_s)
+                if condition != self.conditions.get(followed.client):
+                    changed[followed.client] = condition
+        self.conditions |= changed
+        state = (snapshot.quorum, lost_hosts(snapshot), why_blocked(snapshot))
+        if changed or state != self._recorded:
+            self._recorded = state
+            group_wait_s = snapshot.definition.timing().group_wait / US_PER_S
+            self._history.add(rec.ClusterObserved(self.number, *state, group_wait_s, changed))
+
+    async def read_facts(self) -> None:
+        """Record the facts that the nodes in the latest snapshot have added."""
+        addresses = self.clients.addresses.nodes
+        for node, view in self.snapshot.replies.items():
+            if view.last_fact < self._last_facts.get(node, 0):  # the node was wiped
+                del self._last_facts[node]
+            known = self._last_facts.get(node, 0)
+            if view.last_fact == known or node not in addresses:
+                continue
+            async for fact in self.observer.facts(node, addresses[node], start=known + 1):
+                # A newer fact would make this view look like a wiped node's.
+                if self._last_facts.get(node, 0) < fact.sequence <= view.last_fact:
+                    self._record_fact(fact)
+
+    def _record_fact(self, fact: RecordedFact) -> None:
+        self._last_facts[fact.node] = fact.sequence
+        if fact.wall_us >= self._facts_from_us:
+            age_s = time.time() - fact.wall_us / US_PER_S  # containers in a VM have another monotonic clock
+            node = self.snapshot.node_name(fact.node)
+            self._history.add(rec.FactLogged(self.number, node, fact, at_s=time.monotonic() - max(0.0, age_s)))

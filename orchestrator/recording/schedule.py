@@ -1,0 +1,41 @@
+"""Collects the faults of a run as the steps of a scenario, so that it can be replayed."""
+
+from __future__ import annotations
+
+import time
+
+from model.scenario.actions import Action
+from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
+from model.values import replace
+
+
+class Schedule:
+    """The steps so far. A scenario's times are at Windows Server's speed, so real times are divided by the scale.
+
+    `omitted` describes what has happened but has no step.
+    """
+
+    def __init__(self, time_scale: float) -> None:
+        self.steps: list[ScenarioStep] = []
+        self.omitted: list[str] = []
+        self._time_scale = time_scale
+        self._caught_up_s = time.monotonic()
+
+    def action(self, action: Action) -> None:
+        self.steps.append(accepting_any_reply(ScenarioStep(action)))
+
+    def wait(self, real_s: float) -> None:
+        steps = self.steps
+        if not steps or steps[-1].expect is not None:
+            steps.append(ScenarioStep())
+        steps[-1] = replace(steps[-1], wait_s=round(steps[-1].wait_s + real_s / self._time_scale, 1))
+
+    def catch_up(self) -> None:
+        """Add a wait for the time since the last call."""
+        now_s = time.monotonic()
+        self.wait(now_s - self._caught_up_s)
+        self._caught_up_s = now_s
+
+    def expect(self, real_s: float, *, healthy: bool = False, served: tuple[str, ...] = ()) -> None:
+        expectation = Expectation(round(real_s / self._time_scale, 1), healthy=healthy, served=served)
+        self.steps.append(ScenarioStep(expect=expectation))

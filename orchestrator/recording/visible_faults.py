@@ -1,0 +1,119 @@
+"""Lists the faults that can be seen in a lab, whoever has caused them, each with its steps. Performs no I/O."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from typing import Final
+
+from model import operations as op
+from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import BUS_NAMES
+from model.links.names import describe_effect, describe_links, link_names
+from model.links.table import LinkKind, LinkRule
+from model.scenario import faults
+from model.scenario.actions import Action, Submit
+from model.scenario.link_changes import cuts_of
+from model.status.view import GroupView
+from orchestrator.driver.driver import LabMember
+from orchestrator.driver.state import ProcessRole, ProcessState
+from orchestrator.verdict.records import FaultImpact
+
+_SERVICES: Final[dict[str, tuple[str, Action, Action]]] = {
+    "san": ("array", faults.KillArray(), faults.StartArray()),
+    "witness": ("witness", faults.KillWitness(), faults.StartWitness()),
+    **{f"bus-{bus}": ("bus", faults.KillBus(bus), faults.StartBus(bus)) for bus in BUS_NAMES},
+}
+_PROCESS_IMPACTS: Final = {
+    ProcessRole.NODE: FaultImpact.FAILOVER,
+    ProcessRole.BUS: FaultImpact.NONE,
+    ProcessRole.WITNESS: FaultImpact.NONE,
+}
+_CUT_IMPACTS: Final = {LinkKind.NETWORK: FaultImpact.LASTING, LinkKind.WITNESS: FaultImpact.NONE}
+_LINK_OF_NETWORK: Final = {"cluster": "peers", "storage": "array", "heartbeat-a": "bus:A", "heartbeat-b": "bus:B"}
+
+
+@dataclass(frozen=True, slots=True)
+class VisibleFault:
+    """A fault, which its `text` identifies. Without `steps`, a scenario cannot express it."""
+
+    kind: str
+    text: str
+    impact: FaultImpact
+    steps: tuple[Action, ...] = ()
+    repair: Action | None = None
+    client: str = ""
+
+
+def process_faults(members: Iterable[LabMember]) -> Iterator[VisibleFault]:
+    """Yield the processes that are dead or frozen, and the networks from which Docker has disconnected them."""
+    for member in members:
+        if member.state is not ProcessState.RUNNING and member.is_needed:
+            yield process_fault(member, "freeze" if member.state is ProcessState.FROZEN else "kill")
+        for network in member.disconnected:
+            text = f"disconnect {member.name} from {network}"
+            if member.role is ProcessRole.NODE:
+                links = (_LINK_OF_NETWORK[network],)
+                cut = faults.CutLinks(member.name, links)
+                yield VisibleFault(
+                    "disconnect", text, FaultImpact.FAILOVER, (cut,), faults.HealLinks(member.name, links)
+                )
+            else:
+                yield VisibleFault("disconnect", text, _PROCESS_IMPACTS.get(member.role, FaultImpact.LASTING))
+
+
+def process_fault(member: LabMember, verb: str) -> VisibleFault:
+    """Return the fault "kill" or "freeze" of a process."""
+    name = member.name
+    text = f"{verb} {name}"
+    impact = _PROCESS_IMPACTS.get(member.role, FaultImpact.LASTING)
+    if member.role is ProcessRole.NODE and verb == "kill":
+        return VisibleFault(verb, text, impact, (faults.KillProcess(name),), faults.StartProcess(name))
+    if member.role is ProcessRole.NODE:
+        return VisibleFault(verb, text, impact, (faults.FreezeProcess(name),), faults.ThawProcess(name))
+    if name not in _SERVICES:
+        return VisibleFault(f"{verb}-{member.role.name.lower()}", text, impact)
+    noun, kill, start = _SERVICES[name]
+    if verb == "kill":
+        return VisibleFault(f"kill-{noun}", text, impact, (kill,), start)
+    return VisibleFault(f"freeze-{noun}", text, impact)
+
+
+def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
+    """Return the fault for an entry in the lab's table of link faults."""
+    node = cluster.node_name(rule.node)
+    links = tuple(link_names(cluster, rule))
+    text = f"{describe_links(cluster, [rule])}: {describe_effect(rule)}"
+    heal = faults.HealLinks(node, links)
+    if rule.impairment is None:
+        kind = "cut-array" if rule.kind is LinkKind.ARRAY else "cut-link"
+        impact = _CUT_IMPACTS.get(rule.kind, FaultImpact.FAILOVER)
+        return VisibleFault(kind, text, impact, tuple(cuts_of(cluster, rule)), heal)
+    unscaled = rule.impairment.scaled(1 / cluster.properties.time_scale)
+    step = faults.DegradeLinks(
+        node,
+        links,
+        rule.direction,
+        delay=_amount(unscaled.delay_us, "us"),
+        jitter=_amount(unscaled.jitter_us, "us"),
+        loss=_amount(100 * unscaled.loss, "%"),
+        duplicate=_amount(100 * unscaled.duplication, "%"),
+        rate=_amount(unscaled.bytes_per_s / 125, "kbit"),
+        mtu=unscaled.max_bytes,
+        duration=_amount(unscaled.lasts_us, "us"),
+        every=_amount(unscaled.every_us, "us"),
+    )
+    return VisibleFault("degrade", text, FaultImpact.LASTING, (step,), heal)
+
+
+def _amount(value: float, unit: str) -> str:
+    return f"{value:.12g}{unit}" if value else ""
+
+
+def stopped_group(group: GroupView, client: str) -> VisibleFault:
+    """Return the fault for a group that an operator has taken offline or paused."""
+    if group.paused:
+        return VisibleFault("pause-vm", f"pause {group.name}", FaultImpact.LASTING, client=client)
+    offline = Submit(op.Offline(group.name, "group"), retry=True)
+    online = Submit(op.Online(group.name, "group"), retry=True)
+    return VisibleFault("offline", f"take {group.name} offline", FaultImpact.LASTING, (offline,), online, client)

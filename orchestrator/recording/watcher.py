@@ -1,0 +1,141 @@
+"""Records the faults that another program, or a scenario's steps, cause in a lab."""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import Iterator, Sequence
+from typing import Final
+
+from model.errors import Failure
+from model.links.table import unexpired
+from orchestrator.driver.driver import LabMember
+from orchestrator.verdict import records as rec
+from runtime.process.link_store import wall_clock_us
+
+from .recorder import POLL_S as CLUSTER_POLL_S
+from .recorder import RunRecorder
+from .schedule import Schedule
+from .visible_faults import VisibleFault, link_fault, process_fault, process_faults, stopped_group
+
+POLL_S: Final = 0.2
+GUEST_NODE: Final = "guest-node"
+
+
+class FaultWatcher:
+    """Polls for faults during an `async with` block, and adds them to the history and to `schedule`."""
+
+    def __init__(self, recorder: RunRecorder) -> None:
+        self._recorder = recorder
+        self._driver = recorder.clusters[rec.HOSTS].observer.driver
+        self.schedule = Schedule(self._driver.definition.properties.time_scale)
+        self._active: dict[str, tuple[int, VisibleFault]] = {}
+        self._instances: dict[str, str] = {}
+        self._polling = asyncio.Lock()
+        self._task: asyncio.Task[None] | None = None
+
+    async def __aenter__(self) -> FaultWatcher:
+        await self.poll()
+        if self._active:
+            self._recorder.note(f"the run began with these faults: {'; '.join(self._active)}")
+        self._task = asyncio.create_task(self._run(), name="watch for faults")
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self._cancel()
+
+    async def stop(self) -> None:
+        """Poll for the last time, if the watcher runs. Raises Failure."""
+        if self._task is not None:
+            await self._cancel()
+            await self.poll()
+
+    async def _cancel(self) -> None:
+        task = self._task
+        self._task = None
+        if task is not None:
+            task.cancel()
+            await asyncio.wait([task])
+            if not task.cancelled():
+                task.result()
+
+    @property
+    def unrepaired(self) -> list[str]:
+        """The faults that are in force."""
+        return list(self._active)
+
+    async def _run(self) -> None:
+        while self._task is not None:
+            await asyncio.sleep(POLL_S)
+            try:
+                await self.poll()
+            except Failure as error:
+                self._recorder.error(f"cannot watch for faults: {error.text}")
+
+    async def poll(self) -> None:
+        """Record the faults that have begun or ended. Raises Failure."""
+        async with self._polling:
+            members = await self._driver.members()
+            visible = {fault.text: fault for fault in self._visible(members)}
+            self._begin_missed_restarts(members)
+            for text in [text for text in self._active if text not in visible]:
+                self._end(text)
+            for text, fault in visible.items():
+                if text not in self._active:
+                    self._begin(fault)
+            self._notice_recovery()
+
+    def _visible(self, members: Sequence[LabMember]) -> Iterator[VisibleFault]:
+        yield from process_faults(members)
+        for cluster in self._recorder.clusters:
+            snapshot = cluster.snapshot
+            for rule in unexpired(cluster.observer.driver.link_store.read().rules, wall_clock_us()):
+                yield link_fault(snapshot.definition, rule)
+            if cluster.number != rec.HOSTS:
+                for fault in process_faults(member for member in snapshot.members if member.node):
+                    yield VisibleFault(GUEST_NODE, f"guest node: {fault.text}", fault.impact)
+            for followed in cluster.clients.groups.values():
+                group = snapshot.group(followed.role.name)
+                condition = cluster.conditions.get(followed.client)
+                if group is not None and condition is not None and not condition.wanted:
+                    yield stopped_group(group, followed.client)
+
+    def _begin_missed_restarts(self, members: Sequence[LabMember]) -> None:
+        """Record the death of each process that was replaced between two polls."""
+        for member in members:
+            if not member.instance:
+                continue
+            fault = process_fault(member, "kill")
+            if self._instances.get(member.name, member.instance) != member.instance and fault.text not in self._active:
+                self._begin(fault)
+            self._instances[member.name] = member.instance
+
+    def _begin(self, fault: VisibleFault) -> None:
+        self._recorder.say(fault.text)
+        number = self._recorder.begin_fault(fault.kind, fault.text, fault.impact, client=fault.client)
+        self._active[fault.text] = (number, fault)
+        self.schedule.catch_up()
+        for step in fault.steps:
+            self.schedule.action(step)
+        dies_with_host = fault.kind == GUEST_NODE and len(self._active) > 1
+        if not fault.steps and not dies_with_host:
+            self.schedule.omitted.append(f"the fault '{fault.text}'")
+
+    def _end(self, text: str) -> None:
+        number, fault = self._active.pop(text)
+        self._recorder.say(f"  repaired: {text}")
+        self._recorder.end_fault(number)
+        if fault.repair is not None:
+            self.schedule.catch_up()
+            self.schedule.action(fault.repair)
+
+    def _notice_recovery(self) -> None:
+        """Record that the lab is healthy again, so that old faults do not account for a new outage."""
+        timeline = self._recorder.timeline
+        if self._active or not timeline.recovering_faults():
+            return
+        observed_s = timeline.last_change_s + 2 * CLUSTER_POLL_S
+        if time.monotonic() < observed_s or timeline.unserved_since(observed_s):
+            return
+        if not any(cluster.snapshot.unhealthy() for cluster in self._recorder.clusters):
+            self._recorder.history.add(rec.RecoveryEnded(timeline.last_change_s, awaited=False))

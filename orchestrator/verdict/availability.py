@@ -1,0 +1,215 @@
+"""Checks what the clients got: failovers in time, no outage without a cause, and service at the end.
+
+A missed time limit is inconclusive if this machine's load can explain it.
+"""
+
+from __future__ import annotations
+
+from typing import Final
+
+from model.formats.counts import count
+from model.formats.wording import format_seconds, listed
+from model.scenario.criteria import Criteria
+from model.status.health import summarize
+from model.values import replace
+
+from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
+from .failovers import FailoverEnding, OwedFailover
+from .gaps import Gap
+from .records import ClientKind, FaultImpact
+from .timeline import NO_FAULT, FaultPeriod, RunTimeline
+
+FAILS_OVER: Final = "VMs fail over in time"
+ACCOUNTED: Final = "every outage has a cause"
+DOWNTIME: Final = "downtime is within the limit"
+SERVED: Final = "every VM is served again"
+RECOVERS: Final = "the lab recovers after each repair"
+
+NOTICE_S: Final = 2.0
+"""How much later than a client the recorder may notice a fault."""
+
+
+def _too_busy(problem: CheckResult) -> CheckResult:
+    text = f"{problem.text}, but this machine was too busy then"
+    return replace(problem, outcome=INCONCLUSIVE, text=text, remedy=IDLE_MACHINE)
+
+
+def _describe(timeline: RunTimeline, client: str, gap: Gap) -> str:
+    at_s = max(0.0, gap.begin_s - timeline.begin_s)
+    return f"{client} was down for {format_seconds(gap.seconds)} from second {at_s:.0f}"
+
+
+def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
+    """Pass if a failover was seen, and none that was owed was late or impossible."""
+    owed = timeline.failovers()
+    problems = [problem for failover in owed if (problem := _failover_problem(timeline, failover))]
+    if criteria.require_failover and not any(problem.outcome is FAILED for problem in problems):
+        problems += [CheckResult(FAILS_OVER, FAILED, flaw, "see `hvc assess`") for flaw in timeline.began.flaws]
+    if problems:
+        return worst_of(problems)
+    shown = [failover for failover in owed if failover.ending is FailoverEnding.SERVED and not failover.displaced]
+    if shown:
+        moved = list(dict.fromkeys(failover.client for failover in shown))
+        allowed = format_seconds(round(max(failover.allowed_s for failover in shown)))
+        text = f"{count(len(shown), 'failover')} of {listed(moved)}, within the {allowed} allowed"
+        if others := [client for client in timeline.clients if client not in moved]:
+            text += f"; none was seen for {listed(others)}"
+        return CheckResult(FAILS_OVER, PASSED, text)
+    outcome = INCONCLUSIVE if criteria.require_failover else NOT_CHECKED
+    if unfinished := [failover for failover in owed if failover.ending is not FailoverEnding.WAIVED]:
+        first = unfinished[0]
+        remedy = f"keep the host down until the VM has moved, which may take {first.allowed_s:.0f} s"
+        return CheckResult(FAILS_OVER, outcome, f"{first.client} was not seen to leave {first.host}", remedy)
+    text = "no VM lost its host while the cluster had quorum"
+    return CheckResult(FAILS_OVER, outcome, text, "let the run kill a host that has VMs")
+
+
+def _failover_problem(timeline: RunTimeline, failover: OwedFailover) -> CheckResult | None:
+    stats = timeline.clients[failover.client]
+    down_s = failover.down_s(stats)
+    period = Gap(failover.begin_s, min(failover.end_s, timeline.end_s))
+    problem = CheckResult(FAILS_OVER, FAILED, "", client=failover.client, period=period)
+    stayed_down = any(gap.begin_s < period.end_s <= gap.end_s + NOTICE_S for gap in stats.all_gaps)
+    if down_s and stayed_down and (reason := failover.impossible(timeline.end_s)):
+        what = "run" if failover.displaced else "fail over"
+        return replace(problem, text=f"{failover.client} cannot {what} while {failover.loss}: {reason}")
+    if not timeline.is_overdue(failover):
+        return None
+    text = f"{failover.client} did not fail over within {failover.allowed_s:.0f} s ({failover.loss})"
+    if failover.obstacle:
+        text += f": {failover.obstacle}"
+    elif failover.new_host:
+        text += f": it moved to {failover.new_host}, but did not serve its client in time"
+    problem = replace(problem, text=text)
+    if down_s - period.covered_s(timeline.stalls) <= failover.allowed_s:
+        return _too_busy(problem)
+    return problem
+
+
+def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
+    """Pass if faults account for all of each gap, apart from `criteria.max_unexplained_s`."""
+    limit_s = criteria.max_unexplained_s
+    problems = []
+    longest_s = 0.0
+    for client, stats in timeline.clients.items():
+        cluster = timeline.cluster_of(client)
+        if cluster is None or not stats.all_gaps:
+            continue
+        accounted = _accounted_periods(timeline, client)
+        for gap in stats.all_gaps:
+            # A gap begins at the last success, which is up to one interval before the outage.
+            unexplained_s = gap.seconds - gap.covered_s(accounted) - stats.interval_s
+            longest_s = max(longest_s, unexplained_s)
+            if unexplained_s <= limit_s:
+                continue
+            text = f"{_describe(timeline, client, gap)}, and no fault accounts for {format_seconds(unexplained_s)}"
+            remedy = f"if you caused it, allow more than {limit_s:g} s with --max-downtime" if criteria.watch else ""
+            problem = CheckResult(ACCOUNTED, FAILED, text, remedy, client, gap)
+            # A node that gets no CPU time is declared down, which costs up to one failover.
+            onset = Gap(gap.begin_s - NOTICE_S, gap.begin_s + NOTICE_S)
+            is_like_a_failover = gap != stats.open_gap and unexplained_s <= cluster.conditions[client].allowed_s
+            may_have_starved = is_like_a_failover and onset.covered_s(timeline.stalls) > 0
+            has_stalled = unexplained_s - gap.covered_s(timeline.stalls) <= limit_s
+            problems.append(_too_busy(problem) if may_have_starved or has_stalled else problem)
+    if problems:
+        return worst_of(problems)
+    if not timeline.clients:
+        return CheckResult(ACCOUNTED, NOT_CHECKED, "no VM or role has a client")
+    found = f"the longest gap of unknown cause was {format_seconds(longest_s)}" if longest_s else "no gap lacks a fault"
+    return CheckResult(ACCOUNTED, PASSED, f"{found}; the limit for those is {limit_s:g} s")
+
+
+def _accounted_periods(timeline: RunTimeline, client: str) -> list[Gap]:
+    """Return the periods in which faults can explain a gap of this client."""
+    cluster = timeline.cluster_of(client)
+    assert cluster is not None, "the group was observed"
+    allowed_s = cluster.conditions[client].allowed_s
+    # Each of these follows from a fault or from a defect. `check_failovers` judges how long a failover takes.
+    consequences = [failover.period for failover in cluster.failovers if failover.client == client]
+    consequences += [Gap(block.begin_s, block.end_s + allowed_s + cluster.group_wait_s) for block in cluster.blocked]
+    periods = []
+    for fault in timeline.faults.values():
+        if fault.began.client not in ("", client):
+            continue
+        own = _periods_of(fault, allowed_s)
+        periods += own
+        if own or not fault.began.survivable:  # with another fault, even a lost witness can end quorum
+            reach = Gap(fault.began.at_s - NOTICE_S, min(fault.recovered_s, fault.repaired_s + allowed_s))
+            periods += [
+                Gap(period.begin_s, min(period.end_s, fault.recovered_s))
+                for period in consequences
+                if reach.begin_s <= period.begin_s <= reach.end_s
+            ]
+    return periods
+
+
+def _periods_of(fault: FaultPeriod, allowed_s: float) -> list[Gap]:
+    begin_s = fault.began.at_s - NOTICE_S
+    end_s = min(fault.recovered_s, fault.repaired_s + allowed_s)
+    match fault.began.impact:
+        case FaultImpact.NONE:
+            return []
+        case FaultImpact.LASTING:
+            return [Gap(begin_s, end_s)]
+        case FaultImpact.FAILOVER:
+            return [Gap(begin_s, min(end_s, fault.began.at_s + allowed_s)), Gap(fault.repaired_s, end_s)]
+
+
+def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
+    """Pass if every gap has ended, and none was longer than the limit."""
+    if all(stats.kind is ClientKind.STATE for stats in timeline.clients.values()):
+        return CheckResult(DOWNTIME, INCONCLUSIVE, "no VM or role has a client", "start a VM before the run")
+    results = []
+    for client, gap in sorted(timeline.gaps(), key=lambda item: -item[1].seconds):
+        cause = listed([fault.began.text for fault in timeline.faults_during(gap)] or [NO_FAULT])
+        text = f"{_describe(timeline, client, gap)} ({cause}); the limit is {limit_s:g} s"
+        result = CheckResult(DOWNTIME, PASSED, text, client=client, period=gap)
+        if gap.seconds - gap.covered_s(timeline.stalls) > limit_s:
+            return replace(result, outcome=FAILED)
+        results.append(_too_busy(result) if gap.seconds > limit_s else result)
+    if still_down := [stats.vm for stats in timeline.expected_clients() if stats.error]:
+        text = f"the gap of {listed(still_down)} had not ended"
+        return CheckResult(DOWNTIME, INCONCLUSIVE, text, "raise --max-recovery")
+    interval_s = max(stats.interval_s for stats in timeline.clients.values() if stats.kind is not ClientKind.STATE)
+    if interval_s > limit_s:
+        text = f"requests every {format_seconds(interval_s)} can miss a gap of {limit_s:g} s"
+        return CheckResult(DOWNTIME, INCONCLUSIVE, text, "lower --interval-ms")
+    return results[0] if results else CheckResult(DOWNTIME, PASSED, f"no client saw a gap; the limit is {limit_s:g} s")
+
+
+def check_served(timeline: RunTimeline) -> CheckResult:
+    """Pass if a request has reached the guest of each VM after the last fault."""
+    expected = timeline.expected_clients()
+    problems = []
+    for stats in timeline.clients.values():
+        was_never_read = stats.kind is ClientKind.READER and not stats.successes
+        if stats not in expected and not was_never_read:
+            continue
+        if not stats.is_served_since(timeline.last_change_s):
+            text = f"{stats.vm}: {stats.error or 'no reply'}"
+            problems.append(CheckResult(SERVED, FAILED, text, client=stats.vm, period=stats.open_gap))
+        elif stats.kind is ClientKind.HOST_ONLY:
+            text = f"{stats.vm} is running, but no request has reached its guest"
+            problems.append(CheckResult(SERVED, INCONCLUSIVE, text, "give the VM a `readiness` probe in the lab file"))
+    if problems:
+        return worst_of(problems)
+    reached = [stats.vm for stats in expected if stats.kind is not ClientKind.STATE]
+    if reached:
+        return CheckResult(SERVED, PASSED, listed(reached))
+    criteria = timeline.began.criteria
+    has_other_evidence = criteria is None or bool(criteria.verify)
+    outcome = NOT_CHECKED if has_other_evidence else INCONCLUSIVE
+    return CheckResult(SERVED, outcome, "no running VM or role takes requests", "start a VM, or add --verify")
+
+
+def check_recovery(timeline: RunTimeline) -> CheckResult:
+    """Pass if every wait for a healthy lab has succeeded."""
+    for recovery in timeline.recoveries:
+        if recovery.problems:
+            period = Gap(recovery.since_s, recovery.at_s)
+            names = listed([fault.began.text for fault in timeline.faults_during(period)] or ["everything"])
+            text = f"{period.seconds:.0f} s after the repair of {names}: {summarize(recovery.problems)}"
+            problem = CheckResult(RECOVERS, FAILED, text, period=period)
+            return _too_busy(problem) if period.covered_s(timeline.stalls) > period.seconds / 2 else problem
+    longest_s = max(recovery.at_s - recovery.since_s for recovery in timeline.recoveries)
+    return CheckResult(RECOVERS, PASSED, f"healthy within {format_seconds(longest_s)}")

@@ -1,0 +1,134 @@
+"""Follows which failovers a cluster owes, and how each of them ends.
+
+A failover is owed while a group's host or that host's storage is lost, and the cluster has quorum and an array. The
+debt ends when a client is served by another host, when the lost host returns, or when no failover is possible anymore.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from enum import Enum, auto
+from typing import Final
+
+from .gaps import ClientStats, Gap
+from .records import ClusterObserved, GroupCondition
+
+OBSTACLE_S: Final = 2.0
+"""An obstacle that lasts this long is more than a step of a failover."""
+NO_QUORUM: Final = "the cluster has lost quorum"
+
+
+class FailoverEnding(Enum):
+    SERVED = auto()
+    HOST_RETURNED = auto()
+    WAIVED = auto()
+
+
+@dataclass(slots=True)
+class OwedFailover:
+    """One group's failover from `host`. A group is `displaced` if it ran elsewhere, and had to make room."""
+
+    client: str
+    host: str
+    loss: str
+    begin_s: float
+    allowed_s: float
+    stranded: str
+    displaced: bool
+    end_s: float = math.inf
+    ending: FailoverEnding | None = None
+    new_host: str = ""
+    obstacle: str = ""
+    obstacle_since_s: float = math.inf
+
+    @property
+    def period(self) -> Gap:
+        return Gap(self.begin_s, self.end_s)
+
+    def down_s(self, stats: ClientStats) -> float:
+        """Return for how long the client was unserved while the failover was owed."""
+        return max((self.period.covered_s([gap]) for gap in stats.all_gaps), default=0.0)
+
+    def impossible(self, now_s: float) -> str:
+        """Return the cluster's own reason why the failover cannot happen, or ""."""
+        if self.new_host or self.ending is FailoverEnding.WAIVED:
+            return ""
+        has_lasted = min(now_s, self.end_s) - self.obstacle_since_s >= OBSTACLE_S
+        return self.stranded or (self.obstacle if has_lasted else "")
+
+
+class FailoverTracker:
+    """The failovers of one cluster. `blocked` has the periods in which none could help."""
+
+    def __init__(self) -> None:
+        self.conditions: dict[str, GroupCondition] = {}
+        self.failovers: list[OwedFailover] = []
+        self.pending: dict[str, OwedFailover] = {}
+        self.blocked: list[Gap] = []
+        self.group_wait_s = 0.0
+
+    def served(self, client: str, at_s: float) -> None:
+        """Process a successful request."""
+        if client in self.pending and self.pending[client].new_host:
+            self._end(client, at_s, FailoverEnding.SERVED)
+
+    def removed(self, client: str, at_s: float) -> None:
+        """Forget a group that no longer exists."""
+        self.conditions.pop(client, None)
+        self._end(client, at_s, FailoverEnding.WAIVED)
+
+    def observe(self, seen: ClusterObserved, *, must_keep_quorum: bool) -> None:
+        """Process a change. With `must_keep_quorum`, losing quorum does not waive a failover."""
+        is_blocked = bool(seen.blocked) or not (seen.quorum or must_keep_quorum)
+        was_blocked = bool(self.blocked) and self.blocked[-1].end_s == math.inf
+        if is_blocked and not was_blocked:
+            self.blocked.append(Gap(seen.at_s, math.inf))
+        elif was_blocked and not is_blocked:
+            self.blocked[-1] = Gap(self.blocked[-1].begin_s, seen.at_s)
+        self.group_wait_s = seen.group_wait_s
+        earlier = self.conditions
+        self.conditions = earlier | seen.groups
+        for client, condition in self.conditions.items():
+            if is_blocked or not condition.wanted:
+                self._end(client, seen.at_s, FailoverEnding.WAIVED)
+                continue
+            if client in self.pending and self.pending[client].new_host in seen.lost:
+                self._end(client, seen.at_s, FailoverEnding.WAIVED)  # the next failover has its own time
+            if client not in self.pending:
+                self._begin(client, seen, earlier.get(client, condition), after_block=was_blocked)
+            if client in self.pending:
+                self._follow(self.pending[client], seen)
+
+    def _begin(self, client: str, seen: ClusterObserved, earlier: GroupCondition, *, after_block: bool) -> None:
+        condition = self.conditions[client]
+        # A quick failover is over before the next observation, so the earlier host counts too.
+        own_host = next((host for host in (condition.host, earlier.host) if host in seen.lost), "")
+        if not own_host and not (seen.lost and condition.obstacle):
+            return
+        host = own_host or next(iter(seen.lost))
+        self.pending[client] = OwedFailover(
+            client,
+            host,
+            loss=f"{host} {seen.lost[host]}",
+            begin_s=seen.at_s,
+            allowed_s=condition.allowed_s + (seen.group_wait_s if after_block else 0.0),
+            stranded=earlier.stranded if own_host and not after_block else "",
+            displaced=not own_host,
+        )
+        self.failovers.append(self.pending[client])
+
+    def _follow(self, failover: OwedFailover, seen: ClusterObserved) -> None:
+        condition = self.conditions[failover.client]
+        if failover.host not in seen.lost and not failover.new_host:
+            self._end(failover.client, seen.at_s, FailoverEnding.HOST_RETURNED)
+            return
+        failover.obstacle = condition.obstacle if seen.quorum else NO_QUORUM
+        failover.obstacle_since_s = min(failover.obstacle_since_s, seen.at_s) if condition.obstacle else math.inf
+        has_moved = condition.host != failover.host and not failover.obstacle
+        failover.new_host = condition.host if has_moved else ""
+
+    def _end(self, client: str, at_s: float, ending: FailoverEnding) -> None:
+        if (failover := self.pending.pop(client, None)) is not None:
+            failover.end_s = at_s
+            failover.ending = ending

@@ -1,0 +1,119 @@
+"""Finds the gaps in service in a client's requests."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+from dataclasses import dataclass, field
+
+from .records import ClientKind, ClientStarted, ClientStopped, RequestEnded, RequestOutcome
+
+
+@dataclass(frozen=True, slots=True, order=True)
+class Gap:
+    """A period, usually one without successful replies, in seconds on the monotonic clock."""
+
+    begin_s: float
+    end_s: float
+
+    @property
+    def seconds(self) -> float:
+        return self.end_s - self.begin_s
+
+    def covered_s(self, periods: Iterable[Gap]) -> float:
+        """Return how many of its seconds lie in at least one of the periods."""
+        total_s = 0.0
+        reached_s = self.begin_s
+        for period in sorted(periods):
+            begin_s = max(reached_s, period.begin_s)
+            end_s = min(self.end_s, period.end_s)
+            if end_s > begin_s:
+                total_s += end_s - begin_s
+                reached_s = end_s
+        return total_s
+
+
+@dataclass(slots=True)
+class ClientStats:
+    """What one client has observed so far.
+
+    Attributes:
+        acknowledged: The number of its successes that were writes.
+        gaps: The gaps that have ended.
+        open_gap: The gap up to the latest request, if that did not succeed.
+        first_s: When its first request succeeded. For a writer, its first write.
+        last_s: When its latest request succeeded.
+        last_write_s: When its latest acknowledged write was sent.
+        error: Why the latest request failed, or "".
+        sequence: The last position in the VM's journal that a reply has named.
+    """
+
+    vm: str
+    kind: ClientKind = ClientKind.WRITER
+    interval_s: float = 0.0
+    successes: int = 0
+    failures: int = 0
+    acknowledged: int = 0
+    gaps: list[Gap] = field(default_factory=list)
+    open_gap: Gap | None = None
+    first_s: float | None = None
+    last_s: float | None = None
+    last_write_s: float | None = None
+    error: str = ""
+    sequence: int = 0
+    _stall_s: float = math.inf
+    _served_s: float = 0.0  # the time of the last success, or of the start
+
+    def feed(self, record: ClientStarted | ClientStopped | RequestEnded) -> None:
+        """Process the client's next record. A pause in the client neither starts nor ends a gap."""
+        match record:
+            case ClientStarted():
+                self.kind = record.kind
+                self.interval_s = record.interval_s
+                self._stall_s = record.stall_s or math.inf
+                if self.open_gap is None:
+                    self._served_s = record.at_s
+            case ClientStopped():
+                if self.open_gap is not None:
+                    self.open_gap = Gap(self._served_s, record.at_s)
+            case RequestEnded():
+                self._request(record)
+
+    def _request(self, request: RequestEnded) -> None:
+        has_failed = request.outcome in (RequestOutcome.FAILED, RequestOutcome.UNKNOWN)
+        has_stalled = request.at_s - request.sent_s >= self._stall_s
+        if has_failed or has_stalled or self.open_gap is not None:
+            self.open_gap = Gap(self._served_s, request.at_s)
+        if has_failed:
+            self.failures += 1
+            self.error = request.error
+        elif request.outcome is RequestOutcome.ACKNOWLEDGED:
+            self._success(request)
+
+    def _success(self, request: RequestEnded) -> None:
+        if self.open_gap is not None:
+            self.gaps.append(self.open_gap)
+        self.open_gap = None
+        self.error = ""
+        self.successes += 1
+        self.last_s = self._served_s = request.at_s
+        self.sequence = request.sequence or self.sequence
+        if request.value:
+            self.acknowledged += 1
+            self.last_write_s = request.sent_s
+        if self.first_s is None and (request.value or self.kind is not ClientKind.WRITER):
+            self.first_s = request.at_s
+
+    def is_served_since(self, since_s: float) -> bool:
+        """Return True if the latest finished request has succeeded, and did so after this time."""
+        return not self.error and self.last_s is not None and self.last_s > since_s
+
+    @property
+    def all_gaps(self) -> list[Gap]:
+        """The gaps that have ended, followed by the one in progress."""
+        return self.gaps if self.open_gap is None else [*self.gaps, self.open_gap]
+
+    @property
+    def longest(self) -> Gap | None:
+        """The longest gap, including one that is still in progress."""
+        return max(self.all_gaps, key=lambda gap: gap.seconds, default=None)

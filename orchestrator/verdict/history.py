@@ -1,0 +1,76 @@
+"""The file of a history: one JSON record per line, written as it happens."""
+
+from __future__ import annotations
+
+import contextlib
+import tempfile
+from collections.abc import Callable, Iterator
+from pathlib import Path
+from typing import IO, Final
+
+import msgspec
+
+from model.errors import Exit, Failure
+
+from .records import HistoryRecord
+
+READ_BYTES: Final = 1 << 20
+_DECODER: Final[msgspec.json.Decoder[HistoryRecord]] = msgspec.json.Decoder(HistoryRecord)
+
+
+class HistoryFile:
+    """A history that is being recorded. It can be iterated any number of times, and keeps no record in memory.
+
+    Without a `path`, the file has no name, so that even a killed run leaves nothing behind.
+    """
+
+    def __init__(self, path: Path | None = None) -> None:
+        """Create the file, or replace it. Raises OSError."""
+        self.listeners: list[Callable[[HistoryRecord], None]] = []
+        self._size = 0
+        self._error: OSError | None = None
+        self._file = _create(path)
+
+    def add(self, record: HistoryRecord) -> None:
+        """Append a record. An error is raised only when the history is read, so that it cannot prevent a repair."""
+        for listener in self.listeners:
+            listener(record)
+        try:
+            self._file.seek(self._size)
+            self._size += self._file.write(msgspec.json.encode(record) + b"\n")
+            self._file.flush()
+        except OSError as error:
+            self._error = error
+
+    def __iter__(self) -> Iterator[HistoryRecord]:
+        """Yield the records in order. Raises Failure INCONCLUSIVE if one could not be written."""
+        if self._error is not None:
+            text = f"the history could not be written: {self._error.strerror}"
+            raise Failure(Exit.INCONCLUSIVE, text, "free some disk space, and run again")
+        position = 0
+        while position < self._size:
+            self._file.seek(position)
+            lines = self._file.readlines(READ_BYTES)
+            if not lines:
+                raise Failure(Exit.INCONCLUSIVE, "another program has truncated the history", "run again")
+            position = self._file.tell()
+            yield from map(_DECODER.decode, lines)
+
+    def close(self) -> None:
+        with contextlib.suppress(OSError):  # `add` has met the same error
+            self._file.close()
+
+
+def read_history(path: Path) -> Iterator[HistoryRecord]:
+    """Yield the records of a finished history. Raises OSError, or msgspec.DecodeError for any other file."""
+    with path.open("rb") as file:
+        yield from map(_DECODER.decode, file)
+
+
+def _create(path: Path | None) -> IO[bytes]:
+    if path is None:
+        return tempfile.TemporaryFile()
+    path.parent.mkdir(parents=True, exist_ok=True)
+    if path.is_file():
+        path.unlink()  # a run that still writes to this name keeps its own file
+    return path.open("x+b")

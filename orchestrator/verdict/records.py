@@ -1,0 +1,321 @@
+"""The records of a history. `docs/reference/history.md` describes them for other programs.
+
+Times are seconds on the recording machine's monotonic clock. A client is named after its VM or role.
+"""
+
+from __future__ import annotations
+
+import time
+from enum import Enum
+from typing import Final, TypeAlias
+
+import msgspec
+
+from model.history.invariants import ArrayLayout, ExecutedCommand
+from model.history.recorded import RecordedFact
+from model.scenario.criteria import Criteria
+from model.values import Value
+
+HOSTS: Final = 0
+"""The number of the host cluster. Guest clusters count from 1."""
+
+
+class _Record(Value, tag=True, tag_field="type", kw_only=True, omit_defaults=True):
+    at_s: float = msgspec.field(default_factory=time.monotonic)
+
+
+# The run
+
+
+class RunBegan(_Record):
+    """The first record. Without `criteria`, outages are not judged. `flaws` says which lost hosts would be fatal."""
+
+    lab: str
+    source: str
+    criteria: Criteria | None = None
+    flaws: tuple[str, ...] = ()
+    unix_time: float = 0.0
+
+
+class RunEnded(_Record):
+    """The faults have ended, and the clients have stopped. The read-back follows."""
+
+    interrupted: bool = False
+
+
+class RunNote(_Record):
+    """Something that the run assumed or left out. It appears next to the result."""
+
+    text: str
+
+
+class RunError(_Record):
+    """The run could not do what it meant to, such as inject a fault."""
+
+    text: str
+
+
+class MachineBusy(_Record):
+    """Since `since_s`, the processors were saturated. If `stalled`, the recorder itself did not get to run."""
+
+    since_s: float
+    stalled: bool = False
+
+
+class CommandEnding(Enum):
+    """Why a user's command is over: it exited unasked, or after SIGTERM; that signal ended it; or it was killed."""
+
+    EXITED = "exited"
+    STOPPED = "stopped"
+    TERMINATED = "terminated"
+    TIMED_OUT = "timed out"
+
+
+class CommandEnded(_Record):
+    """The end of the user's `workload` or `verify` command. `output` is its last line."""
+
+    option: str
+    ending: CommandEnding
+    status: int = 0
+    output: str = ""
+
+
+class StepsEnded(_Record):
+    """The end of a scenario's steps. `problem` is the first unmet expectation or unexpected reply."""
+
+    steps: int
+    problem: str = ""
+
+
+# Clients
+
+
+class ClientKind(Enum):
+    """What a client's success shows, from the most to the least."""
+
+    WRITER = "writer"
+    READER = "reader"
+    HOST_ONLY = "host only"
+    """The host of a real VM replies. Without a readiness probe, nothing reaches the guest."""
+    STATE = "state"
+    """A node reports that the group runs. It is a guest node, or a role without a service."""
+
+
+class ClientStarted(_Record):
+    """A client starts or resumes. A request that takes `stall_s` counts as a gap even if it succeeds."""
+
+    client: str
+    kind: ClientKind
+    interval_s: float
+    stall_s: float | None = None
+
+
+class ClientStopped(_Record):
+    """A client stops or pauses."""
+
+    client: str
+
+
+class GroupRemoved(_Record):
+    """A client's group no longer exists. It is `planned` if the run itself has removed it."""
+
+    client: str
+    planned: bool
+
+
+class RequestOutcome(Enum):
+    """An unknown or abandoned write may have been stored. A request is abandoned if its client stops."""
+
+    ACKNOWLEDGED = "acknowledged"
+    FAILED = "failed"
+    UNKNOWN = "unknown"
+    ABANDONED = "abandoned"
+
+
+class RequestEnded(_Record):
+    """A request. A write has a `value` that is unique in the history. `sequence` is a position in a VM's journal."""
+
+    client: str
+    sent_s: float
+    outcome: RequestOutcome
+    value: str = ""
+    sequence: int = 0
+    error: str = ""
+
+
+class WritesDiscarded(_Record):
+    """The run has restored a checkpoint, and so given up the writes after this sequence number."""
+
+    client: str
+    after: int
+
+
+class StoredValue(Value, omit_defaults=True):
+    """A value that was read back, or "" for another client's. Only a VM's journal has the other fields."""
+
+    value: str
+    sequence: int = 0
+    fencing_token: int = 0
+    previous: str = ""
+    checksum: str = ""
+    after_restore: bool = False
+
+
+class ReadBackBegan(_Record):
+    """A client begins to read what is stored. It must find every write that was acknowledged before now."""
+
+    client: str
+
+
+class ValuesRead(_Record):
+    """The next part of a read-back."""
+
+    client: str
+    values: tuple[StoredValue, ...]
+
+
+class ReadBackEnded(_Record):
+    """The end of a read-back. If `damaged`, the `error` is the VM's own report that a record is not on its disk."""
+
+    client: str
+    error: str = ""
+    damaged: bool = False
+
+
+# Faults
+
+
+class FaultImpact(Enum):
+    """The outage that a fault accounts for: none, a failover at its start and at its end, or its whole duration."""
+
+    NONE = "none"
+    FAILOVER = "failover"
+    LASTING = "lasting"
+
+
+class FaultBegan(_Record):
+    """A fault or a maintenance operation, which affects only `client` if that is set.
+
+    It is `survivable` if it is known to be the only fault, and the hosts must keep quorum.
+    """
+
+    fault: int
+    kind: str
+    text: str
+    impact: FaultImpact = FaultImpact.FAILOVER
+    client: str = ""
+    survivable: bool = False
+
+
+class FaultEnded(_Record):
+    """A fault was repaired, or needs no repair. `no_effect` says why it did not take effect, if it did not."""
+
+    fault: int
+    no_effect: str = ""
+
+
+class RecoveryEnded(_Record):
+    """The lab is healthy after the faults that have ended, or the wait that began at `since_s` has left `problems`.
+
+    A recovery that the run has only noticed is not `awaited`.
+    """
+
+    since_s: float
+    problems: tuple[str, ...] = ()
+    awaited: bool = True
+
+
+# The cluster and the array
+
+
+class GroupCondition(Value, omit_defaults=True):
+    """What the cluster reports about a client's group.
+
+    Attributes:
+        host: Its owner, or "".
+        allowed_s: How long its policies and the lab's timers let a failover take.
+        wanted: False if an operator has taken it offline or paused it.
+        stranded: Why it has nowhere to fail over, even if all other nodes work.
+        obstacle: Why the cluster cannot start it now.
+    """
+
+    host: str
+    allowed_s: float
+    wanted: bool = True
+    stranded: str = ""
+    obstacle: str = ""
+
+
+class ClusterObserved(_Record):
+    """A change in a cluster.
+
+    Attributes:
+        lost: What is wrong with each host that cannot run its groups, such as "is dead".
+        blocked: Why no failover can help, apart from quorum, such as "the array is dead".
+        group_wait_s: ClusterGroupWaitDelay, which a failover may take in addition after the cluster has formed again.
+        groups: The conditions that have changed, by client.
+    """
+
+    cluster: int
+    quorum: bool
+    lost: dict[str, str]
+    blocked: str
+    group_wait_s: float
+    groups: dict[str, GroupCondition]
+
+
+class FactLogged(_Record):
+    """A fact from the log of the node `node`."""
+
+    cluster: int
+    node: str
+    fact: RecordedFact
+
+
+class GroupExplained(_Record):
+    """The output of `hvc why` for a client's group."""
+
+    client: str
+    lines: tuple[str, ...]
+
+
+class CommandsExecuted(_Record):
+    """The next part of the array's journal. It has dropped `missed` rows before it, and `rejected` writes in it."""
+
+    commands: tuple[ExecutedCommand, ...]
+    rejected: int = 0
+    missed: int = 0
+
+
+class ArrayJournalRead(_Record):
+    """The history has the array's journal up to now, unless there is an `error`. There is one layout per cluster."""
+
+    layouts: tuple[ArrayLayout, ...]
+    error: str = ""
+
+
+HistoryRecord: TypeAlias = (
+    RunBegan
+    | RunEnded
+    | RunNote
+    | RunError
+    | MachineBusy
+    | CommandEnded
+    | StepsEnded
+    | ClientStarted
+    | ClientStopped
+    | GroupRemoved
+    | RequestEnded
+    | WritesDiscarded
+    | ReadBackBegan
+    | ValuesRead
+    | ReadBackEnded
+    | FaultBegan
+    | FaultEnded
+    | RecoveryEnded
+    | ClusterObserved
+    | FactLogged
+    | GroupExplained
+    | CommandsExecuted
+    | ArrayJournalRead
+)

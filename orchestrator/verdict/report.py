@@ -1,0 +1,92 @@
+"""Presents a verdict as text, as JSON data and as JUnit test cases."""
+
+from __future__ import annotations
+
+import shlex
+from dataclasses import asdict
+from typing import Any
+
+from model.formats.junit import JunitCase
+
+from .check import PASSED, CheckResult
+from .judge import RunVerdict
+
+
+def describe_check(check: CheckResult) -> str:
+    """Return a check's evidence or reason, followed by its remedy."""
+    return f"{check.text} -> {check.remedy}" if check.remedy else check.text
+
+
+def context_lines(verdict: RunVerdict) -> list[str]:
+    """Return the faults, the cluster's events and `hvc why` for a failure, under their headings."""
+    context = verdict.context
+    if context is None:
+        return []
+    sections = {
+        "Faults at the time:": context.faults,
+        "Events of the cluster:": context.events,
+        f"hvc why {shlex.quote(context.vm)}:": context.why,
+    }
+    lines = []
+    for heading, section in sections.items():
+        if section:
+            lines += [heading, *(f"  {line}" for line in section)]
+    return lines
+
+
+def note_lines(verdict: RunVerdict) -> list[str]:
+    """Return the notes and the warning that belong next to the result."""
+    lines = [f"note: {note}" for note in verdict.timeline.notes]
+    return [*lines, f"warning: {verdict.busy_warning}"] if verdict.busy_warning else lines
+
+
+def junit_cases(verdict: RunVerdict) -> list[JunitCase]:
+    """Return one test case for each check."""
+    notes = (verdict.headline, *note_lines(verdict), *context_lines(verdict))
+    return [JunitCase(check.name, check.outcome, describe_check(check), notes=notes) for check in verdict.checks]
+
+
+def check_documents(verdict: RunVerdict) -> list[dict[str, str]]:
+    """Return the checks as JSON data."""
+    return [
+        {"name": check.name, "outcome": check.outcome.value, "text": check.text, "remedy": check.remedy}
+        for check in verdict.checks
+    ]
+
+
+def verdict_document(verdict: RunVerdict) -> dict[str, Any]:
+    """Return the verdict as JSON data. Times are real seconds since the run began."""
+    timeline = verdict.timeline
+    faults = [
+        {
+            "kind": fault.began.kind,
+            "text": fault.began.text,
+            "at_s": round(fault.began.at_s - timeline.begin_s, 3),
+            "downtime_s": round(timeline.downtime_s(fault), 3),
+            "no_effect": fault.no_effect,
+        }
+        for fault in timeline.faults.values()
+    ]
+    clients = {}
+    for vm, stats in timeline.clients.items():
+        clients[vm] = {
+            "replies": stats.successes,
+            "failures": stats.failures,
+            "acknowledged": stats.acknowledged,
+            "gaps_s": [round(gap.seconds, 3) for gap in stats.all_gaps],
+        }
+    return {
+        "lab": timeline.began.lab,
+        "outcome": verdict.outcome.value,
+        "ok": verdict.outcome is PASSED,
+        "headline": verdict.headline,
+        "interrupted": verdict.interrupted,
+        "seconds": round(timeline.seconds, 1),
+        "checks": check_documents(verdict),
+        "context": context_lines(verdict),
+        "busy": verdict.busy_warning,
+        "notes": timeline.notes,
+        "downtime": [asdict(row) for row in timeline.downtime_by_kind()],
+        "faults": faults,
+        "clients": clients,
+    }

@@ -1,0 +1,215 @@
+"""Folds a history into its periods: faults, gaps and failovers. It keeps no request, command or fact."""
+
+from __future__ import annotations
+
+import math
+import statistics
+from collections import defaultdict
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from . import records as rec
+from .failovers import FailoverTracker, OwedFailover
+from .gaps import ClientStats, Gap
+
+NO_FAULT: Final = "no known fault"
+
+
+@dataclass(slots=True)
+class FaultPeriod:
+    """One fault: how it began, when it was repaired, and when the lab had recovered from it."""
+
+    began: rec.FaultBegan
+    repaired_s: float = math.inf
+    recovered_s: float = math.inf
+    no_effect: str = ""
+
+    @property
+    def period(self) -> Gap:
+        """The fault and the recovery from it."""
+        return Gap(self.began.at_s, self.recovered_s)
+
+
+@dataclass(frozen=True, slots=True)
+class KindDowntime:
+    """The downtime that one kind of fault caused. Each fault counts with the longest gap of any client."""
+
+    kind: str
+    faults: int
+    with_downtime: int
+    median_s: float
+    longest_s: float
+
+
+class RunTimeline:
+    """What has happened in a run. A run in progress feeds one too, so that it waits by the rules of its verdict."""
+
+    def __init__(self, records: Iterable[rec.HistoryRecord] = ()) -> None:
+        self.began = rec.RunBegan("", "", at_s=0.0)
+        self.ended: rec.RunEnded | None = None
+        self.clients: dict[str, ClientStats] = {}
+        self.started_s: dict[str, float] = {}
+        self.removed: dict[str, rec.GroupRemoved] = {}
+        self.faults: dict[int, FaultPeriod] = {}
+        self.clusters: defaultdict[int, FailoverTracker] = defaultdict(FailoverTracker)
+        self.recoveries: list[rec.RecoveryEnded] = []
+        self.stalls: list[Gap] = []
+        self.busy: list[Gap] = []
+        self.commands: dict[str, rec.CommandEnded] = {}
+        self.steps: rec.StepsEnded | None = None
+        self.explanations: dict[str, tuple[str, ...]] = {}
+        self.notes: list[str] = []
+        self.errors: list[str] = []
+        self.facts = 0
+        self.end_s = 0.0
+        """The time of `ended`, or of the latest record."""
+        for record in records:
+            self.feed(record)
+
+    def feed(self, record: rec.HistoryRecord) -> None:
+        """Process the next record."""
+        if self.ended is None:
+            self.end_s = max(self.end_s, record.at_s)
+        match record:
+            case rec.RequestEnded() | rec.ClientStarted() | rec.ClientStopped():
+                self._client(record)
+            case rec.GroupRemoved():
+                self.removed[record.client] = record
+                for cluster in self.clusters.values():
+                    cluster.removed(record.client, record.at_s)
+            case rec.ClusterObserved():
+                survivable = any(fault.began.survivable for fault in self.active_faults())
+                must_keep_quorum = survivable and record.cluster == rec.HOSTS
+                self.clusters[record.cluster].observe(record, must_keep_quorum=must_keep_quorum)
+            case rec.FaultBegan():
+                self.faults[record.fault] = FaultPeriod(record)
+            case rec.FaultEnded():
+                self.faults[record.fault].repaired_s = record.at_s
+                self.faults[record.fault].no_effect = record.no_effect
+            case rec.RecoveryEnded():
+                self._recovery(record)
+            case rec.MachineBusy():
+                _extend(self.stalls if record.stalled else self.busy, Gap(record.since_s, record.at_s))
+            case rec.RunBegan():
+                self.began = record
+            case rec.RunEnded():
+                self.ended = record
+            case rec.RunNote():
+                self.notes.append(record.text)
+            case rec.RunError():
+                self.errors.append(record.text)
+            case rec.CommandEnded():
+                self.commands[record.option] = record
+            case rec.StepsEnded():
+                self.steps = record
+            case rec.GroupExplained():
+                self.explanations[record.client] = record.lines
+            case rec.FactLogged():
+                self.facts += 1
+            case _:
+                pass  # the checkers of writes and writers read the rest
+
+    def _client(self, record: rec.RequestEnded | rec.ClientStarted | rec.ClientStopped) -> None:
+        if record.client not in self.clients:
+            self.clients[record.client] = ClientStats(record.client)
+            self.started_s[record.client] = record.at_s
+        self.clients[record.client].feed(record)
+        if isinstance(record, rec.RequestEnded) and record.outcome is rec.RequestOutcome.ACKNOWLEDGED:
+            for cluster in self.clusters.values():
+                cluster.served(record.client, record.at_s)
+
+    def _recovery(self, record: rec.RecoveryEnded) -> None:
+        if record.awaited:
+            self.recoveries.append(record)
+        if not record.problems:
+            for fault in self.recovering_faults():
+                fault.recovered_s = record.at_s
+
+    @property
+    def begin_s(self) -> float:
+        return self.began.at_s
+
+    @property
+    def seconds(self) -> float:
+        return self.end_s - self.begin_s
+
+    @property
+    def last_change_s(self) -> float:
+        """When the last fault was injected or repaired, or else the start of the run."""
+        times = [fault.began.at_s for fault in self.faults.values()]
+        times += [fault.repaired_s for fault in self.faults.values() if fault.repaired_s < math.inf]
+        return max(times, default=self.begin_s)
+
+    def active_faults(self) -> list[FaultPeriod]:
+        """Return the faults that are not repaired."""
+        return [fault for fault in self.faults.values() if fault.repaired_s == math.inf]
+
+    def recovering_faults(self) -> list[FaultPeriod]:
+        """Return the repaired faults from which the lab has not recovered yet."""
+        return [fault for fault in self.faults.values() if fault.repaired_s < fault.recovered_s == math.inf]
+
+    def failovers(self) -> list[OwedFailover]:
+        """Return the failovers that were owed in any cluster."""
+        found = []
+        for cluster in self.clusters.values():
+            found += cluster.failovers
+        return found
+
+    def is_overdue(self, failover: OwedFailover) -> bool:
+        """Return True if a failover has taken longer than it may."""
+        stats = self.clients[failover.client]
+        return failover.down_s(stats) > failover.allowed_s + stats.interval_s
+
+    def cluster_of(self, client: str) -> FailoverTracker | None:
+        """Return the cluster that has a client's group, unless that was removed."""
+        return next((cluster for cluster in self.clusters.values() if client in cluster.conditions), None)
+
+    def expected_clients(self) -> list[ClientStats]:
+        """Return the clients that should be served now: no operator has removed, stopped or paused their groups."""
+        found = []
+        for name, stats in self.clients.items():
+            cluster = self.cluster_of(name)
+            if name not in self.removed and (cluster is None or cluster.conditions[name].wanted):
+                found.append(stats)
+        return found
+
+    def unserved_since(self, since_s: float) -> list[str]:
+        """Return the expected clients whose latest request failed, or that have had no reply since a time."""
+        return [stats.vm for stats in self.expected_clients() if not stats.is_served_since(since_s)]
+
+    def gaps(self) -> list[tuple[str, Gap]]:
+        """Return every gap that a request has met, with its client. The last may not have ended."""
+        found = []
+        for name, stats in self.clients.items():
+            if stats.kind is not rec.ClientKind.STATE:
+                found += [(name, gap) for gap in stats.all_gaps]
+        return found
+
+    def faults_during(self, gap: Gap) -> list[FaultPeriod]:
+        """Return the faults that were in force during a gap, or from which the lab was still recovering."""
+        return [fault for fault in self.faults.values() if gap.covered_s([fault.period])]
+
+    def downtime_s(self, fault: FaultPeriod) -> float:
+        """Return the longest gap of any client during a fault and the recovery from it."""
+        period = [fault.period]
+        return max((gap.seconds for _, gap in self.gaps() if gap.covered_s(period)), default=0.0)
+
+    def downtime_by_kind(self) -> list[KindDowntime]:
+        """Return a row for each kind of fault, worst first. Gaps outside all faults get the row NO_FAULT."""
+        by_kind: dict[str, list[float]] = {}
+        for fault in self.faults.values():
+            by_kind.setdefault(fault.began.kind, []).append(self.downtime_s(fault))
+        rows = []
+        for kind, times in by_kind.items():
+            rows.append(KindDowntime(kind, len(times), sum(map(bool, times)), statistics.median(times), max(times)))
+        if others := [gap.seconds for _, gap in self.gaps() if not self.faults_during(gap)]:
+            rows.append(KindDowntime(NO_FAULT, 0, len(others), statistics.median(others), max(others)))
+        return sorted(rows, key=lambda row: (-row.longest_s, row.kind))
+
+
+def _extend(periods: list[Gap], period: Gap) -> None:
+    if periods and periods[-1].end_s >= period.begin_s:
+        periods[-1] = Gap(periods[-1].begin_s, period.end_s)
+    else:
+        periods.append(period)

@@ -1,0 +1,248 @@
+"""The verdict on imagined histories."""
+
+from __future__ import annotations
+
+import contextlib
+import tracemalloc
+from pathlib import Path
+
+import pytest
+
+from model.scenario.criteria import Criteria
+from model.values import replace
+from orchestrator.chaos.html_report import render
+from orchestrator.verdict import records as rec
+from orchestrator.verdict.availability import ACCOUNTED, DOWNTIME, FAILS_OVER, SERVED
+from orchestrator.verdict.check import PASSED
+from orchestrator.verdict.conduct import REPLAYED, TESTED
+from orchestrator.verdict.history import HistoryFile, read_history
+from orchestrator.verdict.judge import judge
+from orchestrator.verdict.writers import ONE_WRITER
+from orchestrator.verdict.writes import NO_LOSS
+from tests.orchestrator.verdict.histories import ALLOWED_S, DEAD, ImaginedRun, stored, write_with
+
+ATTACK = Criteria(require_failover=True)
+WATCH = Criteria(watch=True)
+
+
+def after_a_failover(criteria: Criteria = ATTACK) -> ImaginedRun:
+    run = ImaginedRun(criteria)
+    run.fail_over()
+    return run
+
+
+def test_sound_run_passes_also_from_its_file_but_no_part_of_it_does(tmp_path: Path) -> None:
+    records = after_a_failover().end()
+    with contextlib.closing(HistoryFile(tmp_path / "run.jsonl")) as history:
+        for record in records:
+            assert judge(history).outcome is not PASSED
+            history.add(record)
+        assert {check.outcome for check in judge(history).checks} == {PASSED}
+    assert list(read_history(tmp_path / "run.jsonl")) == records
+
+
+@pytest.mark.parametrize(("stalled_s", "outcome"), [(1, "failed"), (8, "inconclusive")])
+def test_late_failover_fails_unless_a_stall_explains_it(stalled_s: float, outcome: str) -> None:
+    run = ImaginedRun(ATTACK)
+    run.records.append(rec.MachineBusy(110, stalled=True, at_s=110 + stalled_s))
+    run.fail_over(ALLOWED_S + 5)
+    assert run.problems() == {FAILS_OVER: outcome}
+
+
+@pytest.mark.parametrize(
+    ("criteria", "stranded", "obstacle", "expected"),
+    [
+        (WATCH, "", "", {}),
+        (ATTACK, "", "", {FAILS_OVER: "inconclusive"}),
+        (WATCH, "no other possible owner", "", {FAILS_OVER: "failed"}),
+        (WATCH, "", "no node has 8 GB free", {FAILS_OVER: "failed"}),
+    ],
+)
+def test_early_return_of_the_host_hides_no_impossible_failover(
+    criteria: Criteria, stranded: str, obstacle: str, expected: dict[str, str]
+) -> None:
+    run = ImaginedRun(criteria)
+    run.condition = replace(run.condition, stranded=stranded)
+    run.observe()
+    run.serve()
+    run.inject()
+    run.condition = replace(run.condition, obstacle=obstacle)
+    run.observe(DEAD)
+    run.down(5)
+    run.repair()
+    assert run.problems() == expected
+
+
+@pytest.mark.parametrize(("survivable", "expected"), [(False, {}), (True, {FAILS_OVER: "failed"})])
+def test_no_failover_is_owed_without_quorum_unless_quorum_had_to_remain(
+    survivable: bool, expected: dict[str, str]
+) -> None:
+    run = ImaginedRun(Criteria())
+    run.serve()
+    run.inject(survivable=survivable)
+    run.observe(DEAD, quorum=False)
+    run.down(3 * ALLOWED_S)
+    run.repair()
+    assert run.problems() == expected
+
+
+def test_design_that_cannot_lose_another_host_fails_despite_a_failover() -> None:
+    run = ImaginedRun(ATTACK, flaws=("losing HV2 ends quorum",))
+    run.fail_over()
+    assert run.problems() == {FAILS_OVER: "failed"}
+
+
+@pytest.mark.parametrize(
+    ("impact", "client", "down_s", "fails"),
+    [
+        (rec.FaultImpact.NONE, "", 4, True),
+        (rec.FaultImpact.FAILOVER, "D2", 4, True),
+        (rec.FaultImpact.FAILOVER, "", 4, False),
+        (rec.FaultImpact.FAILOVER, "", 2 * ALLOWED_S, True),
+        (rec.FaultImpact.LASTING, "", 2 * ALLOWED_S, False),
+    ],
+)
+def test_fault_accounts_only_for_the_outage_that_it_can_cause(
+    impact: rec.FaultImpact, client: str, down_s: float, fails: bool
+) -> None:
+    run = after_a_failover()
+    run.inject(impact, client=client)
+    run.down(down_s)
+    run.repair()
+    assert run.problems() == ({ACCOUNTED: "failed"} if fails else {})
+
+
+@pytest.mark.parametrize(
+    ("limit_s", "down_s", "failed"), [(None, 4, []), (None, 7, [ACCOUNTED]), (9, 7, []), (3, 1, [DOWNTIME])]
+)
+def test_watched_gap_of_unknown_cause_has_a_default_limit(
+    limit_s: float | None, down_s: float, failed: list[str]
+) -> None:
+    run = after_a_failover(replace(WATCH, max_downtime_s=limit_s))
+    run.down(down_s)
+    run.serve()
+    assert run.problems() == dict.fromkeys(failed, "failed")
+
+
+def test_watch_in_which_nothing_happens_is_inconclusive() -> None:
+    run = ImaginedRun(WATCH)
+    run.serve()
+    assert run.problems() == {TESTED: "inconclusive"}
+
+
+def test_client_that_reaches_no_guest_is_inconclusive() -> None:
+    run = ImaginedRun(ATTACK, kind=rec.ClientKind.HOST_ONLY)
+    run.fail_over()
+    assert run.problems() == {SERVED: "inconclusive"}
+
+
+def test_writes_are_needed_before_and_after_the_faults() -> None:
+    late = ImaginedRun(WATCH)
+    late.inject()
+    late.repair()
+    assert late.problems() == {NO_LOSS: "inconclusive"}
+    early = after_a_failover()
+    early.inject()
+    assert early.problems() == {NO_LOSS: "inconclusive", SERVED: "failed"}
+
+
+@pytest.mark.parametrize("read_error", ["", "no reply"])
+def test_lost_write_fails_even_on_a_stalled_machine_and_without_a_read_back(read_error: str) -> None:
+    run = after_a_failover()
+    run.add(rec.MachineBusy(0, stalled=True))
+    del run.disk[-2:]
+    run.serve()
+    assert run.problems(read_error) == {NO_LOSS: "failed"}
+
+
+def test_unreadable_data_is_inconclusive() -> None:
+    assert after_a_failover().problems("no reply") == {NO_LOSS: "inconclusive"}
+
+
+def test_restored_checkpoint_gives_up_only_the_later_writes() -> None:
+    for kept, expected in [(5, {}), (4, {NO_LOSS: "failed"})]:
+        run = after_a_failover()
+        del run.disk[kept:]
+        run.add(rec.WritesDiscarded("D1", 5))
+        run.serve()
+        assert run.problems() == expected
+
+
+@pytest.mark.parametrize(
+    ("record", "words"),
+    [
+        (stored(19, fencing_token=0), "fencing token decreases"),
+        (stored(20), "record 20 follows record 18"),
+        (replace(stored(19), previous="x"), "does not continue the chain"),
+        (stored(19, "v4"), "stored twice"),
+        (stored(19, "invented"), "never written"),
+    ],
+)
+def test_each_kind_of_damage_to_a_journal_is_named(record: rec.StoredValue, words: str) -> None:
+    run = after_a_failover()
+    run.disk.append(record)
+    (check,) = judge(run.end()).problems
+    assert (check.name, words in check.text) == (NO_LOSS, True)
+
+
+@pytest.mark.parametrize(
+    ("part", "outcome"),
+    [
+        (rec.CommandsExecuted((write_with(2), write_with(1))), "failed"),
+        (rec.CommandsExecuted((), missed=1), "inconclusive"),
+    ],
+)
+def test_late_write_fails_and_a_gap_in_the_journal_is_inconclusive(part: rec.CommandsExecuted, outcome: str) -> None:
+    run = after_a_failover()
+    run.add(part)
+    assert run.problems() == {ONE_WRITER: outcome}
+
+
+@pytest.mark.parametrize(
+    ("criteria", "ending", "status", "outcome"),
+    [
+        (ATTACK, rec.CommandEnding.STOPPED, 0, None),
+        (ATTACK, rec.CommandEnding.STOPPED, 1, "failed"),
+        (ATTACK, rec.CommandEnding.TERMINATED, -15, "inconclusive"),
+        (ATTACK, rec.CommandEnding.TIMED_OUT, 0, "inconclusive"),
+        (WATCH, rec.CommandEnding.EXITED, 0, None),
+        (WATCH, rec.CommandEnding.STOPPED, 0, "inconclusive"),
+    ],
+)
+def test_workload_passes_only_if_it_ran_to_its_end(
+    criteria: Criteria, ending: rec.CommandEnding, status: int, outcome: str | None
+) -> None:
+    run = after_a_failover(replace(criteria, workload="./load"))
+    run.add(rec.CommandEnded("workload", ending, status))
+    assert run.problems().get("--workload succeeds") == outcome
+
+
+def test_incomplete_replay_of_a_failed_run_does_not_pass() -> None:
+    incomplete = replace(ATTACK, omits=("an image",))
+    assert REPLAYED in judge(after_a_failover(incomplete).end()).headline
+    assert after_a_failover(replace(incomplete, reproduces=SERVED)).problems() == {REPLAYED: "inconclusive"}
+
+
+def test_page_of_a_failure_has_the_fault_and_the_escaped_explanation() -> None:
+    run = ImaginedRun(ATTACK)
+    run.fail_over(2 * ALLOWED_S)
+    run.add(rec.GroupExplained("D1", ("D1 is <offline>",)))
+    history = run.end()
+    context = render(judge(history), history).partition("What went wrong")[2].partition("</pre>")[0]
+    assert "kill HV1" in context
+    assert "D1 is &lt;offline&gt;" in context
+
+
+def test_memory_does_not_grow_with_the_number_of_requests() -> None:
+    def peak_bytes(seconds: float) -> int:
+        run = after_a_failover()
+        run.serve(seconds)
+        history = run.end("no reply")
+        tracemalloc.start()
+        try:
+            judge(history)
+            return tracemalloc.get_traced_memory()[1]
+        finally:
+            tracemalloc.stop()
+
+    assert peak_bytes(5000) < peak_bytes(500) + 50_000
