@@ -10,10 +10,13 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
 
+from model import operations as op
+from model.cluster.policy import Priority
 from model.cluster.vocabulary import NodeState
 from model.errors import Exit, Failure
 from model.formats.wording import listed
 from model.operations.cluster import require_cluster
+from model.scenario.actions import Submit
 from model.scenario.criteria import Criteria
 from model.scenario.scenario import ScenarioStep
 from model.status import health
@@ -114,7 +117,7 @@ class ChaosRun:
         healthy_s = await healthy_limit_s(clusters)
         async with judged_run(recorder, healthy_s, watch_faults=False, variables=options.lab_variables) as run:
             self.began.set()
-            _schedule_link_faults(start, recorder, schedule)
+            _schedule_start(start, recorder, schedule)
             attacker = Attacker(clusters, attacks, recorder, schedule, self.stop, recovery_s=run.recovery_s)
             observers = [cluster.observer for cluster in clusters]
             async with thresholds.suspended(list(zip(observers, start, strict=True)), recorder, schedule):
@@ -159,9 +162,14 @@ def _is_settled(snapshot: Snapshot) -> bool:
     return snapshot.has_leader and (not problems or has_faults or is_paused or needs_operator)
 
 
-def _schedule_link_faults(start: Sequence[Snapshot], recorder: RunRecorder, schedule: Schedule) -> None:
-    """Begin the schedule with the link faults that the lab already has."""
+def _schedule_start(start: Sequence[Snapshot], recorder: RunRecorder, schedule: Schedule) -> None:
+    """Begin the schedule with the state that a lab file cannot hold: link faults, and which groups are online."""
     for snapshot in start:
+        for group in snapshot.groups:
+            if not group.desired_online:
+                schedule.action(Submit(op.Offline(group.name, "group"), retry=True))
+            elif group.policy.priority is Priority.NO_AUTO_START:
+                schedule.action(Submit(op.Online(group.name, "group"), retry=True))
         for rule in snapshot.link_faults:
             fault = link_fault(snapshot.definition, rule)
             recorder.note(f"the run began with the link fault {fault.text}")

@@ -128,6 +128,6 @@ def ends_quorum(cluster: ClusterView, lost: Collection[str], *, with_witness: bo
 def design_flaws(cluster: ClusterView) -> list[str]:
     """Return why a healthy cluster would not survive the loss of some node."""
     fatal = [node.name for node in cluster.nodes if not node.outside and ends_quorum(cluster, [node.name])]
-    flaws = [f"losing {name} can leave {cluster.definition.name} without a majority of the votes" for name in fatal]
+    flaws = [f"losing {name} can cost {cluster.definition.name} its quorum" for name in fatal]
     stranded = [found for found in cluster.stranded if not found.lost_target]
     return flaws + [redundancy.nowhere_to_fail_over([found.group], found.reason) for found in stranded]

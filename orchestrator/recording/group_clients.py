@@ -80,7 +80,6 @@ class FollowedGroup:
     client: str
     role: Role
     service: ServiceClient
-    removal_planned: bool = False
 
 
 class GroupClients:
@@ -117,7 +116,7 @@ class GroupClients:
         for key in self.groups.keys() - roles.keys():
             gone = self.groups[key]
             await self._probe.remove(gone.client)
-            self._history.add(rec.GroupRemoved(gone.client, gone.removal_planned))
+            self._history.add(rec.GroupRemoved(gone.client))
             del self.groups[key]
         for key, role in roles.items():
             if key not in self.groups and self._needs_client(snapshot, role, is_first=is_first):

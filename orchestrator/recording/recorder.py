@@ -334,6 +334,8 @@ class RunRecorder:
         await self._stop_tasks()
         await self.probe.pause()
         self.history.add(rec.RunEnded(interrupted))
+        if retired := self.timeline.retired_clients():
+            self.note(f"{listed(sorted(retired))}: stopped by a step, so read back only before it, if served then")
         limit = asyncio.Semaphore(PARALLEL_READ_BACKS)
 
         async def read_back(client: str) -> None:
@@ -341,7 +343,8 @@ class RunRecorder:
                 await self.probe.read_back(client)
 
         with waiting_for("the acknowledged writes to be read back"):
-            remaining = [client for client in self.timeline.clients if client not in self.timeline.removed]
+            gone = self.timeline.removed | retired
+            remaining = [client for client in self.timeline.clients if client not in gone]
             await asyncio.gather(*map(read_back, remaining))
             await self.catch_up()
         for cluster in self.clusters:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import time
 from collections.abc import Awaitable
 from contextlib import suppress
 from itertools import count
@@ -16,6 +17,7 @@ from model.scenario.actions import Submit
 from model.scenario.injection import RETRIED_CODES
 from model.scenario.replies import NO_REPLY, RequestReply
 from model.scenario.scenario import OK
+from orchestrator.clients.probe import STALL_S
 from orchestrator.disks.journals import records_at
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.operate import checkpoints, faults, layout, luns
@@ -25,7 +27,7 @@ from orchestrator.operate.requests import UNANSWERED, OutgoingRequest
 from orchestrator.operate.vm import state
 from orchestrator.operate.vm_disk import find_vm
 from orchestrator.recording.recorder import RunRecorder
-from orchestrator.verdict.records import WritesDiscarded
+from orchestrator.verdict.records import StopPlanned, WritesDiscarded
 
 from .lab import LUN_BYTES
 
@@ -77,7 +79,9 @@ class StepRequests:
         if isinstance(operation, op.NewCluster):
             return with_luns(operation, await observer.poll_all())
         if isinstance(operation, op.RemoveVm):
-            await self._read_back_before_removal(operation.name)
+            await self._read_back_before_stop(operation.name)
+        if isinstance(operation, op.Offline):
+            await self._read_back_before_stop(operation.name)
         if not isinstance(operation, op.LunOperation):
             return operation
         snapshot = await layout.current(observer)
@@ -87,18 +91,17 @@ class StepRequests:
             return operation
         return op.on_lun(operation, await luns.create(observer, max(wanted[1], LUN_BYTES // BLOCK_BYTES), wanted[0]))
 
-    async def _read_back_before_removal(self, vm: str) -> None:
+    async def _read_back_before_stop(self, name: str) -> None:
+        """Read a group's writes back while that is possible. If the group runs at the end, they are read again."""
         if self.recorder is None:
             return
-        await self.recorder.poll()  # the VM may just have started
-        group = self.recorder.group(vm)
-        if group is None:
-            return
-        group.removal_planned = True
-        if (await layout.current(self._observer)).why_unserved(group.role.name):
-            self.recorder.note(f"{vm} was not running when a step removed it, so its writes were not read back")
-        else:
-            await self.recorder.probe.read_back(group.client)
+        await self.recorder.poll()  # the group may just have started
+        if (group := self.recorder.group(name)) is not None:
+            self.recorder.history.add(StopPlanned(group.client))
+            if self.recorder.probe.stats[group.client].is_served_since(
+                time.monotonic() - STALL_S - self.recorder.probe.interval_s
+            ):
+                await self.recorder.probe.read_back(group.client)
 
     async def _send(self, operation: op.Operation, at: NodeId | None, *, retry: bool) -> RequestReply:
         if not retry:

@@ -117,10 +117,15 @@ class ClientStopped(_Record):
 
 
 class GroupRemoved(_Record):
-    """A client's group no longer exists. It is `planned` if the run itself has removed it."""
+    """A client's group no longer exists."""
 
     client: str
-    planned: bool
+
+
+class StopPlanned(_Record):
+    """A scenario is about to remove a client's group or take it offline, which may be the last chance to read it."""
+
+    client: str
 
 
 class RequestOutcome(Enum):
@@ -305,6 +310,7 @@ HistoryRecord: TypeAlias = (
     | ClientStarted
     | ClientStopped
     | GroupRemoved
+    | StopPlanned
     | RequestEnded
     | WritesDiscarded
     | ReadBackBegan

@@ -50,7 +50,8 @@ class RunTimeline:
         self.ended: rec.RunEnded | None = None
         self.clients: dict[str, ClientStats] = {}
         self.started_s: dict[str, float] = {}
-        self.removed: dict[str, rec.GroupRemoved] = {}
+        self.removed: set[str] = set()
+        self._planned_stops: set[str] = set()
         self.faults: dict[int, FaultPeriod] = {}
         self.clusters: defaultdict[int, FailoverTracker] = defaultdict(FailoverTracker)
         self.recoveries: list[rec.RecoveryEnded] = []
@@ -75,9 +76,11 @@ class RunTimeline:
             case rec.RequestEnded() | rec.ClientStarted() | rec.ClientStopped():
                 self._client(record)
             case rec.GroupRemoved():
-                self.removed[record.client] = record
+                self.removed.add(record.client)
                 for cluster in self.clusters.values():
                     cluster.removed(record.client, record.at_s)
+            case rec.StopPlanned():
+                self._planned_stops.add(record.client)
             case rec.ClusterObserved():
                 survivable = any(fault.began.survivable for fault in self.active_faults())
                 must_keep_quorum = survivable and record.cluster == rec.HOSTS
@@ -173,6 +176,10 @@ class RunTimeline:
             if name not in self.removed and (cluster is None or cluster.conditions[name].wanted):
                 found.append(stats)
         return found
+
+    def retired_clients(self) -> set[str]:
+        """Return the clients whose groups the run itself has removed, or left offline."""
+        return self._planned_stops - {stats.vm for stats in self.expected_clients()}
 
     def unserved_since(self, since_s: float) -> list[str]:
         """Return the expected clients whose latest request failed, or that have had no reply since a time."""

@@ -168,18 +168,21 @@ def _compare(database: sqlite3.Connection, client: str, read_back: _ReadBack) ->
 
 def check_writes(timeline: RunTimeline, results: Mapping[str, ReadBackResult]) -> CheckResult:
     """Pass if each writer was acknowledged before and after the faults, and all those writes were read back."""
+    retired = timeline.retired_clients()
     problems = []
     for result in results.values():
         if result.damage:
             text = f"{result.vm}: {result.damage[0]}"
             problems.append(CheckResult(NO_LOSS, FAILED, text, client=result.vm, period=result.lost_during))
-        elif missing := _missing_evidence(timeline, result):
+        elif result.vm not in retired and (missing := _missing_evidence(timeline, result)):
             problems.append(missing)
     if problems:
         return worst_of(problems)
     read = [result for result in results.values() if not result.error]
     if not read:
-        return CheckResult(NO_LOSS, NOT_CHECKED, "no VM takes the built-in writes", "use --workload and --verify")
+        return CheckResult(
+            NO_LOSS, NOT_CHECKED, "no running VM takes the built-in writes", "use --workload and --verify"
+        )
     writes = count(sum(result.acknowledged for result in read), "write")
     return CheckResult(NO_LOSS, PASSED, f"read back {writes} from {listed([result.vm for result in read])}")
 
@@ -188,8 +191,6 @@ def _missing_evidence(timeline: RunTimeline, result: ReadBackResult) -> CheckRes
     vm = result.vm
     stats = timeline.clients[vm]
     if vm in timeline.removed:
-        if timeline.removed[vm].planned:
-            return None
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm} was removed with its writes", "remove it after the run")
     if result.error:
         return CheckResult(NO_LOSS, INCONCLUSIVE, f"{vm}: {result.error}", "end the run while it is online")

@@ -13,7 +13,13 @@ from xml.etree import ElementTree
 import pytest
 
 from model.errors import Exit
-from orchestrator.chaos.result import DOWNTIME, NO_LOSS, ONE_WRITER, SERVED
+from model.lab.scenario_file import parse
+from model.scenario.faults import CutBuses, DegradeLinks
+from orchestrator.verdict.availability import DOWNTIME, SERVED
+from orchestrator.verdict.history import read_history
+from orchestrator.verdict.records import CommandsExecuted
+from orchestrator.verdict.writers import ONE_WRITER
+from orchestrator.verdict.writes import NO_LOSS
 from runtime.process import qemu
 from tests.echo_guest import ECHO_IMAGE
 from tests.frontends.cli.preloaded import PROGRAM
@@ -57,7 +63,7 @@ def failures(lab: Lab, *options: str) -> dict[str, str]:
     """Run `hvc chaos`, which must fail. Return "outcome: text" by the name of each check that made it fail."""
     done = lab.run("chaos", "--json", "--junit=out.xml", *options)
     assert done.returncode == Exit.FAILED, done.stderr + done.stdout
-    checks = [check for check in json.loads(done.stdout)["checks"] if check["outcome"] in ("failed", "unknown")]
+    checks = [check for check in json.loads(done.stdout)["checks"] if check["outcome"] in ("failed", "inconclusive")]
     junit = ElementTree.parse(lab.hvc.folder / "out.xml")
     assert len([*junit.iter("failure"), *junit.iter("error")]) == len(checks)
     return {check["name"]: f"{check['outcome']}: {check['text']}" for check in checks}
@@ -68,7 +74,9 @@ def test_run_passes_and_its_schedule_replays_everywhere(lab: Lab) -> None:
     lab.ok("chaos", *ONE_ROUND, "--kind=kill", "--target=HyperV-1", "--html=out.html", *commands)
     assert "kill HyperV-1" in (lab.hvc.folder / "out.html").read_text()
     assert 'do = "kill"' in (lab.hvc.folder / "chaos-2.toml").read_text()
-    for number, command in enumerate([("sim", "run"), ("run",), ("run", "--running")]):
+    for untrusted in [("run",), ("run", "--running")]:
+        assert lab.hvc(*untrusted, "chaos-2.toml").returncode == Exit.REFUSED
+    for number, command in enumerate([("sim", "run"), ("run", "--trust"), ("run", "--trust", "--running")]):
         done = lab.hvc(*command, "chaos-2.toml", f"--junit={number}.xml")
         assert done.returncode == Exit.OK, done.stderr + done.stdout
         assert ElementTree.parse(lab.hvc.folder / f"{number}.xml").getroot().get("tests") == "1"
@@ -82,7 +90,7 @@ def test_vm_at_its_failover_threshold_recovers_and_the_threshold_is_restored(lab
         assert "it had failover_threshold=0" in done.stderr
 
 
-def test_long_downtime_and_failing_commands_each_fail_the_run(lab: Lab) -> None:
+def test_long_downtime_and_failing_commands_each_fail_the_run_and_its_replay(lab: Lab) -> None:
     commands = ("--workload=exit 4", "--verify=echo 3 rows are missing; exit 3")
     found = failures(lab, *ONE_ROUND, "--kind=kill", "--target=HyperV-1", "--max-downtime=0.05", *commands)
     assert "kill HyperV-1" in found.pop(DOWNTIME)
@@ -90,6 +98,30 @@ def test_long_downtime_and_failing_commands_each_fail_the_run(lab: Lab) -> None:
         "--workload succeeds": "failed: it exited with status 4",
         "--verify succeeds": "failed: it exited with status 3: 3 rows are missing",
     }
+    replay = json.loads(lab.hvc("run", "--trust", "--json", "chaos-2.toml").stdout)
+    assert {check["name"] for check in replay["checks"] if check["outcome"] == "failed"} == {DOWNTIME, *found}
+
+
+def test_client_does_not_fill_a_small_disk_and_earlier_commands_are_not_read(lab: Lab) -> None:
+    lab.ok("add", "vm", "Small", "--storage", "LUN 9", "--size", "128 KiB")
+    earlier = lab.probe(seconds=1)["acknowledged"]
+    lab.ok("offline", "D1")
+    result = json.loads(lab.ok("chaos", *ONE_ROUND, "--kind=move", "--interval-ms=10", "--json"))
+    assert result["clients"]["Small"]["acknowledged"] < 64 < result["clients"]["Small"]["replies"]
+    parts = [part for part in read_history(lab.hvc.folder / "chaos-2.jsonl") if isinstance(part, CommandsExecuted)]
+    luns = {command.lun for part in parts for command in part.commands}
+    assert (earlier > 0, 2 in luns, 9 in luns) == (True, False, True)
+
+
+def test_watch_records_link_faults_and_saves_them_as_steps(lab: Lab) -> None:
+    script = f"""set -e
+        hvc() {{ "{PROGRAM}" "$@"; }}
+        hvc cut HyperV-2 bus:A; hvc degrade HyperV-3 array --delay 2ms --loss 1% --rate 100Mbit
+    """
+    result = json.loads(lab.ok("chaos", "--watch", f"--workload={script}", "--json"))
+    assert [fault["kind"] for fault in result["faults"]] == ["cut-link", "degrade"]
+    steps = parse("watch.toml", (lab.hvc.folder / "chaos-watch.toml").read_text()).steps
+    assert [type(step.action) for step in steps if step.action] == [CutBuses, DegradeLinks]
 
 
 def test_array_that_drops_acknowledged_writes_fails_the_run(lab: Lab) -> None:
@@ -105,21 +137,23 @@ def test_array_that_drops_acknowledged_writes_fails_the_run(lab: Lab) -> None:
     """
     found = failures(lab, "--watch", f"--workload={script}")
     assert list(found) == [NO_LOSS]
-    assert found[NO_LOSS].startswith("failed: D1 lost")
+    assert found[NO_LOSS].startswith("failed: D1: ")
 
 
-def test_data_that_cannot_be_read_back_is_unknown_and_fails_the_run(lab: Lab) -> None:
+def test_data_that_cannot_be_read_back_is_inconclusive_and_the_unserved_vm_fails(lab: Lab) -> None:
     found = failures(lab, "--watch", f'--workload="{PROGRAM}" kill san', "--max-recovery=1")
     outcomes = {name: text.partition(":")[0] for name, text in found.items()}
-    assert outcomes == {NO_LOSS: "unknown", ONE_WRITER: "unknown", SERVED: "failed"}
+    assert outcomes == {NO_LOSS: "inconclusive", ONE_WRITER: "inconclusive", SERVED: "failed"}
 
 
 def test_watch_selects_its_lab_for_commands_and_notes_earlier_faults_and_an_unfinished_workload(lab: Lab) -> None:
     lab.ok("degrade", "HyperV-1", "array", "--delay=1ms")
     commands = ("--workload=sleep 600", '--verify=test "$HVC_LAB" = CHAOS')
-    notes = json.loads(lab.ok("chaos", "--watch", "--minutes=0.001", "--json", *commands))["notes"]
-    assert any("HyperV-1 to array" in note for note in notes)
-    assert any("--minutes" in note for note in notes)
+    done = lab.run("chaos", "--watch", "--minutes=0.001", "--json", *commands)
+    result = json.loads(done.stdout)
+    assert any("HyperV-1 to array" in note for note in result["notes"])
+    unfinished = [check["name"] for check in result["checks"] if check["outcome"] == "inconclusive"]
+    assert (done.returncode, unfinished) == (Exit.INCONCLUSIVE, ["--workload succeeds"])
 
 
 def test_ctrl_c_repairs_the_fault_and_gives_a_verdict(lab: Lab) -> None:
@@ -159,5 +193,6 @@ def test_role_and_vm_with_an_image_are_measured_but_only_the_role_is_read_back(t
     assert {name for name, client in result["clients"].items() if client["gaps_s"]} == {"Guest", "Orders"}
     assert result["checks"][0]["text"].endswith("from Orders")
     assert any("Guest" in note and "--verify" in note for note in result["notes"])
-    replay = lab.hvc("sim", "run", "chaos-2.toml")
-    assert replay.returncode == Exit.OK, replay.stdout + replay.stderr
+    replay = json.loads(lab.hvc("run", "--trust", "--json", "chaos-2.toml").stdout)
+    assert (replay["outcome"], "Orders" in replay["checks"][0]["text"]) == ("passed", True), replay
+    assert "the image of Guest" in replay["checks"][-1]["text"]

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import time
 from pathlib import Path
 
 import pytest
 
 from model import operations as op
 from model.lab.scenario_file import parse
-from orchestrator.clients.probe import Probe
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
-from orchestrator.observe.observer import Observer
 from orchestrator.operate.operations import perform
+from orchestrator.recording.recorder import RecorderOptions, RunRecorder
 from orchestrator.scenario import run
-from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.lab import lab_for
+from tests.support.timing import TIME_SCALE
 
 pytestmark = pytest.mark.system
 
@@ -35,33 +33,29 @@ async def test_writes_that_an_added_vm_loses_are_reported_even_after_its_removal
     scenario, options = parse("added", SCENARIO), launcher.StartOptions(tied=True)
     add, remove = scenario.steps
     async with (
-        launcher.tied(lab_for(scenario), LabDir(tmp_path / "lab"), options) as driver,
-        Observer(driver) as observer,
-        Probe({}) as probe,
+        launcher.tied(lab_for(scenario, time_scale=TIME_SCALE), LabDir(tmp_path / "lab"), options) as driver,
+        run.attached(driver) as (cluster,),
+        RunRecorder([cluster.observer], RecorderOptions("test", own_lab=True)) as recorder,
     ):
-
-        async def written() -> None:
-            await observer.until(lambda _: "Web" in probe.stats, "a client for Web", run.HEALTHY_S)
-            for _ in range(2):  # the first write may have been sent earlier
-                assert await probe.until_acknowledged("Web", time.monotonic(), run.HEALTHY_S)
-
+        observer = cluster.observer
         await observer.until_healthy(run.HEALTHY_S)
-        cluster = ClusterUnderTest(driver, observer, launcher.silent)
-        cluster.injector.clients.probe = probe
+        cluster.injector.requests.recorder = recorder
         runner = run.ScenarioRunner(scenario, [cluster])
-        try:
-            assert await runner.step(add) == ""
-            await perform(observer, op.TakeCheckpoint("Web", "early"))
-            await written()
-            await perform(observer, op.RestoreCheckpoint("Web", "early"))
-            await written()
-            assert await runner.step(remove) == ""
-            await observer.until(lambda now: now.quorum and not now.group("Web"), "the removal", run.HEALTHY_S)
-            assert await runner.step(add) == ""
-            await written()
-            await probe.pause()
-            first, second = await cluster.injector.clients.verify()
-        finally:
-            await runner.end()
-    assert first.lost
-    assert (second.problems, second.acknowledged > 0) == ((), True)
+
+        async def written(client: str) -> None:
+            await observer.until(lambda _: client in recorder.probe.stats, "a client", run.HEALTHY_S)
+            assert await recorder.until_served(run.HEALTHY_S) == []
+
+        assert await runner.step(add) == ""
+        await perform(observer, op.TakeCheckpoint("Web", "early"))
+        await written("Web")
+        await perform(observer, op.RestoreCheckpoint("Web", "early"))
+        await written("Web")
+        assert await runner.step(remove) == ""
+        await observer.until(lambda now: now.quorum and not now.group("Web"), "the removal", run.HEALTHY_S)
+        assert await runner.step(add) == ""
+        await written("Web (2)")
+        await recorder.finish()
+        results = (await recorder.verdict()).read_backs
+    assert results["Web"].lost
+    assert (results["Web (2)"].problems, results["Web (2)"].acknowledged > 0) == ((), True)

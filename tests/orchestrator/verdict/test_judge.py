@@ -17,6 +17,7 @@ from orchestrator.verdict.check import PASSED
 from orchestrator.verdict.conduct import REPLAYED, TESTED
 from orchestrator.verdict.history import HistoryFile, read_history
 from orchestrator.verdict.judge import judge
+from orchestrator.verdict.timeline import RunTimeline
 from orchestrator.verdict.writers import ONE_WRITER
 from orchestrator.verdict.writes import NO_LOSS
 from tests.orchestrator.verdict.histories import ALLOWED_S, DEAD, ImaginedRun, stored, write_with
@@ -84,6 +85,14 @@ def test_no_failover_is_owed_without_quorum_unless_quorum_had_to_remain(
     run.down(3 * ALLOWED_S)
     run.repair()
     assert run.problems() == expected
+
+
+def test_unserved_vm_on_a_working_host_is_owed_no_failover() -> None:
+    run = ImaginedRun(ATTACK)
+    run.inject()
+    run.observe({"HV3": "is dead"})
+    run.down(5)
+    assert RunTimeline(run.records).failovers() == []
 
 
 def test_design_that_cannot_lose_another_host_fails_despite_a_failover() -> None:
