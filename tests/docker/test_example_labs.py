@@ -22,10 +22,12 @@ from orchestrator.clients.probe import Probe
 from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.guest_lab import guest_labs
+from orchestrator.verdict.history import read_history
+from orchestrator.verdict.records import ValuesRead
 from tests.docker import engine
 from tests.wheels import install_wheels
 
-LABS = sorted(file.stem for file in (engine.ROOT / "examples" / "labs").glob("*.toml") if file.stem != "bare-hosts")
+LABS = ("guest-cluster", "two-nodes", "two-sites")  # contoso has flaws on purpose, and bare-hosts has no cluster
 WAIT_S = 60.0
 
 pytestmark = pytest.mark.system
@@ -76,6 +78,21 @@ def folder(program: Path, tmp_path: Path) -> Iterator[UserFolder]:
 def test_example_comes_up_and_passes_chaos(folder: UserFolder, lab: str) -> None:
     folder.up(lab)
     folder.hvc("chaos", "--compose", "--minutes", os.environ.get("HVC_CHAOS_MINUTES", "2"))
+
+
+def test_watch_agrees_with_a_script_of_plain_docker_commands(folder: UserFolder) -> None:
+    folder.up("two-nodes")
+    script = f"sh '{Path(__file__).with_name('plain_docker_drill.sh')}' {folder.projects[0]}"
+    verdict = json.loads(folder.hvc("chaos", "--compose", "--watch", "--json", f"--workload={script}"))
+    assert {check["outcome"] for check in verdict["checks"]} == {"passed"}, verdict
+    kinds = {fault["kind"] for fault in verdict["faults"]}
+    assert kinds >= {"kill", "disconnect", "kill-array", "kill-bus"}
+    orders = {int(line.split()[0]) for line in (folder.path / "orders").read_text().splitlines()}
+    foreign: set[int] = set()
+    for record in read_history(folder.path / "chaos-watch.jsonl"):
+        if isinstance(record, ValuesRead):
+            foreign.update(stored.sequence for stored in record.values if not stored.value)
+    assert len(orders & foreign) == 4
 
 
 async def test_docker_kill_of_a_host_moves_the_guest_clusters_role(folder: UserFolder) -> None:
