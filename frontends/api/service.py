@@ -17,7 +17,7 @@ from starlette.exceptions import HTTPException
 from starlette.types import ASGIApp
 
 from frontends.api import guard, problems, routes
-from frontends.api.http_protocol import limited_protocol
+from frontends.api.http_protocol import LimitedApp
 from frontends.api.live.monitor import LabMonitor
 from frontends.api.metrics import route as metrics
 from frontends.api.script_session import ScriptSessionMiddleware
@@ -149,13 +149,18 @@ def _tls_context(credentials: Credentials) -> ssl.SSLContext:
 
 
 def _server(app: ASGIApp, tls: Credentials | None, lifespan: Literal["auto", "off"] = "auto") -> _Server:
-    http = limited_protocol(min(MAX_CONNECTIONS, raise_open_file_limit() // 2))
+    limited = LimitedApp(app, min(MAX_CONNECTIONS, raise_open_file_limit() // 2))
     config = uvicorn.Config(
-        app, http=http, lifespan=lifespan, log_level="warning", access_log=False, proxy_headers=False,
+        limited,
+        http=limited.protocol_class(),
+        lifespan=lifespan,
+        log_level="warning",
+        access_log=False,
+        proxy_headers=False,
         timeout_graceful_shutdown=1,
-    )  # fmt: skip
+        ssl_context_factory=None if tls is None else lambda *_: _tls_context(tls),
+    )
     config.load()
-    config.ssl = None if tls is None else _tls_context(tls)
     return _Server(config)
 
 

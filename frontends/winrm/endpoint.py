@@ -8,13 +8,15 @@ import ssl
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from typing import Final
+from weakref import WeakKeyDictionary
 
 from aiohttp import web
 
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessState
 from runtime.process.connections import ConnectionLimit
-from runtime.process.http_server import HttpConnection
+from runtime.process.http_connection import HttpConnection
+from runtime.process.http_server import HttpServer, connection_of
 
 from .authentication import Account, Authenticator
 from .shells import MAX_IDLE_S, Shells
@@ -37,15 +39,6 @@ class WinrmListener:
     tls: ssl.SSLContext | None
 
 
-class _Connection(HttpConnection):
-    """A connection with its own security context."""
-
-    def __init__(self, server: web.Server, limit: ConnectionLimit, listener: WinrmListener) -> None:
-        # Clients keep sealing with the old keys after a reconnect, so a connection must last as long as its shells.
-        super().__init__(server, limit, keepalive_timeout=MAX_IDLE_S)
-        self.authenticator = Authenticator(listener.account, listener.node, https=listener.tls is not None)
-
-
 class Endpoint:
     """One node's endpoint. `refresh` must look up the node's state and pass it to `follow`."""
 
@@ -53,8 +46,9 @@ class Endpoint:
         self._listener = listener
         self._shells = shells
         self._refresh = refresh
-        self._http = web.Server(self._handle)
-        self._limit = ConnectionLimit(MAX_CONNECTIONS)
+        # Clients keep sealing with the old keys after a reconnect, so a connection must last as long as its shells.
+        self._http = HttpServer(self._handle, ConnectionLimit(MAX_CONNECTIONS), keepalive_timeout=MAX_IDLE_S)
+        self._authenticators = WeakKeyDictionary[HttpConnection, Authenticator]()
         self._server: asyncio.Server | None = None
         self._pid = 0
         self._thawed = asyncio.Event()
@@ -76,7 +70,7 @@ class Endpoint:
         if node.state is not ProcessState.DEAD and self._server is None:
             listener = self._listener
             self._server = await asyncio.get_running_loop().create_server(
-                lambda: _Connection(self._http, self._limit, listener), listener.host, listener.port, ssl=listener.tls
+                self._http, listener.host, listener.port, ssl=listener.tls
             )
 
     def close(self) -> None:
@@ -84,8 +78,7 @@ class Endpoint:
         if self._server is not None:
             self._server.close()
             self._server = None
-        for connection in self._http.connections:
-            assert isinstance(connection, _Connection)
+        for connection in list(self._http.connections):
             connection.evict()
         self._shells.close_all()
 
@@ -93,12 +86,21 @@ class Endpoint:
         """Wait while the node is frozen. Raises HTTPServiceUnavailable, which no client receives, if it has died."""
         await self._refresh()
         await self._thawed.wait()
-        if request.transport is None or request.transport.is_closing():
+        if connection_of(request) is None:
             raise web.HTTPServiceUnavailable
 
+    def _authenticator(self, request: web.BaseRequest) -> Authenticator:
+        """Return the security context of the request's connection. Raises HTTPServiceUnavailable if that is closed."""
+        connection = connection_of(request)
+        if connection is None:
+            raise web.HTTPServiceUnavailable
+        if connection not in self._authenticators:
+            https = self._listener.tls is not None
+            self._authenticators[connection] = Authenticator(self._listener.account, self._listener.node, https=https)
+        return self._authenticators[connection]
+
     async def _handle(self, request: web.BaseRequest) -> web.Response:
-        assert isinstance(request.protocol, _Connection)
-        authenticator = request.protocol.authenticator
+        authenticator = self._authenticator(request)
         body = await _read_body(request)
         await self._wait_for_node(request)
         if "Origin" in request.headers:

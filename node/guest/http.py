@@ -22,11 +22,13 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import logging
 import socket
 from collections.abc import Awaitable, Callable
 from typing import Final, TypeAlias
 
 from aiohttp import web
+from aiohttp.http import HttpProcessingError
 
 from model.cluster.resources import HEALTH_PATH
 from model.links.impairment import SMALL_REQUEST_BYTES
@@ -35,7 +37,7 @@ from node.core.guest.fetch import MAX_FETCH
 from node.core.guest.interface import Acknowledge, Checked, Fetched, Refuse
 from runtime.process import origin
 from runtime.process.connections import ConnectionLimit, raise_open_file_limit
-from runtime.process.http_server import HttpConnection
+from runtime.process.http_server import HttpServer
 
 from .forwarder import Forwarder
 
@@ -95,7 +97,7 @@ class GuestService:
         self._check = check
         self._socket: socket.socket | None = None
         self._listener: asyncio.Server | None = None
-        self._server = _Server(self._handle)
+        self._server = HttpServer(self._handle, _connection_limit(), lingering_time=0.0, logger=_error_log())
         self._forwarder: Forwarder | None = None
 
     def bind(self, host: str) -> int:
@@ -155,9 +157,8 @@ class GuestService:
         if self._forwarder is not None:
             self.close()
             self._forwarder.end()
-        for connection in self._server.connections:
-            if connection.transport is not None:
-                connection.transport.abort()
+        for connection in list(self._server.connections):
+            connection.abort()
 
     async def drain(self) -> None:
         """Finish sending responses, then close all connections."""
@@ -290,39 +291,15 @@ async def _body(request: web.BaseRequest) -> bytes:
     return bytes(body)
 
 
-class _Connection(HttpConnection):
-    """A client connection that reports protocol errors as JSON and does not log them."""
-
-    def handle_error(
-        self,
-        request: web.BaseRequest,
-        status: int = 500,
-        exc: BaseException | None = None,
-        message: str | None = None,
-    ) -> web.StreamResponse:
-        if request.writer.output_size > 0:
-            raise ConnectionError("the response has already started")
-        if status < 500:
-            return _closing(error_response(status, "request", "malformed HTTP/1.1 request"))
-        return super().handle_error(request, status, exc, message)
+@functools.cache
+def _error_log() -> logging.Logger:
+    """Return a logger for aiohttp that omits malformed requests, with which any client could fill the node's log."""
+    log = logging.getLogger("aiohttp.server.guest")
+    log.addFilter(lambda record: not (record.exc_info and isinstance(record.exc_info[1], HttpProcessingError)))
+    return log
 
 
 @functools.cache
 def _connection_limit() -> ConnectionLimit:
     """Return the limit that all VMs of this process share, as they share its file descriptors."""
     return ConnectionLimit(raise_open_file_limit() // 2, MAX_CONNECTIONS)
-
-
-class _Server(web.Server):
-    """aiohttp's low-level server, with a connection limit and no access log."""
-
-    closed = False
-    """If True, connections that the kernel has already accepted are dropped."""
-
-    def __call__(self) -> web.RequestHandler:
-        return _Connection(self, _connection_limit(), lingering_time=0.0)
-
-    def connection_made(self, handler: web.RequestHandler, transport: asyncio.Transport) -> None:
-        super().connection_made(handler, transport)
-        if self.closed:
-            transport.abort()

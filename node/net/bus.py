@@ -14,6 +14,7 @@ import contextlib
 import logging
 import select
 import socket
+import ssl
 from collections import deque
 from collections.abc import Callable
 from functools import partial
@@ -44,9 +45,8 @@ RESPONSE_TIMEOUT_S: Final = 2.0
 """Timeout for CONNACK, SUBACK and the final write. A local broker needs 1 ms, or a few hundred ms when busy."""
 MAX_UNWRITTEN: Final = 128
 """Limit on messages not yet written to the socket: more than one turn produces, but too few to become stale."""
-RECEIVE_BYTES: Final = 64 * 1024
 MAX_READ: Final = 64
-"""Limit on additional messages read in one loop iteration."""
+"""Limit on messages read in one loop iteration."""
 MAX_UNECHOED: Final = 10
 """A node warns after this many heartbeats that the broker did not send back. MQTT does not report a refused publish."""
 MAX_RETAINED: Final = 2_048
@@ -343,38 +343,31 @@ class _Client(MqttClient):
         super().__init__(hostname, port, **options)  # type: ignore[arg-type]  # passed through as they are
         self._client.connect_timeout = CONNECT_S
         self._unwritten: deque[MQTTMessageInfo] = deque()
-        self._received = bytearray()
-        self._receive_more = self._client._sock_recv
-        self._client._sock_recv = self._receive  # type: ignore[method-assign]
         self._read_one = self._client.loop_read
         self._client.loop_read = self._read  # type: ignore[method-assign, assignment]
 
-    def _receive(self, bufsize: int) -> bytes:
-        """Buffer socket reads, because paho reads headers one byte at a time."""
-        if not self._received:
-            self._received += self._receive_more(RECEIVE_BYTES)
-        taken = bytes(self._received[:bufsize])
-        del self._received[:bufsize]
-        return taken
-
     def _read(self, max_packets: int = 1) -> int:
-        """Read the buffered messages, and schedule another read if data or a socket error is pending.
+        """Read while data or a socket error is pending. After MAX_READ messages, continue in the next iteration.
 
         uvloop reports a connection reset only once, even if data is left to read. A node waking from a freeze would
         otherwise read one message and take a second to notice that the broker has disconnected it.
         """
-        failed = self._read_one(max_packets)
         for _ in range(MAX_READ):
-            if failed or not self._received:
-                break
             failed = self._read_one(max_packets)
+            if failed or not self._readable():
+                return failed
+        asyncio.get_running_loop().call_soon(self._client.loop_read)
+        return 0
+
+    def _readable(self) -> bool:
         connection = self._client.socket()
-        if not failed and connection is not None:
-            state = select.poll()
-            state.register(connection, 0)  # errors only, such as a reset
-            if self._received or state.poll(0):
-                asyncio.get_running_loop().call_soon(self._client.loop_read)
-        return failed
+        if connection is None:
+            return False
+        if isinstance(connection, ssl.SSLSocket) and connection.pending():
+            return True
+        state = select.poll()
+        state.register(connection, select.POLLIN)  # errors, such as a reset, are always reported
+        return bool(state.poll(0))
 
     def writable(self) -> bool:
         """Return True unless too many messages are waiting to be written."""

@@ -8,13 +8,18 @@ from __future__ import annotations
 import contextlib
 import os
 from dataclasses import dataclass
+from pathlib import Path
 from typing import Final
 
 import psutil
 
+from . import system
+
 _GONE: Final = (psutil.Error, OSError)
 """Raised for a process that has just exited, or that belongs to another user."""
 _TICKS_PER_S: Final = 100
+_STARTTIME: Final = 19
+"""The index of `starttime` among the fields after the command name; see proc_pid_stat(5)."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -37,11 +42,18 @@ def find(pid: int) -> LiveProcess | None:
         status = process.status()
         if status == psutil.STATUS_DEAD or (status == psutil.STATUS_ZOMBIE and process.num_threads() <= 1):
             return None
-        # The public `create_time` changes when the clock is set, as it is after a laptop has slept.
-        started_s = process._proc.create_time(monotonic=True)  # type: ignore[attr-defined]
+        started_s = _started_s(process)
     except _GONE:
         return None
     return LiveProcess(round(started_s * _TICKS_PER_S), status in (psutil.STATUS_STOPPED, psutil.STATUS_TRACING_STOP))
+
+
+def _started_s(process: psutil.Process) -> float:
+    if not system.is_linux():
+        return process.create_time()
+    # On Linux, `create_time` changes when the clock is set, as it is after a laptop has slept.
+    fields = Path(f"/proc/{process.pid}/stat").read_bytes().rpartition(b")")[2].split()
+    return int(fields[_STARTTIME]) / os.sysconf("SC_CLK_TCK")
 
 
 def start_time(pid: int) -> int:

@@ -8,7 +8,7 @@ import subprocess
 import sys
 
 import pytest
-from fastapi import FastAPI
+from fastapi import FastAPI, Request
 
 from frontends.api import service
 from runtime.process import ports
@@ -43,6 +43,46 @@ async def test_silent_clients_are_evicted_and_a_half_closed_client_gets_its_repl
             for _, writer in clients:
                 writer.close()
     finally:
+        server.cancel()
+        await asyncio.wait((server,))
+
+
+async def test_full_server_evicts_a_client_that_withholds_its_body_but_none_that_awaits_a_reply(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr(service, "MAX_CONNECTIONS", 3)
+    app = FastAPI()
+    started = asyncio.Semaphore(0)
+    finish = asyncio.Event()
+
+    @app.post("/")
+    async def held(request: Request) -> str:
+        if "content-length" in request.headers:
+            await request.receive()
+        started.release()
+        await finish.wait()
+        return "done"
+
+    address: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+    server = asyncio.create_task(service.serve(app, "127.0.0.1", 0, address.set_result))
+    clients = []
+    try:
+        async with asyncio.timeout(20):
+            port = int((await address).rstrip("/").rpartition(":")[2])
+            for rest in (b"\r\n", b"Content-Length: 1\r\n\r\nx", b"Content-Length: 2\r\n\r\nx", b"\r\n"):
+                reader, writer = await asyncio.open_connection("127.0.0.1", port)
+                clients.append((reader, writer))
+                writer.write(b"POST / HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n" + rest)
+                await started.acquire()
+            finish.set()
+            without_body, complete, withheld, newest = (reader for reader, _ in clients)
+            with pytest.raises(ConnectionResetError):
+                await withheld.read()
+            for reader in (without_body, complete, newest):
+                assert (await reader.read()).endswith(b'"done"')
+    finally:
+        for _, writer in clients:
+            writer.close()
         server.cancel()
         await asyncio.wait((server,))
 

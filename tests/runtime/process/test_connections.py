@@ -12,6 +12,7 @@ from aiohttp import web
 
 from runtime.process import http_server
 from runtime.process.connections import ConnectionLimit
+from runtime.process.http_connection import HttpConnection
 
 REQUEST = b"GET / HTTP/1.1\r\nHost: test\r\n\r\n"
 
@@ -99,3 +100,23 @@ async def test_idle_http_clients_do_not_lock_out_a_new_client() -> None:
             await clients[0][0].read()
         for _, writer in clients:
             writer.close()
+
+
+async def test_half_closed_client_gets_an_error_reply_and_then_the_end() -> None:
+    async with slow_server() as port:
+        reader, writer = await asyncio.open_connection("127.0.0.1", port)
+        writer.write(REQUEST + REQUEST.replace(b"GET /", b"GET /missing"))
+        writer.write_eof()
+        assert (await reader.read()).endswith(b"404: Not Found")
+        writer.close()
+
+
+def test_request_is_owed_a_reply_wherever_it_is_split() -> None:
+    for split in range(1, len(REQUEST)):
+        connection = HttpConnection(asyncio.Protocol(), ConnectionLimit(1))
+        owed = []
+        for part in (REQUEST[:split], REQUEST[split:]):
+            connection.data_received(part)
+            owed.append(connection.may_owe_reply)
+        connection.replied()
+        assert [*owed, connection.may_owe_reply] == [False, True, False]
