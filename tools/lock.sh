@@ -40,7 +40,7 @@ work = pathlib.Path(sys.argv[2])
 groups = project["dependency-groups"]
 extras = project["project"]["optional-dependencies"]
 # NiceGUI accepts a newer docutils than the last Sphinx for Python 3.11 does, and the dev lock extends the console's.
-console = extras["api"] + extras["console"] + extras["winrm"] + ["docutils<0.23"]
+console = extras["api"] + extras["console"] + extras["explain"] + extras["winrm"] + ["docutils<0.23"]
 (work / "run.in").write_text("\n".join(project["project"]["dependencies"] + groups["build"]) + "\n")
 (work / "console.in").write_text("\n".join(line for line in console if not line.startswith("hvcluster")) + "\n")
 (work / "dev.in").write_text("\n".join(groups["dev"]) + "\n")

@@ -22,10 +22,12 @@ from tools.bench.harness import ROOT, SKIPPED, option, table
 
 OUTPUT: Final = ROOT / "build" / "nightly"
 PARTS: Final = (
+    "install",
     "tests",
     "pacemaker",
     "campaign",
     "disks",
+    "creation",
     "nested",
     "mutants",
     "model-check",
@@ -53,6 +55,7 @@ def commands(first: int, seeds: int) -> dict[str, list[str]]:
         "mutants": ["-m", "tools.bench", "mutants", "--again"],
         "model-check": ["-m", "tools.bench", "model-check"],
         "exhaust": ["-m", "tools.exhaust"],
+        "install": ["-m", "tools.bench", "install"],
         "operators": ["-m", "tools.bench", "operators"],
         "soak": ["-m", "tools.bench", "soak"],
         "docker-chaos": ["-m", "tools.bench", "docker-chaos", f"--logs={OUTPUT / 'containers'}"],

@@ -121,7 +121,7 @@ def _add_python(target: Path, work: Path) -> None:
 
 
 def _add_libraries(target: Path, work: Path) -> None:
-    lock = (ROOT / "tools" / "locks" / "requirements.lock").read_text(encoding="utf-8").replace("\\\n", " ")
+    lock = (ROOT / "tools" / "locks" / "requirements-console.lock").read_text(encoding="utf-8").replace("\\\n", " ")
     pins = work / "requirements.txt"
     pins.write_text("\n".join(re.findall(rf"^(?:{'|'.join(LIBRARIES)})==.*", lock, re.MULTILINE)), encoding="utf-8")
     _install(target, "--platform=win_amd64", "--only-binary=:all:", "--require-hashes", f"--requirement={pins}")

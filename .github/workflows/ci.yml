@@ -121,6 +121,7 @@ jobs:
     timeout-minutes: 330
     steps:
       - uses: actions/checkout@v4
+      - uses: mamba-org/setup-micromamba@v2  # for the oldest and the newest Python
       - run: .ci/run nightly
       - name: Upload the failing scenarios and the logs
         if: failure() || cancelled()

@@ -27,7 +27,8 @@ def _requirements(lock: str) -> list[Requirement]:
     project = tomllib.loads((tree.ROOT / "pyproject.toml").read_text(encoding="utf-8"))
     groups = project["dependency-groups"]
     extras = project["project"]["optional-dependencies"]
-    console = [line for line in extras["api"] + extras["console"] + extras["winrm"] if not line.startswith("hvcluster")]
+    in_image = extras["api"] + extras["console"] + extras["explain"] + extras["winrm"]
+    console = [line for line in in_image if not line.startswith("hvcluster")]
     more = [[], console, groups["dev"]]
     lines = [line for part in more[: LOCKS.index(lock) + 1] for line in part]
     return [Requirement(line) for line in [*project["project"]["dependencies"], *groups["build"], *lines]]

@@ -36,3 +36,7 @@ def test_skipped_parts_and_tests_are_named_with_their_reasons(
     summary = capsys.readouterr().out.partition("== summary")[2]
     assert summary.endswith("skipped: 1 of the tests: no Chromium\nskipped: soak: no wrk\n")
     assert "passed" not in summary
+
+
+def test_every_command_is_a_part_of_the_run() -> None:
+    assert set(nightly.commands(first=0, seeds=1)) == set(nightly.PARTS)

@@ -14,6 +14,7 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
+from importlib.util import find_spec
 from itertools import chain
 from pathlib import Path, PureWindowsPath
 from typing import IO, Final, TypeVar
@@ -207,6 +208,9 @@ def read(
         if begin.startswith(ZIP_MAGIC):
             raise Failure(Exit.REFUSED, f"{source.label} is an archive within an archive or a pipe", "unpack it first")
         if begin.startswith(event_xml.EVTX_MAGIC):
+            if not find_spec("evtx"):
+                remedy = "save the events as XML, or reinstall from the source folder: pip install '.[explain]'"
+                raise Failure(Exit.REFUSED, f"{source.label} is an .evtx file, which needs the explain extra", remedy)
             return _logs(source, event_xml.read_evtx(_whole(source, begin, chunks)), order, period)
         encoding = read_log.encoding_of(begin)
         reader = _export_reader(begin[: 2 * HEAD].decode(encoding, "replace")[:HEAD])

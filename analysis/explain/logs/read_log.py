@@ -24,11 +24,10 @@ from itertools import chain, pairwise
 from string import digits
 from typing import Final
 
-from ahocorasick_rs import BytesAhoCorasick, Implementation, MatchKind
-
 from model.values import replace
 
 from .period import ALWAYS, Period
+from .phrases import BlockSearch, block_search
 from .records import EVENT_CHANNELS, FAILURE_WORDS, UNDATED, UNTIMED, Line, Log, span
 
 _PREFIX: Final = (
@@ -137,7 +136,7 @@ def parse(name: str, chunks: Iterable[str], phrases: Sequence[str] | None, perio
 
 def _split_at_headers(block: bytes) -> Iterator[tuple[bytes, bool]]:
     """Cut a block before each line that gives the node or the clock. Yield (part, whether it begins with one)."""
-    rows = (block.rfind(b"\n", 0, at) + 1 for _, at, _ in _searcher(_ORIGIN_PHRASES).find_matches_as_indexes(block))
+    rows = (block.rfind(b"\n", 0, at) + 1 for _, at, _ in _searcher(_ORIGIN_PHRASES)(block))
     headers = {row for row in rows if not START.match(block, row)}
     for start, end in pairwise(sorted({0, *headers, len(block)})):
         yield block[start:end], start in headers
@@ -171,8 +170,8 @@ def _rows_before(block: bytes, end: int, reach: int = MAX_MESSAGE) -> Iterator[i
 
 
 @cache
-def _searcher(phrases: tuple[str, ...]) -> BytesAhoCorasick:
-    return BytesAhoCorasick([phrase.encode() for phrase in phrases], MatchKind.LeftmostLongest, Implementation.DFA)
+def _searcher(phrases: tuple[str, ...]) -> BlockSearch:
+    return block_search([phrase.encode() for phrase in phrases])
 
 
 @cache
@@ -259,8 +258,8 @@ class _Scanner:
         if not self._is_chosen:
             return True
         since, until = (time and f"{time:%Y/%m/%d-%H:%M}" for time in (self._wanted.since, self._wanted.until))
-        stamps = _searcher(_stamps(since or _EARLIEST, until or _LATEST))
-        return bool(stamps.find_matches_as_indexes(self._block)) or not _DATE.search(self._block)
+        find_stamps = _searcher(_stamps(since or _EARLIEST, until or _LATEST))
+        return bool(find_stamps(self._block)) or not _DATE.search(self._block)
 
     def _read_block(self) -> None:
         block = self._block
@@ -292,7 +291,7 @@ class _Scanner:
             return {row.start(): True for row in re.finditer(rb"[^\n]+", block)}
         rows: dict[int, bool] = {}
         marks = len(PROBLEM_MARKS) + len(HEADER_PHRASES)
-        for phrase, at, _ in _searcher(self._phrases).find_matches_as_indexes(block):
+        for phrase, at, _ in _searcher(self._phrases)(block):
             row = block.rfind(b"\n", 0, at) + 1
             rows[row] = phrase >= marks or rows.get(row, False)
         return rows
