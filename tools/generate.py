@@ -67,10 +67,6 @@ RENDERED: Final[dict[str, Callable[[], dict[Path, str]]]] = {
 }
 FAST: Final = ("operations", "view", "protobuf", "client", "conformance", "references", "compose")
 SLOW: Final = {
-    "comparison": (
-        *(sys.executable, "-m", "hvcluster", "sim", "compare", "--expect", "expected"),
-        *("--plot", "docs/explanation/guest-clusters.svg", "--into", "docs/explanation/guest-clusters.md"),
-    ),
     "pictures": (sys.executable, "-m", "tools.docs.pictures"),
     "locks": ("tools/lock.sh",),
 }
@@ -111,7 +107,6 @@ def main(name: str | None, arguments: tuple[str, ...], check: bool) -> None:
     The slow ones run only by NAME, and take further ARGUMENTS:
 
     \b
-    comparison   the tables and plot in docs/explanation/guest-clusters.md
     pictures     the recorded demo and the screenshots in docs/images; needs Chromium
     locks        the lock files; --upgrade takes newer versions
     """

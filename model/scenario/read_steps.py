@@ -48,7 +48,7 @@ BUSES: Final = ("A", "B")
 _SECONDS: Final = (0, 1e7)
 _KINDS: Final = {name.replace("_", gap): kind for gap in "_- " for name, kind in KINDS.items()}
 _REQUEST_KEYS: Final = ("via", "retry", "reply")
-_FAULT_KEYS: Final = ("target", "amount", "direction", "side", "link")
+_FAULT_KEYS: Final = ("target", "direction", "side", "link")
 """Keys that many faults have. Where one does not belong, it gets a more exact error than an unknown key."""
 _RENAMED: Final = {
     "loss": 'do = "degrade" with links = ["bus", "peers"], direction = "in" and loss = "30%"; `heal` ends it',
@@ -196,7 +196,7 @@ def _with_schema(step: Table) -> Table:
         if "do" in step:  # it is wrong, and that is the only problem to report
             own = dict.fromkeys(step.values, Key(object))
     elif issubclass(kind, Fault):
-        own = {field.name: _fault_key(kind, field) for field in kind.fields()}
+        own = {field.name: _fault_key(field) for field in kind.fields()}
     else:
         own = {field.name: Key(object) for field in kind.fields() if not field.measured}
     for name in _FAULT_KEYS:
@@ -205,8 +205,8 @@ def _with_schema(step: Table) -> Table:
     return Table(step.report, step.path, step.values, {**own, **STEP_KEYS})
 
 
-def _fault_key(kind: type[Fault], field: Field) -> Key:
-    """Return the key for a field. A fault's only number may also be called `amount`, and its `links` `side`."""
+def _fault_key(field: Field) -> Key:
+    """Return the key for a field. A fault's `links` may also be called `side`."""
     many = field.type is tuple
     key = Key(
         str if many else field.type,
@@ -217,8 +217,6 @@ def _fault_key(kind: type[Fault], field: Field) -> Key:
     )
     if field.between is not None:
         key = replace(key, limits=(field.between.minimum, field.between.maximum))
-        if kind is not DegradeLinks and sum(other.between is not None for other in kind.fields()) == 1:
-            key = replace(key, aliases=("amount",))
     if field.ref is op.Ref.LINK:
         key = replace(key, aliases=("side",), or_one=True)
     return key

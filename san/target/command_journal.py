@@ -11,8 +11,7 @@ If there was no reboot, a damaged row is an error.
 
 A row starts with a format byte and fixed-width fields that vary between writes. The rest is a `SanJournalRow`, which is
 identical for most writes and serialized only once. The format byte selects the checksum: 0 is a CRC-32 of the row; 1 is
-the CRC-32 of the `SanJournalRow` plus the sum of the fixed fields, which is cheaper and still detects a lost page. Any
-other first byte marks the older format, which is a plain `SanJournalRow`.
+the CRC-32 of the `SanJournalRow` plus the sum of the fixed fields, which is cheaper and still detects a lost page.
 """
 
 from __future__ import annotations
@@ -194,8 +193,6 @@ def _checksum(body: bytes) -> int:
 
 
 def _row(body: bytes) -> san_pb2.SanJournalRow:
-    if body[0] > _SUMMED:
-        return san_pb2.SanJournalRow.FromString(body)
     row = san_pb2.SanJournalRow.FromString(body[_ROW.size :])
     _, row.sequence, row.wall_us, row.monotonic_us, row.lba, row.blocks = _ROW.unpack_from(body)
     return row

@@ -73,8 +73,7 @@ def test_options_become_fields(line: str, expected: Fault, handler: AsyncMock) -
             'do = "degrade", target = "site:A", side = "site:B", loss = "1%"',
             faults.DegradeLinks("site:A", ("site:B",), loss="1%"),
         ),
-        ('do = "crash", target = "leader", amount = 7.0', faults.CrashNode("leader", at_effect=7)),
-        ('do = "hold_path", target = "leader", link = "A", amount = 2', faults.HoldPath("leader", link="A", delay_s=2)),
+        ('do = "crash", target = "leader", at_effect = 7.0', faults.CrashNode("leader", at_effect=7)),
         ('do = "cut", target = "site:A", side = "site:B"', faults.CutLinks("site:A", ("site:B",))),
         ('do = "start", target = "HyperV-1", mode = "force-quorum"', faults.StartForced("HyperV-1")),
         ('do = "break_vm", target = "D1", fault = "virus"', faults.InfectVm("D1")),
@@ -89,7 +88,7 @@ def test_other_spelling_of_a_step_is_read_and_written_back(keys: str, expected: 
 @pytest.mark.parametrize(
     ("keys", "problem"),
     [
-        ('do = "san_crash", amount = 1, at_effect = 2', "amount is another name for at_effect"),
+        ('do = "cut", target = "site:A", side = "site:B", links = "site:B"', "side is another name for links"),
         ('do = "san_slow", delay_ms = 250', 'write do = "degrade" with links = "array"'),
         ('do = "degrade", links = "array", delay = "200"', "such as 200ms"),
         ('do = "degrade", links = "array", loss = "101%"', "at most 100%"),

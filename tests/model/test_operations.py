@@ -63,7 +63,7 @@ def test_example_is_a_scenario_step(kind: type[op.Operation]) -> None:
     assert parse("steps", format_scenario(scenario)).steps == (step,)
     assert KINDS[name_of(kind)] is kind
     assert kind.NAME not in FAULTS
-    assert not {field.name for field in kind.fields()} & {*STEP_KEYS, "target", "amount"}
+    assert not {field.name for field in kind.fields()} & {*STEP_KEYS, "target"}
 
 
 def test_campaigns_draw_every_field_of_every_operation() -> None:

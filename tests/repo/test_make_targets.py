@@ -24,7 +24,7 @@ def test_every_mentioned_target_and_name_exists() -> None:
     mentions = {
         (tree.relative(path), target, name)
         for path in (*tree.text_files(), *more, *generated)
-        if path.is_file() and path.name != "CHANGELOG.md"
+        if path.is_file()
         for target, name in _COMMAND.findall(path.read_text(encoding="utf-8", errors="replace"))
     }
     assert ("CONTRIBUTING.md", "bench", "failover") in mentions

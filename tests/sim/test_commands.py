@@ -17,8 +17,6 @@ from tests.scenarios.files import find
         (("sim", "explor"), "did you mean 'explore'?"),
         (("sim", "zzz"), "see `hvc sim --help`"),
         (("sim", "run", "--seeds", "0", "x.toml"), "'--seeds': 0 is not in the range"),
-        (("sim", "compare", "--expect", "none.toml"), "none.toml: No such file"),
-        (("sim", "compare", "--expect", "."), ".: Is a directory"),
     ],
 )
 def test_usage_error_suggests_correction(

@@ -26,9 +26,9 @@ workers_option = click.option(
 
 
 def _sim_commands() -> list[click.Command]:
-    from . import compare, explore, replay, run
+    from . import explore, replay, run
 
-    return [run.command, explore.command, replay.command, compare.command]
+    return [run.command, explore.command, replay.command]
 
 
 @click.group(cls=LazyGroup, load=_sim_commands)
@@ -42,7 +42,6 @@ def sim(ctx: click.Context) -> None:
     \b
     hvc sim run node-killed         run an example scenario in virtual time
     hvc sim explore --seeds 200     try 200 random fault schedules
-    hvc sim compare                 host clusters versus guest clusters
     """
     ctx.with_resource(_kill_workers_on_interrupt())
 

@@ -23,7 +23,6 @@ LOGS = ROOT / "tests/analysis/explain/logs"
 OFFLINE = [
     "--help",
     "help import",
-    "sim compare --help",
     "new lab",
     "new export-script",
     "new examples",

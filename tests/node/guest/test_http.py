@@ -141,7 +141,8 @@ async def test_invalid_request_gets_json_error_and_writes_nothing(
 
 
 @on_both_loops
-async def test_chunked_body_is_limited_and_malformed_http_is_rejected() -> None:
+async def test_chunked_body_is_limited_and_malformed_http_is_rejected(caplog: pytest.LogCaptureFixture) -> None:
+    caplog.set_level("DEBUG", "aiohttp.server")
     async with lab(San()) as node:
         node.host.start(start_of("D1", FIRST, LUN))
         base = await node.online()
@@ -150,7 +151,7 @@ async def test_chunked_body_is_limited_and_malformed_http_is_rejected() -> None:
         assert b" 413 " in reply.splitlines()[0]
         reply = await raw(base, b"\x16\x03\x01 this is not HTTP\r\n\r\n")
         assert b" 400 " in reply.splitlines()[0]
-        assert b'"error": "request"' in reply
+        assert not [record for record in caplog.records if record.name.startswith("aiohttp")]
 
 
 @on_both_loops

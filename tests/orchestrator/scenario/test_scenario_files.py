@@ -84,8 +84,8 @@ BAD = {
         "both, out, in",
     ),
     "no amount": (LAB + '[[step]]\ndo = "san_crash"\n', "at_effect is missing; set it to an integer from 1 to 1000"),
-    "an amount out of range": (LAB + '[[step]]\ndo = "san_crash"\namount = 0\n', "from 1 to 1000"),
-    "an amount of a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\namount = 1\n', "takes no amount"),
+    "an amount out of range": (LAB + '[[step]]\ndo = "san_crash"\nat_effect = 0\n', "from 1 to 1000"),
+    "a link of a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\nlink = "A"\n', "takes no link"),
     "a wire of a kill": (LAB + '[[step]]\ndo = "kill"\ntarget = "leader"\nlink = "A"\n', "takes no link"),
     "an unknown path": (
         LAB + '[[step]]\ndo = "cut_array"\ntarget = "leader"\nlink = "B"\n',
@@ -180,8 +180,8 @@ _VALUES = st.one_of(
 
 _KEYS = (
     "nodes", "vms", "paths", "witness", "owners", "profile", "properties", "do", "target", "direction", "side",
-    "wait_s", "remember", "expect", "within_s", "hold", "online", "off", "node", "state", "refused", "amount", "link",
-    "via", "at_s", "seed", "requests_every_s", "healthy",
+    "wait_s", "remember", "expect", "within_s", "hold", "online", "off", "node", "state", "refused", "at_effect",
+    "link", "via", "at_s", "seed", "requests_every_s", "healthy",
 )  # fmt: skip
 
 

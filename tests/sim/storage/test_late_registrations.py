@@ -43,7 +43,7 @@ preferred = [1, 2]
 [[step]]
 do = "hold_path"
 target = "HyperV-2"
-amount = 50
+delay_s = 50
 
 [[step]]
 do = "kill"

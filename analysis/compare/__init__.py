@@ -1,1 +1,0 @@
-"""The comparison of host clusters and guest clusters: how each copes with each fault."""
