@@ -14,13 +14,15 @@ IMAGE ?= hvcluster:dev
 TEST_JOBS ?= 4
 PYTEST_ARGS ?=
 ARGS ?=
+# Each part of the system tests has its own number of processes, unless the caller sets TEST_JOBS.
+SYSTEM_TESTS = $(BIN)/python -m tools.system_tests $(if $(filter-out file,$(origin TEST_JOBS)),--jobs $(TEST_JOBS))
 export PYTHON
 # Labs and tests start hundreds of processes, which need cached bytecode.
 unexport PYTHONDONTWRITEBYTECODE
 
 .PHONY: help
 help:
-	@awk -F ':.*## ' '/^##@/ {print substr($$0, 5)} /^[a-z-]+:.*## / {printf "  make %-14s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
+	@awk -F ':.*## ' '/^##@/ {print substr($$0, 5)} /^[a-z-]+:.*## / {printf "  make %-16s %s\n", $$1, $$2}' $(MAKEFILE_LIST)
 
 .PHONY: setup-console setup-dev
 setup-console setup-dev: setup-%:
@@ -51,12 +53,22 @@ windows-zip: setup-dev ## Build dist/hvcluster-*-windows-x64.zip, which needs no
 
 ##@ Test
 
-.PHONY: test test-system
+.PHONY: test
 test: setup-dev ## Lint, types, unit tests, the simulator and a smoke set with real parts (five to ten minutes)
 	$(BIN)/python -m pytest -n $(TEST_JOBS) -m "smoke or not (system or nightly)" $(PYTEST_ARGS)
 
-test-system: setup-dev ## Every test that needs processes, containers, a browser or another program
-	$(BIN)/python -m pytest -n $(TEST_JOBS) -m "system and not nightly" $(PYTEST_ARGS)
+PARTS := test-lab test-containers test-qemu test-powershell test-browser
+.PHONY: test-system $(PARTS)
+test-system: setup-dev ## All system tests: the five parts below in turn, and a summary
+	@$(SYSTEM_TESTS) -- $(PYTEST_ARGS)
+
+test-lab: ## System tests of local processes, the commands and the Python client
+test-containers: ## System tests of labs in Docker
+test-qemu: ## System tests of real VMs and disk images
+test-powershell: ## System tests of the cmdlets, WinRM and the zip for Windows
+test-browser: ## System tests of the console, with its API and metrics
+$(PARTS): test-%: setup-dev
+	@$(SYSTEM_TESTS) --part $* -- $(PYTEST_ARGS)
 
 .PHONY: nightly
 nightly: setup-dev ## Run fresh seeds, mutants, model checking, soak and chaos (hours); ARGS=--help lists the parts

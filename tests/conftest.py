@@ -18,7 +18,7 @@ from xdist.remote import Producer
 from xdist.scheduler import LoadFileScheduling
 
 from runtime.process import ports
-from tests import system_marker
+from tests import parts, system_marker
 
 NIGHTLY = os.environ.get("HVC_NIGHTLY") == "1"
 """True under `make nightly`, which runs longer loops and new random examples."""
@@ -31,6 +31,9 @@ if not NIGHTLY:
 
 signal.signal(signal.SIGINT, signal.default_int_handler)
 """A shell's background jobs ignore SIGINT, and every program that a test starts would inherit that."""
+
+os.environ["HVC_CONSOLE_KEEP_PRIORITY"] = "1"
+"""At a low priority, a console would starve beside the labs of other tests."""
 
 system_marker.enforce()
 pytest.register_assert_rewrite("tests.support")
@@ -68,7 +71,7 @@ GROUPS = (
     ),
 )
 """Tests that one worker runs in turn. Otherwise, each file goes to the next free worker."""
-INDEPENDENT = ("tests/orchestrator/scenario/test_scenarios.py",)
+INDEPENDENT = ("tests/orchestrator/scenario/test_scenarios.py", "tests/clients/test_examples.py")
 """Long files whose tests share nothing. Each test goes to the next free worker."""
 
 
@@ -87,9 +90,29 @@ def pytest_xdist_make_scheduler(config: pytest.Config, log: Producer) -> LoadFil
     return _GroupedFiles(config, log)
 
 
-def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
+def pytest_addoption(parser: pytest.Parser) -> None:
+    parser.addoption("--part", choices=parts.NAMES, help="run only the files of this part of the system tests")
+    parser.addoption(
+        "--reverse", action="store_true", help="run tests backwards, to find one that needs an earlier one"
+    )
+
+
+def _is_in_other_part(file: Path, config: pytest.Config) -> bool:
+    part = config.getoption("part")
+    return part is not None and parts.part_of(file.relative_to(config.rootpath).as_posix()) != part
+
+
+def pytest_ignore_collect(collection_path: Path, config: pytest.Config) -> bool | None:
+    """Save the time that every worker would spend on importing the other parts."""
+    return True if collection_path.is_file() and _is_in_other_part(collection_path, config) else None
+
+
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
     """Start with the longest units of work, so that the workers finish together."""
-    first = (*GROUPS[0], "tests/repo/", *GROUPS[1], *GROUPS[2])
+    items[:] = [item for item in items if not _is_in_other_part(item.path, config)]  # files named as arguments
+    if config.getoption("reverse"):
+        items.reverse()
+    first = (*GROUPS[0], "tests/repo/", *GROUPS[1], *GROUPS[2], "tests/orchestrator/test_postgres")
     items.sort(key=lambda item: next((at for at, path in enumerate(first) if item.nodeid.startswith(path)), len(first)))
     gc.freeze()  # modules and tests live until the end, so the collector can skip them
 

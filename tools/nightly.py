@@ -18,12 +18,14 @@ from xml.etree import ElementTree
 
 import click
 
+from tools import system_tests
 from tools.bench.harness import ROOT, SKIPPED, option, table
 
 OUTPUT: Final = ROOT / "build" / "nightly"
 PARTS: Final = (
     "install",
     "tests",
+    *system_tests.WORKERS,
     "pacemaker",
     "campaign",
     "disks",
@@ -44,9 +46,10 @@ _PACEMAKER: Final = "tests/docker/test_pacemaker_example.py"
 def commands(first: int, seeds: int) -> dict[str, list[str]]:
     """Return the arguments of Python for each part."""
     explore = ["-m", "hvcluster", "sim", "explore", "--minutes=3", f"--first={first}", f"--findings={OUTPUT}"]
-    pytest = ["-m", "pytest", "-m", "not system or nightly"]
+    pytest = ["-m", "pytest"]
     return {
-        "tests": [*pytest, "-n", "2", f"--ignore={_PACEMAKER}", f"--junit-xml={OUTPUT / 'tests.xml'}"],
+        "tests": [*pytest, "-m", "not system", "-n", "2", f"--junit-xml={OUTPUT / 'tests.xml'}"],
+        **{part: _system_part(part) for part in system_tests.WORKERS},
         "pacemaker": [*pytest, "-x", "-s", _PACEMAKER, f"--junit-xml={OUTPUT / 'pacemaker.xml'}"],
         "campaign": [*explore, "--random-lab", f"--seeds={seeds}"],
         "disks": [*explore, "--disks", f"--seeds={seeds}"],
@@ -61,6 +64,12 @@ def commands(first: int, seeds: int) -> dict[str, list[str]]:
         "docker-chaos": ["-m", "tools.bench", "docker-chaos", f"--logs={OUTPUT / 'containers'}"],
         "swarm": ["-m", "tools.bench", "swarm", "--rounds=3", f"--logs={OUTPUT / 'swarm'}"],
     }
+
+
+def _system_part(part: str) -> list[str]:
+    """Return the arguments that run a part with its long tests, backwards to show that no test needs an earlier one."""
+    options = ["--reverse", f"--ignore={_PACEMAKER}", f"--junit-xml={OUTPUT / part}.xml"]
+    return [*system_tests.command(part, markers="system"), *options]
 
 
 def run_parts(parts: Mapping[str, Sequence[str]], output: Path) -> bool:

@@ -1,4 +1,4 @@
-# Runs the three test commands. .ci/run installs the optional programs, and then runs the make target.
+# Runs the test commands. .ci/run installs the optional programs, and then runs the make target.
 # The test suite needs Linux, so the jobs for Windows and macOS run the commands themselves.
 name: CI
 
@@ -29,10 +29,14 @@ jobs:
   test-system:
     needs: test
     runs-on: ubuntu-24.04
-    timeout-minutes: 120
+    timeout-minutes: 60
+    strategy:
+      fail-fast: false
+      matrix:
+        part: [lab, containers, qemu, powershell, browser]
     steps:
       - uses: actions/checkout@v4
-      - run: .ci/run test-system
+      - run: .ci/run test-${{ matrix.part }}
 
   windows-zip:
     if: github.event_name != 'schedule'
@@ -118,7 +122,7 @@ jobs:
   nightly:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 330
+    timeout-minutes: 360
     steps:
       - uses: actions/checkout@v4
       - uses: mamba-org/setup-micromamba@v2  # for the oldest and the newest Python

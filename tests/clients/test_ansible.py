@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from hvcluster_client import Lab, lab_file
+from tests.support.timing import patient
 from tools import client
 
 pytestmark = pytest.mark.system
@@ -21,7 +22,7 @@ PROGRAMS = Path(sys.executable).parent
 def write_lab(folder: Path, *vms: str) -> Path:
     """Write a lab file whose detection time is long enough that a busy machine does not cause a failover."""
     file = folder / "lab.toml"
-    file.write_text(lab_file.render(vms=vms) + "[properties]\nsame_subnet_threshold = 30\n")
+    file.write_text(patient(lab_file.render(vms=vms)))
     return file
 
 

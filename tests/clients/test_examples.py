@@ -119,36 +119,20 @@ class ThroughToolkit:
         return call
 
 
-@pytest.fixture(scope="module")
-def example_lab() -> Iterator[Lab]:
-    with Lab.up(client.CLIENT / "examples" / "lab.toml") as lab:
-        yield lab
-
-
 @pytest.fixture
-def lab(example_lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Lab:
-    """The lab of the examples: healthy, and with every group on HyperV-1. Activities use it too."""
-    for group in example_lab.reset(timeout=60).groups:
-        if group.owner != "HyperV-1":
-            example_lab.move(group.name, to="HyperV-1")
-    monkeypatch.setattr(labs, "started", [example_lab])
-    return example_lab
+def lab(monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
+    """A new lab, as a reader of the examples starts it. Activities use it too."""
+    with Lab.up(client.CLIENT / "examples" / "lab.toml") as started:
+        monkeypatch.setattr(labs, "started", [started])
+        yield started
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", [name for name in sessions() if name != "remove_cluster"])
+@pytest.mark.parametrize("name", list(sessions()))
 def test_example_of_the_client(lab: Lab, name: str) -> None:
     if name == "run_powershell" and shutil.which("pwsh") is None:
         pytest.skip("PowerShell is not installed")
     check_example(lab, name)
-
-
-@pytest.mark.system
-def test_example_that_replaces_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It cannot be undone, so it has a lab of its own."""
-    with Lab.up(client.CLIENT / "examples" / "lab.toml") as lab:
-        monkeypatch.setattr(labs, "started", [lab])
-        check_example(lab, "remove_cluster")
 
 
 def check_example(lab: Lab, name: str) -> None:

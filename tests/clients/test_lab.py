@@ -22,14 +22,15 @@ from hvcluster_client import (
     UnreachableError,
     lab_file,
 )
+from tests.support.client_lab import client_lab
 from tools import client
 
 pytestmark = pytest.mark.system
 
 
-@pytest.fixture(scope="module")
+@pytest.fixture
 def lab() -> Iterator[Lab]:
-    with Lab.up(nodes=3, vms=["web", "db"]) as lab:
+    with client_lab(lab_file.render(nodes=3, vms=["web", "db"])) as lab:
         yield lab
 
 
@@ -58,12 +59,11 @@ def test_vm_fails_over_and_reset_restores_the_lab(lab: Lab) -> None:
 
 
 @pytest.mark.parametrize(("witness", "nodes"), [("file-share", 2), ("cloud", 3)])
-def test_reset_brings_a_failed_witness_online(witness: lab_file.Witness, nodes: int, tmp_path: Path) -> None:
+def test_reset_brings_a_failed_witness_online(witness: lab_file.Witness, nodes: int) -> None:
     """Without help, the cluster retries the witness only after WitnessRestartInterval."""
-    patient = "[properties]\nsame_subnet_threshold = 30\narbitration_delay_ms = 30000\n"  # load must not fail it
-    file = tmp_path / "lab.toml"
-    file.write_text(lab_file.render(nodes=nodes, vms=0, witness=witness, profile="ws2016") + patient)
-    with Lab.up(file) as lab:
+    text = lab_file.render(nodes=nodes, vms=0, witness=witness, profile="ws2016")
+    text += "[properties]\narbitration_delay_ms = 30000\n"  # load must not fail the witness
+    with client_lab(text) as lab:
         lab.wait_until(lambda status: status.quorum and status.quorum.witness_holder, "the witness")
         lab.kill("witness")
         lab.wait_until(lambda _: lab.facts(kind=["WITNESS_OFFLINE"]), "the witness to fail")

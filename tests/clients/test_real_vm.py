@@ -12,7 +12,7 @@ from hvcluster_client import Lab
 from runtime.process import qemu
 from tests.echo_guest import ECHO_IMAGE
 from tests.support.echo_lab import LAB, echo
-from tests.support.waiting import WAIT_S
+from tests.support.timing import REAL_VM_DETECTION_S, WAIT_S, patient
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
 
@@ -20,7 +20,7 @@ pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGR
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     folder = tmp_path_factory.mktemp("client")
-    (folder / "lab.toml").write_text(LAB)
+    (folder / "lab.toml").write_text(patient(LAB, REAL_VM_DETECTION_S))
     (folder / "echo.raw").write_bytes(ECHO_IMAGE)
     with Lab.up(folder / "lab.toml", trust=True, timeout=WAIT_S) as made:
         yield made

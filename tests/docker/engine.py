@@ -8,6 +8,7 @@ import subprocess
 from pathlib import Path
 
 from runtime.process import ports
+from tests.support.timing import patient
 
 PREFIX = f"hvcluster-test-{os.getpid()}"
 """Begins the name of every project, so that test runs on one engine do not collide."""
@@ -16,14 +17,12 @@ VM_PORT, CONSOLE_PORT = ports.free(2)
 FREE_PORTS = {"HVC_VM_PORT": str(VM_PORT), "HVC_ADDED_VM_PORTS": "", "HVC_CONSOLE_PORT": str(CONSOLE_PORT)}
 """The variables that let the projects of several test processes run side by side."""
 IMAGE = os.environ.get("HVC_IMAGE", "hvcluster:latest")
-DETECTION_S = 4
-"""The tests lengthen the lab file's detection time of 1 s, so that a busy machine does not cause a failover."""
 
 
 def patient_lab(folder: Path) -> Path:
-    """Write compose/lab.toml to `folder` with a detection time of DETECTION_S, and return the file."""
-    lab, longer = folder / "lab.toml", f"[properties]\nsame_subnet_threshold = {DETECTION_S * 10}\n"
-    lab.write_text((ROOT / "compose" / "lab.toml").read_text().replace("[properties]\n", longer))
+    """Write compose/lab.toml to `folder` with the tests' detection time, and return the file."""
+    lab = folder / "lab.toml"
+    lab.write_text(patient((ROOT / "compose" / "lab.toml").read_text()))
     lab.chmod(0o644)
     return lab
 

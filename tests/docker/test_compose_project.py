@@ -39,6 +39,7 @@ from tests.clients.powershell.scripts import PWSH
 from tests.docker import engine
 from tests.frontends.console.conftest import CHROMIUM, QUIET, SOON_MS, needs_browser
 from tests.support.hvc import Hvc
+from tests.support.timing import DETECTION_S
 
 PROJECT = engine.PREFIX
 CONSOLE = f"http://127.0.0.1:{engine.CONSOLE_PORT}"
@@ -149,7 +150,7 @@ async def test_dead_buses_move_no_vm(lab: Lab) -> None:
     await faults.kill(lab.driver, "bus-A")
     await lab.served()
     await faults.kill(lab.driver, "bus-B")
-    await asyncio.sleep(engine.DETECTION_S + 1.5)  # longer than failure detection, so that a failover would have begun
+    await asyncio.sleep(DETECTION_S + 1.5)  # longer than failure detection, so that a failover would have begun
     await lab.served()
     for bus in ("bus-A", "bus-B"):
         await faults.start(lab.driver, bus)

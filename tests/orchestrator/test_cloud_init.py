@@ -13,6 +13,7 @@ import pytest
 from model.errors import Exit
 from tests.orchestrator.images.root_trees import needs_builder
 from tests.support.hvc import Hvc
+from tests.support.timing import REAL_VM_DETECTION_S, patient
 
 TIMEOUT_S = 900
 pytestmark = [pytest.mark.system, pytest.mark.nightly, pytest.mark.timeout(3 * TIMEOUT_S), needs_builder]
@@ -20,7 +21,6 @@ pytestmark = [pytest.mark.system, pytest.mark.nightly, pytest.mark.timeout(3 * T
 PACKAGES = "systemd-sysv,udev,dbus,kmod,cloud-init"
 LAB = """
 cluster = { name = "CLOUD", timing = "lab" }
-properties = { same_subnet_threshold = 60 }
 node = [{ name = "HV-1" }, { name = "HV-2" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "4 GiB" }]
 witness = { lun = 1 }
@@ -78,7 +78,7 @@ def test_cloud_init_applies_the_user_data_once_and_not_again_after_a_failover(hv
     download = ["mmdebstrap", "--variant=minbase", f"--include={PACKAGES}", "bookworm", "debian.tar"]
     subprocess.run(download, cwd=hvc.folder, timeout=TIMEOUT_S, check=True)
     succeed(hvc, "vhd", "build", "debian.tar", "debian.vhdx", "--system")
-    (hvc.folder / "lab.toml").write_text(LAB)
+    (hvc.folder / "lab.toml").write_text(patient(LAB, REAL_VM_DETECTION_S))
     succeed(hvc, "up", "--trust", "lab.toml")
     assert served_lines(hvc) == [b"boot", b"configured web-1"]
 

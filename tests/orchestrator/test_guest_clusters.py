@@ -12,6 +12,7 @@ from model.errors import Exit
 from orchestrator.driver.state import LabDir
 from tests.support.hvc import Hvc, until_gone
 from tests.support.nested_lab import LAB, NestedLab
+from tests.support.timing import patient
 
 pytestmark = pytest.mark.system
 
@@ -21,7 +22,7 @@ def nest(tmp_path_factory: pytest.TempPathFactory) -> Iterator[NestedLab]:
     """One lab shared by all tests in this module."""
     folder = tmp_path_factory.mktemp("nest")
     made = NestedLab(Hvc(folder))
-    (folder / "lab.toml").write_text(LAB)
+    (folder / "lab.toml").write_text(patient(LAB))
     LabDir(_state(folder)).make()
     LabDir(_state(folder)).guest("FORMER").make()  # left by a failed start with an earlier lab file
     done = made.hvc("up", "--timeout", "120", timeout=300)

@@ -7,7 +7,6 @@ import os
 import shutil
 import subprocess
 import time
-from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -16,35 +15,11 @@ from model.errors import Exit
 from orchestrator.driver.state import marked
 from orchestrator.images import vhd_file
 from tests.support.hvc import Hvc
-from tests.support.lab import DETECTION_S, LAB, Lab
+from tests.support.lab import LAB, Lab
 from tests.support.lab import fresh as fresh
+from tests.support.timing import DETECTION_S
 
 pytestmark = pytest.mark.system
-
-
-@pytest.fixture(scope="module")
-def used(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """One lab shared by the tests that do not need a new one."""
-    made = Lab(Hvc(tmp_path_factory.mktemp("used")), "USED")
-    made.up()
-    yield made
-    made.run("down", "--purge")
-    assert marked(made.folder) == []
-
-
-@pytest.fixture
-def lab(used: Lab) -> Lab:
-    """The shared lab, restored to health with D1 online on HyperV-1."""
-    now = json.loads(used.ok("status", "--json"))
-    for process in now["processes"]:
-        if process["state"] == "dead":  # even if the cluster has not noticed yet
-            used.ok("start", process["name"])
-    for node in now["nodes"]:
-        if node["state"] == "PAUSED":  # the previous test failed halfway
-            used.ok("resume", node["name"])
-    if used.healthy()["owner"] != "HyperV-1":
-        used.ok("move", "D1", "--to", "HyperV-1")
-    return used
 
 
 @pytest.mark.smoke
@@ -96,95 +71,95 @@ def test_a_changed_lab_file_needs_a_fresh_start(fresh: Lab) -> None:
     refused = fresh.hvc("up", "ONE.toml")
     assert refused.returncode == Exit.REFUSED
     assert "--fresh" in refused.stderr
-    file.write_text(LAB.format(name="ONE").replace('id = 2\nsize = "16 MiB"', 'id = 2\nsize = "32 MiB"'))
+    fresh.write_file(LAB.format(name="ONE").replace('id = 2\nsize = "16 MiB"', 'id = 2\nsize = "32 MiB"'))
     larger = fresh.hvc("up", "ONE.toml")
     assert larger.returncode == Exit.REFUSED, "after a resize, the VM would not find its VHD footer"
     assert "LUN 2 from 16 MiB to 32 MiB" in larger.stderr
     assert fresh.hvc("up", "ONE.toml", "--fresh").returncode == Exit.OK
 
 
-def test_unknown_names_get_suggestions(lab: Lab) -> None:
+def test_unknown_names_get_suggestions(fresh: Lab) -> None:
     for arguments, expected in (
         (("kill", "HyperV-11"), "HyperV-1"),
         (("move", "D2"), "D1"),
         (("cut", "HyperV-1", "bus:C"), "A, B"),
         (("freeze", "buz-A"), "bus-A"),
     ):
-        done = lab.run(*arguments)
+        done = fresh.run(*arguments)
         assert done.returncode == Exit.NOT_FOUND, done.stderr
         assert expected in done.stderr
-    assert lab.run("cut", "HyperV-1", "buss").returncode == Exit.USAGE
+    assert fresh.run("cut", "HyperV-1", "buss").returncode == Exit.USAGE
 
 
-def test_two_labs_run_side_by_side(lab: Lab) -> None:
-    other = Lab(lab.hvc, "TWO")
+def test_two_labs_run_side_by_side(fresh: Lab) -> None:
+    other = Lab(fresh.hvc, "TWO")
     other.up()
     before = other.healthy()
-    assert lab.hvc("status").returncode == Exit.USAGE, "two running labs are ambiguous"
-    lab.ok("kill", "HyperV-1")
+    assert fresh.hvc("status").returncode == Exit.USAGE, "two running labs are ambiguous"
+    fresh.ok("kill", "HyperV-1")
     assert other.healthy() == before
     other.ok("down", "--purge")
     assert marked(other.folder) == []
     assert not other.folder.exists()
-    lab.ok("start", "HyperV-1")
-    assert lab.healthy()["state"] == "ONLINE"
+    fresh.ok("start", "HyperV-1")
+    assert fresh.healthy()["state"] == "ONLINE"
 
 
 @pytest.mark.conforms("drain")
-def test_move_and_graceful_stop_move_the_vm(lab: Lab) -> None:
-    lab.ok("move", "d1", "--to", "HyperV-3")
-    assert lab.d1()["owner"] == "HyperV-3"
-    lab.ok("stop", "HyperV-3")
-    assert lab.d1()["owner"] != "HyperV-3"
-    lab.ok("start", "HyperV-3")
-    assert lab.healthy()["owner"] != "HyperV-3"
+def test_move_and_graceful_stop_move_the_vm(fresh: Lab) -> None:
+    fresh.ok("move", "d1", "--to", "HyperV-3")
+    assert fresh.d1()["owner"] == "HyperV-3"
+    fresh.ok("stop", "HyperV-3")
+    assert fresh.d1()["owner"] != "HyperV-3"
+    fresh.ok("start", "HyperV-3")
+    assert fresh.healthy()["owner"] != "HyperV-3"
 
 
 @pytest.mark.conforms("drain", "case-18")
-def test_a_paused_node_takes_no_vm_until_it_is_resumed(lab: Lab) -> None:
-    assert lab.ok("drain", "hyperv-2", "--pause-only").strip() == "HyperV-2 is paused"
-    refused = lab.run("move", "D1", "--to", "HyperV-2")
+def test_a_paused_node_takes_no_vm_until_it_is_resumed(fresh: Lab) -> None:
+    assert fresh.ok("drain", "hyperv-2", "--pause-only").strip() == "HyperV-2 is paused"
+    refused = fresh.run("move", "D1", "--to", "HyperV-2")
     assert refused.returncode == Exit.REFUSED
     assert "paused" in refused.stderr
-    owner = lab.d1()["owner"]
-    lab.ok("kill", owner)
-    d1 = lab.until(lambda d1: d1["owner"] != owner and d1["state"] == "ONLINE")
+    owner = fresh.d1()["owner"]
+    fresh.ok("kill", owner)
+    d1 = fresh.until(lambda d1: d1["owner"] != owner and d1["state"] == "ONLINE")
     assert d1["owner"] != "HyperV-2"
-    lab.ok("resume", "HyperV-2")
-    lab.ok("move", "D1", "--to", "HyperV-2")
-    assert lab.d1()["owner"] == "HyperV-2"
+    fresh.ok("resume", "HyperV-2")
+    fresh.ok("move", "D1", "--to", "HyperV-2")
+    assert fresh.d1()["owner"] == "HyperV-2"
 
 
 @pytest.mark.conforms("drain", "failback")
-def test_drained_node_gets_vm_back_by_failback_policy(lab: Lab) -> None:
-    owner = lab.d1()["owner"]
-    assert lab.run("set", "group", "D1", "priority=urgent").returncode == Exit.USAGE
-    assert lab.run("set", "group", "D1", "preferred=HyperV-9").returncode == Exit.NOT_FOUND
-    refused = lab.run("set", "group", "D1", "possible=" + next(n for n in ("HyperV-2", "HyperV-3") if n != owner))
+def test_drained_node_gets_vm_back_by_failback_policy(fresh: Lab) -> None:
+    owner = fresh.d1()["owner"]
+    assert fresh.run("set", "group", "D1", "priority=urgent").returncode == Exit.USAGE
+    assert fresh.run("set", "group", "D1", "preferred=HyperV-9").returncode == Exit.NOT_FOUND
+    refused = fresh.run("set", "group", "D1", "possible=" + next(n for n in ("HyperV-2", "HyperV-3") if n != owner))
     assert (refused.returncode, "move it first" in refused.stderr) == (Exit.REFUSED, True)
-    lab.ok("set", "group", "d1", "auto_failback=true", "anti_affinity_class_names=web,db")
-    assert "already" in lab.ok("set", "group", "D1", "auto_failback=true")
-    assert lab.ok("drain", owner).strip() == f"{owner} is drained and paused"
-    assert lab.d1()["owner"] != owner
-    assert lab.ok("resume", owner, "--failback", "policy").strip() == f"{owner} is resumed; failed back: D1"
-    assert (lab.d1()["owner"], lab.d1()["state"]) == (owner, "ONLINE")
-    lab.ok("set", "group", "D1", "auto_failback=default", "anti_affinity_class_names=default")
+    fresh.ok("set", "group", "d1", "auto_failback=true", "anti_affinity_class_names=web,db")
+    assert "already" in fresh.ok("set", "group", "D1", "auto_failback=true")
+    assert fresh.ok("drain", owner).strip() == f"{owner} is drained and paused"
+    assert fresh.d1()["owner"] != owner
+    assert fresh.ok("resume", owner, "--failback", "policy").strip() == f"{owner} is resumed; failed back: D1"
+    assert (fresh.d1()["owner"], fresh.d1()["state"]) == (owner, "ONLINE")
+    fresh.ok("set", "group", "D1", "auto_failback=default", "anti_affinity_class_names=default")
 
 
 @pytest.mark.conforms("cluster-aware-updating")
-def test_update_restarts_each_node_once_and_restores_owner(lab: Lab) -> None:
+def test_update_restarts_each_node_once_and_restores_owner(fresh: Lab) -> None:
     """Cluster-Aware Updating is refused while the cluster is not healthy."""
-    before = lab.d1()
-    rows = json.loads(lab.ok("status", "--json"))["nodes"]
-    order = lab.ok("update", "--dry-run").split()
+    before = fresh.d1()
+    rows = json.loads(fresh.ok("status", "--json"))["nodes"]
+    order = fresh.ok("update", "--dry-run").split()
     assert sorted(order) == ["HyperV-1", "HyperV-2", "HyperV-3"]
-    output = lab.ok("update")
+    output = fresh.ok("update")
     assert [line.split(":")[0] for line in output.splitlines() if line.endswith("drained")] == order
-    after = json.loads(lab.ok("status", "--json"))["nodes"]
+    after = json.loads(fresh.ok("status", "--json"))["nodes"]
     assert all(new["incarnation"] > old["incarnation"] for new, old in zip(after, rows, strict=True))
-    assert (lab.d1()["owner"], lab.d1()["state"]) == (before["owner"], "ONLINE")
-    lab.ok("kill", order[0])
-    refused = lab.run("update")
+    assert (fresh.d1()["owner"], fresh.d1()["state"]) == (before["owner"], "ONLINE")
+    fresh.ok("kill", order[0])
+    refused = fresh.run("update")
     assert (refused.returncode, "not updated: " in refused.stderr) == (Exit.REFUSED, True)
     assert "hvc resume" not in refused.stderr, "no node was paused"
 
@@ -198,34 +173,34 @@ def test_crashed_vm_restarts_on_same_node(fresh: Lab) -> None:
     assert (d1["owner"], d1["fencing_token"]) == (before["owner"], before["fencing_token"] + 1)
 
 
-def test_a_vm_taken_offline_stays_so_until_it_is_brought_online(lab: Lab) -> None:
+def test_a_vm_taken_offline_stays_so_until_it_is_brought_online(fresh: Lab) -> None:
     """A node failure does not restart it."""
-    owner = lab.d1()["owner"]
-    assert "offline" in lab.ok("offline", "d1")
-    lab.ok("kill", owner)
-    lab.ok("start", owner)
-    assert lab.healthy()["state"] == "OFFLINE"
-    assert "offline already" in lab.ok("offline", "D1")
-    assert "online" in lab.ok("online", "D1")
-    assert "online already" in lab.ok("online", "D1")
-    assert lab.d1()["state"] == "ONLINE"
+    owner = fresh.d1()["owner"]
+    assert "offline" in fresh.ok("offline", "d1")
+    fresh.ok("kill", owner)
+    fresh.ok("start", owner)
+    assert fresh.healthy()["state"] == "OFFLINE"
+    assert "offline already" in fresh.ok("offline", "D1")
+    assert "online" in fresh.ok("online", "D1")
+    assert "online already" in fresh.ok("online", "D1")
+    assert fresh.d1()["state"] == "ONLINE"
 
 
-def test_lab_recovers_from_bus_and_array_restarts(lab: Lab) -> None:
+def test_lab_recovers_from_bus_and_array_restarts(fresh: Lab) -> None:
     """Losing the buses moves no VM. Losing the array stalls VMs but loses no data."""
-    before = lab.d1()
-    lab.ok("kill", "bus-A")
-    lab.ok("kill", "bus-b")
-    probe = lab.probe(DETECTION_S + 1)
-    assert json.loads(lab.ok("status", "--json"))["quorum"]["held"], "the nodes should fall back to direct heartbeats"
-    lab.ok("start", "bus-A")
-    lab.ok("start", "bus-B")
-    assert lab.healthy() == before
+    before = fresh.d1()
+    fresh.ok("kill", "bus-A")
+    fresh.ok("kill", "bus-b")
+    probe = fresh.probe(DETECTION_S + 1)
+    assert json.loads(fresh.ok("status", "--json"))["quorum"]["held"], "the nodes should fall back to direct heartbeats"
+    fresh.ok("start", "bus-A")
+    fresh.ok("start", "bus-B")
+    assert fresh.healthy() == before
     assert (probe["longest_gap_ms"] or 0) < DETECTION_S * 1000
-    lab.ok("kill", "san")
-    lab.ok("start", "san")
-    assert lab.healthy()["state"] == "ONLINE"
-    assert lab.probe()["records"] > probe["records"]
+    fresh.ok("kill", "san")
+    fresh.ok("start", "san")
+    assert fresh.healthy()["state"] == "ONLINE"
+    assert fresh.probe()["records"] > probe["records"]
 
 
 def test_demo_passes_and_cleans_up(tmp_path: Path) -> None:
@@ -243,99 +218,99 @@ def test_demo_passes_and_cleans_up(tmp_path: Path) -> None:
 
 
 @pytest.mark.conforms("vm-monitoring")
-def test_guest_service_failure_restarts_vm_only_if_monitored(lab: Lab) -> None:
+def test_guest_service_failure_restarts_vm_only_if_monitored(fresh: Lab) -> None:
     """Corresponds to Add-ClusterVMMonitoredItem."""
-    before = lab.d1()
-    assert "service:spooler" in lab.ok("break", "vm", "D1", "--service", "spooler")
-    assert lab.run("break", "vm", "D1", "--service", "no/name").returncode == Exit.REFUSED
-    assert lab.d1()["fencing_token"] == before["fencing_token"]
-    lab.ok("set", "group", "D1", "monitored_services=journal,spooler")
-    lab.until(lambda d1: d1["fencing_token"] != before["fencing_token"])
+    before = fresh.d1()
+    assert "service:spooler" in fresh.ok("break", "vm", "D1", "--service", "spooler")
+    assert fresh.run("break", "vm", "D1", "--service", "no/name").returncode == Exit.REFUSED
+    assert fresh.d1()["fencing_token"] == before["fencing_token"]
+    fresh.ok("set", "group", "D1", "monitored_services=journal,spooler")
+    fresh.until(lambda d1: d1["fencing_token"] != before["fencing_token"])
 
 
 @pytest.mark.conforms("database")
-def test_restore_settings_reverts_changes_without_restarting_vm(lab: Lab, tmp_path: Path) -> None:
+def test_restore_settings_reverts_changes_without_restarting_vm(fresh: Lab, tmp_path: Path) -> None:
     kept = str(tmp_path / "kept.json")
-    assert "1 group," in lab.ok("checkpoint", "settings", kept)
-    assert lab.run("checkpoint", "settings", kept).returncode == Exit.REFUSED
-    before = lab.d1()
-    lab.ok("set", "group", "D1", "priority=high", "preferred=HyperV-2")
-    lab.ok("set", "node", "HyperV-3", "--weight", "0")
-    assert "lower_quorum_priority_node_id is 2" in lab.ok("set", "cluster", "LowerQuorumPriorityNodeID=2")
-    properties = json.loads(lab.ok("get", "cluster", "-o", "json"))[0]["Properties"]
+    assert "1 group," in fresh.ok("checkpoint", "settings", kept)
+    assert fresh.run("checkpoint", "settings", kept).returncode == Exit.REFUSED
+    before = fresh.d1()
+    fresh.ok("set", "group", "D1", "priority=high", "preferred=HyperV-2")
+    fresh.ok("set", "node", "HyperV-3", "--weight", "0")
+    assert "lower_quorum_priority_node_id is 2" in fresh.ok("set", "cluster", "LowerQuorumPriorityNodeID=2")
+    properties = json.loads(fresh.ok("get", "cluster", "-o", "json"))[0]["Properties"]
     assert properties["lower_quorum_priority_node_id"] == 2
-    assert lab.run("set", "cluster", "SameSubnetDelay=500").returncode == Exit.USAGE
-    assert lab.run("set", "cluster", "LowerQuorumPriorityNodeID=9").returncode == Exit.NOT_FOUND
-    lab.ok("set", "affinityrule", "pair", "--kind", "same-node", "--add", "D1")
-    assert len(lab.ok("restore", "settings", kept, "--dry-run").splitlines()) == 4
-    assert "restored in 4 steps" in lab.ok("restore", "settings", kept)
-    assert lab.ok("restore", "settings", kept).strip() == "nothing differs"
-    assert lab.d1() == before
-    assert lab.run("restore", "settings", str(lab.folder / "cluster.json")).returncode == Exit.USAGE
+    assert fresh.run("set", "cluster", "SameSubnetDelay=500").returncode == Exit.USAGE
+    assert fresh.run("set", "cluster", "LowerQuorumPriorityNodeID=9").returncode == Exit.NOT_FOUND
+    fresh.ok("set", "affinityrule", "pair", "--kind", "same-node", "--add", "D1")
+    assert len(fresh.ok("restore", "settings", kept, "--dry-run").splitlines()) == 4
+    assert "restored in 4 steps" in fresh.ok("restore", "settings", kept)
+    assert fresh.ok("restore", "settings", kept).strip() == "nothing differs"
+    assert fresh.d1() == before
+    assert fresh.run("restore", "settings", str(fresh.folder / "cluster.json")).returncode == Exit.USAGE
 
 
-def test_vhd_export_writes_fixed_vhd_of_offline_vm(lab: Lab, tmp_path: Path) -> None:
+def test_vhd_export_writes_fixed_vhd_of_offline_vm(fresh: Lab, tmp_path: Path) -> None:
     file = tmp_path / "D1.vhd"
-    assert lab.run("vhd", "export", "D1", "D1.iso").returncode == Exit.USAGE
-    assert lab.run("vhd", "export", "D9", str(file)).returncode == Exit.NOT_FOUND
-    lab.probe()
-    lab.ok("offline", "D1")
-    assert "fixed VHD disk of 16 MiB" in lab.ok("vhd", "export", "D1", str(file))
-    assert lab.run("vhd", "export", "D1", str(file)).returncode == Exit.REFUSED
+    assert fresh.run("vhd", "export", "D1", "D1.iso").returncode == Exit.USAGE
+    assert fresh.run("vhd", "export", "D9", str(file)).returncode == Exit.NOT_FOUND
+    fresh.probe()
+    fresh.ok("offline", "D1")
+    assert "fixed VHD disk of 16 MiB" in fresh.ok("vhd", "export", "D1", str(file))
+    assert fresh.run("vhd", "export", "D1", str(file)).returncode == Exit.REFUSED
     data = file.read_bytes()
     assert len(data) == (16 << 20) + 512
     assert data[-512:-504] == b"conectix"
-    assert "export" not in lab.ok("status", "--json")
+    assert "export" not in fresh.ok("status", "--json")
     image = shutil.which("qemu-img")
     if image is not None:
         info = json.loads(subprocess.check_output([image, "info", "-f", "vpc", "--output=json", str(file)]))
         assert info["virtual-size"] == 16 << 20
-    lab.ok("online", "D1")
-    assert lab.healthy()["state"] == "ONLINE"
+    fresh.ok("online", "D1")
+    assert fresh.healthy()["state"] == "ONLINE"
 
 
-def test_vm_boots_from_imported_disk(lab: Lab, tmp_path: Path) -> None:
+def test_vm_boots_from_imported_disk(fresh: Lab, tmp_path: Path) -> None:
     """The import overrides the last owner's reservation. A disk that is too large is refused."""
     file, blank, large = tmp_path / "D1.vhd", tmp_path / "blank.vhd", tmp_path / "large.vhd"
-    lab.probe()
-    lab.ok("offline", "D1")
-    lab.ok("vhd", "export", "D1", str(file))
-    lab.ok("online", "D1")
-    refused = lab.run("vhd", "import", "D1", str(file))
+    fresh.probe()
+    fresh.ok("offline", "D1")
+    fresh.ok("vhd", "export", "D1", str(file))
+    fresh.ok("online", "D1")
+    refused = fresh.run("vhd", "import", "D1", str(file))
     assert (refused.returncode, "hvc offline D1" in refused.stderr) == (Exit.REFUSED, True)
     vhd_file.create(blank, 8 << 20)
     vhd_file.create(large, 18 << 20)
-    lab.ok("offline", "D1")
-    refused = lab.run("vhd", "import", "D1", str(large))
+    fresh.ok("offline", "D1")
+    refused = fresh.run("vhd", "import", "D1", str(large))
     assert (refused.returncode, "the disk has 19 MiB" in refused.stderr) == (Exit.REFUSED, True)
-    lab.ok("vhd", "import", "D1", str(blank))
-    lab.ok("online", "D1")
-    lab.probe(0.2)
-    lab.ok("offline", "D1")
-    lab.ok("vhd", "import", "D1", str(file))
+    fresh.ok("vhd", "import", "D1", str(blank))
+    fresh.ok("online", "D1")
+    fresh.probe(0.2)
+    fresh.ok("offline", "D1")
+    fresh.ok("vhd", "import", "D1", str(file))
     again = tmp_path / "again.vhd"
-    lab.ok("vhd", "export", "D1", str(again))
+    fresh.ok("vhd", "export", "D1", str(again))
     assert again.read_bytes() == file.read_bytes()
-    lab.ok("online", "D1")  # until then, the import's key holds the reservation
-    registered = json.loads(lab.ok("get", "reservations", "-o", "json"))
+    fresh.ok("online", "D1")  # until then, the import's key holds the reservation
+    registered = json.loads(fresh.ok("get", "reservations", "-o", "json"))
     assert [row for row in registered if "export" in row["Initiator"]] == []
-    assert lab.healthy()["state"] == "ONLINE"
+    assert fresh.healthy()["state"] == "ONLINE"
 
 
-def test_get_lists_array_luns_sessions_and_reservations(lab: Lab) -> None:
-    luns = json.loads(lab.ok("get", "luns", "-o", "json"))
+def test_get_lists_array_luns_sessions_and_reservations(fresh: Lab) -> None:
+    luns = json.loads(fresh.ok("get", "luns", "-o", "json"))
     assert {row["LUN"]: row["Size"] for row in luns} == {1: "16 MiB", 2: "16 MiB"}
-    sessions = json.loads(lab.ok("get", "sessions", "-o", "json"))
+    sessions = json.loads(fresh.ok("get", "sessions", "-o", "json"))
     assert len({row["Initiator"] for row in sessions}) == len(sessions) == 3
-    (disk,) = [row for row in json.loads(lab.ok("get", "reservations", "-o", "json")) if row["LUN"] == 2]
-    assert disk["Initiator"].endswith(lab.d1()["owner"].lower())
+    (disk,) = [row for row in json.loads(fresh.ok("get", "reservations", "-o", "json")) if row["LUN"] == 2]
+    assert disk["Initiator"].endswith(fresh.d1()["owner"].lower())
     assert disk["Holds"].startswith("5 ")
-    counted = {row["Counter"]: row["Value"] for row in json.loads(lab.ok("get", "counters", "-o", "json"))}
+    counted = {row["Counter"]: row["Value"] for row in json.loads(fresh.ok("get", "counters", "-o", "json"))}
     assert sum(counted.values()) > 0
-    lab.ok("kill", "san")
-    assert lab.run("get", "luns").returncode == Exit.UNREACHABLE
-    lab.ok("start", "san")
-    lab.healthy()
+    fresh.ok("kill", "san")
+    assert fresh.run("get", "luns").returncode == Exit.UNREACHABLE
+    fresh.ok("start", "san")
+    fresh.healthy()
 
 
 def test_foreign_initiator_can_read_but_not_write_vm_disk(tmp_path: Path) -> None:
@@ -374,21 +349,21 @@ def test_foreign_initiator_can_read_but_not_write_vm_disk(tmp_path: Path) -> Non
     assert marked(lab.folder) == []
 
 
-def test_node_is_evicted_cleared_and_added_without_affecting_vm(lab: Lab) -> None:
-    before = lab.d1()
-    refused = lab.run("remove", "node", "HyperV-1")
+def test_node_is_evicted_cleared_and_added_without_affecting_vm(fresh: Lab) -> None:
+    before = fresh.d1()
+    refused = fresh.run("remove", "node", "HyperV-1")
     assert refused.returncode == Exit.REFUSED
     assert "drain it first" in refused.stderr
-    assert lab.run("remove", "config", "HyperV-3").returncode == Exit.REFUSED, "the node is still a member"
-    assert "is no longer in the cluster" in lab.ok("remove", "node", "HyperV-3", "--force")
+    assert fresh.run("remove", "config", "HyperV-3").returncode == Exit.REFUSED, "the node is still a member"
+    assert "is no longer in the cluster" in fresh.ok("remove", "node", "HyperV-3", "--force")
 
     def listed() -> list[str]:
-        return [row["Name"] for row in json.loads(lab.ok("get", "node", "-o", "json"))]
+        return [row["Name"] for row in json.loads(fresh.ok("get", "node", "-o", "json"))]
 
     assert listed() == ["HyperV-1", "HyperV-2"]
-    assert lab.healthy() == before
-    assert "cleared the cluster configuration" in lab.ok("remove", "config", "HyperV-3")
-    lab.healthy()
-    assert "is a member of the cluster" in lab.ok("add", "node", "HyperV-3")
-    assert lab.healthy() == before
+    assert fresh.healthy() == before
+    assert "cleared the cluster configuration" in fresh.ok("remove", "config", "HyperV-3")
+    fresh.healthy()
+    assert "is a member of the cluster" in fresh.ok("add", "node", "HyperV-3")
+    assert fresh.healthy() == before
     assert listed() == ["HyperV-1", "HyperV-2", "HyperV-3"]

@@ -16,12 +16,13 @@ from orchestrator.observe.observer import Observer
 from orchestrator.operate.operations import perform
 from tests.support.hvc import Hvc
 from tests.support.postgres_lab import MARKS, Database
+from tests.support.timing import REAL_VM_DETECTION_S, patient
 
 pytestmark = MARKS
 
 LAB = """
 cluster = {{ name = "POSTGRES", time_scale = 0.25 }}
-properties = {{ same_subnet_threshold = 20, failover_threshold = 100, guest_disk_timeout_ms = 240000 }}
+properties = {{ failover_threshold = 100, guest_disk_timeout_ms = 240000 }}
 node = [{{ name = "HV-1" }}, {{ name = "HV-2" }}, {{ name = "HV-3" }}]
 lun = [{{ id = 1, size = "16 MiB" }}, {{ id = 2, size = "2 GiB" }}]
 witness = {{ lun = 1 }}
@@ -38,7 +39,7 @@ offline_action = "shutdown"
 
 
 async def test_synchronous_commits_survive_every_fault_and_asynchronous_ones_do_not(tmp_path: Path) -> None:
-    lab = lab_file.parse(LAB.format(image=postgres.image(print)))
+    lab = lab_file.parse(patient(LAB.format(image=postgres.image(print)), REAL_VM_DETECTION_S))
     async with launcher.tied(lab, LabDir(tmp_path / "lab")) as driver, Observer(driver) as observer:
         await images.install(observer, lab)
         await observer.until_healthy(BOOT_S)

@@ -29,12 +29,13 @@ from orchestrator.operate.operations import perform
 from orchestrator.operate.vm_disk import choose_disks, locate_disks, session
 from runtime.process import ports, qemu
 from tests.support.postgres_lab import MARKS, NODES, Database
+from tests.support.timing import REAL_VM_DETECTION_S, patient
 
 pytestmark = MARKS
 
 LAB = """
 cluster = {{ name = "PGDISKS", time_scale = 0.25 }}
-properties = {{ same_subnet_threshold = 20, failover_threshold = 100, guest_disk_timeout_ms = 240000 }}
+properties = {{ failover_threshold = 100, guest_disk_timeout_ms = 240000 }}
 node = [{{ name = "HV-1" }}, {{ name = "HV-2" }}, {{ name = "HV-3" }}]
 lun = [{{ id = 1, size = "16 MiB" }}, {{ id = 2, size = "4 GiB" }}, {{ id = 3, size = "4 GiB" }}]
 witness = {{ lun = 1 }}
@@ -71,7 +72,7 @@ async def attach(observer: Observer, path: str) -> None:
 @pytest.fixture
 async def database(tmp_path: Path) -> AsyncIterator[Database]:
     prepare_disks(tmp_path)
-    lab = lab_file.parse(LAB.format(image=tmp_path / "system.raw"))
+    lab = lab_file.parse(patient(LAB.format(image=tmp_path / "system.raw"), REAL_VM_DETECTION_S))
     async with launcher.tied(lab, LabDir(tmp_path / "lab")) as driver, Observer(driver) as observer:
         await images.install(observer, lab)
         await observer.until_healthy(BOOT_S)

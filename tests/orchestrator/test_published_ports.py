@@ -23,7 +23,6 @@ pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGR
 
 LAB = """
 cluster = {{ name = "PORTS", timing = "lab" }}
-properties = {{ same_subnet_threshold = 60 }}
 node = [{{ name = "HV-1" }}]
 lun = [{{ id = 2, size = "1 GiB" }}]
 volume = [{{ name = "Volume1", lun = 2 }}]
@@ -55,7 +54,7 @@ def lab(tmp_path: Path) -> Iterator[EchoLab]:
 
 def test_ports_stay_after_down_and_a_floating_one_follows_its_address(lab: EchoLab) -> None:
     fixed, floating = ports.free(2)
-    (lab.hvc.folder / "PORTS.toml").write_text(LAB.format(fixed=fixed, floating=floating, common=COMMON))
+    lab.write_file(LAB.format(fixed=fixed, floating=floating, common=COMMON))
     assert lab.hvc(*UP).returncode == Exit.OK
     chosen = lab.address()
     lab.ok("down")

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import shlex
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
 from model.errors import Exit
-from tests.support.hvc import TIMEOUT_S, Hvc
+from tests.support.hvc import Hvc
+from tests.support.timing import TIMEOUT_S, patient
 
 pytestmark = pytest.mark.system
 
@@ -31,11 +33,11 @@ vm = [
 """
 
 
-@pytest.fixture(scope="module")
-def hvc(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hvc]:
+@pytest.fixture
+def hvc(tmp_path: Path) -> Iterator[Hvc]:
     """`hvc` with the lab running."""
-    made = Hvc(tmp_path_factory.mktemp("real"))
-    (made.folder / "lab.toml").write_text(LAB, encoding="utf-8")
+    made = Hvc(tmp_path)
+    (made.folder / "lab.toml").write_text(patient(LAB), encoding="utf-8")
     try:
         done = made("up")
         assert done.returncode == Exit.OK, done.stderr

@@ -39,7 +39,6 @@ needs_uefi = pytest.mark.skipif(not has_uefi(), reason="not installed: ovmf mtoo
 
 LAB = """
 cluster = { name = "BOOT", timing = "lab" }
-properties = { same_subnet_threshold = 60 }
 node = [{ name = "HV-1" }, { name = "HV-2" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "2 GiB" }, { id = 3, size = "2 GiB" }]
 witness = { lun = 1 }
@@ -67,7 +66,7 @@ def lab(tmp_path: Path) -> Iterator[GuestLab]:
 
 
 def start(lab: GuestLab, *keys: str) -> None:
-    (lab.hvc.folder / "BOOT.toml").write_text(LAB + "\n".join(keys))
+    lab.write_file(LAB + "\n".join(keys))
     done = lab.hvc("up", "--trust", "BOOT.toml")
     assert done.returncode == Exit.OK, done.stderr
 

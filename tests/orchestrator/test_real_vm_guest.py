@@ -7,6 +7,7 @@ import os
 import shutil
 import subprocess
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -25,7 +26,7 @@ pytestmark = [
 
 LAB = """
 cluster = { name = "GUEST", timing = "lab" }
-properties = { same_subnet_threshold = 60, storage_resiliency_period_ms = 3600000 }
+properties = { storage_resiliency_period_ms = 3600000 }
 node = [{ name = "HV-1" }, { name = "HV-2" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }]
 witness = { lun = 1 }
@@ -34,11 +35,10 @@ vm = [{ name = "Guest", volume = "Volume1", image = "disk.vhdx", memory = "32 Mi
 """
 
 
-@pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GuestLab]:
-    made = GuestLab(Hvc(tmp_path_factory.mktemp("guest")), "GUEST")
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[GuestLab]:
+    made = GuestLab(Hvc(tmp_path), "GUEST", LAB)
     folder = made.hvc.folder
-    (folder / "GUEST.toml").write_text(LAB)
     (folder / "disk.raw").write_bytes(boot_image())
     convert = ["qemu-img", "convert", "-f", "raw", "-O", "vhdx", "-o", "block_size=1M", "disk.raw", "disk.vhdx"]
     subprocess.run(convert, cwd=folder, check=True)
@@ -48,7 +48,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[GuestLab]:
         until(made.boots)
         yield made
     finally:
-        made.run("down", "--purge")
+        made.run("down", "--purge", "--turn-off")
 
 
 def test_vhdx_image_boots_and_status_shows_no_journal_address(lab: GuestLab) -> None:

@@ -18,6 +18,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.serial_console import SerialConsole
 from runtime.process import qemu
+from tests.support.timing import REAL_VM_DETECTION_S, patient
 
 MISSING = [*programs.missing_packages(), *([] if shutil.which(qemu.PROGRAM) else ["qemu-system-x86"])]
 pytestmark = [
@@ -48,7 +49,7 @@ async def until_heartbeat(observer: Observer, heartbeat: GuestHeartbeat) -> int:
 
 
 async def test_silent_guest_is_restarted_but_a_rebooting_one_is_not(tmp_path: Path) -> None:
-    lab = lab_file.parse(LAB.format(image=postgres.image(print)))
+    lab = lab_file.parse(patient(LAB.format(image=postgres.image(print)), REAL_VM_DETECTION_S))
     async with launcher.tied(lab, LabDir(tmp_path / "lab")) as driver, Observer(driver) as observer:
         await images.install(observer, lab)
         console = SerialConsole(observer, "DB")

@@ -16,15 +16,15 @@ from runtime.process import qemu
 from tests.echo_guest import ECHO_IMAGE
 from tests.support.echo_lab import LAB, NODES, EchoLab, echo
 from tests.support.hvc import Hvc
-from tests.support.waiting import WAIT_S, until
+from tests.support.timing import WAIT_S
+from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
 
 
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EchoLab]:
-    made = EchoLab(Hvc(tmp_path_factory.mktemp("moves")), "MOVES")
-    (made.hvc.folder / "MOVES.toml").write_text(LAB)
+    made = EchoLab(Hvc(tmp_path_factory.mktemp("moves")), "MOVES", LAB)
     (made.hvc.folder / "echo.raw").write_bytes(ECHO_IMAGE)
     try:
         done = made.hvc("up", "--trust", "MOVES.toml")
@@ -190,3 +190,5 @@ def test_added_vm_gets_an_address_for_its_port(lab: EchoLab) -> None:
     lab.healthy()
     lab.connect("Web").close()
     assert lab.address("Web") != lab.address()
+    lab.ok("power", "Web", "turn-off")
+    lab.ok("remove", "vm", "Web")

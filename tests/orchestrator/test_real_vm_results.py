@@ -22,7 +22,6 @@ pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGR
 
 LAB = """
 cluster = { name = "RESULTS", timing = "lab" }
-properties = { same_subnet_threshold = 60 }
 node = [{ name = "HV-1" }, { name = "HV-2" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }]
 witness = { lun = 1 }
@@ -52,8 +51,7 @@ def lab(tmp_path: Path) -> Iterator[GuestLab]:
 
 
 def write(lab: GuestLab, keys: str) -> str:
-    file = lab.hvc.folder / "RESULTS.toml"
-    file.write_text(LAB + keys)
+    file = lab.write_file(LAB + keys)
     return str(file)
 
 

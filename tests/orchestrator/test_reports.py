@@ -25,7 +25,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.operate import rolling_update
 from orchestrator.operate.operations import perform
 from tests.support.hvc import Hvc
-from tests.support.lab import Lab
+from tests.support.lab import Lab, running
 
 pytestmark = pytest.mark.system
 
@@ -44,16 +44,10 @@ vm = [
 """
 
 
-@pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """A running lab; every test leaves it healthy."""
-    made = Lab(Hvc(tmp_path_factory.mktemp("lab")), "REPORTS")
-    (made.hvc.folder / "REPORTS.toml").write_text(LAB)
-    try:
-        made.up()
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
+    with running(Lab(Hvc(tmp_path), "REPORTS", LAB)) as made:
         yield made
-    finally:
-        made.run("down", "--purge")
 
 
 def group(lab: Lab, name: str) -> Any:

@@ -15,7 +15,8 @@ import pytest
 
 from model.errors import Exit
 from orchestrator.driver.state import marked
-from tests.support.hvc import TIMEOUT_S, Hvc, until_gone
+from tests.support.hvc import Hvc, until_gone
+from tests.support.timing import TIMEOUT_S, patient
 
 pytestmark = pytest.mark.system
 
@@ -74,7 +75,7 @@ class Shop:
     def __init__(self, hvc: Hvc) -> None:
         self.hvc = hvc
         (hvc.folder / "shop.py").write_text(SCRIPT)
-        (hvc.folder / "lab.toml").write_text(LAB.format(folder=hvc.folder))
+        (hvc.folder / "lab.toml").write_text(patient(LAB.format(folder=hvc.folder)))
         self.folder = hvc.folder / "state" / "hvcluster" / "SHOP"
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:

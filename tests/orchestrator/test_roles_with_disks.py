@@ -14,7 +14,8 @@ import pytest
 
 from model.errors import Exit
 from orchestrator.clients.role_probe import RoleProbe
-from tests.support.hvc import TIMEOUT_S, Hvc, until_gone
+from tests.support.hvc import Hvc, until_gone
+from tests.support.timing import TIMEOUT_S, patient
 
 pytestmark = pytest.mark.system
 
@@ -53,7 +54,7 @@ class Shop:
         self.hvc = hvc
         self.folder = hvc.folder / "state" / "hvcluster" / "SHOP"
         role = ROLE.format(name="Orders", type="Database", properties="", lun=2)
-        (hvc.folder / "lab.toml").write_text(HEAD + "".join(NODE.format(name=name) for name in NODES) + role)
+        (hvc.folder / "lab.toml").write_text(patient(HEAD + "".join(NODE.format(name=name) for name in NODES) + role))
 
     def ok(self, *arguments: str) -> str:
         """Run a command, assert that it succeeds, and return its output."""

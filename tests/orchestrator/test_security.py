@@ -56,6 +56,7 @@ from runtime.security import access, storage
 from runtime.security.access import AccessRole
 from runtime.security.credentials import CERTIFICATE_FILE, Credentials
 from tests.runtime.security import issued
+from tests.support.timing import patient
 
 WAIT_S = 60.0
 LAB = """
@@ -76,7 +77,7 @@ SERVERS = {
 @contextlib.contextmanager
 def started(home: Path, *, secure: bool, witness: str) -> Iterator[Local]:
     directory = LabDir(home / "GUARDED")
-    lab = lab_file.parse(LAB.format(secure=json.dumps(secure), witness=witness), "lab.toml")
+    lab = lab_file.parse(patient(LAB.format(secure=json.dumps(secure), witness=witness)), "lab.toml")
     with pytest.MonkeyPatch.context() as patch:
         patch.delenv(launcher.SECURE_VARIABLE, raising=False)
         driver = asyncio.run(launcher.up(lab, directory, StartOptions(tied=True)))

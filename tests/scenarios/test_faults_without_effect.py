@@ -73,8 +73,7 @@ async def test_processes_name_the_faults_that_changed_nothing(tmp_path: Path) ->
 
 @pytest.mark.system
 def test_command_refuses_a_missing_link_and_reports_a_repeated_fault(tmp_path: Path) -> None:
-    lab = Lab(Hvc(tmp_path), "ALONE")
-    (lab.hvc.folder / "ALONE.toml").write_text(ONE_NODE)
+    lab = Lab(Hvc(tmp_path), "ALONE", ONE_NODE)
     try:
         lab.up()
         for link in ("witness", "peers"):

@@ -10,6 +10,7 @@ import pytest
 from model.scenario.scenario import ScenarioError
 from sim.scenario.run import run
 from tests.conftest import amount
+from tests.scenarios.covering import COVERING, kinds_in
 from tests.scenarios.files import ALL, find, read
 from tests.scenarios.simulations import played
 
@@ -30,6 +31,12 @@ def test_scenario_meets_its_expectations(path: Path, seed: int) -> None:
     """The outcome must not depend on the seed."""
     outcome = played(path) if seed == 1 else run(read(path), seed)
     assert outcome.problem == ""
+
+
+def test_covering_set_has_every_kind_of_step_and_fact() -> None:
+    covered = set[str]().union(*(kinds_in(find(name)) for name in COVERING))
+    missing = {path.stem: kinds for path in ALL if (kinds := kinds_in(path) - covered)}
+    assert not missing, f"for each of these kinds, add one scenario to tests/scenarios/covering.py: {missing}"
 
 
 def test_scenario_with_impossible_expectation_fails(tmp_path: Path) -> None:

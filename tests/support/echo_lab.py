@@ -18,12 +18,13 @@ from orchestrator.observe.json_models import Status
 from runtime.process import qemu
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab
-from tests.support.waiting import WAIT_S, until
+from tests.support.timing import REAL_VM_DETECTION_S, WAIT_S
+from tests.support.waiting import until
 
 NODES = ("HV-1", "HV-2", "HV-3")
 LAB = """
 cluster = { name = "MOVES", timing = "lab" }
-properties = { same_subnet_threshold = 60, failover_threshold = 100 }
+properties = { failover_threshold = 100 }
 node = [{ name = "HV-1" }, { name = "HV-2" }, { name = "HV-3" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }]
 witness = { lun = 1 }
@@ -45,6 +46,8 @@ def echo(connection: socket.socket, data: bytes) -> bytes:
 
 class EchoLab(Lab):
     """A lab whose first VM is the echo guest."""
+
+    detection_s = REAL_VM_DETECTION_S
 
     def status(self) -> Status:
         return cast("Status", json.loads(self.run("status", "--json").stdout))

@@ -13,11 +13,14 @@ from frontends.cli.cluster.connect import DETACH
 from model.errors import Exit
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.lab import Lab
-from tests.support.waiting import WAIT_S, until
+from tests.support.timing import REAL_VM_DETECTION_S, WAIT_S
+from tests.support.waiting import until
 
 
 class GuestLab(Lab):
     """A lab whose first VM counts its boots."""
+
+    detection_s = REAL_VM_DETECTION_S
 
     def console(self, vm: str = "Guest") -> str:
         return self.ok("connect", vm, "--log")

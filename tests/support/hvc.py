@@ -11,10 +11,8 @@ from typing import TypedDict, cast
 
 from orchestrator.driver.state import marked
 from tests.frontends.cli import preloaded
+from tests.support.timing import TIMEOUT_S
 from tests.system_marker import UNMARKED_VARIABLE
-
-TIMEOUT_S = 60.0
-"""Generous, because the machine may be busy."""
 
 
 class Seen(TypedDict):

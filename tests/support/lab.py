@@ -2,26 +2,24 @@
 
 from __future__ import annotations
 
+import contextlib
 import json
 import subprocess
 import time
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import TypedDict, cast
+from typing import TypedDict, TypeVar, cast
 
 import pytest
 
 from model.errors import Exit
 from orchestrator.driver.state import marked
-from tests.support.hvc import TIMEOUT_S, Hvc, Seen
+from tests.support.hvc import Hvc, Seen
+from tests.support.timing import DETECTION_S, TIMEOUT_S, patient
 
-DETECTION_S = 3
-"""LAB allows 30 missed heartbeats instead of 10, so that a busy machine does not cause a failover."""
 LAB = """[cluster]
 name = "{name}"
 timing = "lab"
-[properties]
-same_subnet_threshold = 30
 [[node]]
 name = "HyperV-1"
 [[node]]
@@ -56,12 +54,20 @@ class Group(TypedDict):
 
 
 class Lab:
-    """Runs `hvc` against one lab."""
+    """Runs `hvc` against one lab. `text` is its lab file; the default has three nodes and the VM D1."""
 
-    def __init__(self, hvc: Hvc, name: str) -> None:
+    detection_s = DETECTION_S
+
+    def __init__(self, hvc: Hvc, name: str, text: str | None = None) -> None:
         self.hvc = hvc
         self.name = name
-        (hvc.folder / f"{name}.toml").write_text(LAB.format(name=name))
+        self.write_file(text or LAB.format(name=name))
+
+    def write_file(self, text: str) -> Path:
+        """Write the lab file with the tests' timing, and return its path."""
+        file = self.hvc.folder / f"{self.name}.toml"
+        file.write_text(patient(text, self.detection_s))
+        return file
 
     @property
     def folder(self) -> Path:
@@ -98,11 +104,22 @@ class Lab:
         return self.hvc.probe("D1", self.name, seconds)
 
 
+AnyLab = TypeVar("AnyLab", bound=Lab)
+
+
+@contextlib.contextmanager
+def running(lab: AnyLab) -> Iterator[AnyLab]:
+    """Start a lab. Afterwards remove it, even if it did not start, and check that no process is left."""
+    try:
+        lab.up()
+        yield lab
+    finally:
+        lab.run("down", "--purge")
+    assert marked(lab.folder) == []
+
+
 @pytest.fixture
 def fresh(tmp_path: Path) -> Iterator[Lab]:
     """A new, healthy three-node lab, removed after the test."""
-    made = Lab(Hvc(tmp_path), "ONE")
-    made.up()
-    yield made
-    made.run("down", "--purge")
-    assert marked(made.folder) == []
+    with running(Lab(Hvc(tmp_path), "ONE")) as made:
+        yield made

@@ -8,6 +8,7 @@ from typing import Any
 
 from model.errors import Exit
 from tests.support.hvc import Hvc, Seen
+from tests.support.timing import WAIT_S
 
 LAB = """[cluster]
 name = "HOSTS"
@@ -54,7 +55,6 @@ lun = 11
 owner = "G1"
 boot_delay_ms = 0
 """
-WAIT_S = 120.0
 
 
 class NestedLab:

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable
 
-WAIT_S = 120.0
+from tests.support.timing import WAIT_S
 
 
 def until(holds: Callable[[], object]) -> None:

@@ -15,7 +15,7 @@ from model.lab.lab_file import parse
 from model.scenario.actions import Submit
 from model.scenario.faults import CutArray, HideLun
 from orchestrator.operate import faults
-from tests.orchestrator.scenario.verdict import TIME_SCALE
+from tests.support.timing import TIME_SCALE
 from tools.bench.agreement.compare import Observed, disagreement, followers
 from tools.bench.agreement.labs import random_cases, random_lab
 from tools.bench.agreement.run import compare_in_new_lab, real_lab

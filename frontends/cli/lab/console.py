@@ -37,6 +37,7 @@ if TYPE_CHECKING:
     from frontends.console.state.recordings import Recording
 
 NICENESS: Final = 10
+KEEP_PRIORITY_VARIABLE: Final = "HVC_CONSOLE_KEEP_PRIORITY"
 
 
 def start_console(directory: LabDir, *, tied: bool) -> str:
@@ -263,12 +264,16 @@ def _serve(
 ) -> None:
     from frontends.api import service
 
-    _lower_priority()
     logs.configure("console", level="warning")
+
+    def started(address: str) -> None:
+        if os.environ.get(KEEP_PRIORITY_VARIABLE) != "1":
+            _lower_priority()  # not earlier: on a busy machine, starting would then take minutes
+        ready(address)
 
     async def until_stopped() -> None:
         await loop.until_stopped(
-            loop.install(), service.serve(application(), host, port, ready, metrics_host, tls), "console"
+            loop.install(), service.serve(application(), host, port, started, metrics_host, tls), "console"
         )
 
     try:
@@ -288,6 +293,9 @@ def _lower_priority() -> None:
     user's terminal.
     """
     with contextlib.suppress(OSError):
-        os.nice(NICENESS)
+        niceness = os.nice(NICENESS)
+        for thread in Path("/proc/self/task").iterdir():  # on Linux, each thread has its own priority
+            with contextlib.suppress(ProcessLookupError):
+                os.setpriority(os.PRIO_PROCESS, int(thread.name), niceness)
         if os.getsid(0) == os.getpid():
             Path("/proc/self/autogroup").write_text(str(NICENESS))

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from hvcluster_client import Lab
 from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
+from tests.support.client_lab import client_lab
 
 pytestmark = pytest.mark.system
 
@@ -21,13 +21,13 @@ def _powershell(monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_bare_hosts_become_a_cluster_and_are_bare_again_after_its_removal() -> None:
     """See create_cluster.ps1."""
-    with Lab.up(HERE / "bare.toml", timeout=120) as lab:
+    with client_lab(HERE / "bare.toml") as lab:
         assert_passes(lab.run_powershell(HERE / "create_cluster.ps1", node="HV1", timeout=400))
 
 
 def test_vm_of_a_bare_host_keeps_its_data_and_mistakes_name_a_remedy_that_works() -> None:
     """See first_steps.ps1."""
-    with Lab.up(HERE / "bare.toml", timeout=120) as lab:
+    with client_lab(HERE / "bare.toml") as lab:
         assert_passes(lab.run_powershell(HERE / "first_steps.ps1", node="HV1", timeout=400))
 
 
@@ -41,6 +41,6 @@ def test_cache_settings_have_their_older_names_in_2012(tmp_path: Path) -> None:
         $cluster.SharedVolumeBlockCacheSizeInMB = 128
         $volume | Set-ClusterParameter -Name CsvEnableBlockCache -Value 1
         Show"""
-    with Lab.up(file, timeout=120) as lab:
+    with client_lab(file) as lab:
         done = lab.run_powershell(script, timeout=240)
     assert done.stdout.split() == ["0", "0", "128", "1"], done.stderr

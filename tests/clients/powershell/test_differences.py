@@ -15,6 +15,7 @@ from hvcluster_client.process import find_hvc
 from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
 from tests.frontends.difference_cases import SHOWN
 from tests.repo.tree import ROOT
+from tests.support.client_lab import client_lab
 from tools.docs.differences_reference import REASONS, admitted
 
 IDS = set(differences.texts())
@@ -50,7 +51,7 @@ def lab() -> Iterator[Lab]:
         pytest.skip("PowerShell (pwsh) is not installed")
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("HVC_PWSH", PWSH)
-        with Lab.up(HERE / "differences.toml", trust=True, timeout=120) as started:
+        with client_lab(HERE / "differences.toml", trust=True) as started:
             yield started
 
 

@@ -21,8 +21,11 @@ from model.lab import lab_file
 from model.values import replace
 from tests.clients.powershell.sandbox import sandboxed
 from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
+from tests.clients.powershell.scripts import powershell as powershell
 from tests.docker import engine
 from tests.repo.tree import ROOT
+from tests.support.client_lab import client_lab
+from tests.support.timing import patient
 
 
 @pytest.fixture(scope="module")
@@ -31,7 +34,7 @@ def shared_lab() -> Iterator[Lab]:
         pytest.skip("PowerShell (pwsh) is not installed")
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("HVC_PWSH", PWSH)
-        with Lab.up(HERE / "lab.toml", trust=True, timeout=120) as lab:
+        with client_lab(HERE / "lab.toml", trust=True) as lab:
             yield lab
 
 
@@ -80,7 +83,9 @@ def test_export_of_a_lab_imports_as_an_equivalent_lab(lab: Lab, tmp_path: Path) 
             found.rules,
         )
 
-    assert essentials(tmp_path / "lab.toml") == essentials(HERE / "lab.toml")
+    original = tmp_path / "original.toml"
+    original.write_text(patient((HERE / "lab.toml").read_text()))
+    assert essentials(tmp_path / "lab.toml") == essentials(original)
 
 
 @pytest.mark.system
@@ -165,9 +170,11 @@ def test_fault_cmdlets_inject_and_repair_faults(lab: Lab) -> None:
 
 
 @pytest.mark.system
-def test_cmdlets_that_act_change_the_cluster(lab: Lab) -> None:
-    """See act.ps1. This test comes last, because it changes settings."""
-    assert_passes(lab.run_powershell(HERE / "act.ps1", node="HV1", timeout=280))
+@pytest.mark.usefixtures("powershell")
+def test_cmdlets_that_act_change_the_cluster() -> None:
+    """See act.ps1. It changes settings, so it has a lab of its own."""
+    with client_lab(HERE / "lab.toml", trust=True) as lab:
+        assert_passes(lab.run_powershell(HERE / "act.ps1", node="HV1", timeout=280))
 
 
 def test_every_cmdlet_is_tested() -> None:

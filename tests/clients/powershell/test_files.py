@@ -8,13 +8,13 @@ import httpx2
 import pytest
 
 from frontends.cli import run
-from hvcluster_client import Lab
 from model.errors import Exit
 from tests.clients.powershell.scripts import (
     HERE,
     assert_passes,
     powershell,  # noqa: F401  a fixture
 )
+from tests.support.client_lab import client_lab
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
 
@@ -29,7 +29,7 @@ vm = [{ name = "D1", lun = 1 }]
 @pytest.mark.parametrize("script", ["file_systems.ps1", "import.ps1", "checkpoint_guide.ps1"])
 def test_script_on_drives_volumes_and_shares_passes(script: str) -> None:
     """See the first line of each script."""
-    with Lab.up(HERE / "file_systems.toml", timeout=120) as lab:
+    with client_lab(HERE / "file_systems.toml") as lab:
         assert_passes(lab.run_powershell(HERE / script, node="HV1", timeout=280))
         assert not [disk.path for disk in lab.status().vhds if disk.path.startswith("\\\\")]
 
@@ -38,7 +38,7 @@ def test_hvc_and_powershell_import_the_exports_of_each_other(tmp_path: Path) -> 
     """See local_disks.ps1."""
     file = tmp_path / "lab.toml"
     file.write_text(WITHOUT_VOLUMES)
-    with Lab.up(file, timeout=120) as lab, httpx2.Client(trust_env=False, timeout=30) as client:
+    with client_lab(file) as lab, httpx2.Client(trust_env=False, timeout=30) as client:
 
         def hvc(*arguments: object) -> int:
             return run([*map(str, arguments), "--state", str(lab.state_dir)])

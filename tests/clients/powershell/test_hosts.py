@@ -20,13 +20,14 @@ from node.core.requests.vhds import MAX_STORAGE_MIGRATIONS
 from orchestrator.observe.inventory import NOUNS
 from tests.clients.powershell.scripts import HERE, assert_passes
 from tests.clients.powershell.scripts import powershell as powershell
+from tests.support.client_lab import client_lab
 
 pytestmark = pytest.mark.system
 
 
 @pytest.fixture(scope="module")
 def shared_lab() -> Iterator[Lab]:
-    with Lab.up(HERE / "hosts.toml", timeout=120) as lab:
+    with client_lab(HERE / "hosts.toml") as lab:
         yield lab
 
 
@@ -90,7 +91,7 @@ def test_vms_and_volumes_are_added_moved_and_removed(lab: Lab) -> None:
 @pytest.mark.usefixtures("powershell")
 def test_disk_files_on_a_volume_are_disks_of_the_cluster() -> None:
     """See cluster_disks.ps1, which needs the lab's only unused LUN."""
-    with Lab.up(HERE / "hosts.toml", timeout=120) as lab:
+    with client_lab(HERE / "hosts.toml") as lab:
         assert_passes(lab.run_powershell(HERE / "cluster_disks.ps1", node="HV1", timeout=240))
         assert [disk.vm for disk in lab.status().vhds] == ["Web", "SQL [1]", "Solo"]
 

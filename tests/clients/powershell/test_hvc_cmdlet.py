@@ -14,14 +14,14 @@ from model.errors import Exit
 from orchestrator.driver.state import MARK, marked
 from runtime.process.process_table import start_time
 from tests.clients.powershell.scripts import PWSH
+from tests.clients.powershell.scripts import powershell as powershell
 from tests.support.hvc import Hvc
-from tests.support.lab import Lab
+from tests.support.lab import Lab, running
 
 pytestmark = pytest.mark.system
 
 LAB = """
 cluster = { name = "CMDLETS", timing = "lab" }
-properties = { SameSubnetThreshold = 20 }  # starting PowerShell on a busy machine must not cause a failover
 node = [{ name = "HV1" }, { name = "HV2" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "16 MiB" }, { id = 3, size = "16 MiB" }]
 witness = { lun = 1 }
@@ -37,8 +37,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     """Every command gets `--lab`, which must take precedence over HVC_LAB."""
     if PWSH is None:
         pytest.skip("PowerShell (pwsh) is not installed")
-    made = Lab(Hvc(tmp_path_factory.mktemp("cmdlets")), "CMDLETS")
-    (made.hvc.folder / "CMDLETS.toml").write_text(LAB)
+    made = Lab(Hvc(tmp_path_factory.mktemp("cmdlets")), "CMDLETS", LAB)
     try:
         made.up()
         made.hvc.environment |= {"HVC_PWSH": PWSH, "HVC_LAB": "OTHER"}
@@ -49,9 +48,10 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 @pytest.mark.smoke
 def test_move_clustergroup_moves_a_vm_and_prints_it(lab: Lab) -> None:
-    table = lab.ok("Move-ClusterGroup", "Web shop", "-Node", "HV2")
-    assert table.split()[-4:] == ["Web", "shop", "HV2", "Online"]
-    assert lab.d1()["owner"] == "HV2"
+    target = "HV2" if lab.healthy()["owner"] == "HV1" else "HV1"
+    table = lab.ok("Move-ClusterGroup", "Web shop", "-Node", target)
+    assert table.split()[-4:] == ["Web", "shop", target, "Online"]
+    assert lab.d1()["owner"] == target
 
 
 def test_powershell_receives_the_values_that_were_typed(lab: Lab) -> None:
@@ -113,11 +113,12 @@ def test_suspend_clusternode_returns_before_the_drain_unless_wait_is_given(lab: 
     assert lab.ok(line).split() == ["InProgress", "Completed", "Up"]
 
 
-def test_down_ends_the_api_process(lab: Lab) -> None:
-    """This test is last, because it stops the shared lab."""
-    lab.ok("Get-Cluster")
-    pid = json.loads(lab.ok("status", "--json"))["front_ends"]["api"]
-    lab.ok("down")
-    assert start_time(pid) == 0
-    done = lab.run("Get-Cluster")
-    assert (done.returncode, "is not running" in done.stderr) == (Exit.NOT_FOUND, True)
+@pytest.mark.usefixtures("powershell")
+def test_down_ends_the_api_process(tmp_path: Path) -> None:
+    with running(Lab(Hvc(tmp_path), "CMDLETS", LAB)) as lab:
+        lab.ok("Get-Cluster")
+        pid = json.loads(lab.ok("status", "--json"))["front_ends"]["api"]
+        lab.ok("down")
+        assert start_time(pid) == 0
+        done = lab.run("Get-Cluster")
+        assert (done.returncode, "is not running" in done.stderr) == (Exit.NOT_FOUND, True)

@@ -14,6 +14,7 @@ from hvcluster_client import Lab
 from hvcluster_client.process import find_hvc
 from tests.clients.powershell.reference_gaps import gaps
 from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
+from tests.support.client_lab import client_lab
 
 MODULES = table.read_modules(build.SOURCES)
 MISSING = "RolloutAudience"
@@ -26,7 +27,7 @@ def shared_lab() -> Iterator[Lab]:
         pytest.skip("PowerShell (pwsh) is not installed")
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("HVC_PWSH", PWSH)
-        with Lab.up(HERE / "small.toml", timeout=120) as lab:
+        with client_lab(HERE / "small.toml") as lab:
             yield lab
 
 

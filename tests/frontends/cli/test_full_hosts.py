@@ -10,7 +10,7 @@ import pytest
 
 from model.errors import Exit
 from tests.support.hvc import Hvc
-from tests.support.lab import Lab
+from tests.support.lab import Lab, running
 
 pytestmark = pytest.mark.system
 
@@ -35,13 +35,8 @@ lun = 1
 
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Lab]:
-    made = Lab(Hvc(tmp_path), "TIGHT")
-    (tmp_path / "TIGHT.toml").write_text(TIGHT)
-    try:
-        made.up()
+    with running(Lab(Hvc(tmp_path), "TIGHT", TIGHT)) as made:
         yield made
-    finally:
-        made.run("down", "--purge")
 
 
 def errors_about_d1(lab: Lab) -> list[int]:

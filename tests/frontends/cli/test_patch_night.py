@@ -10,9 +10,8 @@ from typing import Any
 import pytest
 
 from model.errors import Exit
-from orchestrator.driver.state import marked
 from tests.support.hvc import Hvc
-from tests.support.lab import LAB, Lab
+from tests.support.lab import LAB, Lab, running
 
 LARGE = 'memory_mb = 4096\ndefault_move_type = "quick"\n'
 """Saving this VM takes 4 s, long enough for a test to see it still on its node."""
@@ -20,15 +19,11 @@ LARGE = 'memory_mb = 4096\ndefault_move_type = "quick"\n'
 pytestmark = pytest.mark.system
 
 
-@pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """A healthy three-node lab with one large VM. Each test must leave all nodes up."""
-    made = Lab(Hvc(tmp_path_factory.mktemp("patches")), "PATCHES")
-    Path(made.hvc.folder, f"{made.name}.toml").write_text(LAB.format(name=made.name) + LARGE)
-    made.up()
-    yield made
-    made.run("down", "--purge")
-    assert marked(made.folder) == []
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
+    """A healthy three-node lab with one large VM."""
+    with running(Lab(Hvc(tmp_path), "PATCHES", LAB.format(name="PATCHES") + LARGE)) as made:
+        yield made
 
 
 def node(lab: Lab, name: str) -> dict[str, Any]:

@@ -19,6 +19,7 @@ from model.errors import Exit
 from tests.conftest import GROUPS
 from tests.support.hvc import Hvc
 from tests.support.lab import LAB
+from tests.support.timing import patient
 from tools.page_checks import log_in
 
 CHROMIUM = next((name for name in ("chromium", "chromium-browser", "google-chrome") if shutil.which(name)), None)
@@ -62,13 +63,13 @@ class Console:
 
 
 def stop_console(process: subprocess.Popen[str]) -> int:
-    """Stop a console and return its exit status. It runs at low priority, so this can take a while."""
+    """Stop a console and return its exit status."""
     process.terminate()
     return process.wait(120)
 
 
 def start_console(hvc: Hvc, *options: str, stderr: IO[str] | None = None) -> subprocess.Popen[str]:
-    """Start `hvc console` on a free port. It lowers its priority, so in the workers' session it would starve."""
+    """Start `hvc console` on a free port, in a session of its own like a lab's processes."""
     command = [sys.executable, "-m", "hvcluster", "console", "--port", "0", *options]
     return subprocess.Popen(
         command,
@@ -98,7 +99,7 @@ def console(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Console]:
 def lab_with_console(folder: Path) -> Iterator[Console]:
     """Run a lab with three hosts and one VM, and its console."""
     hvc = Hvc(folder)
-    (folder / "lab.toml").write_text(LAB.format(name="SHOWN"))
+    (folder / "lab.toml").write_text(patient(LAB.format(name="SHOWN")))
     done = hvc("up")
     assert done.returncode == Exit.OK, done.stderr
     process = start_console(hvc)

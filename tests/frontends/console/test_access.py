@@ -26,6 +26,7 @@ from tests.frontends.console.conftest import Console, link_of, needs_browser, st
 from tests.frontends.console.prometheus import until
 from tests.support.hvc import Hvc
 from tests.support.lab import LAB
+from tests.support.timing import patient
 from tools.page_checks import log_in
 
 pytestmark = pytest.mark.system
@@ -238,7 +239,7 @@ def test_empty_host_is_refused(console: Console) -> None:
 def test_secure_lab_is_served_over_https_and_follows_a_renewal(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """The client trusts the lab's CA by itself. The metrics are public only on the address meant for them."""
     hvc = Hvc(tmp_path)
-    (tmp_path / "lab.toml").write_text(LAB.format(name="CLASS"))
+    (tmp_path / "lab.toml").write_text(patient(LAB.format(name="CLASS")))
     monkeypatch.setenv("XDG_STATE_HOME", hvc.environment["XDG_STATE_HOME"])
     assert hvc("up", "--secure").returncode == Exit.OK
     process = start_console(hvc, "--name", "trainer.example", "--metrics-host", "127.0.0.2")

@@ -27,14 +27,13 @@ from runtime.security.credentials import Credentials
 from tests.frontends.console.conftest import Console, link_of, start_console, stop_console
 from tests.frontends.console.prometheus import MISSING, WATCH, Prometheus, until
 from tests.support.hvc import Hvc
+from tests.support.timing import patient
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(bool(MISSING), reason=f"not installed: {', '.join(MISSING)}")]
 
 LAB = """[cluster]
 name = "ALERTS"
 timing = "lab"
-[properties]
-same_subnet_threshold = 30  # so that a busy machine does not cause a failover
 [witness]
 lun = 3
 [[node]]
@@ -125,18 +124,17 @@ class Watched:
         return done.stdout
 
 
-@pytest.fixture(scope="module")
-def watched(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Watched]:
+@pytest.fixture
+def watched(tmp_path: Path) -> Iterator[Watched]:
     """A healthy lab with three hosts and two VMs, its console, and Prometheus."""
-    folder: Path = tmp_path_factory.mktemp("alerts")
-    hvc = Hvc(folder)
-    (folder / "lab.toml").write_text(LAB.format(port=ports.free(1)[0]))
+    hvc = Hvc(tmp_path)
+    (tmp_path / "lab.toml").write_text(patient(LAB.format(port=ports.free(1)[0])))
     done = hvc("up")
     assert done.returncode == Exit.OK, done.stderr
     process = start_console(hvc)
     try:
         console = Console(link_of(process), hvc, process)
-        prometheus = Prometheus(folder, console.address)
+        prometheus = Prometheus(tmp_path, console.address)
         try:
             until(prometheus.ready, SOON_S, "a first scrape")
             yield Watched(console, prometheus)
@@ -227,12 +225,6 @@ def owned_elsewhere(watched: Watched, owner: str) -> bool:
     return bool(group["state"] == "ONLINE" and group["owner"] != owner)
 
 
-def test_masked_witness_fires_witness_unavailable(watched: Watched) -> None:
-    """Three nodes keep quorum without the witness."""
-    with watched.fires_only("ClusterWitnessUnavailable", "Cluster Disk 3"):
-        asyncio.run(hide(watched.array(), LunId(3)))
-
-
 async def hide(array: Address, lun: LunId) -> None:
     """Mask a LUN from all nodes, as a storage administrator might by mistake."""
     async with array.channel() as channel:
@@ -241,13 +233,15 @@ async def hide(array: Address, lun: LunId) -> None:
             assert (await san_pb2_grpc.SanAdminStub(channel).MaskLun(mask, timeout=20)).ok
 
 
-def test_lost_quorum_fires_only_quorum_lost(watched: Watched) -> None:
-    """The previous test has already removed the witness."""
+def test_masked_witness_and_then_lost_quorum_each_fire_only_their_alert(watched: Watched) -> None:
+    """Without a witness, dynamic quorum leaves one of the last two nodes with a vote."""
 
     def voters() -> list[str]:
         nodes = json.loads(watched.console.hvc("status", "--json").stdout)["nodes"]
         return [node["name"] for node in nodes if node["vote"]]
 
+    with watched.fires_only("ClusterWitnessUnavailable", "Cluster Disk 3"):
+        asyncio.run(hide(watched.array(), LunId(3)))
     with watched.fires_only("ClusterNodeDown", "HyperV-3"):
         watched.done("kill", "HyperV-3")
     until(lambda: len(voters()) == 1, SOON_S, "dynamic quorum to leave one voter")

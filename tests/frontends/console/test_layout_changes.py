@@ -11,6 +11,7 @@ from model.errors import Exit
 from tests.frontends.console.conftest import link_of, needs_browser, start_console, stop_console
 from tests.orchestrator.disks.layouts import LAB
 from tests.support.hvc import Hvc
+from tests.support.timing import patient
 from tools.page_checks import log_in
 
 pytestmark = [pytest.mark.system, needs_browser]
@@ -19,7 +20,7 @@ pytestmark = [pytest.mark.system, needs_browser]
 def test_details_keep_the_result_of_a_storage_migration(tmp_path: Path, page: Page) -> None:
     """A new layout rebuilds the page. The details close only if their item is gone."""
     hvc = Hvc(tmp_path)
-    (tmp_path / "lab.toml").write_text(LAB)
+    (tmp_path / "lab.toml").write_text(patient(LAB))
     assert hvc("up").returncode == Exit.OK
     process = start_console(hvc)
     try:

@@ -20,7 +20,9 @@ from pypsrp.wsman import WSMan
 
 from frontends.winrm.files import WinrmFiles
 from orchestrator.driver.state import LabDir
+from tests.repo.tree import ROOT
 from tests.support.hvc import Hvc
+from tests.support.timing import patient
 
 PROGRAMS = Path(sys.executable).parent
 WAIT_S = 60.0
@@ -63,8 +65,9 @@ class WinrmLab:
 @contextlib.contextmanager
 def running(hvc: Hvc, option: str = "--winrm") -> Iterator[WinrmLab]:
     """Run the lab for the duration of the block. Its data is kept."""
+    (hvc.folder / "lab.toml").write_text(patient((ROOT / "examples/labs/two-nodes.toml").read_text()))
     try:
-        done = hvc("up", "two-nodes", option, timeout=280)
+        done = hvc("up", "lab.toml", option, timeout=280)
         assert done.returncode == 0, done.stdout + done.stderr
         yield WinrmLab(hvc)
     finally:

@@ -16,13 +16,13 @@ from typing import Any, TypeAlias
 
 from model.errors import Exit
 from tests.boot_image import BLOCK, COUNTER_BLOCK, boot_image
-from tests.support.hvc import TIMEOUT_S, Hvc
+from tests.support.hvc import Hvc
 from tests.support.lab import Lab
+from tests.support.timing import REAL_VM_DETECTION_S, TIMEOUT_S
 from tests.support.waiting import until
 
 HOSTS = """
 cluster = { name = "DISKS", timing = "lab" }
-properties = { same_subnet_threshold = 60 }
 node = [{ name = "HV1" }, { name = "HV2" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }, { id = 3, size = "1 GiB" }]
 witness = { lun = 1 }
@@ -34,11 +34,12 @@ IsOnDisk: TypeAlias = Callable[[bytes], bool]
 class DiskLab(Lab, ABC):
     """The lab. `VM` is the part of its file that defines X."""
 
+    detection_s = REAL_VM_DETECTION_S
+
     VM: str
 
     def __init__(self, folder: Path) -> None:
-        super().__init__(Hvc(folder), "DISKS")
-        (folder / "DISKS.toml").write_text(HOSTS + self.VM)
+        super().__init__(Hvc(folder), "DISKS", HOSTS + self.VM)
         self._markers = (f"marker-{number:04}" for number in itertools.count())
 
     def up(self) -> None:

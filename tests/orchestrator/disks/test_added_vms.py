@@ -23,8 +23,7 @@ pytestmark = pytest.mark.system
 
 def test_changes_survive_a_restart_and_expose_no_old_data(tmp_path: Path) -> None:
     """D1 moves to a new volume under load. A new VM takes its LUN, and cannot export what D1 left there."""
-    lab = Lab(Hvc(tmp_path), "GROWS")
-    (lab.hvc.folder / "GROWS.toml").write_text(LAB)
+    lab = Lab(Hvc(tmp_path), "GROWS", LAB)
     try:
         lab.up()
         lab.probe(0.2)
@@ -56,8 +55,7 @@ def test_changes_survive_a_restart_and_expose_no_old_data(tmp_path: Path) -> Non
 
 def test_vms_added_in_parallel_get_different_luns_and_a_refusal_deletes_only_its_own(tmp_path: Path) -> None:
     """Two of the commands name the same missing LUN. The one that is refused must leave that LUN to the other."""
-    lab = Lab(Hvc(tmp_path), "GROWS")
-    (lab.hvc.folder / "GROWS.toml").write_text(LAB)
+    lab = Lab(Hvc(tmp_path), "GROWS", LAB)
     storage = {"A": "new", "B": "new", "C": "new", "D": "new", "E": "20", "F": "20"}
     try:
         lab.up()
@@ -72,8 +70,7 @@ def test_vms_added_in_parallel_get_different_luns_and_a_refusal_deletes_only_its
 
 async def test_lun_stays_if_its_request_fails_after_the_cluster_has_taken_it(tmp_path: Path) -> None:
     """No node has registered with the LUN, so the array alone would allow its deletion."""
-    lab = Lab(Hvc(tmp_path), "GROWS")
-    (lab.hvc.folder / "GROWS.toml").write_text(LAB)
+    lab = Lab(Hvc(tmp_path), "GROWS", LAB)
 
     async def add_and_fail(observer: Observer) -> None:
         async with luns.provided(observer, await observer.poll_all(), None, 2048) as lun:
@@ -92,8 +89,7 @@ async def test_lun_stays_if_its_request_fails_after_the_cluster_has_taken_it(tmp
 
 def test_dynamic_disk_that_is_larger_than_its_volume_works_like_any_other(tmp_path: Path) -> None:
     """The owner grows the LUN over iSCSI. The disk is saved, moved to a second volume, and used after a restart."""
-    lab, saved = Lab(Hvc(tmp_path), "GROWS"), str(tmp_path / "saved.vhd")
-    (lab.hvc.folder / "GROWS.toml").write_text(LAB)
+    lab, saved = Lab(Hvc(tmp_path), "GROWS", LAB), str(tmp_path / "saved.vhd")
     add = ("add", "vm", "Web", "--dynamic-disk", "--size", "40GiB", "--no-start", "--storage")
     try:
         lab.up()

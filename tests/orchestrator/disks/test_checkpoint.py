@@ -17,28 +17,20 @@ import pytest
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId
 from model.errors import Exit
 from model.storage.journal import JOURNAL_LBA, RecordKind, encode, genesis
-from orchestrator.driver.state import marked
 from orchestrator.images import vhd_file
 from tests.support.hvc import Hvc
-from tests.support.lab import Lab
+from tests.support.lab import LAB, Lab, running
 
 pytestmark = pytest.mark.system
 
 FAILED_WITHIN_S = 60
+TWO_NODES = LAB.format(name="ONE").replace('[[node]]\nname = "HyperV-3"\n', "")
 
 
-@pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
-    """A lab of two nodes; every test leaves it healthy."""
-    made = Lab(Hvc(tmp_path_factory.mktemp("lab")), "ONE")
-    file = made.hvc.folder / "ONE.toml"
-    file.write_text(file.read_text().replace('[[node]]\nname = "HyperV-3"\n', ""))
-    try:
-        made.up()
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
+    with running(Lab(Hvc(tmp_path), "ONE", TWO_NODES)) as made:
         yield made
-    finally:
-        made.run("down", "--purge")
-    assert marked(made.folder) == []
 
 
 def test_restore_recovers_vm_with_corrupted_os(lab: Lab, tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from model.errors import Exit
 from model.storage.journal import JOURNAL_LBA, check, genesis
 from tests.orchestrator.images.disk_files import tool
 from tests.support.hvc import Hvc
-from tests.support.lab import Lab
+from tests.support.lab import Lab, running
 
 pytestmark = pytest.mark.system
 
@@ -27,16 +27,11 @@ vm = [{ name = "D1", volume = "Volume1", size = "8 MiB", dynamic_disk = true, bo
 """
 
 
-@pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
     """A lab whose only VM has a dynamically expanding disk that is larger than its volume."""
-    made = Lab(Hvc(tmp_path_factory.mktemp("lab")), "SPACE")
-    (made.hvc.folder / "SPACE.toml").write_text(LAB)
-    try:
-        made.up()
+    with running(Lab(Hvc(tmp_path), "SPACE", LAB)) as made:
         yield made
-    finally:
-        made.run("down", "--purge")
 
 
 def test_exported_checkpoint_has_its_records_for_qemu_and_libvhdi(lab: Lab, tmp_path: Path) -> None:
@@ -98,9 +93,6 @@ def test_growth_that_is_refused_for_lack_of_quorum_leaves_the_lun_alone(lab: Lab
         lab.ok(*command.split())
     refused = lab.run("volume", "grow", "Volume1", "64MiB")
     assert (refused.returncode, sizes()) == (Exit.REFUSED, before), refused.stderr
-    lab.ok("start", "HyperV-2")
-    lab.ok("start", "HyperV-3")
-    lab.healthy()
 
 
 def test_up_names_a_full_volume_instead_of_waiting_for_it(lab: Lab) -> None:

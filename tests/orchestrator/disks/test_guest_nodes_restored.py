@@ -10,6 +10,7 @@ import pytest
 from model.errors import Exit
 from tests.support.hvc import Hvc
 from tests.support.nested_lab import LAB, NestedLab
+from tests.support.timing import patient
 
 pytestmark = pytest.mark.system
 
@@ -18,7 +19,7 @@ pytestmark = pytest.mark.system
 def nest(tmp_path: Path) -> Iterator[NestedLab]:
     """Two guest nodes on two hosts."""
     hvc = Hvc(tmp_path)
-    (hvc.folder / "lab.toml").write_text(LAB)
+    (hvc.folder / "lab.toml").write_text(patient(LAB))
     made = NestedLab(hvc)
     try:
         done = hvc("up", "--timeout", "120", timeout=300)

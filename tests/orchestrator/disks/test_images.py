@@ -19,15 +19,15 @@ from orchestrator.launch.real_vms import machine_memory
 from orchestrator.observe.observer import Observer
 from runtime.process import qemu
 from tests.orchestrator.images.disk_files import MIB, qemu_img
-from tests.support.hvc import TIMEOUT_S, Hvc
+from tests.support.hvc import Hvc
 from tests.support.lab import Lab
+from tests.support.timing import REAL_VM_DETECTION_S, TIMEOUT_S, patient
 from tests.support.waiting import until
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
 
 LAB = """
 cluster = { name = "IMAGES", timing = "lab" }
-properties = { same_subnet_threshold = 20 }
 node = [{ name = "HV-1" }, { name = "HV-2" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "1 GiB" }]
 witness = { lun = 1 }
@@ -44,7 +44,7 @@ def write_disk(folder: Path) -> bytes:
     data = ((PRINT_B + EXIT_OR_HALT).ljust(510, b"\0") + b"\x55\xaa").ljust(DISK_BYTES - 3, b"\0") + b"end"
     (folder / "disk.raw").write_bytes(data)
     qemu_img("convert", "-f", "raw", "-O", "vhdx", "-o", "block_size=1M", folder / "disk.raw", folder / "disk.vhdx")
-    (folder / "IMAGES.toml").write_text(LAB)
+    (folder / "IMAGES.toml").write_text(patient(LAB, REAL_VM_DETECTION_S))
     return data
 
 
@@ -82,7 +82,7 @@ def test_images_are_written_once_and_exported_as_the_guest_sees_them(tmp_path: P
 def test_dynamic_vhdx_of_127_gib_takes_only_the_space_of_its_data(tmp_path: Path) -> None:
     """That is Hyper-V's default disk. The volume has 1 GiB."""
     lab = Lab(Hvc(tmp_path), "IMAGES")
-    (tmp_path / "IMAGES.toml").write_text(LAB.partition("vm = ")[0])
+    (tmp_path / "IMAGES.toml").write_text(patient(LAB.partition("vm = ")[0], REAL_VM_DETECTION_S))
     (tmp_path / "boot").write_bytes(EXIT_OR_HALT.ljust(510, b"\0") + b"\x55\xaa")
     qemu_img("create", "-f", "vhdx", "-o", "block_size=32M", tmp_path / "disk.vhdx", "127G")
     writes = ["-c", "write -s boot 0 512", "-c", "write -P 66 100G 16M"]

@@ -15,7 +15,7 @@ from model.lab.template import render
 from orchestrator.launch import container_credentials
 from orchestrator.launch.launcher import SECURE_VARIABLE
 from tests.frontends.cli import preloaded
-from tests.support.lab import Lab, fresh
+from tests.support.lab import LAB, Lab, fresh
 
 __all__ = ["fresh"]
 
@@ -63,8 +63,8 @@ def test_following_the_log_ends_with_the_lab(fresh: Lab) -> None:
 def test_storage_move_shows_what_it_waits_for_and_ends_with_the_lab(fresh: Lab) -> None:
     """The owner is frozen, so that the migration cannot end first."""
     fresh.ok("down")
-    file = fresh.hvc.folder / "ONE.toml"
-    file.write_text(file.read_text().replace("same_subnet_threshold = 30", "same_subnet_threshold = 120"))
+    fresh.detection_s *= 3  # the frozen owner must stay a member
+    fresh.write_file(LAB.format(name="ONE"))
     assert fresh.hvc("up", "ONE.toml", "--fresh").returncode == Exit.OK
     status = json.loads(fresh.ok("status", "--json"))
     owner = next(node for node in ("HyperV-2", "HyperV-3") if node != status["leader"])

@@ -9,24 +9,20 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit
-from orchestrator.driver.state import marked
 from tests.orchestrator.observe.log_lines import LINE
 from tests.support.hvc import Hvc
-from tests.support.lab import Lab
+from tests.support.lab import Lab, running
 
 pytestmark = pytest.mark.system
 
 
-@pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
     """A lab in which HyperV-1 was killed and D1 has failed over to HyperV-2."""
-    made = Lab(Hvc(tmp_path_factory.mktemp("reading")), "READ")
-    made.up()
-    made.ok("kill", "HyperV-1")
-    made.until(lambda d1: d1["owner"] != "HyperV-1" and d1["state"] == "ONLINE")
-    yield made
-    made.run("down", "--purge")
-    assert marked(made.folder) == []
+    with running(Lab(Hvc(tmp_path), "READ")) as made:
+        made.ok("kill", "HyperV-1")
+        made.until(lambda d1: d1["owner"] != "HyperV-1" and d1["state"] == "ONLINE")
+        yield made
 
 
 @pytest.mark.conforms("cluster-log")

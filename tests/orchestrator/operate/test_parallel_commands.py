@@ -5,29 +5,26 @@ from __future__ import annotations
 import json
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
 from typing import Any
 
 import pytest
 
 from model.errors import Exit
 from tests.support.hvc import Hvc
-from tests.support.lab import Lab
+from tests.support.lab import Lab, running
 
 pytestmark = pytest.mark.system
 
 VMS = ("A", "B", "C", "D", "E", "F")
 
 
-@pytest.fixture(scope="module")
-def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
     """A lab of three nodes with a disk witness, to which VMS were added in parallel, each on a new LUN."""
-    shared = Lab(Hvc(tmp_path_factory.mktemp("parallel")), "PARALLEL")
-    try:
-        shared.up()
-        together(shared, [("add", "vm", vm, "--storage", "new", "--no-start") for vm in VMS])
-        yield shared
-    finally:
-        shared.run("down", "--purge")
+    with running(Lab(Hvc(tmp_path), "PARALLEL")) as made:
+        together(made, [("add", "vm", vm, "--storage", "new", "--no-start") for vm in VMS])
+        yield made
 
 
 def together(lab: Lab, commands: Sequence[Sequence[str]]) -> None:

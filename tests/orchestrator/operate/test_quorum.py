@@ -9,9 +9,8 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit
-from orchestrator.driver.state import marked
 from tests.support.hvc import Hvc
-from tests.support.lab import Lab
+from tests.support.lab import Lab, running
 
 pytestmark = pytest.mark.system
 
@@ -19,11 +18,8 @@ pytestmark = pytest.mark.system
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Lab]:
     """A lab of three nodes with a disk witness."""
-    made = Lab(Hvc(tmp_path), "WITNESS")
-    made.up()
-    yield made
-    made.run("down", "--purge")
-    assert marked(made.folder) == []
+    with running(Lab(Hvc(tmp_path), "WITNESS")) as made:
+        yield made
 
 
 def witness(lab: Lab) -> tuple[str, int | None, bool]:

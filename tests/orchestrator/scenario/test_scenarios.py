@@ -1,4 +1,4 @@
-"""Runs every scenario on real processes."""
+"""Runs a covering set of scenarios on real processes, and all of them nightly."""
 
 from __future__ import annotations
 
@@ -10,15 +10,19 @@ from model.lab.scenario_file import parse
 from model.storage.scsi import Transport
 from orchestrator.scenario.run import run
 from tests.orchestrator.scenario.verdict import assert_passes
+from tests.scenarios.covering import COVERING, SMOKE
 from tests.scenarios.files import ALL, find, read
-
-SMOKE = ("node-killed", "node-frozen", "live-migration")
-FILES = [pytest.param(file, marks=[pytest.mark.smoke] if file.stem in SMOKE else [], id=file.stem) for file in ALL]
 
 pytestmark = pytest.mark.system
 
 
-@pytest.mark.parametrize("file", FILES)
+def marks_of(name: str) -> list[pytest.MarkDecorator]:
+    if name in SMOKE:
+        return [pytest.mark.smoke]
+    return [] if name in COVERING else [pytest.mark.nightly]
+
+
+@pytest.mark.parametrize("file", [pytest.param(file, marks=marks_of(file.stem), id=file.stem) for file in ALL])
 async def test_scenario_passes_on_processes(file: Path, tmp_path: Path) -> None:
     await assert_passes(read(file), tmp_path)
 

@@ -18,8 +18,8 @@ from model.values import replace
 from orchestrator.scenario.run import CONTAINER_TIME_SCALE, run
 from runtime.rpc import channels
 from sim.scenario.run import run as simulate
-from tests.orchestrator.scenario.verdict import TIME_SCALE
 from tests.scenarios.files import find, read
+from tests.support.timing import TIME_SCALE
 
 LAB = 'why = "a test"\n[lab]\nnodes = 3\nvms = 1\nowners = [1]\n'
 

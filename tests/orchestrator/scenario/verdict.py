@@ -11,9 +11,7 @@ from model.lab.scenario_file import Scenario
 from model.storage.scsi import Transport
 from orchestrator.driver.state import marked
 from orchestrator.scenario.run import run
-
-TIME_SCALE = 0.2
-"""Half the speed of `hvc run`: a node keeps its lease without CPU time for 1.7 s, so other tests can run beside it."""
+from tests.support.timing import TIME_SCALE
 
 
 async def assert_passes(scenario: Scenario, home: Path, transports: Sequence[Transport] = ()) -> None:

@@ -1,0 +1,40 @@
+"""Assigns each system test to one part. `make test-<part>` runs a part, and `make test-system` runs them all."""
+
+from __future__ import annotations
+
+from typing import Final
+
+LAB: Final = "lab"
+"""The part of every system test that PREFIXES does not name."""
+PREFIXES: Final = {
+    "containers": ("tests/docker/",),
+    "qemu": (
+        "tests/clients/test_real_vm.py",
+        "tests/node/guest/test_nbd.py",
+        "tests/orchestrator/disks/test_every_kind_of_vm.py",
+        "tests/orchestrator/disks/test_images.py",
+        "tests/orchestrator/images/",
+        "tests/orchestrator/test_cloud_init.py",
+        "tests/orchestrator/test_guest_network.py",
+        "tests/orchestrator/test_hub.py",
+        "tests/orchestrator/test_postgres",
+        "tests/orchestrator/test_published_ports.py",
+        "tests/orchestrator/test_real_vm_",
+        "tests/san/test_iscsi_programs.py",
+    ),
+    "powershell": (
+        "tests/analysis/assess/test_cmdlets.py",
+        "tests/analysis/importer/",
+        "tests/clients/powershell/",
+        "tests/frontends/cli/test_documented_commands.py",
+        "tests/frontends/winrm/",
+        "tests/tools/test_windows_zip.py",
+    ),
+    "browser": ("tests/analysis/explain/test_html_report.py", "tests/frontends/console/"),
+}
+NAMES: Final = (LAB, *PREFIXES)
+
+
+def part_of(path: str) -> str:
+    """Return the part of the system tests in a file, given its path from the repository's root."""
+    return next((part for part, prefixes in PREFIXES.items() if path.startswith(prefixes)), LAB)
