@@ -1,4 +1,4 @@
-"""Assigns each system test to one part. `make test-<part>` runs a part, and `make test-system` runs them all."""
+"""Assigns each system test to one part. Each part has a target, and `make test-system` runs them all."""
 
 from __future__ import annotations
 
