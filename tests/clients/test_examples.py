@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import doctest
 import inspect
 import re
@@ -24,6 +25,7 @@ import hvcluster_client
 from chaoshvcluster import actions, control, labs, more_actions, probes
 from hvcluster_client import AsyncLab, Lab, LabError, NotFoundError, RefusedError, models, pytest_plugin
 from hvcluster_client.connection import _decode
+from hvcluster_client.process import ProcessPool
 from tests.clients.plugin_runs import run
 from tools import client
 
@@ -119,10 +121,16 @@ class ThroughToolkit:
         return call
 
 
+@pytest.fixture(scope="module")
+def pool() -> Iterator[ProcessPool]:
+    with contextlib.closing(ProcessPool()) as made:
+        yield made
+
+
 @pytest.fixture
-def lab(monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
-    """A new lab, as a reader of the examples starts it. Activities use it too."""
-    with Lab.up(client.CLIENT / "examples" / "lab.toml") as started:
+def lab(pool: ProcessPool, monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
+    """A new lab, as the `cluster` fixture starts it. Activities use it too."""
+    with pytest_plugin._pooled_lab(pool, client.CLIENT / "examples" / "lab.toml") as started:
         monkeypatch.setattr(labs, "started", [started])
         yield started
 
