@@ -27,6 +27,7 @@ from hvcluster_client import AsyncLab, Lab, LabError, NotFoundError, RefusedErro
 from hvcluster_client.connection import _decode
 from hvcluster_client.process import ProcessPool
 from tests.clients.plugin_runs import run
+from tests.support.timing import patient
 from tools import client
 
 METHODS = {name: method for name, method in inspect.getmembers(Lab, inspect.isroutine) if not name.startswith("_")}
@@ -128,9 +129,12 @@ def pool() -> Iterator[ProcessPool]:
 
 
 @pytest.fixture
-def lab(pool: ProcessPool, monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
+def lab(pool: ProcessPool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
     """A new lab, as the `cluster` fixture starts it. Activities use it too."""
-    with pytest_plugin._pooled_lab(pool, client.CLIENT / "examples" / "lab.toml") as started:
+    text = (client.CLIENT / "examples" / "lab.toml").read_text()
+    file = tmp_path / "lab.toml"
+    file.write_text(patient(re.sub("SameSubnetThreshold.*", "", text)))  # its 12 s would delay every first election
+    with pytest_plugin._pooled_lab(pool, file) as started:
         monkeypatch.setattr(labs, "started", [started])
         yield started
 
