@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import doctest
 import inspect
 import re
@@ -24,7 +25,9 @@ import hvcluster_client
 from chaoshvcluster import actions, control, labs, more_actions, probes
 from hvcluster_client import AsyncLab, Lab, LabError, NotFoundError, RefusedError, models, pytest_plugin
 from hvcluster_client.connection import _decode
+from hvcluster_client.process import ProcessPool
 from tests.clients.plugin_runs import run
+from tests.support.timing import patient
 from tools import client
 
 METHODS = {name: method for name, method in inspect.getmembers(Lab, inspect.isroutine) if not name.startswith("_")}
@@ -120,35 +123,28 @@ class ThroughToolkit:
 
 
 @pytest.fixture(scope="module")
-def example_lab() -> Iterator[Lab]:
-    with Lab.up(client.CLIENT / "examples" / "lab.toml") as lab:
-        yield lab
+def pool() -> Iterator[ProcessPool]:
+    with contextlib.closing(ProcessPool()) as made:
+        yield made
 
 
 @pytest.fixture
-def lab(example_lab: Lab, monkeypatch: pytest.MonkeyPatch) -> Lab:
-    """The lab of the examples: healthy, and with every group on HyperV-1. Activities use it too."""
-    for group in example_lab.reset(timeout=60).groups:
-        if group.owner != "HyperV-1":
-            example_lab.move(group.name, to="HyperV-1")
-    monkeypatch.setattr(labs, "started", [example_lab])
-    return example_lab
+def lab(pool: ProcessPool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[Lab]:
+    """A new lab, as the `cluster` fixture starts it. Activities use it too."""
+    text = (client.CLIENT / "examples" / "lab.toml").read_text()
+    file = tmp_path / "lab.toml"
+    file.write_text(patient(re.sub("SameSubnetThreshold.*", "", text)))  # its 12 s would delay every first election
+    with pytest_plugin._pooled_lab(pool, file) as started:
+        monkeypatch.setattr(labs, "started", [started])
+        yield started
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", [name for name in sessions() if name != "remove_cluster"])
+@pytest.mark.parametrize("name", list(sessions()))
 def test_example_of_the_client(lab: Lab, name: str) -> None:
     if name == "run_powershell" and shutil.which("pwsh") is None:
         pytest.skip("PowerShell is not installed")
     check_example(lab, name)
-
-
-@pytest.mark.system
-def test_example_that_replaces_the_cluster(monkeypatch: pytest.MonkeyPatch) -> None:
-    """It cannot be undone, so it has a lab of its own."""
-    with Lab.up(client.CLIENT / "examples" / "lab.toml") as lab:
-        monkeypatch.setattr(labs, "started", [lab])
-        check_example(lab, "remove_cluster")
 
 
 def check_example(lab: Lab, name: str) -> None:
