@@ -11,6 +11,7 @@ from model.cluster.definition import MAX_VMS
 from model.cluster.hardware import lacks_processors
 from model.cluster.vm import round_up_memory
 from model.cluster.vocabulary import MAX_NODES
+from model.formats.control_characters import escape_controls
 from model.formats.suggestions import suggest
 from model.formats.wording import format_names
 from model.lab.lab import DEFAULT_RESERVE_MB
@@ -56,23 +57,38 @@ def plan_cluster(listed: VmList, plan: PlannedCluster, naming: Naming) -> Draft:
     draft.remark(remarks.PLANNED)
     if not plan.hosts and not plan.memory_mb:
         draft.remark(remarks.SAME_HOSTS)
-    draft.table("[cluster]", {"name": _cluster_name(listed, names), "profile": "ws2025"})
+    comments = _report_unread(draft, names, listed.unread)
+    draft.table("[cluster]", {"name": _cluster_name(listed, names), "profile": "ws2025"}, comments)
     nodes = {names.new("Host", _short_name(host.name)): host for host in hosts}
     for name, host in nodes.items():
         draft.table("[[node]]", {"name": name, "memory_mb": host.memory_mb, "processors": host.processors or ""})
+        if host.in_maintenance and not plan.hosts:
+            draft.remark(remarks.IN_MAINTENANCE, name)
     volumes = ImportedVolumes(draft, names, len(vms))
     draft.table("[witness]", {"kind": "disk", "lun": volumes.add_lun(comment="The witness disk.")})
     draft.table("[san]", {"paths": 2})
     owners = _place(running, nodes, draft)
+    # If the hosts are new or not clustered yet, roles and shared storage are part of the plan.
+    is_existing_cluster = not plan.hosts and any(vm.is_clustered for vm in listed.vms)
     for name, vm in vms.items():
         if vm.is_workload:
-            _write_vm(draft, volumes, name, vm, owners.get(name, ""))
+            owner = owners.get(name, "")
+            stays = bool(owner) and nodes[owner].name.lower() == vm.host.lower()
+            role = _role(draft, name, vm, owner, is_unchanged=is_existing_cluster and stays)
+            _write_vm(draft, volumes, name, vm, role)
         else:
             draft.remark(remarks.NOT_MIGRATED, name)
     _write_rules(draft, names, running)
     draft.remark(remarks.NO_TIES)
     draft.remark(remarks.NO_NETWORKS)
     return draft
+
+
+def _report_unread(draft: Draft, names: Names, unread: Sequence[str]) -> list[str]:
+    """Add the remark about unused columns, which is abridged, and return a comment that lists them all."""
+    for title in unread:
+        draft.remark(remarks.UNREAD, "" if names.anonymous else title)  # a custom heading may contain a name
+    return [escape_controls(f"Not read: {', '.join(unread)}.")] if unread and not names.anonymous else []
 
 
 def _cluster_name(listed: VmList, names: Names) -> str:
@@ -97,6 +113,7 @@ def _select(listed: VmList, plan: PlannedCluster) -> VmList:
     return VmList(
         tuple(vm for vm in listed.vms if vm.cluster.lower() in chosen),
         tuple(host for host in listed.hosts if host.cluster.lower() in chosen),
+        listed.unread,
     )
 
 
@@ -157,17 +174,37 @@ def _wide_enough(vm: ListedVm, nodes: dict[str, ListedHost]) -> list[str]:
     return [name for name, host in nodes.items() if not lacks_processors(vm.processors, host.processors)]
 
 
-def _write_vm(draft: Draft, volumes: ImportedVolumes, name: str, vm: ListedVm, owner: str) -> None:
+def _role(draft: Draft, name: str, vm: ListedVm, owner: str, *, is_unchanged: bool) -> dict[str, Value]:
+    """Return the keys for a VM's owners and priority. An unchanged VM keeps what ties it to its host."""
+    values: dict[str, Value] = {"owner": owner, "priority": "low" if vm.priority == "disabled" else vm.priority}
+    if vm.is_off:
+        return values
+    if vm.is_clustered is False:
+        if is_unchanged and not vm.rules:
+            draft.remark(remarks.NO_ROLE, name)
+            return {"owner": owner, "clustered": False}
+        draft.remark(remarks.GETS_ROLE, name)
+    if vm.has_local_files and is_unchanged:
+        draft.remark(remarks.LOCAL_CONFIGURATION, name)
+        values["possible"] = [owner]
+    elif vm.has_local_files:
+        draft.remark(remarks.GETS_SHARED_STORAGE, name)
+    return values
+
+
+def _write_vm(draft: Draft, volumes: ImportedVolumes, name: str, vm: ListedVm, role: dict[str, Value]) -> None:
     values: dict[str, Value] = {"name": name, **volumes.of_vm(vm.volumes or [_SHARED_VOLUME])}
     values["memory_mb"] = round_up_memory(vm.memory_mb) if vm.memory_mb else ""
     values["startup_memory_mb"] = "" if vm.startup_memory_mb in (0, vm.memory_mb) else vm.startup_memory_mb
     values["processors"] = vm.processors if vm.processors > 1 else ""
-    values |= {"owner": owner, "priority": "low" if vm.priority == "disabled" else vm.priority}
+    values |= role
     draft.table("[[vm]]", values, ["This VM was off."] if vm.is_off else [], on=not vm.is_off)
     if vm.is_off:
         draft.remark(remarks.OFF, name)
         return
     draft.remark(remarks.VOLUMES if vm.volumes else remarks.ONE_VOLUME)
+    for caveat in vm.caveats:
+        draft.remark(caveat, name)
     if not vm.memory_mb:
         draft.remark(remarks.VM_MEMORY, name)
     if vm.priority == "disabled":

@@ -186,4 +186,26 @@ ONE_VOLUME: Final = Remark("assumption", "VMs for which the file names no storag
 VOLUMES: Final = Remark("assumption", "Each storage location in the file will be a Cluster Shared Volume", _STORAGE)
 NOT_RESTARTED: Final = Remark("note", "These VMs were not restarted after a failure, and get low priority")
 NOT_MIGRATED: Final = Remark("note", "These templates, placeholders and vSphere system VMs are left out")
+GETS_ROLE: Final = Remark(
+    "assumption", "These VMs have no cluster role, and will get one", _PLACEMENT, "If not, set `clustered = false`."
+)
+GETS_SHARED_STORAGE: Final = Remark(
+    "assumption", "These VMs have files on a local drive, which will move to shared storage", _PLACEMENT, _LIMIT_OWNERS
+)
+SHARED_OR_RAW_DISK: Final = Remark(
+    "assumption", "Every host will reach the raw or shared disks of these VMs", _PLACEMENT, _LIMIT_OWNERS
+)
+FAULT_TOLERANT: Final = Remark(
+    "assumption", "These VMs use vSphere Fault Tolerance, but may be restarted after a host failure", _PLACEMENT
+)
+UNKNOWN_STATE: Final = Remark("assumption", "These VMs were neither running nor off, and will run", _PLACEMENT)
+IN_MAINTENANCE: Final = Remark(
+    "assumption", "These hosts were in maintenance mode, and will run VMs", _PLACEMENT, "If not, set `paused = true`."
+)
+UNREAD: Final = Remark(
+    "assumption",
+    "Nothing in the columns and sheets that were not read limits where a VM can run",
+    _PLACEMENT,
+    "The comment on [cluster] lists them, unless the names are anonymized.",
+)
 NO_NETWORKS: Final = Remark("note", "VM networks, possible and preferred owners, and disk sizes are not imported")

@@ -10,6 +10,8 @@ from pathlib import Path
 import openpyxl
 import pytest
 
+from analysis.importer import remarks
+from analysis.importer.draft import Remark
 from frontends.cli import run
 from model.cluster.policy import Priority, RuleKind
 from model.errors import Exit
@@ -143,6 +145,50 @@ def test_csv_gives_hosts_volumes_and_startup_memory(tmp_path: Path, capsys: pyte
     assert (lab.vms[0].startup_memory_mb, lab.vms[0].unsized_luns) == (50 << 10, (lab.vms[1].role.disk.lun,))
     assert [(unknown.affects, "unknown: C." in unknown.text) for unknown in lab.unknowns] == [(("placement",), True)]
     assert "static memory: D." in " ".join(capsys.readouterr().out.split())
+
+
+GET_VM = rb"""Name,State,ComputerName,IsClustered,Memory,Path,DynamicMemoryEnabled,SmartPagingFilePath,Acme site,Empty
+Web,Running,HV1,True,4096,C:\ClusterStorage\Gold\Web,True,E:\Paging,Rome,
+Ledger,Running,HV2,False,4096,D:\VMs\Ledger,False,,Rome,
+Mail,Paused,HV2,True,4096,D:\VMs\Mail,False,,Rome,
+"""
+
+
+def subjects(lab: Lab, remark: Remark) -> str:
+    """Return the names that an assumption lists."""
+    (text,) = (found.text for found in lab.assumptions if found.text.startswith(remark.text))
+    return text.removeprefix(f"{remark.text}: ").partition(".")[0]
+
+
+def test_existing_cluster_keeps_vms_without_a_role_or_shared_storage_on_their_host(tmp_path: Path) -> None:
+    lab = imported(tmp_path, "in.csv", GET_VM, "--host-memory", "64GB")
+    assert [(vm.role.clustered, vm.role.possible) for vm in lab.vms[1:]] == [(False, (2,)), (True, (2,))]
+    assert lab.volumes[0].name == "Gold"
+
+
+def test_planned_cluster_names_the_vms_that_must_change_and_the_unread_columns(tmp_path: Path) -> None:
+    lab = imported(tmp_path, "in.csv", GET_VM, *PLAN)
+    assert subjects(lab, remarks.GETS_ROLE) == "Ledger"
+    assert subjects(lab, remarks.GETS_SHARED_STORAGE) == "Ledger, Mail"
+    assert subjects(lab, remarks.DYNAMIC_MEMORY) == subjects(lab, remarks.LOCAL_FOLDER) == "Web"
+    assert subjects(lab, remarks.UNKNOWN_STATE) == "Mail"
+    assert subjects(lab, remarks.UNREAD) == "Acme site"
+    imported(tmp_path, "in.csv", GET_VM, *PLAN, "--anonymize")
+    assert "Acme" not in (tmp_path / "lab.toml").read_text(encoding="utf-8")
+
+
+def test_workbook_names_what_a_lab_cannot_express(tmp_path: Path) -> None:
+    data = workbook(
+        vInfo=(("VM", "Memory", "FT State"), ("A", 1024, "running"), ("B", 1024, "notConfigured")),
+        vDisk=(("VM", "Raw"), ("A", False), ("B", True)),
+        vHost=(("Host", "# Memory", "in Maintenance Mode", "CPU Model"), ("H1", 65536, True, "x"), ("H2", 65536)),
+        vUSB=(("VM",), ("A",)),
+    )
+    lab = imported(tmp_path, "in.xlsx", data)
+    assert subjects(lab, remarks.FAULT_TOLERANT) == "A"
+    assert subjects(lab, remarks.SHARED_OR_RAW_DISK) == "B"
+    assert subjects(lab, remarks.IN_MAINTENANCE) == "H1"
+    assert subjects(lab, remarks.UNREAD) == "vHost CPU Model, sheet vUSB"
 
 
 BAD_FILES = {
