@@ -71,11 +71,71 @@ class LinkRule(Value):
                 yield outward.reverse()
 
 
-class LinkTable(Value):
+class AttackChangeKind(Enum):
+    """The lasting changes that a run makes, in the order in which they are undone."""
+
+    FREEZE = "freeze"
+    KILL = "kill"
+    LINKS = "links"
+    HIDE_LUN = "mask_lun"
+    DRAIN = "drain"
+    PROPERTY = "property"
+
+
+class AttackChange(Value):
+    """A change that a run has made, or is about to make.
+
+    Attributes:
+        target: A process, LUN or property, or the description of a link fault.
+        guests: The name of the guest cluster, or "" for the host cluster.
+        original: A property's earlier value.
+        links: The links that a link fault acts on.
+    """
+
+    kind: AttackChangeKind
+    target: str
+    guests: str = ""
+    original: int = 0
+    links: tuple[LinkRule, ...] = ()
+
+    @property
+    def is_setting(self) -> bool:
+        """True if the change is in the cluster's database."""
+        return self.kind in (AttackChangeKind.DRAIN, AttackChangeKind.PROPERTY)
+
+    @property
+    def outlives_processes(self) -> bool:
+        return self.is_setting or self.kind is AttackChangeKind.HIDE_LUN
+
+    def __str__(self) -> str:
+        where = f" in {self.guests}" if self.guests else ""
+        if self.kind is AttackChangeKind.PROPERTY:
+            return f"set {self.target}{where} (it was {self.original})"
+        if self.kind is AttackChangeKind.LINKS:
+            return f"{self.target}{where}"
+        return f"{self.kind.value} {self.target}{where}"
+
+
+class AttackRecord(Value):
+    """The run that has claimed a lab, and its changes that are not undone yet. `renewed_us` is a wall clock time."""
+
+    id: str
+    command: str
+    pid_namespace: str
+    pid: int
+    process_started: int
+    renewed_us: int
+    changes: tuple[AttackChange, ...] = ()
+    has_ended: bool = False
+
+
+class LinkTable(Value, omit_defaults=True):
     """The link faults of a running lab, oldest first. Of two copies, that with the higher version is valid."""
 
     version: int = 0
     rules: tuple[LinkRule, ...] = ()
+    attack: AttackRecord | None = None
+    """Only the host cluster's table has one. The nodes store it, but do not read it."""
 
 
 def unexpired(rules: Iterable[LinkRule], now: int) -> tuple[LinkRule, ...]:

@@ -529,8 +529,9 @@ class DegradeLinks(TargetedFault):
 class HealLinks(TargetedFault):
     """Restore links that were cut or degraded.
 
-    If no link is given, all links of the node, site or rack are restored. This does not start or thaw any process. If
-    none of the links has a fault, the message begins with "nothing changed".
+    If no link is given, all links of the node, site or rack are restored. Healing all nodes also undoes what a killed
+    `hvc chaos` or `hvc run --running` has left. It starts or thaws no other process. If there is nothing to restore,
+    the message begins with "nothing changed".
 
     Raises:
         NOT_FOUND: The lab has no such node, site, rack, bus, path or network.

@@ -40,9 +40,7 @@ def rules_after(
     rules = unexpired(rules, now)
     selected = selected_links(cluster, fault)
     if isinstance(fault, HealLinks):
-        healed = _hops(selected)
-        left = (_without(rule, healed) for rule in rules)
-        return tuple(rule for rule in left if rule.ends)
+        return without_links(rules, selected)
     cuts = [rule for rule in rules if rule.impairment is None]
     impaired = [rule for rule in rules if rule.impairment is not None]
     if isinstance(fault, DegradeLinks):
@@ -56,6 +54,13 @@ def rules_after(
         already_cut = _hops(cuts)
         cuts += [_without(rule, already_cut) for rule in selected]
     return tuple(rule for rule in dict.fromkeys((*cuts, *impaired)) if rule.ends)
+
+
+def without_links(rules: Iterable[LinkRule], links: Iterable[LinkRule]) -> tuple[LinkRule, ...]:
+    """Return the rules that are left when these links are healed."""
+    healed = _hops(links)
+    left = (_without(rule, healed) for rule in rules)
+    return tuple(rule for rule in left if rule.ends)
 
 
 def _hops(rules: Iterable[LinkRule]) -> set[Hop]:

@@ -28,7 +28,7 @@ from orchestrator.recording.recorder import RecorderOptions, RunRecorder
 from orchestrator.recording.schedule import Schedule
 from orchestrator.recording.visible_faults import link_fault, process_faults
 from orchestrator.scenario.cluster import ClusterUnderTest
-from orchestrator.scenario.run import attached, healthy_limit_s, until_healthy
+from orchestrator.scenario.run import attached, attacking, healthy_limit_s, until_healthy
 from orchestrator.verdict.availability import ACCOUNTED
 from orchestrator.verdict.judge import RunVerdict
 from orchestrator.verdict.writes import NO_LOSS
@@ -88,7 +88,10 @@ class ChaosRun:
     async def run(self) -> ChaosResult:
         """Return the result. Raises Failure if the options select no attack, or the lab is not fit for a run."""
         async with attached(self._driver) as clusters:
-            return await (self._watch(clusters) if self._options.criteria.watch else self._attack(clusters))
+            if self._options.criteria.watch:
+                return await self._watch(clusters)
+            async with attacking(clusters, "hvc chaos", self._progress):
+                return await self._attack(clusters)
 
     def _recorder(self, clusters: Sequence[ClusterUnderTest], criteria: Criteria) -> RunRecorder:
         options = self._options
@@ -119,8 +122,7 @@ class ChaosRun:
             self.began.set()
             _schedule_start(start, recorder, schedule)
             attacker = Attacker(clusters, attacks, recorder, schedule, self.stop, recovery_s=run.recovery_s)
-            observers = [cluster.observer for cluster in clusters]
-            async with thresholds.suspended(list(zip(observers, start, strict=True)), recorder, schedule):
+            async with thresholds.suspended(list(zip(clusters, start, strict=True)), recorder, schedule):
                 await attacker.run(rounds, recorder.timeline.begin_s + options.seconds)
             tried = {fault.began.kind for fault in recorder.timeline.faults.values() if not fault.no_effect}
             if untried := {attack.kind for attack in possible} - tried:

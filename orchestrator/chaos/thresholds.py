@@ -13,30 +13,30 @@ from model import operations as op
 from model.cluster.properties import with_changes
 from model.errors import Failure
 from model.scenario.actions import Submit
-from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.requests import send
 from orchestrator.recording.recorder import RunRecorder
 from orchestrator.recording.schedule import Schedule
+from orchestrator.scenario.cluster import ClusterUnderTest
 
 SUSPENDED: Final = {"failover_threshold": 1000, "quarantine_threshold": 0}
 
 
 @contextlib.asynccontextmanager
 async def suspended(
-    clusters: Sequence[tuple[Observer, Snapshot]], recorder: RunRecorder, schedule: Schedule
+    clusters: Sequence[tuple[ClusterUnderTest, Snapshot]], recorder: RunRecorder, schedule: Schedule
 ) -> AsyncIterator[None]:
     """Set SUSPENDED in each healthy cluster, hosts first, and restore the values afterwards. Raises Failure."""
 
-    async def restore(observer: Observer, values: dict[str, int]) -> None:
+    async def restore(cluster: ClusterUnderTest, values: dict[str, int]) -> None:
         try:
-            await send(observer, op.SetCluster(values))
+            await _set(cluster, values)
         except Failure as error:
-            problem = f"the thresholds of {observer.driver.definition.name} were not restored ({error.text})"
-            recorder.note(f"{problem}; run `hvc set cluster {_assignments(values)}`")
+            problem = f"the thresholds of {cluster.driver.definition.name} were not restored ({error.text})"
+            recorder.note(f"{problem}; run `hvc heal --all`")
 
     async with contextlib.AsyncExitStack() as stack:
-        for number, (observer, snapshot) in enumerate(clusters):
+        for number, (cluster, snapshot) in enumerate(clusters):
             assert snapshot.best is not None, "the cluster is healthy"
             properties = with_changes(snapshot.definition.properties, snapshot.best.changes)
             wanted = {name: value for name, value in SUSPENDED.items() if getattr(properties, name) != value}
@@ -45,13 +45,22 @@ async def suspended(
             original = {name: getattr(properties, name) for name in wanted}
             change = f"setting {_assignments(wanted)} in {snapshot.definition.name} until the end"
             recorder.say(f"{change} (it had {_assignments(original)})")
-            stack.push_async_callback(restore, observer, original)
-            await send(observer, op.SetCluster(wanted))
+            stack.push_async_callback(restore, cluster, original)
+            await _set(cluster, wanted)
             if number == 0:  # a step cannot change the properties of a guest cluster
                 schedule.action(Submit(op.SetCluster(wanted), retry=True))
                 stack.callback(schedule.action, Submit(op.SetCluster(original), retry=True))
         recorder.note("the failover threshold and quarantine were suspended, so they were not tested")
         yield
+
+
+async def _set(cluster: ClusterUnderTest, values: dict[str, int]) -> None:
+    undo_log = cluster.injector.undo_log
+    assert undo_log is not None, "the run has claimed the lab"
+    operation = op.SetCluster(values)
+    await undo_log.before(operation)
+    await send(cluster.observer, operation)
+    await undo_log.after(operation)
 
 
 def _assignments(values: dict[str, int]) -> str:

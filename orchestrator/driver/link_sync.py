@@ -8,7 +8,8 @@ from typing import Final
 
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
-from model.links.table import LinkRule, LinkTable, unexpired
+from model.links.table import AttackRecord, LinkRule, LinkTable, unexpired
+from model.values import replace
 from runtime.process.link_store import wall_clock_us
 
 from . import chaos
@@ -72,9 +73,40 @@ async def change(
         if after == before:
             return before
         # With the time as the version, the later change wins even if it was made without knowledge of the earlier one.
-        if await _commit(driver, replying, LinkTable(max(now, known.version + 1), after), known.version):
+        if await _commit(driver, replying, LinkTable(max(now, known.version + 1), after, known.attack), known.version):
             await _publish(driver, nodes, set(before) ^ set(after))
             return before
+    raise Failure(Exit.REFUSED, "other commands keep changing the link faults", "try again")
+
+
+async def change_attack(
+    driver: Driver, edit: Callable[[AttackRecord | None], AttackRecord | None]
+) -> AttackRecord | None:
+    """Replace the record of the attack with `edit(record)`, and return the result. Raises Failure.
+
+    While no container of a node replies, the record is kept in this process, and `catch_up` passes it on.
+    """
+    store = driver.link_store
+    for _ in range(MAX_CONFLICTS):
+        nodes = await running_nodes(driver) if store.file is None else {}
+        failures = await exchange(driver, nodes)
+        replying = {node: address for node, address in nodes.items() if node not in failures}
+        known = store.read()
+        table = replace(known, version=max(wall_clock_us(), known.version + 1), attack=edit(known.attack))
+        if table.attack == known.attack:
+            return table.attack
+        try:
+            if replying:
+                is_stored = await _commit(driver, replying, table, known.version)
+            else:
+                is_stored = store.offer(table, known.version)
+        except Failure as failure:
+            if failure.status is not Exit.UNREACHABLE:
+                raise
+            continue  # the attack has just hit that node
+        if is_stored:
+            await exchange(driver, replying)
+            return table.attack
     raise Failure(Exit.REFUSED, "other commands keep changing the link faults", "try again")
 
 

@@ -171,7 +171,7 @@ def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
         stored.check(level, there)
     for _, there in levels:
         there.make()
-        (there.genesis / link_store.FILE_NAME).unlink(missing_ok=True)  # a lab starts with working links
+        link_store.LinkStore(there.genesis).reset()  # a lab starts with working links
     owner = os.getpid() if options.tied else 0
     try:
         runtime = plan.runtime_of(

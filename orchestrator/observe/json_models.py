@@ -165,6 +165,14 @@ class FloatingAddressStatus(TypedDict):
     ports: Annotated[dict[str, str], Doc("The HOST:PORT for each published port.")]
 
 
+class AttackStatus(TypedDict):
+    """A run that injects faults into the lab, or that has ended without cleaning up."""
+
+    command: Annotated[str, Doc("The kind of run, such as `hvc chaos`.")]
+    running: Annotated[bool, Doc("Whether it is alive. If not, healing all nodes or the next run undoes its changes.")]
+    changes: Annotated[list[str], Doc("Its faults and policy changes that it has not undone, also in guest clusters.")]
+
+
 class Status(TypedDict):
     """A snapshot of a lab."""
 
@@ -186,6 +194,7 @@ class Status(TypedDict):
     front_ends: Annotated[dict[str, int], Doc("The pids of the lab's `api`, `console` and `winrm`, if they run.")]
     vhds: Annotated[list[Vhd], Doc("The virtual disks of the VMs, followed by the detached ones.")]
     floating_addresses: Annotated[list[FloatingAddressStatus], Doc("The floating addresses of the lab file.")]
+    attack: Annotated[AttackStatus | None, Doc("The run that has claimed the lab, if any.")]
 
 
 class Fact(TypedDict):

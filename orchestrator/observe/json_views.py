@@ -12,6 +12,7 @@ from model.links.names import describe_effect, link_names
 from model.status import redundancy
 from model.status.view import GroupView, NodeView, ResourceView
 from model.vms.guest_network import INITIATOR_PREFIX, guest_initiator
+from orchestrator.driver import attack_owner
 from orchestrator.driver.driver import Addresses
 from runtime.process.link_store import wall_clock_us
 
@@ -87,7 +88,19 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
             }
             for floating, vm in addresses.floating.items()
         ],
+        "attack": attack_status(snapshot),
     }
+
+
+def attack_status(snapshot: Snapshot) -> models.AttackStatus | None:
+    """Return the run that has claimed the lab, unless it is dead and has left nothing."""
+    record = snapshot.attack
+    if record is None:
+        return None
+    running = attack_owner.is_running(record)
+    if not running and not record.changes:
+        return None
+    return {"command": record.command, "running": running, "changes": [str(change) for change in record.changes]}
 
 
 def _vhd(listed: ListedVhd) -> models.Vhd:

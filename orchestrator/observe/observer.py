@@ -179,7 +179,9 @@ class Observer:
         await self._refresh_layout(replies, targets)
         definition, self._leader = self.driver.definition, NO_NODE if best is None else best.leader
         link_faults = await self._link_faults(replies, targets)
-        return Snapshot(definition, _without_unknown(replies, definition), members, luns, link_faults=link_faults)
+        attack = self.driver.link_store.read().attack
+        known = _without_unknown(replies, definition)
+        return Snapshot(definition, known, members, luns, link_faults=link_faults, attack=attack)
 
     async def _link_faults(
         self, replies: Mapping[NodeId, View], addresses: Mapping[NodeId, Address]

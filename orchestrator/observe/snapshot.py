@@ -11,7 +11,7 @@ from model.cluster.creation import unused_luns
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NodeId, PathName, ReservationKey
 from model.lab.lab import BUS_NAMES
-from model.links.table import LinkRule
+from model.links.table import AttackRecord, LinkRule
 from model.status import health, served
 from model.status.cluster_view import ClusterView
 from model.status.view import RunPhase
@@ -38,6 +38,7 @@ class Snapshot(ClusterView):
     probed: frozenset[str] = frozenset()
     link_faults: tuple[LinkRule, ...] = ()
     """The injected cuts and impairments. Health does not read them; it rests on what the nodes measure."""
+    attack: AttackRecord | None = None
 
     @property
     def silent(self) -> frozenset[str]:

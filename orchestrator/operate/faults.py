@@ -13,7 +13,6 @@ from contextlib import AbstractAsyncContextManager, nullcontext
 from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 from model import operations as op
-from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import GroupState, NodeId, NodeStatus, ServiceState
 from model.errors import Exit, Failure, find
 from model.scenario.fault_domains import is_domain
@@ -41,6 +40,7 @@ from orchestrator.driver.state import ProcessRole, ProcessState
 from . import fault_domains
 from . import links as link_faults
 from .done import Node, OperationResult, nothing_changed
+from .lun_masks import mask_lun
 
 if TYPE_CHECKING:
     from orchestrator.observe.observer import Observer
@@ -54,7 +54,6 @@ _START_NOTES: Final = {
     StartMode.PREVENT_QUORUM: " with --prevent-quorum: it can only join an existing cluster",
 }
 
-MASK_TIMEOUT_S: Final = 5.0
 STOP_S: Final = 60.0
 """How long a graceful stop may take. This is enough to drain the node and boot each of its VMs elsewhere."""
 
@@ -77,7 +76,13 @@ async def inject(
     """
     fault.check()
     if isinstance(fault, LinkFault):
-        return await link_faults.inject(driver, fault, time_scale)
+        result = await link_faults.inject(driver, fault, time_scale)
+        heals_all = fault in (HealLinks(), HealLinks(link_faults.ALL_NODES))
+        if heals_all and driver.link_store.read().attack is not None:
+            from .attack_claim import undo_abandoned  # imports gRPC, which would slow down `hvc --help`
+
+            return await undo_abandoned(driver, result)
+        return result
     match fault:
         case KillProcess():
             return await kill(driver, fault.target)
@@ -336,17 +341,3 @@ async def break_on(driver: Driver, name: str, vm: str, how: str) -> str:
     if address is None:
         raise Failure(Exit.UNREACHABLE, f"{found.name} is unreachable", f"start it: `hvc start {found.name}`")
     return await chaos.break_vm(address, found.name, vm, how)
-
-
-async def mask_lun(observer: Observer, lun: int, *, masked: bool) -> None:
-    """Hide a LUN from every node, or present it again. Raises Failure REFUSED if the array does not confirm it."""
-    from hvcluster.v1 import san_pb2
-    from runtime.rpc import channels  # imports gRPC, which would slow down `hvc --help`
-
-    admin = observer.san_stub(await observer.san_address())
-    for node in observer.driver.definition.nodes:
-        request = san_pb2.LunMaskRequest(lun=lun, initiator=initiator_name(node.name))
-        result = await channels.unary(admin.MaskLun if masked else admin.UnmaskLun, request, MASK_TIMEOUT_S)
-        if result.reply is None or not result.reply.ok:
-            reason = result.detail if result.reply is None else result.reply.text
-            raise Failure(Exit.REFUSED, f"cannot change the mask of LUN {lun}: {reason}", "see `hvc status`")

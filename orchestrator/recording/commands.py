@@ -20,6 +20,12 @@ STOP_S: Final = 10.0
 VERIFY_S: Final = 600.0
 POLL_S: Final = 0.05
 MAX_LINE_BYTES: Final = 4096
+_TIED_SHELL: Final = """
+exec 3<&0 </dev/null
+( (trap '' TERM; read -r _ <&3; kill -s KILL 0) >/dev/null 2>&1 & )
+exec /bin/sh -c "$1" 3<&-
+"""
+"""Runs $1, and kills the process group when standard input ends. A parent-death signal would reach only the shell."""
 
 
 def address_variables(endpoints: Mapping[str, str]) -> dict[str, str]:
@@ -102,17 +108,20 @@ async def started(
     option: str, command: str, variables: Mapping[str, str], progress: Callable[[str], None]
 ) -> AsyncIterator[UserCommand]:
     """Run `command` in a shell, with `variables` added to its environment, until the block ends at the latest."""
-    process = await asyncio.create_subprocess_shell(
-        command,
-        env={**os.environ, **variables},
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        start_new_session=True,  # Ctrl-C must not reach it, and its children must end with it
-    )
-    running = UserCommand(option, process, progress)
-    try:
-        yield running
-    finally:
-        if not running.has_exited:
-            await running.kill()
+    read_end, write_end = os.pipe()  # the kernel closes the write end even if this process gets SIGKILL
+    with os.fdopen(read_end, "rb") as lifeline, os.fdopen(write_end, "wb"):
+        process = await asyncio.create_subprocess_exec(
+            *("/bin/sh", "-c", _TIED_SHELL, "sh"),
+            command,
+            env={**os.environ, **variables},
+            stdin=lifeline,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            start_new_session=True,  # Ctrl-C must not reach it, and its children must end with it
+        )
+        running = UserCommand(option, process, progress)
+        try:
+            yield running
+        finally:
+            if not running.has_exited:
+                await running.kill()

@@ -17,6 +17,7 @@ from typing import Any, Final, Protocol, TypeVar
 from model import operations as op
 from model.cluster.vocabulary import NodeId, NodeState, NodeStatus
 from model.errors import Exit, Failure
+from model.links.table import AttackChangeKind
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.fault_domains import is_domain
 from model.scenario.faults import (
@@ -54,6 +55,7 @@ from model.scenario.faults import (
 from model.scenario.injection import NodeRoles, no_such_role, readmissions
 from model.scenario.link_changes import LinkFault
 from model.scenario.replies import PollReply, RequestReply
+from model.scenario.scenario import OK
 from model.values import replace
 from orchestrator.clients.stale_clients import StaleClients
 from orchestrator.driver.driver import Driver
@@ -62,9 +64,11 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 from orchestrator.operate.fault_domains import processes_of
+from orchestrator.operate.lun_masks import mask_lun
 from orchestrator.operate.requests import OutgoingRequest
 
 from .requests import StepRequests, reply_to
+from .undo_log import UndoLog
 
 RETRY_S: Final = 0.2
 ROLE_TIMEOUT_S: Final = 5.0
@@ -97,6 +101,8 @@ class LabFaultInjector:
         self._orchestrator = orchestrator
         self.requests = StepRequests(observer)
         self.stale_clients = StaleClients(driver, observer)
+        self.undo_log: UndoLog | None = None
+        """It is set if the lab outlives the run."""
         self._tasks: set[asyncio.Task[Any]] = set()
         self._masked: set[int] = set()
         self._owns_links = False
@@ -171,6 +177,7 @@ class LabFaultInjector:
                 await self._kill("san")
             case HideLun():
                 if "san" in await self._in_state(ProcessState.RUNNING):
+                    await self._before(fault)
                     self._masked.add(fault.lun)
                     await faults.inject(fault, self._driver, self._observer)  # `_masked` shows the effect
             case StartArray():
@@ -227,9 +234,19 @@ class LabFaultInjector:
         """Pass a fault with resolved targets to its handler. `owner` is the node of the VM that it targets, if any."""
         self._owns_links |= isinstance(fault, LinkFault)
         scale = self._driver.definition.properties.time_scale
+        await self._before(fault)
         result = await faults.inject(fault, self._driver, self._observer, owner=owner, advise=False, time_scale=scale)
         if result.changed:
             self._effects += 1
+        await self._after(fault)
+
+    async def _before(self, action: Fault | op.Operation) -> None:
+        if self.undo_log is not None:
+            await self.undo_log.before(action)
+
+    async def _after(self, action: Fault | op.Operation) -> None:
+        if self.undo_log is not None:
+            await self.undo_log.after(action)
 
     async def _kill(self, name: str) -> None:
         if name in await self._in_state(ProcessState.RUNNING, ProcessState.FROZEN):
@@ -278,16 +295,20 @@ class LabFaultInjector:
         task = self._last_request
         return lambda: task.result() if task is not None and task.done() else None
 
-    async def _reply(self, request: Awaitable[RequestReply]) -> RequestReply:
+    async def _reply(self, operation: op.Operation, request: Awaitable[RequestReply]) -> RequestReply:
         reply = await request
         self._progress(f"request {reply}")
+        if reply.code == OK:
+            await self._after(operation)
         return reply
 
     async def _submit(self, submit: Submit) -> None:
         """Send the request of a step in the background. With `retry`, wait for its reply."""
         self._progress(describe_action(submit))
         at = None if submit.retry and not submit.via else await self._receiver(submit.receiver)
-        self._last_request = self._later(self._reply(await self.requests.prepared(submit, at)), "a step's request")
+        await self._before(submit.operation)
+        request = await self.requests.prepared(submit, at)
+        self._last_request = self._later(self._reply(submit.operation, request), "a step's request")
         if at is not None and submit.kind in (op.Stop, op.Shutdown):
             self._leaving[self._driver.definition.node_name(at)] = self._last_request
         if submit.retry:
@@ -320,7 +341,9 @@ class LabFaultInjector:
         for lun in sorted(self._masked):
             if "san" in await self._in_state(ProcessState.RUNNING):
                 self._masked.discard(lun)
-                await faults.mask_lun(self._observer, lun, masked=False)
+                await mask_lun(self._observer, lun, masked=False)
+                if self.undo_log is not None:
+                    await self.undo_log.forget(AttackChangeKind.HIDE_LUN, str(lun))
         return set(starting)
 
     async def _readmit_all(self, joining: set[str]) -> None:
@@ -344,7 +367,7 @@ class LabFaultInjector:
                 joining -= set(await self._in_state(ProcessState.DEAD))
             clear = clear + 1 if rows and not requests and not joining else 0
             for request in requests:
-                await self._reply(reply_to(OutgoingRequest(self._observer, request).once()))
+                await self._reply(request, reply_to(OutgoingRequest(self._observer, request).once()))
             await asyncio.sleep(RETRY_S)
 
 

@@ -52,6 +52,7 @@ from orchestrator.launch.launcher import StartOptions
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.readiness import boot_allowance_s, console_tails
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.operate.attack_claim import AttackClaim, claimed
 from orchestrator.operate.guest_lab import GuestLab, guest_labs
 from orchestrator.operate.guest_power import power_cuts_since
 from orchestrator.recording.group_clients import ClientChoice
@@ -66,6 +67,7 @@ from .cluster import ClusterUnderTest
 from .injector import Orchestrator
 from .lab import fault_kinds, lab_for, require_no_own_lab, require_real
 from .replay import criteria_for
+from .undo_log import UndoLog
 
 HEALTHY_S: Final = 60.0
 POLL_S: Final = 0.1
@@ -166,13 +168,24 @@ async def run_in_running_lab(
     """
     require_real(scenario)
     require_no_own_lab(scenario)
-    async with attached(driver, progress) as levels:
+    async with attached(driver, progress) as levels, attacking(levels, "hvc run --running", progress) as claim:
         await until_healthy(levels)  # so that the repair undoes no fault that the user injected earlier
         try:
             return await _run_in(scenario, levels, progress, variables or {}, own_lab=False)
         finally:
             for level in levels:
                 await level.injector.undo_faults(start=level is levels[0])  # guest nodes start with their VMs
+            if scenario.criteria is None:  # in a recorded run, drains and thresholds are part of the attack
+                await claim.forget(lambda change: change.is_setting)
+
+
+@contextlib.asynccontextmanager
+async def attacking(levels: Sequence[ClusterUnderTest], command: str, progress: Progress) -> AsyncIterator[AttackClaim]:
+    """Claim a running lab as `claimed` does, and make its injectors record their changes. Raises Failure."""
+    async with claimed(levels[0].driver, command, progress) as claim:
+        for level in levels:
+            level.injector.undo_log = UndoLog(claim, level.observer)
+        yield claim
 
 
 @contextlib.asynccontextmanager

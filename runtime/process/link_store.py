@@ -12,6 +12,7 @@ from typing import Final
 from model.errors import Exit, Failure
 from model.formats import canonical_json
 from model.links.table import LinkTable
+from model.values import replace
 
 from . import durable_files
 
@@ -60,6 +61,16 @@ class LinkStore:
         except OSError as error:
             raise Failure(Exit.REFUSED, f"cannot write {self.file}: {error.strerror}", "check its disk") from None
         return True
+
+    def reset(self) -> None:
+        """Remove the faults of a stopped lab. What a killed run has left in the lab's data stays on record."""
+        assert self.file is not None, "only a file outlives its lab"
+        attack = None
+        with contextlib.suppress(Failure):
+            attack = self.read().attack
+        self.file.unlink(missing_ok=True)
+        if attack is not None and (left := tuple(change for change in attack.changes if change.outlives_processes)):
+            self.offer(LinkTable(wall_clock_us(), attack=replace(attack, changes=left, has_ended=True)))
 
 
 @contextlib.contextmanager

@@ -704,8 +704,9 @@ class Calls(ABC):
     def heal(self, name: str, *, links: Sequence[str] = ()) -> ActionResult:
         """Restore links that were cut or degraded.
 
-        If no link is given, all links of the node, site or rack are restored. This does not start or thaw any
-        process. If none of the links has a fault, the message begins with "nothing changed".
+        If no link is given, all links of the node, site or rack are restored. Healing all nodes also undoes what a
+        killed `hvc chaos` or `hvc run --running` has left. It starts or thaws no other process. If there is nothing
+        to restore, the message begins with "nothing changed".
 
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).

@@ -276,6 +276,21 @@ class FloatingAddressStatus:
 
 
 @dataclass(frozen=True, slots=True)
+class AttackStatus:
+    """A run that injects faults into the lab, or that has ended without cleaning up.
+
+    Attributes:
+        command: The kind of run, such as `hvc chaos`.
+        running: Whether it is alive. If not, healing all nodes or the next run undoes its changes.
+        changes: Its faults and policy changes that it has not undone, also in guest clusters.
+    """
+
+    command: str
+    running: bool
+    changes: list[str]
+
+
+@dataclass(frozen=True, slots=True)
 class ClusterStatus:
     """A snapshot of a lab, with the current cluster properties.
 
@@ -298,6 +313,7 @@ class ClusterStatus:
         front_ends: The pids of the lab's `api`, `console` and `winrm`, if they run.
         vhds: The virtual disks of the VMs, followed by the detached ones.
         floating_addresses: The floating addresses of the lab file.
+        attack: The run that has claimed the lab, if any.
         properties: The cluster properties, before time scaling.
     """
 
@@ -319,6 +335,7 @@ class ClusterStatus:
     front_ends: dict[str, int]
     vhds: list[Vhd]
     floating_addresses: list[FloatingAddressStatus]
+    attack: AttackStatus | None
     properties: dict[str, int | float | bool | str]
 
 

@@ -80,7 +80,9 @@ def _heal(selector: LabSelector, fault: HealLinks, _wait_s: None, *, all_nodes: 
 
 
 heal = _command(
-    HealLinks, click.option("--all", "all_nodes", is_flag=True, help="Restore every link of every node."), run=_heal
+    HealLinks,
+    click.option("--all", "all_nodes", is_flag=True, help="Restore every link, and undo what a killed run has left."),
+    run=_heal,
 )
 
 

@@ -149,10 +149,11 @@ def _read_for_running_lab(files: Sequence[Path], driver: Driver, *, trust: bool)
     """Read scenarios, and check their names against the running lab. Their own labs are ignored."""
     from frontends.running_lab import lab_for_scenarios
     from orchestrator.scenario.lab import require_real
-    from orchestrator.scenario.run import attached, until_healthy
+    from orchestrator.scenario.run import attached, attacking, until_healthy
 
     async def current_lab() -> Lab:
-        async with attached(driver) as clusters:
+        # The lab may not become healthy until the claim has undone the faults of a killed run.
+        async with attached(driver) as clusters, attacking(clusters, "hvc run --running", progress):
             return lab_for_scenarios(await until_healthy(clusters))
 
     with reporting(progress):

@@ -22,7 +22,7 @@ from model.status.view import GroupView, NodeView
 from orchestrator.driver.driver import Addresses, describe_address
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.disk_tables import disk_job
-from orchestrator.observe.json_views import group_state, link_faults, lun_for, machine, node_state
+from orchestrator.observe.json_views import attack_status, group_state, link_faults, lun_for, machine, node_state
 from orchestrator.observe.snapshot import NOT_READY, Snapshot, unverified_note
 
 _COLOURS = {
@@ -48,6 +48,7 @@ def status(snapshot: Snapshot, addresses: Addresses, *, show_all: bool = False, 
     limit = None if show_all else MAX_ROWS
     sections = (
         [_verdict(snapshot, noun), *_problems(snapshot, limit), *_unverified(snapshot)],
+        _attack(snapshot),
         _link_faults(snapshot, limit),
         _quorum(snapshot),
         [_hosts(snapshot) if snapshot.definition.bare else _nodes(snapshot, noun)],
@@ -88,6 +89,14 @@ def _problems(snapshot: Snapshot, limit: int | None) -> list[RenderableType]:
     for line in lines[:limit]:
         grid.add_row(Text("  !", "yellow"), Text(line))
     return [grid, *_more(len(lines) - grid.row_count, "hvc status --all")] if lines else []
+
+
+def _attack(snapshot: Snapshot) -> list[RenderableType]:
+    attack = attack_status(snapshot)
+    if attack is None:
+        return []
+    state = "is attacking this lab" if attack["running"] else "has left these changes; undo them with `hvc heal --all`"
+    return [Text(f"`{attack['command']}` {state}", "yellow"), *(Text(f"  {change}") for change in attack["changes"])]
 
 
 def _link_faults(snapshot: Snapshot, limit: int | None) -> list[RenderableType]:

@@ -1,0 +1,82 @@
+"""What a killed run leaves is shown, and is undone by `hvc heal --all` or by the next run."""
+
+from __future__ import annotations
+
+import contextlib
+import json
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from model.errors import Exit
+from runtime.process.process_table import session
+from tests.frontends.cli.preloaded import PROGRAM
+from tests.support.hvc import Hvc
+from tests.support.lab import Lab, running
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.system
+
+SCENARIO = """
+why = "It is killed during its last step."
+step = [
+  { do = "pause", name = "HyperV-2", retry = true },
+  { do = "cut_array", target = "HyperV-2" },
+  { do = "bus_kill", target = "A" },
+  { do = "freeze", target = "HyperV-3", wait_s = 3000 },
+]
+"""
+
+
+@pytest.fixture
+def lab(tmp_path: Path) -> Iterator[Lab]:
+    with running(Lab(Hvc(tmp_path), "KILLED")) as started:
+        yield started
+
+
+@contextlib.contextmanager
+def killed_afterwards(lab: Lab, *arguments: str, once_status_has: str) -> Iterator[None]:
+    with subprocess.Popen([PROGRAM, *arguments], cwd=lab.hvc.folder, env=lab.hvc.environment) as process:
+        try:
+            until(lambda: process.poll() is not None or once_status_has in lab.ok("status"))
+            assert process.poll() is None
+            yield
+        finally:
+            process.kill()
+
+
+def thresholds(lab: Lab) -> list[str]:
+    return [line for line in lab.ok("get", "cluster", "--json").splitlines() if "_threshold" in line]
+
+
+def test_killed_chaos_ends_its_workload_and_heal_restores_the_thresholds(lab: Lab, tmp_path: Path) -> None:
+    original = thresholds(lab)
+    workload = f"--workload=echo $$ >{tmp_path}/pid; sleep 300 & sleep 300"
+    with killed_afterwards(lab, "chaos", "--kind=cut-link", "--seed=1", workload, once_status_has="  cut_"):
+        second = lab.run("chaos", "--minutes=0.001")
+        assert second.returncode == Exit.REFUSED
+        assert "is attacking" in second.stderr
+        assert "is attacking" in lab.ok("heal", "--all")
+        shell = int((tmp_path / "pid").read_text())
+        assert session(shell)
+    until(lambda: not session(shell))
+    assert thresholds(lab) != original
+    assert "set failover_threshold" in lab.ok("status")
+    assert "undone: set failover_threshold" in lab.ok("heal", "--all")
+    assert thresholds(lab) == original
+    assert json.loads(lab.ok("status", "--json"))["attack"] is None
+
+
+def test_next_run_undoes_the_faults_and_the_drain_of_a_killed_scenario(lab: Lab) -> None:
+    (lab.hvc.folder / "long.toml").write_text(SCENARIO)
+    (lab.hvc.folder / "next.toml").write_text('why = "x"\nstep = [{ expect = { within_s = 60, healthy = true } }]')
+    with killed_afterwards(lab, "run", "--running", "long.toml", once_status_has="frozen"):
+        assert json.loads(lab.ok("status", "--json"))["attack"]["running"]
+    attack = json.loads(lab.ok("status", "--json"))["attack"]
+    assert not attack["running"]
+    assert attack["changes"] == ["drain HyperV-2", "cut_array HyperV-2", "kill bus-A", "freeze HyperV-3"]
+    done = lab.hvc("run", "--running", "next.toml")
+    assert done.returncode == Exit.OK, done.stderr + done.stdout
+    assert json.loads(lab.ok("status", "--json"))["attack"] is None
