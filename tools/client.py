@@ -1,8 +1,8 @@
 """`make generate`: generate the Python client from the API's OpenAPI document.
 
 Writes `hvcluster_client/models.py` (a dataclass per response schema), `hvcluster_client/calls.py` (a blocking and an
-async method per operation) and `chaoshvcluster/actions.py` (a Chaos Toolkit action per POST). A test fails if a file is
-out of date. The docstrings come from the same document; see `frontends.api.reference`.
+async method per operation) and `chaoshvcluster/actions.py` (the Chaos Toolkit actions). A test fails
+if a file is out of date. The docstrings come from the same document; see `frontends.api.reference`.
 """
 
 from __future__ import annotations
@@ -16,7 +16,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Any, Final
 
-from frontends.api import service
+from frontends.api import run_routes, service
 from frontends.api.live.monitor import LabMonitor
 from frontends.api.reference import method_name
 from frontends.api.routes import PREFIX
@@ -157,6 +157,8 @@ class ApiOperation:
     def __init__(self, path: str, method: str, operation: Mapping[str, Any], schemas: Mapping[str, Any]) -> None:
         self.name = method_name(operation["operationId"])
         self.method, self.path = method.upper(), path.removeprefix(PREFIX)
+        # An experiment could not pass a run's id from one action to the next.
+        self.is_action = self.method == "POST" and run_routes.TAG not in operation.get("tags", ())
         self.description = str(operation["description"])
         parameters = [
             parameter for parameter in operation.get("parameters", ()) if parameter["name"] not in OMITTED_PARAMETERS
@@ -255,7 +257,7 @@ def generate() -> dict[Path, str]:
         if path.startswith(PREFIX) and not path.startswith(f"{PREFIX}/windows")
         for method, operation in methods.items()
     ]
-    posts = [operation for operation in operations if operation.method == "POST"]
+    posts = [operation for operation in operations if operation.is_action]
     models = {name: schemas[name] for operation in operations for name in referenced(schemas, operation.response)}
     returned = {
         type_hint(operation.response.get("items", operation.response)) for operation in operations

@@ -33,7 +33,7 @@ from orchestrator.observe.inventory import NOUNS, network_state, properties_of
 from orchestrator.observe.json_models import Doc
 from orchestrator.observe.observer import Observer
 
-from . import computers, reference, shutdowns, validation
+from . import computers, reference, run_routes, shutdowns, validation
 from .problems import MEDIA_TYPE, ProblemDetails
 from .script_session import for_caller
 from .windows import routes as windows
@@ -105,6 +105,7 @@ def router(monitor: LabMonitor) -> APIRouter:
     validation.add_route(api, monitor)
     computers.add_routes(api, monitor)
     shutdowns.add_routes(api, monitor)
+    run_routes.add_routes(api, monitor)
     for action in ACTIONS.values():
         _add_action_route(api, monitor, action)
     reference.complete(api)

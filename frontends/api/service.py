@@ -67,6 +67,7 @@ def application(
             for task in tasks:
                 task.cancel()
             await asyncio.wait(tasks)
+            await monitor.runs.close()
 
     app: FastAPI = FastAPIOffline(
         title="hvcluster",

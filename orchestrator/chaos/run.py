@@ -58,6 +58,8 @@ class ChaosOptions:
     history: Path | None = None
     lab_variables: Mapping[str, str] = field(default_factory=dict)
     """The environment variables with which `hvc` selects this lab in the user's commands."""
+    must_be_stopped: bool = False
+    """The caller of a watch sets `stop` after its last fault, so a watch that ends sooner cannot pass."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -147,6 +149,8 @@ class ChaosRun:
                 if run.workload is not None and run.workload.has_exited:
                     break
                 await asyncio.sleep(POLL_S)
+            if options.must_be_stopped and not self.stop.is_set():
+                recorder.error(f"the watch was not stopped within {options.seconds:g} s, so it needs a longer timeout")
             verdict = await run.conclude()
         schedule = run.watcher.schedule
         known = {group.name for snapshot in start for group in snapshot.groups}

@@ -40,6 +40,14 @@ def note_lines(verdict: RunVerdict) -> list[str]:
     return [*lines, f"warning: {verdict.busy_warning}"] if verdict.busy_warning else lines
 
 
+def report_text(verdict: RunVerdict) -> str:
+    """Return the verdict as plain text for an error message, so the headline and the problems come first."""
+    problems = verdict.problems
+    others = [check for check in verdict.checks if check not in problems]
+    checks = [f"{check.outcome.value:<14}{check.name}: {describe_check(check)}" for check in problems + others]
+    return "\n".join([verdict.headline, *checks, *context_lines(verdict), *note_lines(verdict)])
+
+
 def junit_cases(verdict: RunVerdict) -> list[JunitCase]:
     """Return one test case for each check."""
     notes = (verdict.headline, *note_lines(verdict), *context_lines(verdict))

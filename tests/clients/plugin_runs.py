@@ -11,9 +11,8 @@ from tools import client
 
 FAILOVER = """
 def test_vm_survives_host_failure(cluster):
-    host = cluster.vm("D1").owner
-    cluster.kill(host)
-    assert cluster.wait_until_online("D1").owner != host
+    with cluster.watch(max_downtime=5):  # raises unless the verdict is "passed"
+        cluster.kill(cluster.vm("D1").owner)
 """
 
 

@@ -38,7 +38,7 @@ ACTIVITIES = {
 }
 FIXTURES = {name: inspect.unwrap(getattr(pytest_plugin, name)) for name in ("cluster", "shared_cluster")}
 PUBLIC = {**METHODS, **ACTIVITIES, **FIXTURES, "control": control.before_experiment_control}
-SUPPLIED = {"self", "configuration", "context", "request", "_shared_labs"}
+SUPPLIED = {"self", "configuration", "context", "request", "_process_pool", "_shared_labs"}
 """The parameters that Python, the Chaos Toolkit or pytest fills in."""
 
 

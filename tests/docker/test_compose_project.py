@@ -35,6 +35,7 @@ from orchestrator.observe.array_status import accepted, executed, writes
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
+from tests.clients import plugin_runs
 from tests.clients.powershell.scripts import PWSH
 from tests.docker import engine
 from tests.frontends.console.conftest import CHROMIUM, QUIET, SOON_MS, needs_browser
@@ -245,6 +246,15 @@ async def test_console_shows_the_lab_to_anyone_but_acts_only_for_the_owner(conso
     log = engine.compose(PROJECT, "logs", "console")
     assert "POST /api/v1/heal" in log
     assert token not in log
+
+
+@pytest.mark.usefixtures("console")
+async def test_attached_fixture_gets_a_verdict_from_the_console(lab: Lab, tmp_path: Path) -> None:
+    _, _, fencing_token = await lab.owner()
+    test = plugin_runs.FAILOVER.replace("max_downtime=5", f"max_downtime={WAIT_S}")
+    done = await asyncio.to_thread(plugin_runs.run, tmp_path, f"--hvc-attach={CONSOLE}", failover=test)
+    assert "1 passed in" in done.stdout, done.stdout
+    await lab.moved(fencing_token)
 
 
 async def _wait_for_console(console: aiohttp.ClientSession) -> None:

@@ -8,7 +8,29 @@
 The classes that methods return are in `hvcluster_client.models`.
 """
 
-from .errors import LabError, LabTimeoutError, NotFoundError, RefusedError, UnreachableError
+from .errors import (
+    LabError,
+    LabTimeoutError,
+    NotFoundError,
+    RefusedError,
+    RunFailedError,
+    RunInconclusiveError,
+    UnreachableError,
+    VerdictError,
+)
 from .lab import AsyncLab, Lab
+from .runs import LabRun
 
-__all__ = ["AsyncLab", "Lab", "LabError", "LabTimeoutError", "NotFoundError", "RefusedError", "UnreachableError"]
+__all__ = [
+    "AsyncLab",
+    "Lab",
+    "LabError",
+    "LabRun",
+    "LabTimeoutError",
+    "NotFoundError",
+    "RefusedError",
+    "RunFailedError",
+    "RunInconclusiveError",
+    "UnreachableError",
+    "VerdictError",
+]

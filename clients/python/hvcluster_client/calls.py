@@ -21,6 +21,7 @@ from .models import (
     Node,
     OwnedResource,
     Quorum,
+    RunStatus,
     ShutdownResult,
     ValidationReport,
 )
@@ -429,6 +430,250 @@ class Calls(ABC):
             'HyperV-3 will not shut down'
         """
         return self._send(ShutdownResult, "POST", "/abort-shutdown", body={"name": name})
+
+    def start_watch(
+        self, max_downtime_s: float | None = None, *, max_recovery_s: float | None = None, timeout_s: float = 600.0
+    ) -> RunStatus:
+        """Start a client for every VM, to judge the lab while you cause faults. A watch repairs nothing.
+
+        Wait until the run is `running`, cause the faults, and then stop it. In Python, `watch` does the waiting.
+
+        Args:
+            max_downtime_s: The longest gap allowed, in real seconds. Default: 5, only for gaps of unknown cause.
+            max_recovery_s: Real seconds that the lab may take to recover. Default: 60; more for slower timers and
+                guests.
+            timeout_s: A watch that is not stopped within these real seconds cannot pass.
+
+        Returns:
+            The new run.
+
+        Raises:
+            RefusedError: Another run is active.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> run = cluster.start_watch(max_downtime_s=30)
+            >>> while cluster.run_status(run.id).state == "starting":
+            ...     time.sleep(0.1)
+            >>> result = cluster.kill("HyperV-1")
+            >>> run = cluster.stop_run(run.id)
+            >>> while (verdict := cluster.run_status(run.id).verdict) is None:
+            ...     time.sleep(0.1)
+            >>> verdict.outcome
+            'passed'
+            >>> records = cluster.run_history(run.id).splitlines()
+            >>> "max_downtime_s = 30" in cluster.run_scenario(run.id)
+            True
+        """
+        return self._send(
+            RunStatus,
+            "POST",
+            "/runs/watch",
+            body={"max_downtime_s": max_downtime_s, "max_recovery_s": max_recovery_s, "timeout_s": timeout_s},
+        )
+
+    def start_chaos(
+        self,
+        seconds: float = 120.0,
+        *,
+        seed: int | None = None,
+        kinds: Sequence[str] = (),
+        targets: Sequence[str] = (),
+        risky: bool = False,
+        overlap: int = 1,
+        max_downtime_s: float | None = None,
+        max_recovery_s: float | None = None,
+    ) -> RunStatus:
+        """Start to inject and repair random faults, while a client uses every VM.
+
+        The run ends by itself. In Python, `chaos` also waits for the verdict.
+
+        Args:
+            seconds: Start no new fault after these real seconds. There is always one fault.
+            seed: Determines the faults. Default: a random one.
+            kinds: Inject only these kinds of fault; see `hvc chaos --list`.
+            targets: Attack only these parts of the lab.
+            risky: Also take away the array or a majority of the votes.
+            overlap: With `risky`: up to this many faults at once.
+            max_downtime_s: The longest gap allowed, in real seconds.
+            max_recovery_s: Real seconds that the lab may take to recover. Default: 60; more for slower timers and
+                guests.
+
+        Returns:
+            The new run.
+
+        Raises:
+            RefusedError: Another run is active.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: `overlap` needs `risky`.
+
+        Example:
+            >>> run = cluster.start_chaos(seconds=60, kinds=["kill", "move"])
+            >>> cluster.cancel_run(run.id).state
+            'ended'
+        """
+        return self._send(
+            RunStatus,
+            "POST",
+            "/runs/chaos",
+            body={
+                "seconds": seconds,
+                "seed": seed,
+                "kinds": kinds,
+                "targets": targets,
+                "risky": risky,
+                "overlap": overlap,
+                "max_downtime_s": max_downtime_s,
+                "max_recovery_s": max_recovery_s,
+            },
+        )
+
+    def stop_run(self, run_id: str) -> RunStatus:
+        """Ask a run for its verdict. It repairs its own faults, waits for service and reads the writes back.
+
+        Args:
+            run_id: The run's `id`.
+
+        Returns:
+            The run, at once and without its verdict.
+
+        Raises:
+            NotFoundError: There is no such run.
+            RefusedError: The run was already stopped or cancelled.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> run = cluster.start_watch(max_downtime_s=30)
+            >>> while cluster.run_status(run.id).state == "starting":
+            ...     time.sleep(0.1)
+            >>> result = cluster.kill("HyperV-1")
+            >>> run = cluster.stop_run(run.id)
+            >>> while (verdict := cluster.run_status(run.id).verdict) is None:
+            ...     time.sleep(0.1)
+            >>> verdict.outcome
+            'passed'
+            >>> records = cluster.run_history(run.id).splitlines()
+            >>> "max_downtime_s = 30" in cluster.run_scenario(run.id)
+            True
+        """
+        return self._send(RunStatus, "POST", f"/runs/{quote(run_id, safe='')}/stop", body={})
+
+    def cancel_run(self, run_id: str) -> RunStatus:
+        """End an active run without a verdict. It repairs its own faults first.
+
+        Args:
+            run_id: The run's `id`.
+
+        Returns:
+            The run, once it has ended.
+
+        Raises:
+            NotFoundError: There is no such run.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> run = cluster.start_chaos(seconds=60, kinds=["kill", "move"])
+            >>> cluster.cancel_run(run.id).state
+            'ended'
+        """
+        return self._send(RunStatus, "POST", f"/runs/{quote(run_id, safe='')}/cancel", body={})
+
+    def run_status(self, run_id: str) -> RunStatus:
+        """Return the state of a run, or raise the error that has kept it from reaching a verdict.
+
+        Args:
+            run_id: The run's `id`.
+
+        Returns:
+            The run, with its verdict if it has ended. A verdict other than passed raises nothing.
+
+        Raises:
+            NotFoundError: There is no such run, or one of its kinds or targets is unknown.
+            LabTimeoutError: The lab did not become healthy, so the run did not begin.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: The run was cancelled, or its lab has stopped.
+
+        Example:
+            >>> run = cluster.start_watch(max_downtime_s=30)
+            >>> while cluster.run_status(run.id).state == "starting":
+            ...     time.sleep(0.1)
+            >>> result = cluster.kill("HyperV-1")
+            >>> run = cluster.stop_run(run.id)
+            >>> while (verdict := cluster.run_status(run.id).verdict) is None:
+            ...     time.sleep(0.1)
+            >>> verdict.outcome
+            'passed'
+            >>> records = cluster.run_history(run.id).splitlines()
+            >>> "max_downtime_s = 30" in cluster.run_scenario(run.id)
+            True
+        """
+        return self._send(RunStatus, "GET", f"/runs/{quote(run_id, safe='')}")
+
+    def run_history(self, run_id: str) -> str:
+        """Return the history on which a run's verdict rests: requests, faults, events and the array's evidence.
+
+        Args:
+            run_id: The run's `id`.
+
+        Returns:
+            JSON Lines, with one record in each line.
+
+        Raises:
+            NotFoundError: There is no such run.
+            RefusedError: The run has not ended.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> run = cluster.start_watch(max_downtime_s=30)
+            >>> while cluster.run_status(run.id).state == "starting":
+            ...     time.sleep(0.1)
+            >>> result = cluster.kill("HyperV-1")
+            >>> run = cluster.stop_run(run.id)
+            >>> while (verdict := cluster.run_status(run.id).verdict) is None:
+            ...     time.sleep(0.1)
+            >>> verdict.outcome
+            'passed'
+            >>> records = cluster.run_history(run.id).splitlines()
+            >>> "max_downtime_s = 30" in cluster.run_scenario(run.id)
+            True
+        """
+        return self._send(str, "GET", f"/runs/{quote(run_id, safe='')}/history")
+
+    def run_scenario(self, run_id: str) -> str:
+        """Return the scenario that replays a run, with its lab, faults and limits.
+
+        Args:
+            run_id: The run's `id`.
+
+        Returns:
+            The text of a TOML file for `hvc run`.
+
+        Raises:
+            NotFoundError: There is no such run.
+            RefusedError: The run has not ended.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> run = cluster.start_watch(max_downtime_s=30)
+            >>> while cluster.run_status(run.id).state == "starting":
+            ...     time.sleep(0.1)
+            >>> result = cluster.kill("HyperV-1")
+            >>> run = cluster.stop_run(run.id)
+            >>> while (verdict := cluster.run_status(run.id).verdict) is None:
+            ...     time.sleep(0.1)
+            >>> verdict.outcome
+            'passed'
+            >>> records = cluster.run_history(run.id).splitlines()
+            >>> "max_downtime_s = 30" in cluster.run_scenario(run.id)
+            True
+        """
+        return self._send(str, "GET", f"/runs/{quote(run_id, safe='')}/scenario")
 
     def kill(self, name: str) -> ActionResult:
         """Kill a process, site or rack (SIGKILL) to simulate a power failure.
@@ -2878,6 +3123,66 @@ class AsyncCalls(ABC):
     async def abort_shutdown(self, name: str) -> ShutdownResult:
         """See `Lab.abort_shutdown`."""
         return await self._send(ShutdownResult, "POST", "/abort-shutdown", body={"name": name})
+
+    async def start_watch(
+        self, max_downtime_s: float | None = None, *, max_recovery_s: float | None = None, timeout_s: float = 600.0
+    ) -> RunStatus:
+        """See `Lab.start_watch`."""
+        return await self._send(
+            RunStatus,
+            "POST",
+            "/runs/watch",
+            body={"max_downtime_s": max_downtime_s, "max_recovery_s": max_recovery_s, "timeout_s": timeout_s},
+        )
+
+    async def start_chaos(
+        self,
+        seconds: float = 120.0,
+        *,
+        seed: int | None = None,
+        kinds: Sequence[str] = (),
+        targets: Sequence[str] = (),
+        risky: bool = False,
+        overlap: int = 1,
+        max_downtime_s: float | None = None,
+        max_recovery_s: float | None = None,
+    ) -> RunStatus:
+        """See `Lab.start_chaos`."""
+        return await self._send(
+            RunStatus,
+            "POST",
+            "/runs/chaos",
+            body={
+                "seconds": seconds,
+                "seed": seed,
+                "kinds": kinds,
+                "targets": targets,
+                "risky": risky,
+                "overlap": overlap,
+                "max_downtime_s": max_downtime_s,
+                "max_recovery_s": max_recovery_s,
+            },
+        )
+
+    async def stop_run(self, run_id: str) -> RunStatus:
+        """See `Lab.stop_run`."""
+        return await self._send(RunStatus, "POST", f"/runs/{quote(run_id, safe='')}/stop", body={})
+
+    async def cancel_run(self, run_id: str) -> RunStatus:
+        """See `Lab.cancel_run`."""
+        return await self._send(RunStatus, "POST", f"/runs/{quote(run_id, safe='')}/cancel", body={})
+
+    async def run_status(self, run_id: str) -> RunStatus:
+        """See `Lab.run_status`."""
+        return await self._send(RunStatus, "GET", f"/runs/{quote(run_id, safe='')}")
+
+    async def run_history(self, run_id: str) -> str:
+        """See `Lab.run_history`."""
+        return await self._send(str, "GET", f"/runs/{quote(run_id, safe='')}/history")
+
+    async def run_scenario(self, run_id: str) -> str:
+        """See `Lab.run_scenario`."""
+        return await self._send(str, "GET", f"/runs/{quote(run_id, safe='')}/scenario")
 
     async def kill(self, name: str) -> ActionResult:
         """See `Lab.kill`."""

@@ -134,10 +134,12 @@ def _decode(kind: Any, value: Any) -> Any:
     """Convert a JSON value to the type `kind`. Unknown keys are ignored, so that newer servers can add fields."""
     if value is None:
         return None
-    if isinstance(kind, UnionType):  # always `X | None`
+    if isinstance(kind, UnionType):  # `X | None`, or several scalars
         return _decode(typing.get_args(kind)[0], value)
     if typing.get_origin(kind) is list:
         return [_decode(typing.get_args(kind)[0], item) for item in value]
+    if typing.get_origin(kind) is dict:
+        return {key: _decode(typing.get_args(kind)[1], item) for key, item in value.items()}
     if not (isinstance(kind, type) and dataclasses.is_dataclass(kind)):
         return value
     fields = _field_types(kind)

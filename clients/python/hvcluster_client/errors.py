@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from typing import Final
 
+from .models import VerdictReport
+
 
 class LabError(Exception):
     """A request to a lab failed. All other errors of the client derive from this one.
@@ -55,7 +57,33 @@ class UnreachableError(LabError):
     exit_code = 8
 
 
-_BY_EXIT_CODE: Final = {kind.exit_code: kind for kind in LabError.__subclasses__()}
+class VerdictError(LabError):
+    """A watch or a chaos run did not pass. The message is its report.
+
+    Attributes:
+        run_id: The argument of `Lab.run_history` and `Lab.run_scenario`.
+        verdict: The checks, the faults and what the clients saw.
+    """
+
+    def __init__(self, detail: str, run_id: str, verdict: VerdictReport) -> None:
+        super().__init__(detail)
+        self.run_id = run_id
+        self.verdict = verdict
+
+
+class RunFailedError(VerdictError):
+    """The run has shown a defect, such as a lost write, a missed failover or too long a gap."""
+
+
+class RunInconclusiveError(VerdictError):
+    """The run has too little evidence to pass or fail. The report says how to get it."""
+
+    exit_code = 9
+
+
+_BY_EXIT_CODE: Final[dict[int, type[LabError]]] = {
+    kind.exit_code: kind for kind in (NotFoundError, RefusedError, LabTimeoutError, UnreachableError)
+}
 
 
 def from_exit_code(exit_code: int, detail: str, remedy: str = "", *, status: int = 0) -> LabError:

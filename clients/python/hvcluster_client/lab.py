@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import subprocess
 import time
@@ -16,12 +17,15 @@ from .errors import LabError, LabTimeoutError, NotFoundError
 from .lab_file import Vms, Witness
 from .models import ActionResult, ClusterStatus, Group, Node
 from .process import LabProcess
+from .runs import LabRun, following, following_async
 from .timeline import format_timeline
 
 DEFAULT_ADDRESS: Final = "http://127.0.0.1:8088"
 """The default address of `hvc console`, `hvc up --console` and the compose project."""
 POLL_INTERVAL_S: Final = 0.1
 WAIT_TIMEOUT_S: Final = 30.0
+WATCH_TIMEOUT_S: Final = 600.0
+CHAOS_S: Final = 120.0
 POWERSHELL_TIMEOUT_S: Final = 120.0
 Condition = Callable[[ClusterStatus], object]
 Named = TypeVar("Named", Group, Node)
@@ -312,6 +316,97 @@ class Lab(Connection):
         """
         return self.pause(name, drain=True, force=force, to=to)
 
+    @contextlib.contextmanager
+    def watch(
+        self, *, max_downtime: float | None = None, max_recovery: float | None = None, timeout: float = WATCH_TIMEOUT_S
+    ) -> Iterator[LabRun]:
+        """Judge the lab while a `with` block causes faults, and raise unless it passes.
+
+        A client uses every VM from before the block until the VMs are served again after it. The checks are those of
+        `hvc chaos --watch`. Nothing is repaired. An exception in the block ends the run without a verdict.
+
+        Args:
+            max_downtime: The longest gap allowed, in real seconds. Default: 5, only for gaps of unknown cause.
+            max_recovery: Real seconds to wait for service after the block. Default: 60; more for slower timers.
+            timeout: Real seconds that the block may take, at most 3600. A longer block cannot pass.
+
+        Yields:
+            The run. It has its `verdict` after the block.
+
+        Raises:
+            RunFailedError: A check failed. The message is the report.
+            RunInconclusiveError: Evidence is missing, for example because nothing happened to the lab.
+            RefusedError: Another run is active, or something else has stopped this one.
+            LabTimeoutError: The lab did not settle before the block.
+            UnreachableError: The API or the array does not respond.
+
+        Example:
+            >>> with cluster.watch(max_downtime=30) as run:
+            ...     result = cluster.kill(cluster.vm("D1").owner)
+            >>> run.verdict.outcome, run.verdict.faults[0].kind
+            ('passed', 'kill')
+        """
+        __tracebackhide__ = True
+        started = self.start_watch(max_downtime_s=max_downtime, max_recovery_s=max_recovery, timeout_s=timeout)
+        with following(self, started.id) as run:
+            yield run
+            self.stop_run(run.id)
+
+    def chaos(
+        self,
+        seconds: float = CHAOS_S,
+        *,
+        seed: int | None = None,
+        kinds: Sequence[str] = (),
+        targets: Sequence[str] = (),
+        risky: bool = False,
+        overlap: int = 1,
+        max_downtime: float | None = None,
+        max_recovery: float | None = None,
+    ) -> LabRun:
+        """Inject and repair random faults as `hvc chaos` does, and raise unless the lab passes.
+
+        Args:
+            seconds: Start no new fault after these real seconds, at most 3600. There is always one fault.
+            seed: Determines the faults. Default: a random one, which the report names.
+            kinds: Inject only these kinds of fault; see `hvc chaos --list`.
+            targets: Attack only these parts of the lab.
+            risky: Also take away the array or a majority of the votes.
+            overlap: With `risky`: up to this many faults at once.
+            max_downtime: The longest gap allowed, in real seconds.
+            max_recovery: Real seconds to wait for a healthy lab after a repair. Default: 60; more for slower timers.
+
+        Returns:
+            The run, with its `verdict`.
+
+        Raises:
+            RunFailedError: A check failed. The message is the report.
+            RunInconclusiveError: Evidence is missing, or another caller stopped the run early.
+            NotFoundError: A kind or target is unknown.
+            RefusedError: Another run is active.
+            LabTimeoutError: The lab did not become healthy before the first fault.
+            UnreachableError: The API does not respond.
+            LabError: No fault matches the arguments, they need `risky`, or the run was cancelled.
+
+        Example:
+            >>> run = cluster.chaos(seconds=1, seed=7)
+            >>> run.verdict.outcome, run.verdict.faults[0].kind
+            ('passed', 'kill')
+        """
+        __tracebackhide__ = True
+        started = self.start_chaos(
+            seconds,
+            seed=seed,
+            kinds=kinds,
+            targets=targets,
+            risky=risky,
+            overlap=overlap,
+            max_downtime_s=max_downtime,
+            max_recovery_s=max_recovery,
+        )
+        with following(self, started.id) as run:
+            return run
+
     def timeline(self, since_us: int = 0) -> str:
         """Describe the lab's state and its recent history, for people to read.
 
@@ -481,6 +576,42 @@ class AsyncLab(AsyncConnection):
     async def drain(self, name: str, *, force: bool = False, to: str | None = None) -> ActionResult:
         """See `Lab.drain`."""
         return await self.pause(name, drain=True, force=force, to=to)
+
+    @contextlib.asynccontextmanager
+    async def watch(
+        self, *, max_downtime: float | None = None, max_recovery: float | None = None, timeout: float = WATCH_TIMEOUT_S
+    ) -> AsyncIterator[LabRun]:
+        """See `Lab.watch`, and use `async with`."""
+        started = await self.start_watch(max_downtime_s=max_downtime, max_recovery_s=max_recovery, timeout_s=timeout)
+        async with following_async(self, started.id) as run:
+            yield run
+            await self.stop_run(run.id)
+
+    async def chaos(
+        self,
+        seconds: float = CHAOS_S,
+        *,
+        seed: int | None = None,
+        kinds: Sequence[str] = (),
+        targets: Sequence[str] = (),
+        risky: bool = False,
+        overlap: int = 1,
+        max_downtime: float | None = None,
+        max_recovery: float | None = None,
+    ) -> LabRun:
+        """See `Lab.chaos`."""
+        started = await self.start_chaos(
+            seconds,
+            seed=seed,
+            kinds=kinds,
+            targets=targets,
+            risky=risky,
+            overlap=overlap,
+            max_downtime_s=max_downtime,
+            max_recovery_s=max_recovery,
+        )
+        async with following_async(self, started.id) as run:
+            return run
 
     async def timeline(self, since_us: int = 0) -> str:
         """See `Lab.timeline`."""

@@ -567,6 +567,132 @@ class ShutdownResult:
 
 
 @dataclass(frozen=True, slots=True)
+class VerdictCheck:
+    """One check of a run.
+
+    Attributes:
+        name: What must hold.
+        outcome: passed, failed, inconclusive or not checked.
+        text: The evidence or the reason.
+        remedy: What to do about it, or empty.
+    """
+
+    name: str
+    outcome: str
+    text: str
+    remedy: str
+
+
+@dataclass(frozen=True, slots=True)
+class VerdictDowntime:
+    """The downtime that one kind of fault caused.
+
+    Attributes:
+        kind: The kind of fault.
+        faults: The number of such faults.
+        with_downtime: How many of them caused a gap.
+        median_s: The median gap.
+        longest_s: The longest gap.
+    """
+
+    kind: str
+    faults: int
+    with_downtime: int
+    median_s: float
+    longest_s: float
+
+
+@dataclass(frozen=True, slots=True)
+class VerdictFault:
+    """A fault that a run has injected or seen.
+
+    Attributes:
+        kind: Its kind, such as kill.
+        text: The fault and its target, for people to read.
+        at_s: When it began, in real seconds since the run began.
+        downtime_s: The longest gap that it caused for any client.
+        no_effect: Why it had no effect, or empty.
+    """
+
+    kind: str
+    text: str
+    at_s: float
+    downtime_s: float
+    no_effect: str
+
+
+@dataclass(frozen=True, slots=True)
+class VerdictClient:
+    """What the client of one VM or role has seen.
+
+    Attributes:
+        replies: The number of requests that succeeded.
+        failures: The number of requests that did not.
+        acknowledged: The number of acknowledged writes.
+        gaps_s: The length of each period without service.
+    """
+
+    replies: int
+    failures: int
+    acknowledged: int
+    gaps_s: list[float]
+
+
+@dataclass(frozen=True, slots=True)
+class VerdictReport:
+    """The verdict on a run, with the field names of `hvc chaos --json`. Times are real seconds.
+
+    Attributes:
+        lab: The cluster's name.
+        outcome: passed, failed or inconclusive.
+        ok: Whether the run passed.
+        headline: The verdict in one line.
+        report: The whole verdict, for people to read.
+        seed: The seed of the faults; None for a watch.
+        interrupted: Whether the attacks were stopped early.
+        seconds: The length of the run.
+        checks: Every check.
+        context: For a failure: lines with the faults, the cluster's events and `hvc why`.
+        busy: Why the measured times are unreliable, or empty.
+        notes: What the run assumed or left out.
+        downtime: The downtime by kind of fault.
+        faults: The faults, oldest first.
+        clients: The clients, by the name of their VM or role.
+    """
+
+    lab: str
+    outcome: str
+    ok: bool
+    headline: str
+    report: str
+    seed: int | None
+    interrupted: bool
+    seconds: float
+    checks: list[VerdictCheck]
+    context: list[str]
+    busy: str
+    notes: list[str]
+    downtime: list[VerdictDowntime]
+    faults: list[VerdictFault]
+    clients: dict[str, VerdictClient]
+
+
+@dataclass(frozen=True, slots=True)
+class RunStatus:
+    """The state of a watch or a chaos run.
+
+    Attributes:
+        id: The run's id.
+        state: starting, running, stopping or ended.
+        verdict: The verdict, once `run_status` finds that the run has ended.
+    """
+
+    id: str
+    state: str
+    verdict: VerdictReport | None
+
+
+@dataclass(frozen=True, slots=True)
 class ActionResult:
     """The result of an action.
 

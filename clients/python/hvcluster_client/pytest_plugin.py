@@ -3,6 +3,10 @@
 Installing the client registers them. The `cluster` marker takes the arguments of `Lab.up`, such as
 ``@pytest.mark.cluster(nodes=5, witness=None)`` or ``@pytest.mark.cluster("lab.toml")``. The report of a failed test
 includes the lab's timeline.
+
+With ``--hvc-attach=ADDRESS``, both fixtures provide the running lab of that console, which may be in containers. They
+call `Lab.reset` before and after each test, and never stop or replace the lab, so changed settings remain. A test whose
+marker describes a lab of its own is skipped.
 """
 
 from __future__ import annotations
@@ -15,17 +19,43 @@ from typing import Any, Final
 import pytest
 
 from .errors import LabError
-from .lab import Lab
+from .lab import DEFAULT_ADDRESS, Lab
 from .process import LabProcess, ProcessPool
 
 RESET_TIMEOUT_S: Final = 20.0
 """A shared lab that takes longer than this to become healthy after a reset is replaced."""
+ATTACHED_RESET_TIMEOUT_S: Final = 55.0
+"""An attached lab cannot be replaced, so it gets as long as the two waits of one request can take."""
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Register the option."""
+    text = f"test the running lab whose console has this address or login link, such as {DEFAULT_ADDRESS}"
+    parser.getgroup("hvcluster").addoption("--hvc-attach", metavar="ADDRESS", help=text)
 
 
 def pytest_configure(config: pytest.Config) -> None:
-    """Register the marker."""
+    """Register the marker, and refuse parallel tests of one lab."""
     text = "cluster(file, **options): the arguments of `Lab.up` for the fixtures `cluster` and `shared_cluster`"
     config.addinivalue_line("markers", text)
+    if _is_attaching(config) and len(config.getoption("tx", None) or ()) > 1:  # the workers of pytest-xdist
+        raise pytest.UsageError("with --hvc-attach, parallel tests would break each other's lab; add -n 0")
+
+
+def _is_attaching(config: pytest.Config) -> bool:
+    return config.getoption("hvc_attach") is not None
+
+
+@pytest.fixture
+def _attached_lab(request: pytest.FixtureRequest) -> Iterator[Lab]:
+    args, kwargs = _marker_arguments(request)
+    if args or kwargs.keys() - {"timeout", "trust"}:
+        pytest.skip("its `cluster` marker describes a lab of its own, and --hvc-attach starts none")
+    with Lab.attach(request.config.getoption("hvc_attach")) as lab:
+        lab.reset(timeout=ATTACHED_RESET_TIMEOUT_S)
+        with Lab(lab.server) as provided:  # the test may close its connection
+            yield provided
+        lab.reset(timeout=ATTACHED_RESET_TIMEOUT_S)
 
 
 @pytest.fixture
@@ -50,6 +80,9 @@ def cluster(request: pytest.FixtureRequest, _process_pool: ProcessPool) -> Itera
             cluster.kill(host)
             assert cluster.wait_until_online("web").owner != host
     """
+    if _is_attaching(request.config):
+        yield request.getfixturevalue("_attached_lab")
+        return
     args, kwargs = _marker_arguments(request)
     with _pooled_lab(_process_pool, *args, **kwargs) as lab:
         yield lab
@@ -98,6 +131,9 @@ def shared_cluster(request: pytest.FixtureRequest, _shared_labs: dict[str, _Shar
             shared_cluster.kill(node)
             shared_cluster.wait_until(lambda status: status.quorum.held, "quorum")
     """
+    if _is_attaching(request.config):
+        attached: Lab = request.getfixturevalue("_attached_lab")
+        return attached
     args, kwargs = _marker_arguments(request)
     key = repr((args, kwargs))
     if key in _shared_labs and not _shared_labs[key].reset():

@@ -19,6 +19,7 @@ from pydantic import BaseModel
 
 from frontends.api.live.actions import Action
 from frontends.api.live.playback import LIVE_FACTS, FactHistory, Playback
+from frontends.api.live.runs import RunRegistry
 from frontends.api.live.scene import Scene, from_snapshot
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
@@ -385,6 +386,8 @@ class LabMonitor:
     def reset(self, choose: Callable[[], Driver]) -> None:
         """Forget the last lab and its event loop. Call this only between two calls of `run`."""
         self._choose = choose
+        self.runs = RunRegistry()
+        """The runs outlive their lab, so that a caller can learn why its run has ended."""
         self.lab: LiveLab | None = None
         self._changed = asyncio.Event()
         self.has_tried = asyncio.Event()
@@ -433,4 +436,5 @@ class LabMonitor:
             finally:
                 lab.abort_shutdowns()
                 self._set_lab(None)
+                await self.runs.cancel_active("the lab has stopped, or the server has lost contact with it")
         self.problem = Failure(Exit.NOT_FOUND, "the lab has stopped", "start it again with `hvc up`")
