@@ -33,10 +33,11 @@ def _lines(scenario: Scenario) -> Iterator[str]:
     for step in scenario.steps:
         yield ""
         yield "[[step]]"
-        yield from _step(step)
+        yield from format_step(step)
 
 
-def _step(step: ScenarioStep) -> Iterator[str]:
+def format_step(step: ScenarioStep) -> Iterator[str]:
+    """Yield the lines of one step, without its `[[step]]` header."""
     if step.at_us is not None:
         yield f"at_s = {step.at_us / US_PER_S!r}"
     if step.remember:

@@ -17,7 +17,7 @@ from heapq import heapify, heappop, heappush
 from model import operations as op
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.history.facts import Fact
-from model.scenario.actions import Submit, name_of
+from model.scenario.actions import Action, Submit, name_of
 from model.scenario.faults import KillProcess, RepairAll, WipeNode
 from model.scenario.scenario import OK
 from sim.checkers.health import HealthChecker
@@ -104,10 +104,9 @@ class FaultPlayer:
             fault = self._injector.resolve(scheduled.action)
             if isinstance(fault, WipeNode) and not self._prepare_wipe(at, fault):
                 return
-            self._injector.inject(fault)
+            self._perform(at, fault)
         except NoSuchTarget:
             return
-        self.performed.append(ScheduledAction(at, fault))
         repair = repair_of(fault)
         if scheduled.repair_after_us is not None and repair is not None:
             self._order += 1
@@ -116,15 +115,22 @@ class FaultPlayer:
                 (at + scheduled.repair_after_us, self._order, ScheduledAction(at + scheduled.repair_after_us, repair)),
             )
 
+    def _perform(self, at: int, fault: Action) -> None:
+        """Record a fault and then inject it, so that a replay also has a fault that violates an invariant at once."""
+        self.performed.append(ScheduledAction(at, fault))
+        try:
+            self._injector.inject(fault)
+        except NoSuchTarget:
+            self.performed.pop()
+            raise
+
     def _prepare_wipe(self, at: int, fault: WipeNode) -> bool:
         """Kill the node so that it can be wiped. Return False if the cluster could not survive the wipe."""
         machine = self._injector.machine(fault.target)
         if not self._injector.wipe_is_survivable(machine.node):
             return False
         if machine.alive:
-            kill = KillProcess(fault.target)
-            self._injector.inject(kill)
-            self.performed.append(ScheduledAction(at, kill))
+            self._perform(at, KillProcess(fault.target))
         return True
 
 

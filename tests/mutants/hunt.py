@@ -10,8 +10,9 @@ import re
 import resource
 import signal
 import time
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
-from pathlib import Path
 from types import FrameType
 from typing import Final
 
@@ -21,9 +22,10 @@ from model.cluster.vocabulary import US_PER_S
 from model.operations import OPERATIONS
 from model.scenario.faults import LEADER, OWNER_OF, KillArray, KillProcess, StartAll
 from model.values import replace
+from sim.explore.shrink import History
 from sim.faults.labs import disk_plan
-from sim.faults.run_seed import Plan, run_history, run_seed
-from sim.faults.schedule import ScheduledAction
+from sim.faults.run_seed import Plan, SeedVerdict, run_history
+from sim.faults.schedule import ScheduledAction, draw
 from sim.world.array import LINK_HIGH_US
 from tests.mutants.catalogue import named
 from tests.mutants.patching import Mutant, applied
@@ -89,8 +91,6 @@ LAST_NODE_EVERY: Final = 11
 """One seed in this many also runs a lab that shrinks to one node, and to which all others return together."""
 AFTER_S: Final = 40
 
-DOCUMENT: Final = Path(__file__).parents[2] / "docs" / "explanation" / "mutants.md"
-
 MAX_CPU_S: Final = 60.0
 """CPU limit for one seed, over a hundred times the usual cost. A seed that exceeds it counts as not terminating."""
 
@@ -117,7 +117,7 @@ def lab_of(seed: int) -> Plan:
     return replace(lab, minutes=MINUTES * scale, fault_every_s=every_s * scale, hardware=hardware)
 
 
-def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledAction]]:
+def burst_of(seed: int) -> History:
     """Return a short extra run for a seed: in a stable lab one host dies, closely followed by another host or the
     array.
 
@@ -132,21 +132,21 @@ def burst_of(seed: int) -> tuple[Plan, int, list[ScheduledAction]]:
     plan = replace(lab, minutes=(QUIET_S + AFTER_S) * scale / 60)
     if rng.random() < 0.2:
         kill = KillProcess(f"HyperV-{rng.randint(1, lab.nodes)}")
-        return plan, seed, [first, ScheduledAction(at + rng.randrange(BURST_US), kill)]
+        return History(plan, seed, (first, ScheduledAction(at + rng.randrange(BURST_US), kill)))
     facts = run_history(plan, seed, [first], keep_facts=True).facts
     steps = [fact.at for fact in facts if fact.at > at and fact.get("lun") is not None]
     then = rng.choice(steps or [at]) - rng.randrange(2 * LINK_HIGH_US)
-    return plan, seed, [first, ScheduledAction(then, KillArray(), US_PER_S // 10)]
+    return History(plan, seed, (first, ScheduledAction(then, KillArray(), US_PER_S // 10)))
 
 
-def last_node_of(seed: int) -> tuple[Plan, int, list[ScheduledAction]]:
+def last_node_of(seed: int) -> History:
     """Return a short extra run, in which all hosts but one die in turn and then start at the same moment."""
     lab = LABS[seed % len(LABS)]
     victims = random.Random(f"{seed}/last").sample(range(1, lab.nodes + 1), lab.nodes - 1)
     faults = [*(KillProcess(f"HyperV-{node}") for node in victims), StartAll()]
     gap_s = AFTER_S * (SHORT_TIMEOUTS_SCALE if lab is SHORT_TIMEOUTS else 1.0)
     schedule = [ScheduledAction(int(step * gap_s * US_PER_S), fault) for step, fault in enumerate(faults, 1)]
-    return replace(lab, minutes=(len(faults) + 1) * gap_s / 60), seed, schedule
+    return History(replace(lab, minutes=(len(faults) + 1) * gap_s / 60), seed, tuple(schedule))
 
 
 def with_checkpoints(seed: int) -> Plan:
@@ -177,44 +177,67 @@ def with_volume_states() -> Plan:
     return replace(plan, operations=(op.OfflineVolume, op.OnlineVolume, op.FailVolume, op.RedirectVolume, op.MoveCsv))
 
 
-def known_seeds() -> dict[str, int]:
-    """Return the seed that the mutants page records for each mutant. Code changes may have made it stale."""
-    rows = re.findall(r"^\| `(\w+)`.* \| (\d+) \| ", DOCUMENT.read_text(encoding="utf-8"), re.MULTILINE)
-    return {name: int(seed) for name, seed in rows}
+def histories_of(seed: int) -> Iterator[History]:
+    """Yield the main run of a seed, and then its extra runs."""
+
+    def drawn(plan: Plan) -> History:
+        return History(plan, seed, tuple(draw(plan, seed)))
+
+    yield drawn(lab_of(seed))
+    rotation = seed // len(LABS) % BURST_EVERY
+    if rotation == 1:
+        yield burst_of(seed)
+    if rotation == 2:
+        yield drawn(with_checkpoints(seed))
+    if rotation == 0:
+        yield drawn(with_layout_changes(seed))
+    if seed % OPERATIONS_EVERY == 0:
+        yield drawn(with_operations(seed))
+    if seed % OVERWRITES_EVERY == 0:
+        yield drawn(with_overwrites(seed))
+    if seed % VOLUME_STATES_EVERY == 0:
+        yield drawn(with_volume_states())
+    if seed % DISK_WORK_EVERY == 0:
+        yield drawn(disk_plan(seed, minutes=2))
+    if seed % LAST_NODE_EVERY == 0:
+        yield last_node_of(seed)
+
+
+@contextmanager
+def cpu_limit(seconds: float) -> Iterator[None]:
+    """Raise CpuLimitExceeded in the `with` block once it has used this much CPU time."""
+    before = signal.signal(signal.SIGVTALRM, _on_cpu_limit)
+    signal.setitimer(signal.ITIMER_VIRTUAL, seconds)
+    try:
+        yield
+    finally:
+        signal.setitimer(signal.ITIMER_VIRTUAL, 0.0)
+        signal.signal(signal.SIGVTALRM, before)
+
+
+def first_failure(mutant: Mutant | None, histories: Iterable[History]) -> tuple[History, SeedVerdict] | None:
+    """Return the first history that fails with the mutant, and its verdict.
+
+    Raises CpuLimitExceeded, or AssertionError if the mutant no longer matches the code.
+    """
+    with applied(mutant), cpu_limit(MAX_CPU_S):
+        for history in histories:
+            verdict = history.run()
+            assert mutant is None or not STALE_MUTANT.search(verdict.broken), (
+                f"{mutant.name} no longer matches the code: {verdict.broken}"
+            )
+            if not verdict.ok:
+                return history, verdict
+    return None
 
 
 def find_violation(mutant: Mutant | None, seed: int) -> str | None:
     """Run a seed with the mutant applied. Return the violation, or None if there is none."""
-    with applied(mutant):
-        before = signal.signal(signal.SIGVTALRM, _on_cpu_limit)
-        signal.setitimer(signal.ITIMER_VIRTUAL, MAX_CPU_S)
-        try:
-            verdict = run_seed(lab_of(seed), seed)
-            if verdict.ok and seed // len(LABS) % BURST_EVERY == 1:
-                verdict = run_history(*burst_of(seed))
-            if verdict.ok and seed // len(LABS) % BURST_EVERY == 2:
-                verdict = run_seed(with_checkpoints(seed), seed)
-            if verdict.ok and seed // len(LABS) % BURST_EVERY == 0:
-                verdict = run_seed(with_layout_changes(seed), seed)
-            if verdict.ok and seed % OPERATIONS_EVERY == 0:
-                verdict = run_seed(with_operations(seed), seed)
-            if verdict.ok and seed % OVERWRITES_EVERY == 0:
-                verdict = run_seed(with_overwrites(seed), seed)
-            if verdict.ok and seed % VOLUME_STATES_EVERY == 0:
-                verdict = run_seed(with_volume_states(), seed)
-            if verdict.ok and seed % DISK_WORK_EVERY == 0:
-                verdict = run_seed(disk_plan(seed, minutes=2), seed)
-            if verdict.ok and seed % LAST_NODE_EVERY == 0:
-                verdict = run_history(*last_node_of(seed))
-        except CpuLimitExceeded:
-            return f"seed {seed}: does not terminate within {MAX_CPU_S:g} s of CPU time"
-        finally:
-            signal.setitimer(signal.ITIMER_VIRTUAL, 0.0)
-            signal.signal(signal.SIGVTALRM, before)
-    assert mutant is None or not STALE_MUTANT.search(verdict.broken), (
-        f"{mutant.name} no longer matches the code: {verdict.broken}"
-    )
-    return None if verdict.ok else verdict.broken
+    try:
+        failure = first_failure(mutant, histories_of(seed))
+    except CpuLimitExceeded:
+        return f"seed {seed}: does not terminate within {MAX_CPU_S:g} s of CPU time"
+    return failure[1].broken if failure else None
 
 
 @dataclass(frozen=True, slots=True)

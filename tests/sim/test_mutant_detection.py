@@ -1,74 +1,55 @@
-"""The checkers must detect a sample of the mutants within a few seeds.
+"""The checkers must detect every mutant in its stored scenario.
 
-Otherwise a campaign without violations would prove nothing. `make bench NAME=mutants` runs all mutants.
+Otherwise a campaign without violations would prove nothing. `make bench NAME=mutants` searches with random faults.
 """
 
 from __future__ import annotations
 
-from typing import Final
+from pathlib import Path
 
 import pytest
 
-from model.scenario.faults import KillProcess
+from model.cluster.vocabulary import US_PER_S
+from model.scenario.faults import KillProcess, StartForced
 from sim.checkers.liveness import MajorityChecker
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
 from sim.world.interface import InvariantViolation
+from tests.mutants import stored
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.hunt import find_violation, known_seeds
-from tests.mutants.patching import Patch, applied
+from tests.mutants.patching import Mutant, Patch, applied
 from tests.sim.lab import leader, running, wait
 
-SEEDS: Final = 150
-SAMPLE: Final = (
-    "vote_is_not_saved",
-    "sends_before_saving",
-    "voter_votes_twice",
-    "vote_ignores_candidate_log",
-    "half_is_a_quorum",
-    "leader_commits_alone",
-    "uncommitted_entries_are_applied",
-    "follower_commits_unverified_entries",
-    "lease_is_too_long",
-    "two_voters_change_in_one_entry",
-    "two_challengers_on_one_side",
-    "witness_log_is_not_adopted",
-    "witness_copy_counts_early",
-    "header_is_written_before_image",
-    "commit_does_not_wait_for_tag",
-    "file_witness_votes_twice",
-    "takeover_skips_preempt",
-    "offline_releases_reservation",
-    "registers_before_old_vm_is_off",
-    "unanswered_write_is_acknowledged",
-    "array_allows_all_writes",
-    "volume_takeover_skips_preempt",
-    "key_changes_before_old_vm_is_off",
-    "reassignment_keeps_volume_key",
-    "extent_is_not_claimed",
-    "old_witness_votes_for_new_one",
-    "placement_ignores_devices",
-    "failover_trusts_unverified_paths",
-    "switch_is_not_recorded_on_the_source",
-    "check_needs_no_disk",
-    "new_vm_gets_no_id",
-    "request_is_decided_on_committed_database",
-    "duplicate_is_executed_again",
-    "force_epoch_is_not_saved",
-    "forced_side_does_not_raise_tokens",
-)
+
+@pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
+def test_scenario_fails_with_its_mutant_and_passes_without(mutant: Mutant) -> None:
+    failing = stored.replay(mutant, stored.load(mutant))
+    assert failing is not None, f"not detected; unless a checker has become weaker, run `{stored.REFRESH}`"
+    assert failing.history.run().broken == ""
 
 
-KNOWN: Final = known_seeds()
+def test_scenarios_and_mutants_have_the_same_names() -> None:
+    assert set(stored.FOLDER.iterdir()) == set(map(stored.path_of, MUTANTS)), f"delete it, or run `{stored.REFRESH}`"
 
 
-@pytest.mark.parametrize("name", SAMPLE)
-def test_mutant_is_detected(name: str) -> None:
-    """The seed must fail with the mutant and pass without it."""
-    mutant = named(name)
-    found = next((seed for seed in (KNOWN[name], *range(SEEDS)) if find_violation(mutant, seed)), None)
-    assert found is not None, f"not detected in {SEEDS} seeds"
-    assert find_violation(None, found) is None
+def test_fault_that_violates_an_invariant_at_once_is_recorded_for_replay() -> None:
+    mutant = named("force_epoch_is_not_saved")
+    with applied(mutant):
+        verdict = stored.load(mutant).history.run()
+    last = verdict.performed[-1]
+    assert (last.action.kind, last.at_us / US_PER_S) == (StartForced, verdict.virtual_s)
+
+
+def test_missing_or_harmless_scenario_needs_a_new_one(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(stored, "FOLDER", tmp_path)
+    monkeypatch.setattr(stored, "TIMINGS", 2)
+    mutant = named("vote_is_not_saved")
+    assert mutant.name in stored.renew(mutant.name)
+    assert stored.rewrite(mutant.name, search_seed=0, cpu_s=5) == ""
+
+    other = named("owner_ignores_devices")
+    stored.save(other, stored.load(mutant))
+    assert "no longer exposes" in stored.renew(other.name)
 
 
 @pytest.mark.parametrize("after_s", [0.3, 0.95])

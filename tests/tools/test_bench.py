@@ -18,6 +18,7 @@ from click.testing import CliRunner, Result
 
 from model.errors import Exit, Failure
 from orchestrator.clients.journal_check import JournalVerdict
+from tests.mutants import stored
 from tools.bench import __main__ as bench
 from tools.bench import harness, labs, model_check, mutants
 from tools.bench.harness import BenchRun
@@ -135,6 +136,6 @@ def test_unknown_names_are_a_usage_error(command: click.Command) -> None:
 
 
 def test_mutant_that_is_not_found_again_fails_the_run(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(mutants, "known_seeds", lambda: {"half_is_a_quorum": 5})
+    monkeypatch.setattr(stored, "search_seed_of", lambda _: 5)
     done = CliRunner().invoke(mutants.command, ["--again", "--only=half_is_a_quorum", "--limit=5", "--clean=0"])
     assert (done.exit_code, "SURVIVED" in done.stdout) == (1, True)

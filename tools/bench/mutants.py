@@ -6,7 +6,6 @@ applies, or if the unmodified code violates an invariant.
 
 from __future__ import annotations
 
-import re
 import statistics
 import time
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
@@ -15,8 +14,9 @@ from pathlib import Path
 
 import click
 
+from tests.mutants import stored
 from tests.mutants.catalogue import MUTANTS, named
-from tests.mutants.hunt import DOCUMENT, Chunk, init_worker, known_seeds, search_seeds
+from tests.mutants.hunt import Chunk, init_worker, search_seeds
 from tests.mutants.patching import Mutant
 
 from .harness import BenchRun, entry, option, progress
@@ -24,6 +24,7 @@ from .harness import BenchRun, entry, option, progress
 CHUNK = 20
 """Seeds per task."""
 PROGRESS_EVERY_S = 20.0
+DOCUMENT = Path(__file__).parents[2] / "docs" / "explanation" / "mutants.md"
 BEGIN, END = "<!-- table: written by make bench NAME=mutants -->", "<!-- end of table -->"
 
 
@@ -104,42 +105,65 @@ def hunt_all(hunts: list[Hunt], workers: int) -> None:
                 progress(f"... {sum(not hunt.over for hunt in hunts)} to go, now {still}")
 
 
-def write_table(document: Path, hunts: list[Hunt]) -> None:
-    """Update the table between the document's markers. Mutants that were not run keep their rows."""
+def without_scenario(mutants: list[Mutant], workers: int) -> list[Mutant]:
+    """Replay the stored scenarios, and return the mutants that need a new one."""
+    with ProcessPoolExecutor(workers, initializer=init_worker) as pool:
+        problems = list(pool.map(stored.renew, [mutant.name for mutant in mutants]))
+    for problem in filter(None, problems):
+        progress(problem)
+    return [mutant for mutant, problem in zip(mutants, problems, strict=True) if problem]
+
+
+def store_all(hunts: list[Hunt], workers: int, shrink_s: float) -> list[str]:
+    """Shrink and store what the searches have found, and return the problems."""
+    with ProcessPoolExecutor(workers, initializer=init_worker) as pool:
+        tasks = [pool.submit(stored.rewrite, hunt.name, hunt.catch.last, shrink_s) for hunt in hunts if hunt.catch]
+    return [task.result() for task in tasks if task.result()]
+
+
+def write_table(document: Path) -> None:
+    """Write the table between the document's markers from the stored scenarios."""
     before, rest = document.read_text(encoding="utf-8").split(BEGIN, 1)
-    table, after = rest.split(END, 1)
-    rows = {name: row for row, name in re.findall(r"^(\| `(\w+)`.*)$", table, re.MULTILINE)}
-    for hunt in hunts:
-        assert hunt.mutant is not None
-        seen = hunt.unfit or (hunt.catch.violation if hunt.catch else "SURVIVED")
-        plain = re.sub(r"^seed \d+(, [\d.]+ s)?: ", "", seen).replace("|", "\\|")
-        short = plain if len(plain) <= 160 else plain[:157] + "..."
-        about = f"`{hunt.mutant.name}`<br>{hunt.mutant.description}"
-        rows[hunt.name] = f"| {about} | {hunt.mutant.rule} | {hunt.seeds - 1} | {short} |"
-    head = ["| mutant | rule it breaks | seed | detected as |", "|---|---|---:|---|"]
-    lines = [*head, *(rows[mutant.name] for mutant in MUTANTS if mutant.name in rows)]
+    _, after = rest.split(END, 1)
+    lines = ["| mutant | rule it breaks | detected as |", "|---|---|---|"]
+    for mutant in MUTANTS:
+        if stored.path_of(mutant).exists():
+            detected_as = stored.load(mutant).detected_as.replace("|", "\\|")
+            lines.append(f"| `{mutant.name}`<br>{mutant.description} | {mutant.rule} | {detected_as} |")
     document.write_text(before + BEGIN + "\n\n" + "\n".join(lines) + "\n\n" + END + after, encoding="utf-8")
 
 
 @entry()
 @option("--limit", 10_000, "Seeds per mutant, at most.")
-@option("--clean", 200, "Seeds for the unmodified code.", minimum=0)
+@option("--clean", 200, "Seeds for the unmodified code, except with --refresh.", minimum=0)
 @option("--workers", 2, "Processes.")
 @click.option("--only", multiple=True, metavar="MUTANT", help="Run this mutant; repeatable.")
-@option("--again", False, "Start at the seeds recorded in docs/explanation/mutants.md.")
-@option("--update", False, "Write the results into the table of that page.")
+@option("--again", False, "Start each search at the seed that last found the mutant.")
+@option("--refresh", False, "Replay tests/mutants/scenarios/, and search only to replace those that no longer work.")
+@option("--shrink-s", 10.0, "CPU seconds for shrinking each new scenario.")
 def command(
-    run: BenchRun, limit: int, clean: int, workers: int, only: tuple[str, ...], again: bool, update: bool
+    run: BenchRun,
+    limit: int,
+    clean: int,
+    workers: int,
+    only: tuple[str, ...],
+    again: bool,
+    refresh: bool,
+    shrink_s: float,
 ) -> None:
     if unknown := sorted(set(only) - {mutant.name for mutant in MUTANTS}):
         raise click.UsageError(f"unknown mutant: {', '.join(unknown)}; docs/explanation/mutants.md lists them")
-    first = known_seeds() if again else {}
-    hunts = [Hunt(mutant, limit, first.get(mutant.name, 0)) for mutant in [*map(named, only)] or MUTANTS]
-    unmodified = Hunt(None, clean)
+    mutants = [*map(named, only)] or list(MUTANTS)
+    if refresh:
+        mutants = without_scenario(mutants, workers)
+    hunts = [Hunt(mutant, limit, stored.search_seed_of(mutant) if again or refresh else 0) for mutant in mutants]
+    unmodified = Hunt(None, 0 if refresh else clean)
     hunt_all([unmodified, *hunts], workers)
-    if update:
-        write_table(DOCUMENT, hunts)
     run.problems += [hunt.line() for hunt in hunts if hunt.catch is None]
+    if refresh:
+        run.problems += store_all(hunts, workers, shrink_s)
+        if not run.problems:
+            write_table(DOCUMENT)
     run.check(not (unmodified.unfit or unmodified.catch), unmodified.line())
     seeds = [hunt.seeds for hunt in hunts if hunt.catch is not None]
     run.record("mutants", tried=len(hunts), found=len(seeds), clean_seeds=unmodified.seeds)
