@@ -116,7 +116,10 @@ def _row(
 
 def _marks(path: Path, problems: list[str]) -> Iterator[tuple[str, str]]:
     """Yield (row id, test name) for every `conforms` marker on a test or one of its parameters."""
-    tree = ast.parse(path.read_text(encoding="utf-8"), filename=str(path))
+    source = path.read_text(encoding="utf-8")
+    if MARKER not in source:
+        return
+    tree = ast.parse(source, filename=str(path))
     seen = 0
     for function in ast.walk(tree):
         if not isinstance(function, ast.FunctionDef | ast.AsyncFunctionDef) or not function.name.startswith("test_"):

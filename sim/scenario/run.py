@@ -105,6 +105,8 @@ class _Runner:
         """Wait until the lab is healthy. An untimed scenario starts at that point."""
         lab = self._lab
         limit = lab.now + self._us(lab.healthy_within_s + start_delay_s(self._scenario.lab))
+        while not lab.hosts.injector.quorum() and lab.now < limit:  # much cheaper than a health check
+            self._run_for(POLL_US)
         while (found := lab.problems()) and lab.now < limit:
             self._run_for(POLL_US)
         if found:

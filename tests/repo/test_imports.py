@@ -58,10 +58,11 @@ def test_every_imported_package_is_declared() -> None:
     run = project["project"]["dependencies"] + [line for extra in extras.values() for line in extra]
     dev = project["dependency-groups"]["dev"]
     provided_by = metadata.packages_distributions()
+    for_product = {canonicalize_name(Requirement(line).name) for line in run}
+    for_tools = for_product | {canonicalize_name(Requirement(line).name) for line in dev}
     broken = []
     for path in tree.python_files():
-        tool = tree.module_name(path) is None
-        declared = {canonicalize_name(Requirement(line).name) for line in (run + dev if tool else run)}
+        declared = for_tools if tree.module_name(path) is None else for_product
         for line, imported in imports(".".join(path.relative_to(tree.ROOT).with_suffix("").parts), path):
             top = imported.partition(".")[0]
             givers = {canonicalize_name(name) for name in provided_by.get(top, [])}

@@ -27,7 +27,7 @@ def test_functions_are_within_the_size_limit() -> None:
     """Decorators and the docstring do not count."""
     long = {}
     for path in tree.product_files():
-        for node in ast.walk(tree.parsed(path)):
+        for node in tree.statements(tree.parsed(path)):
             if isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef):
                 lines = (node.end_lineno or node.lineno) - node.lineno + 1 - _docstring_lines(node)
                 if lines > MAX_FUNCTION_LINES:

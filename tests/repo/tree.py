@@ -60,6 +60,14 @@ def parsed(path: Path) -> ast.Module:
     return ast.parse(path.read_text(encoding="utf-8"), filename=str(path))
 
 
+def statements(node: ast.AST) -> Iterator[ast.AST]:
+    """Yield the statements and clauses below `node`. Unlike `ast.walk`, skip expressions, which are most of a tree."""
+    for block in ("body", "handlers", "cases", "orelse", "finalbody"):
+        for child in getattr(node, block, ()):
+            yield child
+            yield from statements(child)
+
+
 def module_name(path: Path) -> str | None:
     """Return a file's module name, such as `node.core.node`, or None for a tool or test."""
     parts = path.relative_to(ROOT).with_suffix("").parts
@@ -77,7 +85,7 @@ def relative(path: Path) -> str:
 def imports(name: str, path: Path) -> Iterator[tuple[int, str]]:
     """Yield the line number and full name of everything that module `name` imports, inside functions too."""
     package = name if path.name == "__init__.py" else name.rpartition(".")[0]
-    for node in ast.walk(parsed(path)):
+    for node in statements(parsed(path)):
         if isinstance(node, ast.Import):
             yield from ((node.lineno, alias.name) for alias in node.names)
         elif isinstance(node, ast.ImportFrom):

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from pathlib import Path
 
 from model.lab.scenario_file import Scenario, parse
@@ -22,4 +23,9 @@ def find(name: str) -> Path:
 
 def read(path: Path) -> Scenario:
     """Parse a scenario file."""
-    return parse(path.stem, path.read_text(encoding="utf-8"))
+    return _parsed(path.stem, path.read_text(encoding="utf-8"))
+
+
+@cache
+def _parsed(name: str, text: str) -> Scenario:
+    return parse(name, text)

@@ -22,6 +22,16 @@ from sim.faults.labs import Plan
 from sim.world.machine import Machine
 
 
+def start_lab(world: CheckedWorld) -> None:
+    """Start a lab and run it until it has been healthy for 5 s. With busy clients, every further second is costly."""
+    world.start()
+    wait(world, 15)
+    while problems := world.checker.problems():
+        assert world.now < 60 * US_PER_S, problems
+        wait(world, 1)
+    wait(world, 5)
+
+
 def running(plan: Plan, *owners: int, seed: int = 1) -> CheckedWorld:
     """Start a lab and run it until it is healthy. `owners` gives the initial owner of each VM."""
     definition = plan.definition()

@@ -23,7 +23,7 @@ from model.storage.scsi import (
     Write,
 )
 from model.storage.scsi import TestUnitReady as UnitReady
-from tests.san.core.array_driver import A, B, Bench, C
+from tests.san.core.array_driver import BLOCKS, A, B, Bench, C
 
 BLOCK = bytes(BLOCK_BYTES)
 WE, EA, WE_RO, EA_RO, WE_AR, EA_AR = ReservationType
@@ -41,7 +41,7 @@ MEDIUM: list[tuple[Command, str]] = [
     (Write(0, BLOCK), "xx.xx"),
     (CompareAndWrite(0, BLOCK, BLOCK), "xx.xx"),
     (SynchronizeCache(), "xx.xx"),
-    (SetCapacity(1 << 20), "xx.xx"),
+    (SetCapacity(2 * BLOCKS), "xx.xx"),
     (ResetNexus(PathName("B")), "xx.xx"),
 ]
 

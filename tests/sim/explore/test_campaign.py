@@ -26,7 +26,7 @@ def test_invariants_hold_under_random_faults(name: str) -> None:
         assert verdict.counts["acknowledged"] > 20, "too few client requests were served between faults"
 
 
-@pytest.mark.parametrize("seed", range(12))
+@pytest.mark.parametrize("seed", range(amount(6, 12)))
 def test_invariants_hold_in_random_labs(seed: int) -> None:
     """The seeds are fixed. `make nightly` runs a campaign on new ones."""
     plan = random_plan(seed, Plan(minutes=3))

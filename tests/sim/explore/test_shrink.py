@@ -19,7 +19,7 @@ from sim.faults.run_seed import Plan, run_seed
 from sim.faults.schedule import draw
 from sim.scenario.run import run
 
-PLAN = Plan(nodes=4, vms=2, minutes=3, fault_every_s=8)
+PLAN = Plan(nodes=3, vms=1, witness=False, minutes=1.5, fault_every_s=8, operations=())
 
 
 def vote_ignores_candidate_log(patch: pytest.MonkeyPatch) -> None:

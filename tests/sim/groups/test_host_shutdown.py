@@ -15,7 +15,7 @@ from node.core.parts import Parts
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
 from tests.sim.groups.operations import TICKET
-from tests.sim.lab import boots, leader, owners, since, wait
+from tests.sim.lab import boots, leader, owners, since, start_lab, wait
 from tests.sim.regressions import fails_with
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
@@ -27,8 +27,7 @@ def lab(nodes: int = 3, *, drain: bool = True, possible: tuple[NodeId, ...] = ()
     groups = tuple(replace(group, owner=ONE, possible=possible) for group in definition.groups)
     properties = replace(definition.properties, drain_on_shutdown=drain)
     world = CheckedWorld(replace(definition, groups=groups, properties=properties), 1, append_every_us=50_000)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     return world
 
 
@@ -90,8 +89,7 @@ def test_shutdown_does_not_save_vm_that_may_have_been_handed_over() -> None:
     properties = replace(definition.properties, dynamic_quorum=False, dynamic_witness=False)
     groups = tuple(replace(group, owner=ONE) for group in definition.groups)
     world = CheckedWorld(replace(definition, groups=groups, properties=properties), 1, append_every_us=50_000)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     leader(world).deliver(ev.Requested(TICKET, Request(op.Move("D1", "HyperV-2"))))
     source, began = world.machines[ONE], world.now
     while "D1" not in source.core.migrations.moves or not source.core.migrations.moves["D1"].handed():

@@ -16,7 +16,7 @@ from model.values import replace
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
 from tests.sim.groups.operations import TICKET, submit
-from tests.sim.lab import leader, owners, since, wait
+from tests.sim.lab import leader, owners, since, start_lab, wait
 from tests.sim.slow_links import degrade
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
@@ -30,8 +30,7 @@ def lab(*first: int, profile: str = "ws2012r2") -> CheckedWorld:
     maximum = defaults(profile).maximum_parallel_migrations
     properties = replace(definition.properties, profile=profile, maximum_parallel_migrations=maximum)
     world = CheckedWorld(replace(definition, groups=groups, properties=properties), 1, append_every_us=50_000)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     return world
 
 
@@ -131,8 +130,7 @@ def test_compression_halves_memory_copy_time(option: int, mib: int) -> None:
     world = lab(1)
     properties = replace(world.definition.properties, virtual_machine_migration_performance_option=option)
     world = CheckedWorld(replace(world.definition, properties=properties), 1)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     began = world.now
     submit(world, op.Move("D1", "HyperV-2"))
     wait(world, 10)

@@ -20,7 +20,6 @@ from tests.sim.groups.operations import lab
 from tests.sim.lab import leader, owners, send_request, set_group, since, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
-HOUR_S = 3600
 
 
 @pytest.mark.conforms("drain")
@@ -144,15 +143,15 @@ def test_drain_fails_when_rule_forbids_every_other_node() -> None:
 
 @pytest.mark.conforms("failback")
 def test_failback_waits_for_its_window() -> None:
-    """The preferred node returns at 01:00, and the window opens at 03:00."""
-    policy = Policy(auto_failback=True, failback_window_start=3, failback_window_end=4)
+    """The preferred node returns at about 00:10, and the window opens at 01:00."""
+    policy = Policy(auto_failback=True, failback_window_start=1, failback_window_end=2)
     world = lab(1, nodes=2, preferred=(1, 2), D1=policy)
     world.machines[ONE].kill()
-    wait(world, HOUR_S)
+    wait(world, 10 * 60)
     world.machines[ONE].start()
-    wait(world, 1.5 * HOUR_S)
+    wait(world, 45 * 60)
     assert owners(world) == {"D1": TWO}
-    wait(world, HOUR_S)
+    wait(world, 6 * 60)
     assert owners(world) == {"D1": ONE}
 
 

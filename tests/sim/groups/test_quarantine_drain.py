@@ -9,7 +9,7 @@ from model.history.facts import FactKind
 from model.values import replace
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
-from tests.sim.lab import boots, leader, owners, since, wait
+from tests.sim.lab import boots, leader, owners, since, start_lab, wait
 
 THREE = NodeId(3)
 
@@ -20,8 +20,7 @@ def test_quarantined_node_is_drained_by_live_migration() -> None:
     definition = Plan(nodes=4, vms=1, profile="ws2016", properties=properties).definition()
     groups = tuple(replace(group, owner=THREE) for group in definition.groups)
     world = CheckedWorld(replace(definition, groups=groups), 1, append_every_us=50_000)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     before, began = boots(world, "D1"), world.now
     for bus in world.network.buses:
         world.network.cut_bus(THREE, bus, "both")

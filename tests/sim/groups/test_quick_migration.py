@@ -16,7 +16,7 @@ from model.values import replace
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
 from tests.sim.groups.operations import TICKET, submit
-from tests.sim.lab import boots, leader, owners, since, wait
+from tests.sim.lab import boots, leader, owners, since, start_lab, wait
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
@@ -29,8 +29,7 @@ def lab(*policies: Policy, threshold: int = 1000, possible: tuple[NodeId, ...] =
     groups = tuple(replace(g, owner=owner, policy=p, possible=possible) for g, p in both)
     properties = replace(definition.properties, move_type_threshold=threshold)
     world = CheckedWorld(replace(definition, groups=groups, properties=properties), 1, append_every_us=50_000)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     return world
 
 
@@ -146,8 +145,7 @@ def lab_with_short_pending_timeout(*, boot_delay_ms: int = 1000) -> CheckedWorld
     )
     properties = replace(definition.properties, pending_timeout_ms=3000)
     world = CheckedWorld(replace(definition, groups=groups, properties=properties), 1)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     return world
 
 

@@ -27,7 +27,7 @@ from sim.faults.labs import Plan
 from tests.conftest import amount
 from tests.node.core.placement.brute_force import NODES, PLACES, every_placement
 from tests.sim.groups.operations import lab
-from tests.sim.lab import leader, owners, send_request, since, wait
+from tests.sim.lab import leader, owners, send_request, since, start_lab, wait
 
 ONE, TWO, THREE, FOUR, FIVE = (NodeId(n) for n in range(1, 6))
 PAIR = AffinityRule("pair", RuleKind.SAME_NODE, ("D1", "D2"))
@@ -46,8 +46,7 @@ def constrained_lab(
     )
     machines = tuple(replace(node, memory_mb=memory_mb) for node in plan.nodes)
     world = CheckedWorld(replace(plan, nodes=machines, groups=groups, rules=rules), 1)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     return world
 
 
@@ -171,8 +170,7 @@ def test_waiting_vm_keeps_its_place_on_its_node() -> None:
     )
     machines = tuple(replace(node, memory_mb=2048) for node in plan.nodes)
     world = CheckedWorld(replace(plan, nodes=machines, groups=groups, rules=(APART,)), 1)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     assert send_request(world, op.Offline("D1")).ok
     assert send_request(world, op.Move("D2", "HyperV-2")).ok
     began = world.now
@@ -197,8 +195,7 @@ def test_partner_follows_a_vm_that_waits_for_preempted_memory() -> None:
     world = CheckedWorld(
         replace(plan, nodes=nodes, groups=groups, rules=(replace(PAIR, kind=RuleKind.SAME_FAULT_DOMAIN),)), 1
     )
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     began = world.now
     world.machines[ONE].kill()
     wait(world, 90)
@@ -264,8 +261,7 @@ def random_lab(seed: int) -> tuple[CheckedWorld, tuple[Role, ...], tuple[Affinit
     owned = tuple(replace(group, owner=start[group.name]) for group in groups)
     nodes = tuple(replace(node, site=PLACES.get(node.id, ("",))[0]) for node in plan.nodes)
     world = CheckedWorld(replace(plan, nodes=nodes, groups=owned, rules=rules), seed)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     assert owners(world) == start
     return world, groups, rules
 

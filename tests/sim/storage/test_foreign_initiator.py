@@ -25,9 +25,10 @@ from model.storage.scsi import ReservationType
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector, NoSuchTarget
 from sim.faults.labs import Plan
+from tests.conftest import amount
 from tests.sim.storage.foreign_initiator import FOREIGN_KEY, ForeignInitiator
 
-SEEDS = 8
+SEEDS = amount(3, 8)
 
 
 def run_random_faults(seed: int, *, volumes: int = 0) -> CheckedWorld:

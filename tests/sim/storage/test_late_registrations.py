@@ -26,6 +26,7 @@ from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.scenario.run import run
+from tests.conftest import amount
 from tests.sim.lab import leader, since, wait
 from tests.sim.regressions import fails_with
 
@@ -186,7 +187,7 @@ def keep_without_cleanup(
     return (yield from read_keys(paths, lun))
 
 
-@pytest.mark.parametrize("seed", range(1, 6))
+@pytest.mark.parametrize("seed", range(1, 1 + amount(1, 5)))
 def test_owner_removes_late_registration_of_reset_host(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The checker must detect an owner that does not. Such a key affects no VM, and random faults rarely leave one."""
     scenario = parse("registered-too-late", SCENARIO)

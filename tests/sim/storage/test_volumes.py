@@ -15,7 +15,7 @@ from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
-from tests.sim.lab import leader, owners, send_request, wait
+from tests.sim.lab import leader, owners, send_request, start_lab, wait
 from tests.sim.storage.volumes import ONE, THREE, TWO, lab, nodes_registered, since, states, volume
 
 TICKET = 9
@@ -117,8 +117,7 @@ def test_operator_moves_volume_coordinator() -> None:
     definition = Plan(nodes=3, vms=3, volumes=2, on_volumes=3).definition()
     groups = tuple(replace(g, owner=NodeId(n)) for n, g in enumerate(definition.groups, 1))
     world = CheckedWorld(replace(definition, groups=groups), 1, append_every_us=50_000)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     for name in ("Volume1", "Volume2"):
         assert send_request(world, op.MoveCsv(name, "HyperV-3")).ok
     assert "already" in send_request(world, op.MoveCsv("Volume1", "HyperV-3")).text

@@ -8,7 +8,7 @@ from model.values import replace
 from node.core.status import view_of
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
-from tests.sim.lab import wait
+from tests.sim.lab import start_lab
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
 
@@ -18,8 +18,7 @@ def lab(*first: int, paths: int = 1, every_us: int = 50_000) -> CheckedWorld:
     definition = Plan(nodes=3, vms=len(first), volumes=1, on_volumes=len(first), paths=paths).definition()
     groups = tuple(replace(g, owner=NodeId(n)) for g, n in zip(definition.groups, first, strict=True))
     world = CheckedWorld(replace(definition, groups=groups), 1, append_every_us=every_us)
-    world.start()
-    wait(world, 60)
+    start_lab(world)
     return world
 
 
