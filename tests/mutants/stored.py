@@ -81,27 +81,28 @@ def replay(mutant: Mutant, scenario: StoredScenario) -> StoredScenario | None:
     mutant, but a narrow race may need other delays.
     """
     first = scenario.history.seed
-    failure = first_failure(mutant, (replace(scenario.history, seed=seed) for seed in range(first, first + TIMINGS)))
+    histories = (replace(scenario.history, seed=seed) for seed in range(first, first + TIMINGS))
+    try:
+        failure = first_failure(mutant, histories)
+    except CpuLimitExceeded:
+        return None
     if failure is None:
         return None
     history, verdict = failure
     return StoredScenario(history, _summary(verdict.broken), scenario.search_seed)
 
 
-def shrink(mutant: Mutant, search_seed: int, cpu_s: float) -> StoredScenario:
-    """Shrink the history in which a seed of the random search exposes the mutant, for at most `cpu_s`."""
-    failure = first_failure(mutant, histories_of(search_seed))
-    assert failure is not None, f"seed {search_seed} does not expose {mutant.name}"
-    history, verdict = failure
+def shrink(mutant: Mutant, history: History, search_seed: int, cpu_s: float) -> StoredScenario:
+    """Shrink a history that exposes the mutant, for at most `cpu_s`. Raises DoesNotFail."""
     with applied(mutant):
-        shrinker = Shrinker(replace(history, schedule=verdict.performed))
+        shrinker = Shrinker(history)
         with suppress(CpuLimitExceeded), cpu_limit(cpu_s):
             shrinker.shrink()
     return StoredScenario(shrinker.best, _summary(shrinker.verdict.broken), search_seed)
 
 
-def renew(name: str) -> str:
-    """Replay a mutant's scenario and save the seed that works. Return why it needs a new scenario, or ""."""
+def renew(name: str, cpu_s: float = 0) -> str:
+    """Replay a mutant's scenario, shrink it for `cpu_s`, and save it. Return why it needs a new scenario, or ""."""
     mutant = named(name)
     try:
         scenario = replay(mutant, load(mutant))
@@ -109,6 +110,8 @@ def renew(name: str) -> str:
         return str(error)
     if scenario is None:
         return f"{name}: its scenario no longer exposes it"
+    if cpu_s:
+        scenario = shrink(mutant, scenario.history, scenario.search_seed, cpu_s)
     if violation := scenario.history.run().broken:
         return f"{name}: its scenario fails without it: {violation}"
     save(mutant, scenario)
@@ -119,7 +122,10 @@ def rewrite(name: str, search_seed: int, cpu_s: float) -> str:
     """Save a newly shrunk scenario for a mutant. Return what is wrong with the file, or ""."""
     mutant = named(name)
     try:
-        save(mutant, shrink(mutant, search_seed, cpu_s))
+        failure = first_failure(mutant, histories_of(search_seed))
+        assert failure is not None, f"seed {search_seed} does not expose {name}"
+        history, verdict = failure
+        save(mutant, shrink(mutant, replace(history, schedule=verdict.performed), search_seed, cpu_s))
     except (CpuLimitExceeded, DoesNotFail):
         return f"{name}: seed {search_seed} does not end or cannot be replayed; raise search_seed in {path_of(mutant)}"
     return renew(name)

@@ -10,6 +10,7 @@ import statistics
 import time
 from concurrent.futures import FIRST_COMPLETED, Future, ProcessPoolExecutor, wait
 from dataclasses import dataclass, field
+from functools import partial
 from pathlib import Path
 
 import click
@@ -105,10 +106,10 @@ def hunt_all(hunts: list[Hunt], workers: int) -> None:
                 progress(f"... {sum(not hunt.over for hunt in hunts)} to go, now {still}")
 
 
-def without_scenario(mutants: list[Mutant], workers: int) -> list[Mutant]:
+def without_scenario(mutants: list[Mutant], workers: int, shrink_s: float) -> list[Mutant]:
     """Replay the stored scenarios, and return the mutants that need a new one."""
     with ProcessPoolExecutor(workers, initializer=init_worker) as pool:
-        problems = list(pool.map(stored.renew, [mutant.name for mutant in mutants]))
+        problems = list(pool.map(partial(stored.renew, cpu_s=shrink_s), [mutant.name for mutant in mutants]))
     for problem in filter(None, problems):
         progress(problem)
     return [mutant for mutant, problem in zip(mutants, problems, strict=True) if problem]
@@ -141,6 +142,7 @@ def write_table(document: Path) -> None:
 @option("--again", False, "Start each search at the seed that last found the mutant.")
 @option("--refresh", False, "Replay tests/mutants/scenarios/, and search only to replace those that no longer work.")
 @option("--shrink-s", 10.0, "CPU seconds for shrinking each new scenario.")
+@option("--shrink-all", False, "With --refresh, also go on shrinking the scenarios that still work.")
 def command(
     run: BenchRun,
     limit: int,
@@ -150,12 +152,13 @@ def command(
     again: bool,
     refresh: bool,
     shrink_s: float,
+    shrink_all: bool,
 ) -> None:
     if unknown := sorted(set(only) - {mutant.name for mutant in MUTANTS}):
         raise click.UsageError(f"unknown mutant: {', '.join(unknown)}; docs/explanation/mutants.md lists them")
     mutants = [*map(named, only)] or list(MUTANTS)
     if refresh:
-        mutants = without_scenario(mutants, workers)
+        mutants = without_scenario(mutants, workers, shrink_s if shrink_all else 0)
     hunts = [Hunt(mutant, limit, stored.search_seed_of(mutant) if again or refresh else 0) for mutant in mutants]
     unmodified = Hunt(None, 0 if refresh else clean)
     hunt_all([unmodified, *hunts], workers)
