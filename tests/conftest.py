@@ -68,7 +68,10 @@ GROUPS = (
         "tests/scenarios/test_in_simulator.py",
         "tests/analysis/explain/test_own_clusters.py",
         "tests/orchestrator/observe/test_causes.py",
+        "tests/orchestrator/observe/test_routine_events.py",
     ),
+    # These share the syntax tree of each file.
+    ("tests/repo/test_imports.py", "tests/repo/test_names.py", "tests/repo/test_tidy.py"),
 )
 """Tests that one worker runs in turn. Otherwise, each file goes to the next free worker."""
 INDEPENDENT = ("tests/orchestrator/scenario/test_scenarios.py", "tests/clients/test_examples.py")

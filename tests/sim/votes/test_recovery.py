@@ -14,6 +14,7 @@ from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
 from sim.faults.run_seed import Plan, run_seed
 from sim.world.machine import Machine
+from tests.conftest import amount
 from tests.sim.slow_links import delay_array
 
 TICKET = 7
@@ -65,7 +66,7 @@ def test_shutdown_does_not_wait_when_no_node_can_take_vms() -> None:
 @pytest.mark.parametrize("witness", [True, False])
 def test_returning_nodes_do_not_cost_last_node_its_quorum(nodes: int, witness: bool) -> None:
     """New votes count only after their voters have echoed the leader's heartbeat."""
-    for seed in range(6):
+    for seed in range(amount(2, 6)):
         world = CheckedWorld(Plan(nodes=nodes, vms=2, witness=witness).definition(), seed)
         world.start()
         world.run_for(60 * US_PER_S)

@@ -17,6 +17,7 @@ from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.run_seed import Plan
 from sim.scenario.run import run
+from tests.conftest import amount
 from tests.scenarios.files import find
 from tests.sim.lab import leader, owners, running, since, wait
 from tests.sim.regressions import fails_with
@@ -31,7 +32,7 @@ def test_survivors_keep_quorum_with_message_delays_up_to_2_s(nodes: int, slownes
     Two seconds is two heartbeat intervals and less than the detection time. In a fast lab, a 50 ms delay on a busy
     machine has the same effect.
     """
-    for seed in range(12):
+    for seed in range(amount(4, 12)):
         world = CheckedWorld(Plan(nodes=nodes, vms=1).definition(), seed)
         world.start()
         world.run_for(40 * US_PER_S)
