@@ -11,7 +11,8 @@ SHELL := /bin/bash
 
 BIN := .venv/bin
 IMAGE ?= hvcluster:dev
-TEST_JOBS ?= 4
+# Every process collects all tests. Three keep two cores busy while a smoke test waits.
+TEST_JOBS ?= 3
 PYTEST_ARGS ?=
 ARGS ?=
 # Each part of the system tests has its own number of processes, unless the caller sets TEST_JOBS.
@@ -55,7 +56,7 @@ windows-zip: setup-dev ## Build dist/hvcluster-*-windows-x64.zip, which needs no
 
 .PHONY: test
 test: setup-dev ## Lint, types, unit tests, the simulator and a smoke set with real parts (five to ten minutes)
-	$(BIN)/python -m pytest -n $(TEST_JOBS) -m "smoke or not (system or nightly)" $(PYTEST_ARGS)
+	$(BIN)/python -m pytest -n $(TEST_JOBS) -W error -W ignore::ResourceWarning -m "smoke or not (system or nightly)" $(PYTEST_ARGS)
 
 PARTS := test-lab test-containers test-qemu test-powershell test-browser
 .PHONY: test-system $(PARTS)

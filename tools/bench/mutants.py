@@ -158,6 +158,7 @@ def command(
         raise click.UsageError(f"unknown mutant: {', '.join(unknown)}; docs/explanation/mutants.md lists them")
     mutants = [*map(named, only)] or list(MUTANTS)
     if refresh:
+        run.record("mutants", replayed=len(mutants))
         mutants = without_scenario(mutants, workers, shrink_s if shrink_all else 0)
     hunts = [Hunt(mutant, limit, stored.search_seed_of(mutant) if again or refresh else 0) for mutant in mutants]
     unmodified = Hunt(None, 0 if refresh else clean)
