@@ -48,10 +48,13 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 
 @pytest.mark.smoke
 def test_move_clustergroup_moves_a_vm_and_prints_it(lab: Lab) -> None:
-    target = "HV2" if lab.healthy()["owner"] == "HV1" else "HV1"
+    def owner() -> str:
+        return str(json.loads(lab.ok("get", "group", "Web shop", "-o", "json"))[0]["OwnerNode"])
+
+    target = "HV2" if owner() == "HV1" else "HV1"
     table = lab.ok("Move-ClusterGroup", "Web shop", "-Node", target)
     assert table.split()[-4:] == ["Web", "shop", target, "Online"]
-    assert lab.d1()["owner"] == target
+    assert owner() == target
 
 
 def test_powershell_receives_the_values_that_were_typed(lab: Lab) -> None:
