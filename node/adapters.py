@@ -78,6 +78,8 @@ _ARRAY_CUTS: Final = {
     Direction.BOTH: PathDirection.BOTH,
 }
 
+MAX_CALL_DELAYS: Final = 5
+
 
 class Adapters:
     """All I/O of one node. Create it before the driver, then call `attach` and `run`. Implements `EffectHandler`."""
@@ -106,7 +108,9 @@ class Adapters:
             self._bus(name, address, timing, log) for name, address in sorted(addresses.buses.items())
         )
         self._announcer = Announcer(definition, node, self.buses)
-        call_s = timing.delay * timeout_factor(len(addresses.peers)) / US_PER_S
+        probe_s = timing.delay * timeout_factor(len(addresses.peers)) / US_PER_S
+        # A peer that is only busy must not miss this deadline, because it then gets every message over each bus too.
+        call_s = max(probe_s, min(timing.shortest_detection / 2, MAX_CALL_DELAYS * timing.delay) / US_PER_S)
         self.peers = Peers(
             addresses.peers,
             membership=self.membership,
@@ -114,6 +118,7 @@ class Adapters:
             ignored=self.ignored,
             log=log,
             deadline_s=call_s,
+            probe_s=probe_s,
             by_bus=self._send_by_bus,
         )
         self._fragmenter, self._reassembler = Fragmenter(node), Reassembler()

@@ -3,6 +3,7 @@
 - A Save is durable before any later effect is executed.
 - Each turn handles a bounded number of queued events and commits all their saves together, at the position of the first
   save. Saving early is harmless: a crash right afterwards looks like a later crash that lost the effects in between.
+- Heartbeats, and the timer that sends them, overtake other events, so that a busy node does not appear to be dead.
 - A timer fires once and never early. A rescheduled or cancelled timer is not delivered, even if it is already queued.
 - After a service restart, replies to the previous core's requests are dropped.
 
@@ -14,7 +15,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections import deque
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from datetime import datetime
 from pathlib import Path
 from typing import Final, Protocol, TypeAlias
@@ -35,12 +36,15 @@ from .core.interface.events import Event, ProbeOutcome
 from .core.interface.messages import Heartbeat, Message
 from .core.interface.requests import Request
 from .core.interface.saved_state import SavedState
+from .core.node import TICK
 from .timers import Timer, Timers
 
 MAX_INBOX: Final = 20_000
 """The inbox size above which heartbeats and peer messages are dropped: about a minute of traffic from 16 nodes."""
 EVENTS_PER_TURN: Final = 64
 """Limits the events handled in one turn, so that sockets are served and saves are committed regularly."""
+TURN_US: Final = 20_000
+"""A turn starts no new event after this time. On a busy machine, a full turn could outlast the detection time."""
 STALL_US: Final = 200_000
 """A timer this late, or a gap this long within a turn, indicates a stalled process (SIGSTOP, machine suspend)."""
 WAKE_TURNS: Final = 20
@@ -158,7 +162,8 @@ class ClusterService:
         self._log = log
         self._core = make_core(state)
         self._epoch = 1
-        self._inbox: deque[InboxItem] = deque([ev.Started(_time_of_day_us())])
+        self._urgent: deque[InboxItem] = deque([ev.Started(_time_of_day_us())])
+        self._inbox: deque[InboxItem] = deque()
         self._wake = asyncio.Event()
         self._wake.set()
         self._timers = Timers(self._put)
@@ -175,7 +180,7 @@ class ClusterService:
 
     def offer(self, event: Event) -> None:
         """Queue an event, or drop it if the inbox is full."""
-        if len(self._inbox) >= MAX_INBOX:
+        if len(self._urgent) + len(self._inbox) >= MAX_INBOX:
             self.dropped += 1
         else:
             self._put(event)
@@ -234,7 +239,11 @@ class ClusterService:
     def _put(self, event: InboxItem) -> None:
         if isinstance(event, Timer) and time.monotonic_ns() // 1000 - event.at > STALL_US and self._was_suspended():
             self._stalled = True
-        self._inbox.append(event)
+        is_tick = isinstance(event, Timer) and event.name == TICK
+        if is_tick or isinstance(event, ev.HeartbeatReceived | ev.Started):
+            self._urgent.append(event)
+        else:
+            self._inbox.append(event)
         self._wake.set()
 
     def _was_suspended(self) -> bool:
@@ -249,24 +258,33 @@ class ClusterService:
         """Handle queued events. Return True if the process must exit."""
         effects: list[Effect] = []
         saves: list[fx.Save] = []
-        inbox = self._inbox
         before = int(asyncio.get_running_loop().time() * 1e6)  # uvloop: the start of this loop iteration
-        for _ in range(min(len(inbox), EVENTS_PER_TURN)):
+        for queue in self._queues_of_turn():
             now = monotonic_us()
             if now - before > STALL_US and self._was_suspended():
                 self._stalled = True
                 break
             before = now
-            event = inbox.popleft()
+            event = queue.popleft()
             if isinstance(event, Timer):
                 if not self._timers.take(event):
                     continue
                 event = ev.TimerFired(event.name)
             if self._collect(event, effects, saves):
                 break
-        if not inbox:
+        if not self._urgent and not self._inbox:
             self._wake.clear()
         return self._perform(effects, saves)
+
+    def _queues_of_turn(self) -> Iterator[deque[InboxItem]]:
+        """Yield the queue of each event that this turn handles. The buses limit how many heartbeats one turn finds."""
+        for _ in range(len(self._urgent)):
+            yield self._urgent
+        end_us = monotonic_us() + TURN_US
+        for _ in range(min(len(self._inbox), EVENTS_PER_TURN)):
+            yield self._inbox
+            if monotonic_us() >= end_us:
+                return
 
     def _collect(self, event: Event, effects: list[Effect], saves: list[fx.Save]) -> bool:
         """Pass one event to the core and collect its effects. Return True if it restarts the service or exits."""
@@ -395,6 +413,7 @@ class ClusterService:
         self._timers.clear()
         self._handler.end_vms(reason)
         self._handler.end_redirections()
+        self._urgent.clear()
         self._inbox.clear()
         for ticket in tuple(self._tickets):
             text = f"the cluster service on this node restarted ({reason}); the request may have taken effect"

@@ -21,7 +21,7 @@ from functools import partial
 from typing import Final, Protocol
 
 import aiomqtt
-from paho.mqtt.client import MQTTMessageInfo
+from paho.mqtt.client import MQTTMessage, MQTTMessageInfo
 
 from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId
 from model.links.table import Hop, LinkKind
@@ -219,13 +219,13 @@ class MqttBus:
         will = codec.will_bytes(self._membership.cluster_id, self._membership.node, self._incarnation)
         client = _Client(
             *await self._resolve(),
+            deliver=self._deliver,
             identifier=f"{self._membership.cluster_id}-node-{self._membership.node}",
             protocol=aiomqtt.ProtocolVersion.V311,
             will=aiomqtt.Will(self._own_will, will, qos=1),
             logger=_LIBRARY_LOG,
             timeout=RESPONSE_TIMEOUT_S,
             keepalive=self._keepalive_s,
-            queue_type=_delivering_queue(self._deliver),
             socket_options=((socket.IPPROTO_TCP, socket.TCP_NODELAY, 1),),
             **client_options(credentials.own()),
         )
@@ -282,29 +282,27 @@ class MqttBus:
             topic = next(iter(self._unsent))
             client.put(topic, self._unsent.pop(topic), retain=True)
 
-    def _deliver(self, message: aiomqtt.Message) -> None:
-        topic = message.topic.value
+    def _deliver(self, message: MQTTMessage) -> None:
+        topic = message.topic
         if topic == self._own_beat:
             self._unechoed = 0
         if topic in (self._own_beat, self._own_will) or self._cuts.loses(LinkKind.BUS, self._name, Direction.IN):
             return
         self.delivered += 1
-        if self._cuts.shaper.rules and isinstance(message.payload, bytes):
+        if self._cuts.shaper.rules:
             receive = partial(self._receive_message, topic, message)
             self._cuts.send_datagram(self._hop.reverse(), len(message.payload), receive)
         else:
             self._receive_message(topic, message)
 
-    def _receive_message(self, topic: str, message: aiomqtt.Message) -> None:
+    def _receive_message(self, topic: str, message: MQTTMessage) -> None:
         try:
             self._read(topic, message)
         except Rejected as error:
             self._ignored.report(error.reason.value, f"bus {self._name}: {error.sender}", error.detail)
 
-    def _read(self, topic: str, message: aiomqtt.Message) -> None:
+    def _read(self, topic: str, message: MQTTMessage) -> None:
         payload = message.payload
-        if not isinstance(payload, bytes):
-            raise Rejected(IgnoreReason.MALFORMED, "the payload is not bytes", topic)
         if message.retain:
             raise Rejected(IgnoreReason.MALFORMED, "retained message of unknown age", topic)
         if topic.startswith(self._beats):
@@ -339,9 +337,12 @@ class MqttBus:
 class _Client(MqttClient):
     """An aiomqtt client. All access to its private paho client is confined to this class."""
 
-    def __init__(self, hostname: str, port: int, **options: object) -> None:
+    def __init__(self, hostname: str, port: int, *, deliver: Callable[[MQTTMessage], None], **options: object) -> None:
         super().__init__(hostname, port, **options)  # type: ignore[arg-type]  # passed through as they are
         self._client.connect_timeout = CONNECT_S
+        # Reading heartbeats is most of an idle node's work, so they bypass aiomqtt's queue and paho's logging.
+        self._client.on_message = lambda _client, _userdata, message: deliver(message)
+        self._client.disable_logger()
         self._unwritten: deque[MQTTMessageInfo] = deque()
         self._read_one = self._client.loop_read
         self._client.loop_read = self._read  # type: ignore[method-assign, assignment]
@@ -376,27 +377,18 @@ class _Client(MqttClient):
         return len(self._unwritten) < MAX_UNWRITTEN
 
     def put(self, topic: str, payload: bytes, retain: bool = False) -> None:
-        """Queue a QoS 0 message for the next loop iteration.
+        """Send a QoS 0 message now if the socket takes it. On a busy node, the next loop iteration may be far off.
 
         Does not raise if the connection is lost; the reader reports that.
         """
         info = self._client.publish(topic, payload, 0, retain)
         if info.rc == 0:
             self._unwritten.append(info)
+            self._client.loop_write()
 
     def abandon(self) -> None:
         """Close a connection that never received CONNACK. aiomqtt would leave its socket open."""
         self._client.disconnect()
-
-
-def _delivering_queue(deliver: Callable[[aiomqtt.Message], None]) -> type[asyncio.Queue[aiomqtt.Message]]:
-    class DeliveringQueue(asyncio.Queue[aiomqtt.Message]):
-        """A queue that delivers each message instead of storing it."""
-
-        def put_nowait(self, item: aiomqtt.Message) -> None:
-            deliver(item)
-
-    return DeliveringQueue
 
 
 async def _wait_for_disconnect(client: aiomqtt.Client) -> None:

@@ -77,14 +77,16 @@ class Peers:
         ignored: OncePerSender,
         log: Logger,
         deadline_s: float,
+        probe_s: float = 0.0,
         by_bus: ByBus = _discard,
     ) -> None:
-        """Create the queues. `by_bus` sends a payload to a peer over the buses."""
+        """Create the queues. `probe_s`, if set, replaces `deadline_s` for probes. `by_bus` sends over the buses."""
         self._membership = membership
         self._cuts = cuts
         self._ignored = ignored
         self._identity: tuple[StoreId, Incarnation] | None = None
         self._deadline_s = max(MIN_DEADLINE_S, deadline_s)
+        self._probe_s = max(MIN_DEADLINE_S, probe_s or deadline_s)
         self._addresses = dict(addresses)
         self._queues = {node: _PeerQueue(node, self._deadline_s, log, by_bus) for node in addresses}
         self._tasks: asyncio.TaskGroup | None = None
@@ -140,7 +142,7 @@ class Peers:
         outcome = ProbeOutcome.UNKNOWN
         blocked = self._cuts.shaper.blocks((self._hop(node),), HEADER_BYTES)
         if address is not None and not blocked and not self._cuts.loses(LinkKind.PEERS, str(node), Direction.BOTH):
-            outcome = await probe_port(*address, self._deadline_s)
+            outcome = await probe_port(*address, self._probe_s)
         callback(outcome)
 
 

@@ -49,6 +49,9 @@ POLL_S: Final = 0.05
 """The initial polling interval."""
 SLOW_POLL_S: Final = 0.2
 """The polling interval during long waits. It is longer because each poll takes CPU time away from the lab."""
+BUSY_PAUSE_FACTOR: Final = 3
+"""A wait pauses this many times as long as its last poll took, so that it spares nodes that are short of CPU time."""
+MAX_PAUSE_S: Final = 1.5
 OBSTACLE_S: Final = 3.0
 """How long an obstacle must last to end a wait. Its remedy may already be under way, as during a restart."""
 EXPLAIN_S: Final = 1.0
@@ -282,6 +285,7 @@ class Observer:
             while True:
                 asked = clock()
                 snapshot = await self.poll()
+                busy_s = min(BUSY_PAUSE_FACTOR * (clock() - asked), MAX_PAUSE_S)
                 # `obstacles` must see that a guest is still booting, even if the lab has another problem.
                 if clients and (snapshot.definition.real_vms or condition(snapshot)):
                     snapshot = await self._with_clients(snapshot)
@@ -301,9 +305,8 @@ class Observer:
                 if now - began >= deadline_s:
                     consoles = console_tails(self.driver, snapshot.client_errors)
                     raise Failure(Exit.TIMEOUT, f"timed out after {deadline_s:g} s {wait}{consoles}", "see `hvc log`")
-                await asyncio.sleep(
-                    max(POLL_S, min((now - began) / 10, SLOW_POLL_S), POLL_PER_ROUTE_S * len(snapshot.replies) ** 2)
-                )
+                long_wait_s = min((now - began) / 10, SLOW_POLL_S)
+                await asyncio.sleep(max(POLL_S, long_wait_s, busy_s, POLL_PER_ROUTE_S * len(snapshot.replies) ** 2))
 
     @contextlib.asynccontextmanager
     async def explaining(self, description: str) -> AsyncIterator[None]:

@@ -24,7 +24,7 @@ class MqttClient(aiomqtt.Client):
                     self._disconnected.set_exception(error)
 
         def watch() -> None:
-            if client.socket() is sock:
+            if client.socket() is sock and client.want_write():
                 self._loop.add_writer(sock.fileno(), write)
 
         self._loop.call_soon_threadsafe(watch)

@@ -120,6 +120,7 @@ class Election:
         self._no_votes_until = Instant(0)
         self._campaign_timeout_us = 0  # the time limit of our last campaign; 0 once a leader has been elected
         self._pre_vote_started_at = Instant(0)
+        self._pre_vote_pause = 0
         self._campaign_started_at = Instant(0)
         self._rejected_stale_log_at = Instant(0)  # when we last rejected a candidate for its outdated log
 
@@ -268,6 +269,7 @@ class Election:
         state = self.state
         first = state.role is not RaftRole.PRE_CANDIDATE
         state.role = RaftRole.PRE_CANDIDATE
+        pause = self._next_pre_vote_pause(first=first)
         self._reset_votes()
         self._replied = {state.me}
         self._peer_log_ends = {}
@@ -277,13 +279,23 @@ class Election:
         if first:
             self._pre_vote_started_at = now
             self._out.fact(FactKind.PRE_VOTE_STARTED, reason, term=state.term + 1, last_index=log.last_index)
-        pause = 2 * self._timing.stagger * timeout_factor(len(self._context.peer_ids()))
         self._out.timer(TIMER, now + pause + self._stagger())
         transfer = self._transfer_term == state.term
         for node in self._context.peer_ids():
             if self._context.reachable(node):
                 self._out.send(node, PreVote(state.term + 1, log.last_index, log.last_term, transfer))
         self._count_pre_votes(now)
+
+    def _next_pre_vote_pause(self, *, first: bool) -> int:
+        """Return the time until the next pre-vote. It doubles while most reachable peers are too slow to reply."""
+        peers = self._context.peer_ids()
+        shortest = 2 * self._timing.stagger * timeout_factor(len(peers))
+        reachable = [node for node in peers if self._context.reachable(node)]
+        silent = [node for node in reachable if node not in self._replied]
+        doubled = min(2 * self._pre_vote_pause, CANDIDACY_DELAYS * self._timing.delay)
+        is_slow = not first and 2 * len(silent) > len(reachable)
+        self._pre_vote_pause = max(shortest, doubled) if is_slow else shortest
+        return self._pre_vote_pause
 
     def on_timeout_now(self, now: Instant, sender: NodeId, message: TimeoutNow) -> None:
         """Handle a leadership transfer by campaigning immediately."""
