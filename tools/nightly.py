@@ -36,6 +36,7 @@ PARTS: Final = (
     "exhaust",
     "operators",
     "soak",
+    "sound-labs",
     "docker-chaos",
     "swarm",
 )
@@ -61,6 +62,7 @@ def commands(first: int, seeds: int) -> dict[str, list[str]]:
         "install": ["-m", "tools.bench", "install"],
         "operators": ["-m", "tools.bench", "operators"],
         "soak": ["-m", "tools.bench", "soak"],
+        "sound-labs": ["-m", "tools.bench", "sound-labs", f"--logs={OUTPUT / 'sound-labs'}"],
         "docker-chaos": ["-m", "tools.bench", "docker-chaos", f"--logs={OUTPUT / 'containers'}"],
         "swarm": ["-m", "tools.bench", "swarm", "--rounds=3", f"--logs={OUTPUT / 'swarm'}"],
     }

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
+from unittest.mock import Mock
 
 import pytest
 
@@ -174,7 +175,10 @@ def send(term: int) -> fx.Send:
 
 
 @pytest.fixture
-async def drive() -> AsyncIterator[Callable[[Callable[[Event], Sequence[Effect]]], Driven]]:
+async def drive(
+    monkeypatch: pytest.MonkeyPatch,
+) -> AsyncIterator[Callable[[Callable[[Event], Sequence[Effect]]], Driven]]:
+    monkeypatch.setattr("node.driver.TURN_US", 10**9)  # so that a busy machine does not end a turn
     tasks: list[asyncio.Task[None]] = []
 
     def start(on: Callable[[Event], Sequence[Effect]]) -> Driven:
@@ -212,6 +216,19 @@ async def test_saves_of_one_turn_are_committed_together_at_the_first_save(drive:
         driven.service.post(_term(term))
     await driven.until(lambda: len(driven.world.log) == 4)
     assert driven.world.log == ["send 1", "save 1+2+3", "send 2", "send 3"]
+
+
+async def test_heartbeat_overtakes_a_backlog_and_a_long_turn_ends_early(
+    drive: Drive, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.driver.TURN_US", 0)
+    driven = drive(lambda event: [vote(event.term)] if isinstance(event, _Term) else [])
+    for term in (1, 2):
+        driven.service.post(_term(term))
+    driven.service.offer(ev.HeartbeatReceived("A", Mock(Heartbeat)))
+    await driven.until(lambda: len(driven.script.seen) == 4)
+    assert [type(event) for event in driven.script.seen] == [ev.Started, ev.HeartbeatReceived, _Term, _Term]
+    assert driven.world.log == ["save 1", "save 2"]
 
 
 class _Term(ev.PathChanged):

@@ -119,8 +119,9 @@ def test_probe_added_to_a_silent_guest_fails_every_wait_with_the_console(lab: Gu
 
 def test_run_and_sim_run_name_the_guest_that_they_did_not_verify(lab: GuestLab) -> None:
     file = write(lab, OBEDIENT)
-    output = lab.hvc("run", "--trust", file).stdout
-    assert f"passed; {NOT_VERIFIED}" in output
+    done = lab.hvc("run", "--trust", file)
+    output = done.stdout
+    assert (done.returncode, "no request has reached its guest" in output) == (Exit.INCONCLUSIVE, True), output
     assert "note: Guest was turned off, not shut down" in output
     assert "does not run the guest" in lab.hvc("sim", "run", file).stdout
 
