@@ -17,12 +17,8 @@ import pytest
 from click.testing import CliRunner, Result
 
 from model.errors import Exit, Failure
-<<<<<<< HEAD
 from orchestrator.verdict.writes import ReadBackResult
-=======
-from orchestrator.clients.journal_check import JournalVerdict
 from tests.mutants import stored
->>>>>>> main
 from tools.bench import __main__ as bench
 from tools.bench import harness, labs, model_check, mutants
 from tools.bench.harness import BenchRun

@@ -57,6 +57,8 @@ ONE, TWO, THREE, FOUR = (f"HyperV-{number}" for number in (1, 2, 3, 4))
 class FakeLab(FakeLinks):
     """A four-node lab in which node 1 leads and node 2 holds the witness."""
 
+    hosts = None
+
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         super().__init__(lab_for(parse("x", LAB + "[[step]]\nwait_s = 1\n")).definition("x"), monkeypatch)
         self.states = {node.name: ProcessState.RUNNING for node in self.definition.nodes}
@@ -224,8 +226,8 @@ async def test_request_goes_to_via_node_and_refusal_is_reported(lab: FakeLab, mo
 
 
 def test_simulator_only_features_are_all_reported_before_start() -> None:
-    step = '[[step]]\ndo = "drift"\ntarget = "HyperV-1"\namount = 0.001\n'
-    slow = '[[step]]\ndo = "slow_off"\ntarget = "HyperV-1"\namount = 1\n'
+    step = '[[step]]\ndo = "drift"\ntarget = "HyperV-1"\nfraction = 0.001\n'
+    slow = '[[step]]\ndo = "slow_off"\ntarget = "HyperV-1"\ndelay_s = 1\n'
     with pytest.raises(Failure) as raised:
         require_real(parse("a.toml", LAB + step + slow), parse("b.toml", LAB.replace("2", "0") + step))
     assert raised.value.status is Exit.USAGE
