@@ -19,7 +19,10 @@ RUN /opt/hvcluster/bin/pip install --no-deps --no-compile --require-hashes -r re
 FROM libraries AS build
 WORKDIR /src
 COPY . ./
-RUN /opt/hvcluster/bin/pip install --no-deps --no-build-isolation --root /own . \
+# `hvc up --compose` compares the checksums with its own files, and reuses the image if they match.
+RUN mkdir -p /own/opt/hvcluster \
+ && find . -type f -exec sha256sum {} + >/own/opt/hvcluster/sources.sha256 \
+ && /opt/hvcluster/bin/pip install --no-deps --no-build-isolation --root /own . \
  && cp -a /own/. / \
  && /opt/hvcluster/bin/pip check
 

@@ -5,7 +5,7 @@
 #
 #   http://127.0.0.1:8088                       the web console; you can watch without a login
 #   docker compose exec console hvc console --link        prints the link that lets you inject faults
-#   docker compose logs -f orchestrator         the cluster log of all nodes
+#   docker compose logs -f orchestrator         the main events of all nodes
 #   docker compose logs definition ready        why `up` failed
 #   curl localhost:8081                         D1, always at this address
 #   docker compose exec console hvc add vm New            one more VM, at the next port from 18081
@@ -31,6 +31,11 @@ x-logging: &logging # by default the engine never rotates the output of a contai
 x-environment: &environment
   HVC_CREDENTIALS: /credentials
   HVC_CONTAINER_NETWORK: "1" # the bridge networks do not leave this machine, so TLS is optional
+  HVC_LOG_FORMAT: ${HVC_LOG_FORMAT:-text} # or json, which has every entry of the cluster log
+
+x-published: &published >- # the switches' ports, for commands that cannot ask Docker
+  switch:18081:${HVC_ADDED_VM_PORTS-18081-18088}
+  switch:8081:${HVC_VM_PORT-8081}
 
 x-image: &image
   environment: *environment
@@ -64,11 +69,13 @@ x-bus: &bus
 x-node: &node
   <<: *image
   dns_opt: ["timeout:1", "attempts:3"] # Docker's DNS drops queries for a container that is starting
+  # Healthy: a member of a cluster with quorum, or a bare host. The node writes the file every second.
   healthcheck: # each check starts a process, so the buses and the array have none
-    test: ["CMD", "bash", "-c", "exec 3<>/dev/tcp/127.0.0.1/7100"]
+    test: ["CMD", "bash", "-c", "read -r expiry state </tmp/health && echo $$state && ((EPOCHSECONDS < expiry))"]
     interval: 4s
     timeout: 3s
-    retries: 15
+    retries: 2
+    start_period: 30s
 
 services:
   bus-a:
@@ -212,9 +219,13 @@ services:
   # docker compose exec orchestrator hvc status
   orchestrator:
     <<: *image
-    environment: {HVC_INSIDE: /definition/cluster.json, HVC_CREDENTIALS: /credentials/owner}
+    environment:
+      HVC_INSIDE: /definition/cluster.json
+      HVC_CREDENTIALS: /credentials/owner
+      HVC_LOG_FORMAT: ${HVC_LOG_FORMAT:-text}
+      HVC_PUBLISHED: *published
     volumes_from: [definition]
-    command: ["hvc", "log", "--follow"]
+    command: [sh, -c, "case $$HVC_LOG_FORMAT in text) exec hvc log --follow --brief;; *) exec hvc log --follow --json;; esac"]
     networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {}}
     volumes: ["definition:/definition:ro"]
 
@@ -233,6 +244,7 @@ services:
       HVC_INSIDE: /definition/cluster.json
       HVC_PROJECT: ${COMPOSE_PROJECT_NAME}
       HVC_CONSOLE_PORT: ${HVC_CONSOLE_PORT:-8088}
+      HVC_PUBLISHED: *published
       XDG_STATE_HOME: /tmp/state
     volumes_from: [definition]
     command: ["hvc", "console", "--host=console.admin", "--metrics-host=console.watch", "--name=console", "--public-read"]

@@ -18,6 +18,7 @@ x-secret: &secret {uid: "10001", gid: "10001", mode: 0400}
 x-ours: &ours
   environment: &environment
     HVC_CREDENTIALS: /credentials
+    HVC_LOG_FORMAT: ${HVC_LOG_FORMAT:-text} # or json
     HVC_PARTS: "node HyperV-1,node HyperV-2,node HyperV-3"
     HVC_REGENERATE: "hvc new compose lab.toml -o stack.yaml --swarm --port-offset=0 --force"
   logging: &logging {driver: json-file, options: {max-size: 16m, max-file: "2"}}

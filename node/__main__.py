@@ -16,7 +16,8 @@ import grpc.aio
 from hvcluster.v1 import chaos_pb2_grpc, console_pb2_grpc, node_pb2_grpc
 from model.errors import Failure
 from model.operations import Shutdown
-from runtime.process import logs, loop, parent, ready, termination
+from model.status.membership import why_no_member
+from runtime.process import container_health, logs, loop, parent, ready, termination
 from runtime.process.config import BadConfig
 from runtime.process.link_store import LinkStore
 from runtime.process.logs import Logger
@@ -98,7 +99,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
 async def _run(setup: NodeSetup, initial: InitialState, log: Logger) -> int:
     stop = loop.install()
     try:
-        facts = FactLog(setup.config.data, log)
+        facts = FactLog(setup.config.data, log, brief_for=setup.definition if logs.wants_text() else None)
     except OSError as error:
         termination.report(error)
         log.error("cannot open the fact log", error=str(error))
@@ -204,13 +205,30 @@ async def _run_driver(
             links = tasks.create_task(adapters.run(), name="links")
             driver = tasks.create_task(service.run(), name="driver")
             leaving = tasks.create_task(_stop_gracefully(stop, service, driver, setup, log), name="graceful stop")
+            health = tasks.create_task(_report_health(service, setup, log), name="health file")
             await asyncio.wait((driver,))
+            health.cancel()
             adapters.end_vms("the node process is exiting")
             leaving.cancel()
             links.cancel()
     except ExceptionGroup as failures:
         return _report_failure(failures.exceptions[0], log)
     return stop.exit_status
+
+
+async def _report_health(service: ClusterService, setup: NodeSetup, log: Logger) -> None:
+    """Keep the file of Docker's health check up to date, if the node has one."""
+    config = setup.config
+    if config.health_file is None:
+        return
+    while True:
+        await asyncio.sleep(container_health.REFRESH_S)
+        problem = "" if service.definition.bare else why_no_member(service.view(brief=True))
+        try:
+            healthy = not problem or container_health.is_exempt(config.definition, config.node)
+            container_health.write(config.health_file, problem or "up", healthy=healthy)
+        except OSError as error:
+            log.warning("cannot write the health file", error=str(error))
 
 
 def _report_failure(error: Exception, log: Logger) -> int:

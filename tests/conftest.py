@@ -59,6 +59,7 @@ GROUPS = (
         "tests/frontends/console/test_layout_changes.py",
         "tests/frontends/console/test_lessons.py",
         "tests/frontends/console/test_pages.py",
+        "tests/frontends/console/test_page_values.py",
         "tests/frontends/console/test_timeline.py",
     ),
     # These share one lab and its console.

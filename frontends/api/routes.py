@@ -32,6 +32,7 @@ from orchestrator.observe import array_status, explanation, json_models, json_vi
 from orchestrator.observe.inventory import NOUNS, network_state, properties_of
 from orchestrator.observe.json_models import Doc
 from orchestrator.observe.observer import Observer
+from orchestrator.operate.lab_health import lab_snapshot
 
 from . import computers, reference, run_routes, shutdowns, validation
 from .problems import MEDIA_TYPE, ProblemDetails
@@ -119,7 +120,7 @@ def router(monitor: LabMonitor) -> APIRouter:
 
 async def _fresh_status(lab: LiveLab) -> json_models.Status:
     """Query the lab now, because the cached snapshot may be seconds old."""
-    return json_views.as_json(await lab.observer.snapshot(), await lab.driver.addresses())
+    return json_views.as_json(await lab_snapshot(lab.observer), await lab.driver.addresses())
 
 
 def _add_state_routes(api: APIRouter, monitor: LabMonitor) -> None:
@@ -131,7 +132,7 @@ def _add_state_routes(api: APIRouter, monitor: LabMonitor) -> None:
             A new snapshot. A process that does not respond leaves its values null.
         """
         lab = monitor.require_lab()
-        snapshot = await lab.observer.snapshot()
+        snapshot = await lab_snapshot(lab.observer)
         properties = properties_of(snapshot)
         values = {name: getattr(properties, name) for name in properties.__slots__}
         return {**json_views.as_json(snapshot, await lab.driver.addresses()), "properties": values}
@@ -248,7 +249,7 @@ def _add_object_routes(api: APIRouter, monitor: LabMonitor) -> None:
             return array_status.LISTINGS[noun].rows(await array_status.query(lab.observer))
         if as_node is not None:
             await cluster_view(lab, as_node)
-        snapshot = await lab.observer.snapshot()
+        snapshot = await lab_snapshot(lab.observer)
         if NOUNS[noun].needs_cluster:
             require_cluster(snapshot.definition)
         return NOUNS[noun].rows(snapshot, await lab.driver.addresses())

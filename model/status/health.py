@@ -13,7 +13,8 @@ A lab is healthy when:
 - the witness, if there is one, has its vote when the number of nodes is even;
 - every group that should be online is Online, runs on its owner and nowhere else, and is served, as
   `model.status.served` defines it;
-- no Cluster Shared Volume is full, failed, paused or unavailable on a member, or offline while a VM needs it.
+- no Cluster Shared Volume is full, failed, paused or unavailable on a member, or offline while a VM needs it;
+- every guest cluster is healthy. Scenarios and chaos runs check each cluster separately instead.
 
 Evicted nodes, and groups that an operator took offline or paused, are ignored.
 Bare hosts are healthy if they could form a cluster.
@@ -66,13 +67,14 @@ class LabState:
     """Everything that health depends on, at one moment.
 
     `stopped`: the processes that are not running, each with its state ("dead", "frozen"). `client_errors`: the groups
-    that failed a client's request, with the error.
+    that failed a client's request, with the error. `guest_problems`: one for each unhealthy guest cluster.
     """
 
     cluster: ClusterView
     stopped: Mapping[str, str] = field(default_factory=dict)
     array_replies: bool = True
     client_errors: Mapping[str, str] = field(default_factory=dict)
+    guest_problems: tuple[HealthProblem, ...] = ()
 
 
 def verdict(lab: LabState) -> Health:
@@ -106,6 +108,7 @@ def problems(lab: LabState) -> list[HealthProblem]:
         found += _volume_problems(lab.cluster, volume)
     found += _group_problems(lab)
     found += [HealthProblem(loss.subject, loss.text) for loss in redundancy.lost_failover(lab.cluster)]
+    found += lab.guest_problems
     return list(dict.fromkeys(found))
 
 

@@ -16,7 +16,10 @@ from collections.abc import AsyncIterator
 from pathlib import Path
 from typing import Final
 
+from model.cluster.definition import ClusterDefinition
 from model.formats import canonical_json
+from model.history.brief import brief_line
+from model.history.event_ids import Level, level_of
 from model.history.facts import Fact
 from model.values import Value
 from runtime.process import log_rotation
@@ -45,7 +48,11 @@ class NumberedFact(Value):
 class FactLog:
     """Records facts and serves them to readers. The file is written without fsync."""
 
-    def __init__(self, folder: Path, log: Logger, retained: int = MAX_RETAINED) -> None:
+    def __init__(
+        self, folder: Path, log: Logger, retained: int = MAX_RETAINED, *, brief_for: ClusterDefinition | None = None
+    ) -> None:
+        """With `brief_for`, the process log gets only the main events, with the node names of that cluster."""
+        self._brief_for = brief_for
         self._path = folder / FILE_NAME
         self._log = log
         self._ring: deque[NumberedFact] = deque(maxlen=retained)
@@ -70,8 +77,12 @@ class FactLog:
             self._write(_json_line(item, text))
         except OSError as error:
             self._log.error("cannot write to the fact log", error=str(error))
-        about = {f"fact_{key}": value for key, value in fact.about}
-        self._log.info(text, fact=fact.kind.name, event_id=fact.kind.event_id, **about)
+        if self._brief_for is None:
+            about = {f"fact_{key}": value for key, value in fact.about}
+            self._log.info(text, fact=fact.kind.name, event_id=fact.kind.event_id, **about)
+        elif line := brief_line(fact.kind, fact.reason, dict(fact.about), self._brief_for):
+            by_level = {Level.WARNING: self._log.warning, Level.ERROR: self._log.error, Level.CRITICAL: self._log.error}
+            by_level.get(level_of(fact.kind.name), self._log.info)(line)
         self._more.set()
         self._more = asyncio.Event()
 

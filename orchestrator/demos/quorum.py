@@ -7,10 +7,10 @@ from typing import Final
 
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NodeId
+from model.history.brief import with_node_names
 from model.history.facts import FactKind
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.array_status import accepted, writes
-from orchestrator.observe.records import with_node_names
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 

@@ -150,7 +150,7 @@ async def _opened_ports(observer: Observer, vm: str, count: int) -> dict[str, st
     """Return the addresses of a new VM's `count` ports. Some are missing if the switch is down."""
     deadline = time.monotonic() + OPENED_S
     while True:
-        opened = (await observer.driver.addresses()).ports_of(vm)
+        opened = (await observer.driver.addresses()).as_published().ports_of(vm)
         if len(opened) >= count or time.monotonic() > deadline:
             return opened
         await asyncio.sleep(POLL_S)

@@ -35,7 +35,7 @@ from .host_data import HostData
 from .known_layout import KnownLayout
 from .project_record import ProjectRecord, switch_of
 from .state import ProcessRole, ProcessState
-from .switch_ports import DIRECTORY_PORT, SwitchPorts
+from .switch_ports import DIRECTORY_PORT, SwitchPorts, published_addresses
 
 BUS_PORT: Final = 1883
 NODE_PORT: Final = 7100
@@ -129,6 +129,7 @@ class Compose:
         self.host_data = HostData(lambda: self.record.windows)
         self._switch_ports = SwitchPorts()
         self._engine = proxy or Engine()
+        self._is_inside = proxy is not None
         self._network_lock = asyncio.Lock()
         """Serializes network changes. Concurrent changes can make the engine leak an endpoint, which then prevents
         removal of the network.
@@ -158,6 +159,11 @@ class Compose:
     async def host_of(self, name: str) -> str | None:
         """Return the IP address of a process's container, or None if it has none."""
         return (await self._container(name)).address()
+
+    async def published(self, service: str) -> dict[int, Address]:
+        """Return the address on the user's machine for each published port of a service."""
+        found = (await self._engine.containers(self.project)).get(service)
+        return {} if found is None else published_addresses(found.ports)
 
     async def _container(self, name: str) -> Container:
         service = service_of(name, self._role(name))
@@ -205,6 +211,8 @@ class Compose:
             nodes={node: address for node, address in nodes.items() if address is not None},
             san=of(SAN_SERVICE, SAN_PORT, AccessRole.ARRAY),
             resolved={service: ip for service, container in known.items() if (ip := container.address())},
+            published={} if switch is None else published_addresses(switch.ports),
+            switch_name=SWITCH_SERVICE if self._is_inside else "",
         )
 
     def data_directory(self, name: str) -> Path | None:

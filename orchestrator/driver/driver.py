@@ -6,7 +6,7 @@ It is implemented by `local` (processes on this machine), `compose` and `in_cont
 
 from __future__ import annotations
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from enum import Enum
 from pathlib import Path
@@ -62,6 +62,9 @@ class Addresses:
     probe of each real VM that has one. `resolved` has the IP address for each host name that the nodes advertise but
     that only containers can resolve. `floating` has each floating address with the VM that clients reach there, if any;
     its published ports are in `ports`, under its IP address.
+
+    These addresses work in this process. In a lab of containers, `published` has the address on the user's machine for
+    each port of the switch that has one, and `switch_name` is the switch's host name if this process is in the project.
     """
 
     nodes: Mapping[NodeId, Address] = field(default_factory=dict)
@@ -73,6 +76,8 @@ class Addresses:
     probes: Mapping[str, ReadinessProbe] = field(default_factory=dict)
     resolved: Mapping[str, str] = field(default_factory=dict)
     floating: Mapping[FloatingAddress, str | None] = field(default_factory=dict)
+    published: Mapping[int, Address] = field(default_factory=dict)
+    switch_name: str = ""
 
     def of(self, group: str) -> str | None:
         """Return the HOST:PORT that clients of a group connect to, or None if there is none."""
@@ -80,9 +85,27 @@ class Addresses:
         return None if found is None else str(found)
 
     def for_users(self, definition: ClusterDefinition) -> Addresses:
-        """Return a copy without the health check addresses of real VMs, whose clients use `ports`."""
+        """Return `as_published` without the health check addresses of real VMs, whose clients use `ports`."""
         real = definition.real_vms
-        return replace(self, vms={vm: address for vm, address in self.vms.items() if vm not in real})
+        return replace(self, vms={vm: address for vm, address in self.vms.items() if vm not in real}).as_published()
+
+    def as_published(self) -> Addresses:
+        """Return a copy with the client addresses that work from the user's machine, where there are any."""
+        return self._with_clients(lambda address: self.published.get(address.port, address))
+
+    def for_commands(self) -> Addresses:
+        """Return a copy for a child of this process, with client addresses that survive a restart of the switch."""
+        if self.switch_name:
+            return self._with_clients(lambda address: Address(self.switch_name, address.port))
+        return self.as_published()
+
+    def _with_clients(self, convert: Callable[[Address], Address]) -> Addresses:
+        vms = {vm: convert(address) for vm, address in self.vms.items()}
+        services = {role: convert(address) for role, address in self.services.items()}
+        ports = {}
+        for name, opened in self.ports.items():
+            ports[name] = {port: convert(address) for port, address in opened.items()}
+        return replace(self, vms=vms, services=services, ports=ports, published={})
 
     def ports_of(self, group: str) -> dict[str, str]:
         """Return the HOST:PORT for each port of a real VM's guest, in the form of a JSON object."""

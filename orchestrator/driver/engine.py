@@ -47,6 +47,8 @@ class Container:
     image: str
     state: ProcessState
     networks: Mapping[str, str]
+    ports: Sequence[tuple[int, str, int]] = ()
+    """Each published port: its number in the container, and its IP address and number on the engine's machine."""
 
     def address(self) -> str | None:
         """Return the container's IP address on any network that it is still connected to."""
@@ -99,6 +101,11 @@ class Engine:
                     name.removeprefix(f"{project}_"): endpoint["IPAddress"]
                     for name, endpoint in container["NetworkSettings"]["Networks"].items()
                 },
+                [
+                    (port["PrivatePort"], port.get("IP", ""), port["PublicPort"])
+                    for port in container["Ports"] or ()
+                    if "PublicPort" in port
+                ],
             )
             for container in listed
         ]

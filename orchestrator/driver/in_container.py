@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import os
 from collections.abc import Sequence
 from pathlib import Path
 from typing import Final, NoReturn
@@ -37,7 +38,7 @@ from .driver import Address, Addresses, Driver, LabMember, StartMode
 from .host_data import HostData
 from .known_layout import KnownLayout
 from .state import ProcessState
-from .switch_ports import SwitchPorts
+from .switch_ports import SwitchPorts, declared_ports, published_addresses
 
 REMEDY: Final = "use the `console` service (see DOCKER_SOCKET in compose.yaml), or run `docker compose` on the host"
 
@@ -97,7 +98,13 @@ class InContainer:
             clients,
             nodes={node.id: node_address(node.name, self.credentials) for node in self.initial_definition.nodes},
             san=Address("array.storage", SAN_PORT, self.credentials, AccessRole.ARRAY),
+            published=await self.published(SWITCH_SERVICE),
+            switch_name=SWITCH_SERVICE,
         )
+
+    async def published(self, service: str) -> dict[int, Address]:
+        """Return the address on the user's machine for each port of a switch, according to the compose file."""
+        return published_addresses(declared_ports(os.environ.get("HVC_PUBLISHED", ""), service))
 
     async def host_of(self, name: str) -> str | None:
         """Return the host name of a node's or a switch's container."""

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+import re
+from collections import Counter
+from collections.abc import Iterable, Mapping, Sequence
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
@@ -11,6 +13,7 @@ from model.lab.lab import Lab
 from model.values import replace
 from model.vms.guest_network import FloatingAddress, guest_port_name
 from orchestrator.switch import added_ports
+from runtime.process.ports import LOOPBACK
 
 from .driver import Address, Addresses
 from .project_record import ProjectRecord
@@ -65,6 +68,32 @@ def client_addresses(definition: ClusterDefinition, opened: Mapping[str, Address
         elif any(resource.type in SERVICES for resource in group.resources):
             services[group.name] = opened[group.name]
     return Addresses(vms=vms, services=services, ports=guest_ports(definition, opened))
+
+
+def published_addresses(ports: Sequence[tuple[int, str, int]]) -> dict[int, Address]:
+    """Return the address on the user's machine for each port of a container. `ports` is as in `Container`.
+
+    A guest's fixed port is also published as part of a range, whose ports share one offset. The fixed one is chosen.
+    """
+    offsets = Counter(outside - inside for inside, _, outside in ports)
+    found: dict[int, Address] = {}
+    for inside, host, outside in sorted(ports, key=lambda port: (":" in port[1], offsets[port[2] - port[0]], port[2])):
+        reachable = {"": LOOPBACK, "0.0.0.0": LOOPBACK, "::": "::1"}.get(host, host)
+        found.setdefault(inside, Address(reachable, outside))
+    return found
+
+
+def declared_ports(declared: str, service: str) -> list[tuple[int, str, int]]:
+    """Return a service's ports from the words SERVICE:PORT:PUBLISHED of a compose file's HVC_PUBLISHED.
+
+    PUBLISHED is a port or a range. It is empty or 0 if Docker chooses the port, which is then left out.
+    """
+    ports = []
+    for name, inside, first, last in re.findall(r"(\S+):(\d+):([1-9]\d*)(?:-(\d+))?", declared):
+        if name == service:
+            outside = range(int(first), int(last or first) + 1)
+            ports += [(target, LOOPBACK, port) for target, port in enumerate(outside, int(inside))]
+    return ports
 
 
 class SwitchPorts:

@@ -15,7 +15,7 @@ from model.values import replace
 from orchestrator.driver import compose, project_record
 from orchestrator.driver.project_record import ProjectRecord, definition_of, switch_of
 from orchestrator.driver.switch_ports import DIRECTORY_PORT, initial_guest_ports, initial_ports
-from runtime.process import config, durable_files
+from runtime.process import config, container_health, durable_files
 from runtime.process.config import HostPort, ProcessConfig
 from runtime.security import credentials
 
@@ -65,7 +65,9 @@ def configs_of(lab: Lab, definition: Path, *, swarm: bool = False) -> dict[str, 
     guest_nodes = sorted(project_record.record_of(lab).guest_nodes)
     for node in lab.nodes:
         programs = {vm: _program_file(definition, _on_host(vm, node.name)) for vm in guest_nodes}
-        configs[node.name.lower()] = replace(deployment, programs=programs).node_config(lab, node)
+        host = replace(deployment, programs=programs).node_config(lab, node)
+        health_file = None if swarm else container_health.FILE  # a swarm kills an unhealthy container
+        configs[node.name.lower()] = msgspec.structs.replace(host, health_file=health_file)
     configs[compose.SAN_SERVICE] = deployment.array_config(lab, _DATA)
     configs[compose.SWITCH_SERVICE] = deployment.switch_config(lab, cluster.id)
     if has_witness_server:

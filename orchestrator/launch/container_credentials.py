@@ -25,7 +25,10 @@ def are_secure(root: Path) -> bool:
 def issue(root: Path, record: ProjectRecord, *, secure: bool) -> None:
     """Write a folder of credentials for each service below `root`, with the brokers' configuration. Raises Failure."""
     issuer, buses = authority.Authority(root), [authority.bus(name) for name in BUS_NAMES]
-    config = launch.mosquitto_config(compose.BUS_PORT, "0.0.0.0", Path(compose_credentials.ROOT), secure=secure)
+    # While a node is down, `orchestrator` probes every port twice a second, which would flood the brokers' logs.
+    config = launch.mosquitto_config(
+        compose.BUS_PORT, "0.0.0.0", Path(compose_credentials.ROOT), secure=secure, log_connections=False
+    )
     principals = [*buses, authority.ARRAY, authority.WITNESS, *authority.principals_of(record.cluster)]
     for guest in record.guests:
         principals += authority.principals_of(guest, switch_of(guest.name))

@@ -18,7 +18,8 @@ from .launcher import Progress
 SOURCES: Final = Path(__file__).resolve().parents[2]
 """The root of a checkout, or hvcluster/app of a wheel. Both have the Dockerfile."""
 VARIABLE: Final = "HVC_IMAGE"
-_DIGEST_LABEL: Final = "hvcluster.sources"
+_CHECKSUMS: Final = "/opt/hvcluster/sources.sha256"
+"""The Dockerfile lists its sources there, so an image has the list even if Compose or `docker build` made it."""
 _BUILD_VARIABLES: Final = ("PYTHON_IMAGE", "PIP_INDEX_URL", "PIP_TRUSTED_HOST")
 
 
@@ -31,8 +32,8 @@ def ensure(progress: Progress, *, qemu: bool) -> None:
     """Build the image if it is missing or from other sources. One in HVC_IMAGE is never replaced. Raises Failure."""
     chosen = os.environ.get(VARIABLE)
     tag = chosen or default_tag(qemu=qemu)
-    current = [] if chosen else [f"--filter=label={_DIGEST_LABEL}={_digest(_context())}"]
-    if not run_docker("image", "ls", "--quiet", *current, tag).strip():
+    exists = bool(run_docker("image", "ls", "--quiet", tag).strip())
+    if not exists or not (chosen or has_current_sources(tag)):
         progress(f"building the image {tag}, which takes a few minutes the first time")
         build(tag, qemu=qemu)
 
@@ -41,7 +42,7 @@ def build(tag: str, *, qemu: bool) -> None:
     """Run `docker build`, with its progress on standard error. Raises Failure."""
     run_docker("version")
     files = _context()
-    command = ["docker", "build", f"--tag={tag}", f"--label={_DIGEST_LABEL}={_digest(files)}"]
+    command = ["docker", "build", f"--tag={tag}"]
     command += [f"--build-arg={name}" for name in _BUILD_VARIABLES if os.environ.get(name)]
     command += ["--build-arg=WITH_QEMU=1"] if qemu else []
     with tempfile.TemporaryDirectory(prefix="hvc-image-") as folder:
@@ -69,8 +70,11 @@ def _context() -> dict[Path, bytes]:
     return files
 
 
-def _digest(files: dict[Path, bytes]) -> str:
-    digest = hashlib.sha256()
-    for name, content in sorted(files.items()):
-        digest.update(f"{name}\0{len(content)}\0".encode() + content)
-    return digest.hexdigest()[:16]
+def has_current_sources(tag: str) -> bool:
+    """Return True if an image was built from this hvcluster's files. A checkout may have more of them than a wheel."""
+    try:
+        listed = run_docker("run", "--rm", "--network=none", "--entrypoint=cat", tag, _CHECKSUMS)
+    except Failure:  # the image has no list
+        return False
+    own = {f"{hashlib.sha256(content).hexdigest()}  ./{name.as_posix()}" for name, content in _context().items()}
+    return own <= set(listed.splitlines())

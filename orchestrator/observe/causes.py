@@ -14,9 +14,8 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE, NodeId
+from model.history.brief import with_node_names
 from model.history.recorded import RecordedFact, in_time_order
-
-from .records import with_node_names
 
 
 class Trigger(Enum):

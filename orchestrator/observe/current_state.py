@@ -6,6 +6,7 @@ import shlex
 
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import GroupState, ResourceState
+from model.history.brief import with_node_names
 from model.status.cluster_view import group_problem
 from model.status.redundancy import nowhere_to_fail_over
 from model.status.view import GroupView
@@ -14,7 +15,6 @@ from model.storage.volume_resource import DOWN_STATES, describe_down
 
 from . import present_trouble
 from .json_views import group_state
-from .records import with_node_names
 from .snapshot import Snapshot
 
 

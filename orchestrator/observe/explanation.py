@@ -6,6 +6,7 @@ from dataclasses import dataclass
 
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure, find
+from model.history.brief import with_node_names
 from model.history.facts import FactKind
 
 from . import current_state, json_models, records
@@ -13,7 +14,7 @@ from .causes import AssignmentHistory, TimelineEntry, Trigger, creation, explain
 from .json_views import fact_attributes
 from .logs import stamp
 from .observer import Observer
-from .records import Records, with_node_names
+from .records import Records
 from .snapshot import Snapshot
 
 

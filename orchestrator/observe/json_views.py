@@ -84,7 +84,7 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
                 "name": floating.name,
                 "address": floating.address,
                 "holder": vm,
-                "ports": addresses.ports_of(floating.address),
+                "ports": addresses.as_published().ports_of(floating.address),
             }
             for floating, vm in addresses.floating.items()
         ],

@@ -18,13 +18,13 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import PROFILES
 from model.cluster.resources import disk_name
 from model.cluster.vocabulary import NodeId
+from model.history.brief import with_node_names
 from model.history.event_ids import LOG_LEVEL, Level, WindowsEvent, event_of, level_of
 from model.history.recorded import RecordedFact
 from model.lab.lab import BUS_NAMES
 
 from . import json_models
 from .json_views import fact_attributes
-from .records import with_node_names
 from .routine_events import with_event_ids
 
 WITH_SECTIONS: Final = frozenset(PROFILES[PROFILES.index("ws2016") :])

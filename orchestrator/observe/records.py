@@ -9,7 +9,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
-import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from pathlib import Path
@@ -26,7 +25,6 @@ from . import json_models
 from .json_views import fact_attributes
 from .observer import MAX_FACTS, Observer
 
-_NUMBERED: Final = re.compile(r"\bnode (\d+)\b")
 FILES: Final = ("facts.jsonl.1", "facts.jsonl")
 """The fact log files, oldest first. A node rotates its log when the log grows large."""
 
@@ -37,11 +35,6 @@ class Records:
 
     facts: tuple[RecordedFact, ...]
     unread: tuple[NodeId, ...] = ()
-
-
-def with_node_names(text: str, definition: ClusterDefinition) -> str:
-    """Replace each "node N" in `text` with the node's name."""
-    return _NUMBERED.sub(lambda match: definition.node_name(NodeId(int(match[1]))), text)
 
 
 async def read(observer: Observer) -> Records:

@@ -39,6 +39,8 @@ class Snapshot(ClusterView):
     link_faults: tuple[LinkRule, ...] = ()
     """The injected cuts and impairments. Health does not read them; it rests on what the nodes measure."""
     attack: AttackRecord | None = None
+    guest_problems: tuple[health.HealthProblem, ...] = ()
+    """Set by `orchestrator.operate.lab_health`, because an `Observer` sees only one cluster."""
 
     @property
     def silent(self) -> frozenset[str]:
@@ -92,7 +94,7 @@ class Snapshot(ClusterView):
     def lab_state(self) -> health.LabState:
         """Return the lab's state in the form that the health check takes."""
         stopped = {m.name: m.condition for m in self.members if m.state is not ProcessState.RUNNING and m.is_needed}
-        return health.LabState(self, stopped, self.luns is not None, self.client_errors)
+        return health.LabState(self, stopped, self.luns is not None, self.client_errors, self.guest_problems)
 
     def why_unserved(self, name: str) -> str:
         """Return why a VM or role is not served, or "" if it is. The snapshot must include a client check."""

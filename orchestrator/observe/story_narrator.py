@@ -8,10 +8,10 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
+from model.history.brief import with_node_names
 from model.history.facts import FactKind
 from model.history.recorded import RecordedFact
 
-from .records import with_node_names
 from .terminal_narrator import TerminalNarrator
 
 MAX_WIDTH: Final = 100

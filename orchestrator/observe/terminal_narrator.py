@@ -11,11 +11,11 @@ from typing import TYPE_CHECKING, Final
 import click
 
 from model.cluster.definition import ClusterDefinition
+from model.history.brief import with_node_names
 from model.history.recorded import RecordedFact
 from orchestrator.safe_output import Styled, echo, rich_console, styled
 
 from .narrator import Narrator
-from .records import with_node_names
 
 if TYPE_CHECKING:
     from rich.console import RenderableType

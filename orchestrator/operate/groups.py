@@ -8,12 +8,12 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.errors import Exit, Failure, find, not_emulated
+from model.history.brief import with_node_names
 from orchestrator.driver.driver import Addresses
 from orchestrator.driver.local import WITNESS
 from orchestrator.observe.inventory import NOUNS
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.obstacles import to_run
-from orchestrator.observe.records import with_node_names
 from orchestrator.observe.snapshot import Snapshot
 
 from .done import OperationResult

@@ -238,7 +238,15 @@ class ContainerGuestLab(GuestDriver):
             opened = {role: Address(host, port) for role, port in initial_ports(self.initial_definition).items()}
         clients = client_addresses(self.definition, opened)
         host_lab = await self.hosts.addresses()
-        return replace(clients, nodes=await self._node_addresses(), san=host_lab.san, resolved=host_lab.resolved)
+        service = self.switch.lower()
+        return replace(
+            clients,
+            nodes=await self._node_addresses(),
+            san=host_lab.san,
+            resolved=host_lab.resolved,
+            published=await self.hosts.published(service),
+            switch_name=service if host_lab.switch_name else "",
+        )
 
     async def _node_addresses(self) -> dict[NodeId, Address]:
         host = await self.hosts.host_of(SWITCH)

@@ -14,6 +14,7 @@ from hvcluster.v1 import console_pb2
 from model.cluster.real_policy import REAL_SHUTDOWN_S
 from model.cluster.vocabulary import GUEST_SHUTDOWN, GroupState, NodeId, OfflineAction
 from model.errors import Failure
+from model.history.brief import with_node_names
 from model.history.facts import VM_RESUMED_FROM_MEMORY, FactKind
 from model.history.recorded import RecordedFact
 from model.status.view import RunPhase
@@ -147,7 +148,7 @@ def _warning(guest: RunningGuest, recorded: records.Records, after: Snapshot) ->
     if stop is not None:
         if stop.about["cause"] in _CAUSES_WITHOUT_LOSS:
             return ""
-        reason = records.with_node_names(stop.reason, after.definition)
+        reason = with_node_names(stop.reason, after.definition)
     elif successor in resumed:
         return ""
     elif guest.node in recorded.unread:

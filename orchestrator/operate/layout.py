@@ -71,7 +71,7 @@ async def _add_vm(operation: op.AddVm, caller: Caller) -> OperationResult:
 
 async def _address(observer: Observer, vm: str) -> str:
     for _ in range(int(ADDRESS_TIMEOUT_S / POLL_S)):
-        if (address := (await observer.driver.addresses()).of(vm)) is not None:
+        if (address := (await observer.driver.addresses()).as_published().of(vm)) is not None:
             return f" at http://{address}/"
         await asyncio.sleep(POLL_S)
     return ", but the switch has not opened a port for it"

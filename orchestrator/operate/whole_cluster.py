@@ -20,7 +20,9 @@ from orchestrator.observe.snapshot import Snapshot, unverified_note
 
 from . import faults
 from .done import OperationResult
+from .guest_lab import guest_labs
 from .guest_power import shut_down_guests
+from .lab_health import until_lab_healthy
 from .operations import perform
 
 Timeout: TypeAlias = Annotated[float, "Real seconds to wait, regardless of the lab's time scale."]
@@ -101,7 +103,7 @@ async def wait(
     definition = observer.driver.definition
     names = [find("VM", vm, [group.name for group in definition.groups]) for vm in vms]
     if not names:
-        return _healthy(await observer.until_healthy(timeout_s))
+        return _healthy(await until_lab_healthy(observer, timeout_s))
     goal = f"{', '.join(names)} to be online and served"
     snapshot = await observer.until(
         lambda now: all(_served_by(now, name) for name in names),
@@ -118,7 +120,8 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> OperationResul
     """Restart processes, heal links, bring back nodes, VMs and the witness, and wait until the lab is healthy.
 
     VMs stay on their current nodes. Changed settings, such as node weights, are not restored, and a full volume or a
-    damaged disk is not repaired. The timeout applies twice: to quorum, and then to health.
+    damaged disk is not repaired. The timeout applies twice: to quorum, and then to health. Guest clusters are reset
+    in the same way afterwards.
 
     Raises:
         TIMEOUT: The lab did not recover. The message lists its problems.
@@ -143,6 +146,9 @@ async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> OperationResul
         )
         witness = _failed_witness(snapshot)
         if witness is None:
+            for guests in guest_labs(driver):
+                async with Observer(guests) as guest_observer:
+                    await reset(guest_observer, timeout_s)
             return _healthy(snapshot)
         if time.monotonic() >= end:
             raise Failure(Exit.TIMEOUT, f"timed out waiting for {witness} to come online", "see `hvc log`")

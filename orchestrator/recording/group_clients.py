@@ -173,10 +173,11 @@ class GroupClients:
     def endpoints(self) -> dict[str, str]:
         """Return HOST:PORT by the name of each VM and role, or by "NAME:PORT" for guests and floating addresses."""
         found = {}
-        addresses = self.addresses
+        addresses = self.addresses.for_commands()
         for group in self.groups.values():
-            if group.service.address is not None and not group.role.vm.is_real:
-                found[group.client] = group.service.address
+            address = addresses.of(group.role.name)
+            if address is not None and not group.role.vm.is_real:
+                found[group.client] = address
             for port, outside in addresses.ports_of(group.role.name).items():
                 found[f"{group.client}:{port}"] = outside
         for floating in addresses.floating:

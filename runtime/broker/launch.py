@@ -72,7 +72,9 @@ def command(
     return BrokerCommand("embedded", (*embedded, *([OPTION, str(credentials)] if credentials else [])), True)
 
 
-def mosquitto_config(port: int, bind: str, credentials: Path | None = None, *, secure: bool = False) -> str:
+def mosquitto_config(
+    port: int, bind: str, credentials: Path | None = None, *, secure: bool = False, log_connections: bool = True
+) -> str:
     """Return a Mosquitto 2.0 configuration that runs as the current user.
 
     When started by root, Mosquitto would otherwise switch users. That would clear its parent-death signal (see
@@ -93,7 +95,7 @@ def mosquitto_config(port: int, bind: str, credentials: Path | None = None, *, s
         "log_type warning",
         "log_type notice",
         "log_type information",
-        "connection_messages true",
+        f"connection_messages {str(log_connections).lower()}",
         "log_timestamp_format %Y-%m-%dT%H:%M:%S",
     )
     return "\n".join(lines) + "\n"

@@ -111,6 +111,8 @@ class NodeConfig(ProcessConfig, frozen=True, kw_only=True):
     """Whether this is a guest node, which saves its state to the journal service at $HVC_DISK."""
     power_loss_safe: bool = True
     allow_chaos: bool = False
+    health_file: Path | None = None
+    """Where the node reports its membership to Docker's health check."""
 
 
 class ArrayConfig(ProcessConfig, frozen=True, kw_only=True):

@@ -3,6 +3,8 @@
 Only this module imports structlog. Logs are for people; tests, metrics and the cluster log use facts instead. Each line
 has `process`, `cluster` and `node` (if set), the wall time (`time`, UTC), and the monotonic time (`mono_s`), which is
 comparable across the processes of one machine.
+
+With HVC_LOG_FORMAT=text, as in containers, a line has only the time, the level, the message and its values.
 """
 
 import collections
@@ -10,6 +12,7 @@ import contextlib
 import datetime
 import io
 import json
+import os
 import sys
 import time
 from collections.abc import Iterator
@@ -45,6 +48,7 @@ Logger: TypeAlias = FilteringBoundLogger
 Level = Literal["debug", "info", "warning", "error"]
 LEVELS: tuple[Level, ...] = ("debug", "info", "warning", "error")
 _LEVEL_NUMBERS: dict[Level, int] = {"debug": 10, "info": 20, "warning": 30, "error": 40}
+_NOT_VALUES = frozenset(("time", "mono_s", "level", "event", "exception", "process", "cluster"))
 
 
 class _RotatingFile(io.TextIOWrapper):
@@ -79,7 +83,7 @@ def configure(
             structlog.processors.add_log_level,
             structlog.processors.format_exc_info,
             _stamp,
-            _render,
+            _render_text if wants_text() else _render,
         ],
         wrapper_class=structlog.make_filtering_bound_logger(_LEVEL_NUMBERS[level]),
         logger_factory=structlog.WriteLoggerFactory(stream),
@@ -89,6 +93,11 @@ def configure(
     bound = {"process": process, "cluster": cluster, "node": node}
     bind_contextvars(**{key: value for key, value in bound.items() if value is not None})
     return get().bind()  # an unbound logger is assembled again for every line
+
+
+def wants_text() -> bool:
+    """Return True if the environment asks for short, readable lines instead of JSON."""
+    return os.environ.get("HVC_LOG_FORMAT") == "text"
 
 
 def get() -> Logger:
@@ -110,6 +119,17 @@ def _render(_: WrappedLogger, __: str, event: EventDict) -> str:
     except UnicodeEncodeError:  # msgspec refuses surrogates, which are the undecodable bytes of a file name
         line = json.dumps(event, default=str)
     return escape_controls(line)  # JSON leaves DEL and C1 controls as they are
+
+
+def _render_text(_: WrappedLogger, __: str, event: EventDict) -> str:
+    """Return one readable line, followed by the traceback if there is one. Docker adds the name of the process."""
+    own = structlog.contextvars.get_contextvars()
+    words = [event["time"][11:23], event["level"].upper(), str(event["event"])]
+    for key, value in event.items():
+        if key not in _NOT_VALUES and value not in (own.get(key), "", []):
+            words.append(f"{key}={json.dumps(value, default=str)}")
+    lines = [" ".join(words).replace("\n", "\\n"), *event.get("exception", "").splitlines()]
+    return "\n  ".join(map(escape_controls, lines))
 
 
 class OncePerSender:

@@ -212,6 +212,32 @@ async def test_vm_serves_again_after_array_restart(lab: Lab) -> None:
     await lab.served()
 
 
+async def _until_docker_shows(service: str, health: str) -> None:
+    for _ in range(int(WAIT_S)):
+        if f"({health})" in await asyncio.to_thread(engine.compose, PROJECT, "ps", service):
+            return
+        await asyncio.sleep(1)
+    pytest.fail(f"{service} did not become {health}")
+
+
+async def test_evicted_node_is_unhealthy_and_up_still_succeeds(lab: Lab, project: tuple[str, ...]) -> None:
+    owner, _, _ = await lab.owner()
+    node = "HyperV-2" if owner == "HyperV-3" else "HyperV-3"
+    await _until_docker_shows(node.lower(), "healthy")
+    await asyncio.to_thread(_hvc_in, "console", "remove", "node", node, "--force")
+    try:
+        await _until_docker_shows(node.lower(), "unhealthy")
+        await asyncio.to_thread(_compose, *project, "--wait")
+    finally:
+        await asyncio.to_thread(_hvc_in, "console", "add", "node", node)
+
+
+@pytest.mark.parametrize("service", ["orchestrator", "console"])
+async def test_status_in_a_container_shows_the_published_address(lab: Lab, service: str) -> None:
+    status = json.loads(await asyncio.to_thread(_hvc_in, service, "status", "--json"))
+    assert status["groups"][0]["address"] == f"127.0.0.1:{engine.VM_PORT}"
+
+
 @pytest.mark.parametrize("service", ["orchestrator", "console"])
 async def test_killing_orchestrator_or_console_does_not_affect_vm(lab: Lab, service: str) -> None:
     _, _, fencing_token = await lab.owner()
@@ -461,8 +487,8 @@ async def test_console_adds_a_vm_and_moves_its_disk_and_both_survive_kills(
     """A client at the VM's published port loses no write while the owner, the array and the switch are killed."""
     await _post(console, "add-volume", name="Fast", size="256 MiB")
     added, _ = await _post(console, "add-vm", name="Web", storage="new")
-    assert added.endswith(":18081/"), added
     published = engine.compose(PROJECT, "port", "switch", "18081").strip().rpartition(":")[2]
+    assert added.endswith(f"http://127.0.0.1:{published}/"), added
     async with Probe({"Web": Address("127.0.0.1", int(published))}, interval_s=0.05) as probe:
         assert await probe.until_acknowledged("Web", 0.0, WAIT_S)
         assert (await _post(console, "move-storage", vm="Web", to="Fast"))[0] == "the disk of Web is on Fast"
@@ -494,7 +520,10 @@ def test_added_vms_keep_their_disks_and_ports_after_down_and_up(project: tuple[s
         return done.stdout
 
     def port_of(added: str) -> int:
-        return int(added.rpartition(":")[2].strip("/\n"))
+        """Return the switch's own port behind the printed address, which Docker chooses anew at each start."""
+        published = asyncio.run(Compose(PROJECT).published("switch"))
+        (port,) = (port for port, address in published.items() if f"http://{address}/" in added)
+        return port
 
     on_host("status", "--wait", "60")
     first = port_of(on_host("add", "vm", "Mail", "--storage", "new"))

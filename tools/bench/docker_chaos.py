@@ -42,6 +42,7 @@ async def command(run: BenchRun, minutes: float, seed: int, secure: bool, logs: 
     build = "--no-build" if os.environ.get("HVC_IMAGE") else "--build"
     # Docker chooses the published ports, because two projects cannot share them.
     variables = {"HVC_VM_PORT": "0", "HVC_ADDED_VM_PORTS": "", "HVC_CONSOLE_PORT": "0"}
+    variables["HVC_LOG_FORMAT"] = "json"  # the saved logs need every fact
     if secure:
         variables[SECURE_VARIABLE] = "1"
     await remove(project, *file)  # leftovers of a killed run

@@ -3004,7 +3004,8 @@ class Calls(ABC):
         """Restart processes, heal links, bring back nodes, VMs and the witness, and wait until the lab is healthy.
 
         VMs stay on their current nodes. Changed settings, such as node weights, are not restored, and a full volume
-        or a damaged disk is not repaired. The timeout applies twice: to quorum, and then to health.
+        or a damaged disk is not repaired. The timeout applies twice: to quorum, and then to health. Guest clusters
+        are reset in the same way afterwards.
 
         Args:
             timeout_s: Real seconds to wait, regardless of the lab's time scale.

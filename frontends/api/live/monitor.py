@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import re
 import time
 from collections.abc import Callable, Iterator, Sequence
 from typing import Final
@@ -29,7 +28,6 @@ from model.status.health import LabState
 from model.status.served import CHECK_TIMEOUT_S, NO_REPLY
 from model.values import replace
 from orchestrator.driver.driver import Address, Driver
-from orchestrator.driver.local import Local
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe import json_models, json_views, records
 from orchestrator.observe.observer import STATUS_TIMEOUT_S, Observer
@@ -37,6 +35,7 @@ from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import OperationResult
 from orchestrator.operate.guest_lab import guest_labs
 from orchestrator.operate.guest_power import reporting_power_cuts
+from orchestrator.operate.lab_health import for_guest_cluster, with_guests
 
 TIMED_FAULTS: Final = ("kill", "freeze")
 """Actions that stop a process immediately, so the time of the action is the exact start of the failover."""
@@ -173,17 +172,26 @@ class LiveLab:
     async def follow_guest(self, driver: Driver) -> None:
         """Monitor one of the lab's guest clusters whenever it is running, until cancelled."""
         name = driver.definition.name
-        hosts = self.driver.directory.name if isinstance(self.driver, Local) else self.driver.definition.name
+        seen: Snapshot | None = None
 
         def retarget(text: str) -> str:
-            return self.retarget(re.sub(r"`(hvc [^`]*)`", rf"`\1 --lab {hosts}/{name}`", text))
+            return self.retarget(for_guest_cluster(text, driver))
+
+        def changed() -> None:
+            nonlocal seen
+            newest = self.guests[name].snapshot
+            if newest is not None and newest is not seen:
+                if seen is None or newest.unhealthy() != seen.unhealthy():
+                    self._stale.set()  # the lab's health includes that of its guest clusters
+                seen = newest
+            self._notify()
 
         while True:
             with contextlib.suppress(Failure):  # the guest cluster is not running
                 async with Observer(driver) as observer:
                     guest = self.guests[name] = LiveLab(observer, retarget)
                     try:
-                        with guest.listening(self._notify):
+                        with guest.listening(changed):
                             await guest.follow()
                     finally:
                         del self.guests[name]
@@ -314,6 +322,8 @@ class LiveLab:
             await self._wait_for_quiet()
             seen, began = self._fact_count, time.monotonic()
             snapshot, addresses = await self.observer.snapshot(), await self.driver.addresses()
+            guests = [(guest.driver, guest.snapshot) for guest in self.guests.values() if guest.snapshot is not None]
+            snapshot = with_guests(snapshot, guests)
             status = json_views.as_json(snapshot, addresses)
             self._show(snapshot, status)
             if seen == self._fact_count:  # otherwise newer facts supersede the snapshot

@@ -58,9 +58,10 @@ def _command(noun: str, summary: str, cmdlet: str) -> click.Command:
 
 async def _snapshot(driver: Driver) -> tuple[Snapshot, Addresses]:
     from orchestrator.observe.observer import Observer
+    from orchestrator.operate.lab_health import lab_snapshot
 
     async with Observer(driver) as observer:
-        return await observer.snapshot(), await driver.addresses()
+        return await lab_snapshot(observer), await driver.addresses()
 
 
 def _show(

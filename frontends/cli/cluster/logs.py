@@ -13,9 +13,11 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import SECONDS, LabSelector, lab_options
+from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.formats.suggestions import suggest
+from model.history.brief import brief_line
 from model.history.event_ids import EVENTS, level_of
 from model.history.facts import FactKind
 from model.history.recorded import RecordedFact, in_time_order
@@ -208,8 +210,11 @@ def events(
     help="Show only entries of this kind, such as GROUP_ASSIGNED.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
+@click.option("--brief", is_flag=True, help="Show only the main events, in short lines.")
 @lab_options
-def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: bool, selector: LabSelector) -> None:
+def log(
+    follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: bool, brief: bool, selector: LabSelector
+) -> None:
     """Print the logs of all nodes, merged by time.
 
     The logs of dead nodes are read from disk.
@@ -218,6 +223,8 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
     hvc log -f -k GROUP_ASSIGNED -k VM_ONLINE
     hvc log --node HyperV-2
     """
+    if brief and as_json:
+        raise Failure(Exit.USAGE, "--brief cannot be combined with --json", "remove one of them")
     for kind in kinds:
         if kind.upper() not in FactKind.__members__:
             remedy = suggest(kind, FactKind.__members__) or "`hvc log --json` shows the kind of each entry"
@@ -232,8 +239,12 @@ def log(follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: b
         async with Observer(driver) as observer:
             async for entry in _facts(observer, follow):
                 if (not ids or entry.node in ids) and (not wanted or entry.kind in wanted):
-                    name = driver.definition.node_name(entry.node)
-                    click.echo(json.dumps(as_model(entry, driver.definition)) if as_json else _log_line(entry, name))
+                    if as_json:
+                        click.echo(json.dumps(as_model(entry, driver.definition)))
+                    elif brief:
+                        _print_main_event(entry, driver.definition)
+                    else:
+                        click.echo(_log_line(entry, driver.definition.node_name(entry.node)))
 
     asyncio.run(work(selector.driver()))
 
@@ -263,6 +274,14 @@ async def _facts(observer: Observer, follow: bool) -> AsyncIterator[RecordedFact
             ready, pending[:] = sorted(pending, key=in_time_order), []
             for entry in ready:
                 yield entry
+
+
+def _print_main_event(entry: RecordedFact, definition: ClusterDefinition) -> None:
+    from orchestrator.observe.logs import stamp
+
+    kind = FactKind.__members__.get(entry.kind)
+    if kind is not None and (text := brief_line(kind, entry.reason, entry.about, definition)):
+        click.echo(f"{stamp(entry.wall_us, form='%H:%M:%S')} {definition.node_name(entry.node)}  {text}")
 
 
 def _log_line(entry: RecordedFact, name: str) -> str:

@@ -52,25 +52,26 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
     async def work(driver: Driver) -> int:
         from orchestrator.observe.observer import Observer
         from orchestrator.observe.snapshot import unverified_note
+        from orchestrator.operate.lab_health import lab_snapshot, until_lab_healthy
 
         if watch:
-            await _watch(driver, show_all=show_all)
+            await _watch(selector, driver, show_all=show_all)
         async with Observer(driver) as observer:
-            snapshot = await observer.snapshot() if wait is None else await observer.until_healthy(wait)
+            snapshot = await lab_snapshot(observer) if wait is None else await until_lab_healthy(observer, wait)
             addresses = await driver.addresses()
         if as_json:
             from orchestrator.observe import json_views
 
             click.echo(json.dumps(json_views.as_json(snapshot, addresses), indent=2))
         elif check:
-            problems = summarize(snapshot.unhealthy())
+            problems = selector.qualify(summarize(snapshot.unhealthy()))
             line = f"{driver.definition.name} is {snapshot.verdict().value}{problems and f': {problems}'}"
             line += "; the hosts are not in a cluster" if snapshot.replies and snapshot.definition.bare else ""
             line += unverified_note(snapshot.unverified(), "; ")
             warning = warning_line(snapshot)
             click.echo(f"{line}; {warning}" if warning else line)
         else:
-            safe_output.rich_console().print(_screen(driver, snapshot, addresses, show_all=show_all))
+            safe_output.rich_console().print(_screen(selector, driver, snapshot, addresses, show_all=show_all))
         if check:
             return [*Health].index(snapshot.verdict())
         return Exit.OK if snapshot.replies else Exit.UNREACHABLE
@@ -78,22 +79,27 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
     return asyncio.run(work(selector.driver()))
 
 
-def _screen(driver: Driver, snapshot: Snapshot, addresses: Addresses, *, show_all: bool) -> RenderableType:
+def _screen(
+    selector: LabSelector, driver: Driver, snapshot: Snapshot, addresses: Addresses, *, show_all: bool
+) -> RenderableType:
     from frontends.cli.terminal import tables
 
-    return tables.status(snapshot, addresses, show_all=show_all, guest=driver.hosts is not None)
+    return tables.status(
+        snapshot, addresses, show_all=show_all, guest=driver.hosts is not None, qualify=selector.qualify
+    )
 
 
-async def _watch(driver: Driver, *, show_all: bool) -> None:
+async def _watch(selector: LabSelector, driver: Driver, *, show_all: bool) -> None:
     from rich.live import Live
 
     from orchestrator.observe.observer import Observer
+    from orchestrator.operate.lab_health import lab_snapshot
 
     async with Observer(driver) as observer:
         with Live(console=safe_output.rich_console(), screen=True, auto_refresh=False) as live:
             while True:
-                snapshot, addresses = await observer.snapshot(), await driver.addresses()
-                live.update(_screen(driver, snapshot, addresses, show_all=show_all), refresh=True)
+                snapshot, addresses = await lab_snapshot(observer), await driver.addresses()
+                live.update(_screen(selector, driver, snapshot, addresses, show_all=show_all), refresh=True)
                 await asyncio.sleep(REFRESH_S)
 
 

@@ -11,6 +11,7 @@ from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import LabSelector, current_driver, json_option, lab_options
 from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure, find
+from model.history.brief import with_node_names
 from orchestrator.driver.driver import Driver
 
 from .logs import warn_unreadable
@@ -105,7 +106,7 @@ async def _explain_node(driver: Driver, name: str, *, as_json: bool) -> None:
             "node": definition.node_name(fact.node),
             "fact": fact.kind,
             "change": node_history.label(fact),
-            "reason": records.with_node_names(fact.reason, definition),
+            "reason": with_node_names(fact.reason, definition),
         }
         for fact in node_history.recent_changes(found.facts, node)
     ]

@@ -4,14 +4,16 @@ from __future__ import annotations
 
 import asyncio
 import os
+import time
 from pathlib import Path
 
 import click
 
 from frontends.cli.terminal.options import SECONDS, trust_option
+from model.cluster.vocabulary import NodeStatus
 from model.errors import Exit, Failure
 from model.formats.counts import count
-from runtime.process import loop
+from runtime.process import container_health, loop
 
 from .host_access import host_access
 from .lab_files import print_not_emulated, read_lab
@@ -94,7 +96,12 @@ def ready(lab: Path, definition_file: Path, timeout: float | None) -> None:
     from orchestrator.launch import container_mounts
 
     parsed = read_lab(lab, trusted=True, edit=container_mounts.relocate)  # `definition` has checked it
-    asyncio.run(until_served(parsed, InContainer(definition_file), timeout))
+    snapshot = asyncio.run(until_served(parsed, InContainer(definition_file), timeout))
+    has_run_before = container_health.exemptions_file(definition_file).exists()
+    excluded = [node.id for node in snapshot.nodes if node.outside or node.status is NodeStatus.QUARANTINED]
+    container_health.exempt(definition_file, excluded)
+    if has_run_before:  # Docker may still show a node as unhealthy, and `up --wait` would fail at once
+        time.sleep(container_health.NOTICED_S)
     click.echo(f"{parsed.name} is up")
 
 

@@ -9,7 +9,7 @@ import shutil
 import subprocess
 import sys
 import time
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from pathlib import Path
 
 import click
@@ -19,11 +19,10 @@ from frontends.cli.terminal.new_file import write_new
 from frontends.cli.terminal.options import LabSelector, progress
 from model.errors import Exit, Failure
 from model.lab.lab import Lab
-from model.values import replace
 from orchestrator.driver import compose, compose_projects
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.compose_projects import run_docker
-from orchestrator.driver.driver import Address, Addresses
+from orchestrator.driver.driver import Addresses
 from orchestrator.launch import compose_file, container_image, container_mounts
 from orchestrator.launch.compose_file import ComposeOptions
 from orchestrator.observe.observer import Observer
@@ -96,7 +95,7 @@ def _require_own(project: str, file: Path) -> None:
 
 
 def start(lab: Lab, lab_file: Path, project: str, variables: Mapping[str, str], *, fresh: bool, trust: bool) -> str:
-    """Start a lab with `docker compose up --wait`, and return its project. Raises Failure."""
+    """Start a lab with `docker compose up`, which waits for `ready`, and return its project. Raises Failure."""
     run_docker("compose", "version", remedy="install Docker's Compose plugin")
     file, project = _file_for(lab, lab_file, project, trust=trust)
     container_image.ensure(progress, qemu=bool(lab.real_vms))
@@ -106,7 +105,7 @@ def start(lab: Lab, lab_file: Path, project: str, variables: Mapping[str, str], 
     if fresh:
         asyncio.run(compose.remove(project))
     began = time.time()
-    command = ["docker", "compose", "-p", project, *files, "up", "--wait", "--no-build", "--remove-orphans"]
+    command = ["docker", "compose", "-p", project, *files, "up", "--detach", "--no-build", "--remove-orphans"]
     progress(shlex.join(command))
     if subprocess.call(command, stdout=sys.__stderr__, env={**os.environ, **variables}):
         logs = ("logs", "--no-log-prefix", f"--since={began:.3f}", "definition", "ready")
@@ -119,42 +118,20 @@ def start(lab: Lab, lab_file: Path, project: str, variables: Mapping[str, str], 
     return project
 
 
-async def observe(lab: Lab, project: str) -> tuple[Snapshot, Addresses, list[str]]:
-    """Return a project's state, its VMs' published addresses, and lines about its guests' roles and its console."""
+async def observe(project: str) -> tuple[Snapshot, Addresses, list[str]]:
+    """Return a project's state, its addresses, and lines about its guests' roles and its console."""
     driver = Compose(project)
     async with Observer(driver) as observer:
         snapshot = await observer.snapshot(retry=True)
-    published = _published(project, compose.SWITCH_SERVICE, lab.fixed_guest_ports.values())
-    addresses = _as_published(published, await driver.addresses())
+    addresses = await driver.addresses()
     lines = []
     for guests in guest_labs(driver):
-        roles = _as_published(_published(project, guests.switch.lower()), await guests.addresses())
+        roles = (await guests.addresses()).as_published()
         lines += [f"{role} in {guests.definition.name}, serving http://{at}/" for role, at in roles.vms.items()]
-    for console in _published(project, "console").values():
+    for console in (await driver.published("console")).values():
         link = f"docker compose -p {project} exec console hvc console --link"
         lines.append(f"console at {console}; `{link}` prints the login link")
     return snapshot, addresses, lines
-
-
-def _as_published(published: Mapping[int, Address], addresses: Addresses) -> Addresses:
-    """Replace the switch's own addresses with those on this machine, where they are published."""
-    guest_ports = {}
-    for vm, opened in addresses.ports.items():
-        guest_ports[vm] = {port: published.get(address.port, address) for port, address in opened.items()}
-    vms = {vm: published.get(address.port, address) for vm, address in addresses.vms.items()}
-    return replace(addresses, vms=vms, ports=guest_ports)
-
-
-def _published(project: str, service: str, fixed: Collection[int] = ()) -> dict[int, Address]:
-    """Return the address for each port of a service. Of two addresses, the one with a `fixed` port is chosen."""
-    found = {}
-    for container in run_docker("compose", "-p", project, "ps", "--quiet", service).split():
-        for line in run_docker("port", container).splitlines():
-            target, _, address = line.partition("/tcp -> ")
-            host, _, port = address.rpartition(":")
-            if address and (int(target) not in found or int(port) in fixed):
-                found[int(target)] = Address(host, int(port))
-    return found
 
 
 def stop(selector: LabSelector, *, purge: bool, turn_off: bool) -> None:

@@ -21,7 +21,7 @@ from frontends.cli.terminal.options import (
     timeout_or_default,
     trust_option,
 )
-from model.cluster.vocabulary import NodeState
+from model.cluster.vocabulary import NodeState, NodeStatus
 from model.errors import Exit, Failure
 from model.formats.counts import count
 from model.lab.lab import Lab
@@ -146,7 +146,7 @@ def _up_in_containers(
         variables["HVC_TIMEOUT"] = str(timeout_s)
     project = containers.start(lab, file, project, variables, fresh=fresh, trust=trust)
     containers.print_differences(lab)
-    snapshot, addresses, lines = asyncio.run(containers.observe(lab, project))
+    snapshot, addresses, lines = asyncio.run(containers.observe(project))
     if snapshot.replies:
         _print_summary(lab, snapshot, addresses, f" --compose --project {project}", lines)
     else:  # as with Docker Desktop and rootless engines
@@ -156,13 +156,16 @@ def _up_in_containers(
     return Exit.OK
 
 
-async def until_served(lab: Lab, driver: Driver, timeout_s: float | None) -> None:
-    """Wait as `hvc up` does for a lab whose processes Docker has started. Raises Failure."""
+async def until_served(lab: Lab, driver: Driver, timeout_s: float | None) -> Snapshot:
+    """Wait as `hvc up` does for a lab whose processes Docker has started, and return its state. Raises Failure."""
     with reporting(print_progress):
-        _, blocked = await _settle(lab, driver, await timeout_or_default(timeout_s, driver))
+        snapshot, blocked = await _settle(lab, driver, await timeout_or_default(timeout_s, driver))
     for cluster in blocked:
-        if not _only_paused(cluster):
-            raise Failure(Exit.REFUSED, "\n".join(cluster.obstacles.values()), "see `hvc status --compose`")
+        text = "\n".join(cluster.obstacles.values())
+        if not _only_idle_nodes(cluster):
+            raise Failure(Exit.REFUSED, text, "see `hvc status --compose`")
+        print_progress(text)
+    return snapshot
 
 
 async def bring_up(
@@ -281,7 +284,7 @@ async def _settle(lab: Lab, driver: Driver, timeout_s: float) -> tuple[Snapshot,
         except Blocked as error:
             snapshots.append(error.snapshot)
             blocked.append(error)
-            if not _only_paused(error):  # a guest cluster may lack the VMs that it needs
+            if not _only_idle_nodes(error):  # a guest cluster may lack the VMs that it needs
                 break
     return snapshots[0], blocked
 
@@ -289,6 +292,13 @@ async def _settle(lab: Lab, driver: Driver, timeout_s: float) -> tuple[Snapshot,
 def _only_paused(blocked: Blocked) -> bool:
     """Return True if the only obstacles are paused nodes. Like an offline VM, they are an operator's choice."""
     return set(blocked.obstacles) <= {node.name for node in blocked.snapshot.nodes if node.state is NodeState.PAUSED}
+
+
+def _only_idle_nodes(blocked: Blocked) -> bool:
+    """Return True if the only obstacles are paused or quarantined nodes, so that every VM is served."""
+    nodes = blocked.snapshot.nodes
+    idle = {node.name for node in nodes if node.state is NodeState.PAUSED or node.status is NodeStatus.QUARANTINED}
+    return set(blocked.obstacles) <= idle
 
 
 def print_progress(text: str) -> None:

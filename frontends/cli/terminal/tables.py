@@ -6,6 +6,7 @@ The layout fits 80 columns. Long lists are shortened to the rows that need atten
 from __future__ import annotations
 
 import math
+from collections.abc import Callable
 from typing import Final
 
 from rich.console import Group, RenderableType
@@ -42,18 +43,28 @@ MAX_ROWS: Final = 8
 """Lists of problems, groups and LUNs that are longer than this are shortened."""
 
 
-def status(snapshot: Snapshot, addresses: Addresses, *, show_all: bool = False, guest: bool = False) -> RenderableType:
-    """Return the full status screen. Set `guest` for a guest cluster, whose groups are roles rather than VMs."""
+def status(
+    snapshot: Snapshot,
+    addresses: Addresses,
+    *,
+    show_all: bool = False,
+    guest: bool = False,
+    qualify: Callable[[str], str] = str,
+) -> RenderableType:
+    """Return the full status screen. Set `guest` for a guest cluster, whose groups are roles rather than VMs.
+
+    `qualify` adds the options that select this lab to the commands in a remedy.
+    """
     noun = "roles" if guest or any(group.resources for group in snapshot.definition.groups) else "VMs"
     limit = None if show_all else MAX_ROWS
     sections = (
-        [_verdict(snapshot, noun), *_problems(snapshot, limit), *_unverified(snapshot)],
-        _attack(snapshot),
-        _link_faults(snapshot, limit),
+        [_verdict(snapshot, noun), *_problems(snapshot, limit, qualify), *_unverified(snapshot)],
+        _attack(snapshot, qualify),
+        _link_faults(snapshot, limit, qualify),
         _quorum(snapshot),
         [_hosts(snapshot) if snapshot.definition.bare else _nodes(snapshot, noun)],
         _groups(snapshot, addresses, limit),
-        _floating_addresses(addresses),
+        _floating_addresses(addresses.as_published()),
         _warnings(snapshot, limit),
         _luns(snapshot, limit),
         _front_ends(addresses),
@@ -79,27 +90,32 @@ def _is_online(snapshot: Snapshot, row: GroupView) -> bool:
     return group_state(snapshot, row) == "ONLINE" and not snapshot.why_unserved(row.name)
 
 
-def _problems(snapshot: Snapshot, limit: int | None) -> list[RenderableType]:
+def _problems(snapshot: Snapshot, limit: int | None, qualify: Callable[[str], str]) -> list[RenderableType]:
     """List the problems, starting with their causes. A failed group is listed once, with its next retry."""
     failures = snapshot.problems()
     failed = {failure.name for failure in failures}
-    lines = [problem.text for problem in health.problems(snapshot.lab_state()) if problem.subject not in failed]
-    lines += map(_failure, failures)
+    lines = [
+        qualify(problem.text) for problem in health.problems(snapshot.lab_state()) if problem.subject not in failed
+    ]
+    lines += [_failure(failure, qualify) for failure in failures]
     grid = Table.grid(padding=(0, 1))
     for line in lines[:limit]:
         grid.add_row(Text("  !", "yellow"), Text(line))
     return [grid, *_more(len(lines) - grid.row_count, "hvc status --all")] if lines else []
 
 
-def _attack(snapshot: Snapshot) -> list[RenderableType]:
+def _attack(snapshot: Snapshot, qualify: Callable[[str], str]) -> list[RenderableType]:
     attack = attack_status(snapshot)
     if attack is None:
         return []
     state = "is attacking this lab" if attack["running"] else "has left these changes; undo them with `hvc heal --all`"
-    return [Text(f"`{attack['command']}` {state}", "yellow"), *(Text(f"  {change}") for change in attack["changes"])]
+    return [
+        Text(f"`{attack['command']}` {qualify(state)}", "yellow"),
+        *(Text(f"  {change}") for change in attack["changes"]),
+    ]
 
 
-def _link_faults(snapshot: Snapshot, limit: int | None) -> list[RenderableType]:
+def _link_faults(snapshot: Snapshot, limit: int | None, qualify: Callable[[str], str]) -> list[RenderableType]:
     rows = []
     for node in snapshot.definition.nodes:
         for fault in link_faults(snapshot, node.id):
@@ -108,7 +124,7 @@ def _link_faults(snapshot: Snapshot, limit: int | None) -> list[RenderableType]:
     grid = Table.grid(padding=(0, 2))
     for row in rows[:limit]:
         grid.add_row(*map(Text, row))
-    title = Text("Injected link faults (`hvc heal --all` ends them)", "yellow")
+    title = Text(qualify("Injected link faults (`hvc heal --all` ends them)"), "yellow")
     return [title, grid, *_more(len(rows) - grid.row_count, "hvc status --all")] if rows else []
 
 
@@ -117,14 +133,15 @@ def _unverified(snapshot: Snapshot) -> list[RenderableType]:
     return [Text(note, "yellow")] if note else []
 
 
-def _failure(problem: OnlineProblem) -> str:
+def _failure(problem: OnlineProblem, qualify: Callable[[str], str]) -> str:
     if problem.retry_s is None:
         retry = "no automatic retry"
     else:
         retry = "will retry when this is resolved"
         if problem.retry_s:
             retry = f"next retry in {format_seconds(math.ceil(problem.retry_s))}"
-    return f"{problem.name}: {problem.reason}; {retry}.\nTo retry now: {problem.remedy}"
+    command = qualify(f"`{problem.remedy}`").strip("`")
+    return f"{problem.name}: {qualify(problem.reason)}; {retry}.\nTo retry now: {command}"
 
 
 def _more(count: int, command: str) -> list[RenderableType]:

@@ -22,8 +22,8 @@ from frontends.console.state.commands import Command, commands_for, move_targets
 from frontends.console.state.disks import disk_sections
 from frontends.console.state.events import ClusterEvent, events_of, newest_events
 from frontends.console.state.items import describe, lab_items, level_of, node_state, url_of, whole_scene
+from model.history.brief import with_node_names
 from orchestrator.observe import causes, explanation
-from orchestrator.observe.records import with_node_names
 
 MAX_STEPS: Final = 60
 MAX_NODE_EVENTS: Final = 4

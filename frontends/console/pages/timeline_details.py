@@ -17,8 +17,8 @@ from frontends.console.pages.widgets import pill
 from frontends.console.state.recordings import IncidentRecording
 from model.cluster.definition import ClusterDefinition, Role
 from model.history.bars import BarState, DownPhase, Outage
+from model.history.brief import with_node_names
 from orchestrator.observe import causes, explanation
-from orchestrator.observe.records import with_node_names
 
 MAX_STEPS: Final = 60
 """The maximum number of facts or log lines in an explanation."""

@@ -181,7 +181,9 @@ export default {
     },
     users() {
       const found = {};
-      for (const { lun } of Object.values(this.now.groups)) found[lun] = (found[lun] || 0) + 1;
+      for (const { luns } of Object.values(this.now.groups)) {
+        for (const lun of new Set(luns)) found[lun] = (found[lun] || 0) + 1;
+      }
       return found;
     },
     rails() {

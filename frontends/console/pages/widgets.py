@@ -11,11 +11,11 @@ from nicegui import events, ui
 from frontends.api.live.scene import Scene, changes
 from frontends.console.state.items import as_shown
 from frontends.console.state.viewable import Viewable
+from model.history.brief import with_node_names
 from model.history.facts import FactKind
 from model.history.recorded import RecordedFact
 from model.status.health import Health
 from orchestrator.observe.narrator import FAILOVER_FACTS
-from orchestrator.observe.records import with_node_names
 
 
 def pill(text: str, tone: str) -> str:

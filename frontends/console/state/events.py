@@ -16,10 +16,10 @@ from frontends.console.state.items import title
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.formats.counts import count
+from model.history.brief import with_node_names
 from model.history.event_ids import Level, level_of
 from model.history.facts import FactKind
 from model.history.recorded import PROCESS, RecordedFact
-from orchestrator.observe.records import with_node_names
 
 MAX_EVENTS: Final = 5_000
 SAME_EVENT_US: Final = 5_000_000

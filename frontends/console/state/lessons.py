@@ -20,6 +20,7 @@ from frontends.api.live.monitor import LiveLab
 from frontends.api.live.scene import Scene, nested
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure, unexpected
+from model.history.brief import with_node_names
 from model.history.facts import FactKind
 from model.history.recorded import RecordedFact
 from orchestrator.demos import catalogue, lab_files
@@ -28,7 +29,6 @@ from orchestrator.demos.stage import Stage, open_stage
 from orchestrator.demos.steps import DemoStep, StepAnnouncement
 from orchestrator.launch import launcher
 from orchestrator.observe.narrator import Narrator
-from orchestrator.observe.records import with_node_names
 
 FOLDER: Final = ".lessons"
 """The subfolder of the labs directory that holds lessons. No lab can have this name."""

@@ -16,11 +16,11 @@ from model.cluster.creation import CONTACT_REMEDY, HOSTS_DISAGREE
 from model.cluster.properties import resiliency_us
 from model.formats.counts import count
 from model.formats.wording import name_list
+from model.history.brief import with_node_names
 from model.history.recorded import PROCESS
 from model.status import health, redundancy
 from model.status.view import VolumeView
 from model.storage.volume_resource import DOWN_STATES
-from orchestrator.observe.records import with_node_names
 
 MAX_NAMES: Final = 3
 _RESTART_LABELS: Final = {"dead": "Start", "frozen": "Thaw"}
@@ -65,7 +65,8 @@ def notices(lab: LiveLab) -> list[Notice]:
         problems = [problem.text for problem in health.problems(guest.lab_state)]
         if problems:
             headline = f"Guest cluster {guest.definition.name} is not healthy:"
-            found.append(Notice("wait", headline, f"{health.summarize(problems, MAX_NAMES)}."))
+            text = guest.retarget(health.summarize(problems, MAX_NAMES))
+            found.append(Notice("wait", headline, f"{text}."))
     if unprotected := redundancy.warnings(state.cluster):
         found.append(Notice("plain", "Not every VM can fail over:", f"{health.summarize(unprotected, MAX_NAMES)}."))
     return found
@@ -80,6 +81,7 @@ def _explained_subjects(lab: LiveLab, state: health.LabState) -> set[str]:
     subjects.update(name for name, group in scene["groups"].items() if group["owner"] in troubled_nodes)
     subjects.update(name for name, space in state.cluster.spaces().items() if space.full)
     subjects.update(volume.name for volume in _down_volumes(lab))
+    subjects.update(problem.subject for problem in state.guest_problems)
     for notice in _volumes(lab):
         if notice.tone == "bad":
             subjects.update(_vms_on(lab, notice.item))

@@ -47,7 +47,7 @@ def test_up_names_a_paused_node_and_returns_once_the_vms_run(fresh: Lab) -> None
     assert f"serving http://{fresh.d1()['address']}/" in done.stdout
     waited = fresh.run("wait")
     assert waited.returncode == Exit.REFUSED
-    assert "`hvc resume HyperV-3`" in waited.stderr
+    assert "`hvc resume HyperV-3 --lab ONE`" in waited.stderr
 
 
 @pytest.mark.system

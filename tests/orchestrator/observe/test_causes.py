@@ -9,13 +9,13 @@ import pytest
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
+from model.history.brief import with_node_names
 from model.history.facts import Fact, FactKind
 from model.history.recorded import RecordedFact
 from model.lab import lab_file
 from model.lab.template import render
 from orchestrator.observe.causes import AssignmentHistory, FailoverPhase, Trigger, explain
 from orchestrator.observe.explanation import format_lines, summary
-from orchestrator.observe.records import with_node_names
 from tests.scenarios.files import ALL, find, read
 from tests.scenarios.simulations import played
 

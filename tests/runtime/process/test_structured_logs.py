@@ -3,6 +3,8 @@
 import json
 from pathlib import Path
 
+import pytest
+
 from runtime.process import logs
 
 
@@ -49,3 +51,10 @@ def test_invalid_messages_are_logged_per_sender_at_powers_of_ten(tmp_path: Path)
         ("foreign cluster", "node-3"): 1,
         ("malformed", once.OTHERS): 2,
     }
+
+
+def test_text_format_has_one_short_line_per_entry(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("HVC_LOG_FORMAT", "text")
+    path = tmp_path / "node.log"
+    logs.configure("node", cluster="lab", node="HyperV-1", file=path).warning("bus\nlost", bus="A\x1b", count=0)
+    assert path.read_text().partition(" ")[2] == 'WARNING bus\\nlost bus="A\\u001b" count=0\n'

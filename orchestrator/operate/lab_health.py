@@ -1,0 +1,79 @@
+"""The health of a whole lab, which includes that of its guest clusters."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+import shlex
+import time
+from collections.abc import Sequence
+from typing import Final
+
+from model.errors import Failure
+from model.status import health
+from model.values import replace
+from orchestrator.driver.driver import Driver
+from orchestrator.driver.local import Local
+from orchestrator.observe.observer import Observer
+from orchestrator.observe.obstacles import to_health
+from orchestrator.observe.snapshot import Snapshot
+
+MAX_REASONS: Final = 3
+
+
+async def lab_snapshot(observer: Observer) -> Snapshot:
+    """Return `observer.snapshot()` with the problems of the lab's guest clusters. Raises Failure."""
+    drivers = _guest_clusters(observer.driver)
+    hosts, *guests = await asyncio.gather(observer.snapshot(), *map(_snapshot_of, drivers))
+    return with_guests(hosts, list(zip(drivers, guests, strict=True)))
+
+
+def with_guests(hosts: Snapshot, guests: Sequence[tuple[Driver, Snapshot]]) -> Snapshot:
+    """Return the hosts' snapshot with one problem for each guest cluster that is not healthy."""
+    found = []
+    for driver, snapshot in guests:
+        problems = health.problems(snapshot.lab_state())
+        if not problems:
+            continue
+        with_remedy = to_health(snapshot, 0.0)
+        texts = dict.fromkeys(with_remedy.get(problem.subject, problem.text) for problem in problems)
+        reasons = health.summarize(list(texts), MAX_REASONS)
+        subject = f"guest cluster {snapshot.definition.name}"
+        text = f"{subject} is {snapshot.verdict().value}: {reasons} (see `hvc status`)"
+        found.append(health.HealthProblem(subject, for_guest_cluster(text, driver)))
+    return replace(hosts, guest_problems=tuple(found)) if found else hosts
+
+
+async def until_lab_healthy(observer: Observer, timeout_s: float) -> Snapshot:
+    """Wait until the hosts and then the guest clusters are healthy. Raises Failure as `Observer.until` does."""
+    end = time.monotonic() + timeout_s
+    snapshot = await observer.until_healthy(timeout_s)
+    for driver in _guest_clusters(observer.driver):
+        try:
+            async with Observer(driver) as guests:
+                await guests.until_healthy(max(0.0, round(end - time.monotonic(), 1)))
+        except Failure as error:
+            text = f"guest cluster {driver.definition.name}: {for_guest_cluster(error.text, driver)}"
+            raise Failure(error.status, text, for_guest_cluster(error.remedy, driver)) from None
+    return snapshot
+
+
+def for_guest_cluster(text: str, guests: Driver) -> str:
+    """Add `--lab` to the commands in a message about a guest cluster, which would otherwise act on its hosts."""
+    name = guests.initial_definition.name
+    if isinstance(guests.hosts, Local):  # another lab may have a guest cluster of the same name
+        name = f"{guests.hosts.directory.name}/{name}"
+    return re.sub(r"`(hvc (?![^`]* --lab )[^`]*)`", lambda found: f"`{found[1]} --lab {shlex.quote(name)}`", text)
+
+
+def _guest_clusters(driver: Driver) -> Sequence[Driver]:
+    if isinstance(driver, Local) and not driver.directory.guests():
+        return ()
+    from .guest_lab import guest_labs  # loads every driver and operation, which would slow down `hvc status`
+
+    return guest_labs(driver)
+
+
+async def _snapshot_of(driver: Driver) -> Snapshot:
+    async with Observer(driver) as observer:
+        return await observer.snapshot()
