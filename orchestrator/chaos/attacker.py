@@ -22,7 +22,7 @@ from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.links import bypass_warnings
 from orchestrator.operate.requests import OutgoingRequest
 from orchestrator.recording.recorder import RunRecorder
-from orchestrator.recording.schedule import Schedule
+from orchestrator.recording.schedule import FaultSchedule
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.requests import reply_to
 from orchestrator.verdict.failovers import FailoverEnding
@@ -53,7 +53,7 @@ class Attacker:
         clusters: Sequence[ClusterUnderTest],
         attacks: Sequence[Attack],
         recorder: RunRecorder,
-        schedule: Schedule,
+        schedule: FaultSchedule,
         stop: asyncio.Event,
         *,
         recovery_s: float,

@@ -25,7 +25,7 @@ from orchestrator.driver.driver import Driver
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.recording.judged_run import JudgedRun, judged_run
 from orchestrator.recording.recorder import RecorderOptions, RunRecorder
-from orchestrator.recording.schedule import Schedule
+from orchestrator.recording.schedule import FaultSchedule
 from orchestrator.recording.visible_faults import link_fault, process_faults
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.run import attached, attacking, healthy_limit_s, until_healthy
@@ -118,7 +118,7 @@ class ChaosRun:
         if require_failover:
             rounds = itertools.chain([opening_round(matching, start[0])], rounds)
         recorder = self._recorder(clusters, replace(options.criteria, require_failover=require_failover))
-        schedule = Schedule(self._driver.definition.properties.time_scale)
+        schedule = FaultSchedule(self._driver.definition.properties.time_scale)
         healthy_s = await healthy_limit_s(clusters)
         async with judged_run(recorder, healthy_s, watch_faults=False, variables=options.lab_variables) as run:
             self.began.set()
@@ -168,7 +168,7 @@ def _is_settled(snapshot: Snapshot) -> bool:
     return snapshot.has_leader and (not problems or has_faults or is_paused or needs_operator)
 
 
-def _schedule_start(start: Sequence[Snapshot], recorder: RunRecorder, schedule: Schedule) -> None:
+def _schedule_start(start: Sequence[Snapshot], recorder: RunRecorder, schedule: FaultSchedule) -> None:
     """Begin the schedule with the state that a lab file cannot hold: link faults, and which groups are online."""
     for snapshot in start:
         for group in snapshot.groups:
@@ -183,7 +183,7 @@ def _schedule_start(start: Sequence[Snapshot], recorder: RunRecorder, schedule: 
                 schedule.action(step)
 
 
-def _result(run: JudgedRun, verdict: RunVerdict, start: Sequence[Snapshot], schedule: Schedule) -> ChaosResult:
+def _result(run: JudgedRun, verdict: RunVerdict, start: Sequence[Snapshot], schedule: FaultSchedule) -> ChaosResult:
     definition = start[0].definition
     omits = list(dict.fromkeys(schedule.omitted))
     unmet = [check.name for check in verdict.problems]

@@ -16,7 +16,7 @@ from model.scenario.actions import Submit
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.requests import send
 from orchestrator.recording.recorder import RunRecorder
-from orchestrator.recording.schedule import Schedule
+from orchestrator.recording.schedule import FaultSchedule
 from orchestrator.scenario.cluster import ClusterUnderTest
 
 SUSPENDED: Final = {"failover_threshold": 1000, "quarantine_threshold": 0}
@@ -24,7 +24,7 @@ SUSPENDED: Final = {"failover_threshold": 1000, "quarantine_threshold": 0}
 
 @contextlib.asynccontextmanager
 async def suspended(
-    clusters: Sequence[tuple[ClusterUnderTest, Snapshot]], recorder: RunRecorder, schedule: Schedule
+    clusters: Sequence[tuple[ClusterUnderTest, Snapshot]], recorder: RunRecorder, schedule: FaultSchedule
 ) -> AsyncIterator[None]:
     """Set SUSPENDED in each healthy cluster, hosts first, and restore the values afterwards. Raises Failure."""
 

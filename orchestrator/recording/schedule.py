@@ -9,7 +9,7 @@ from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_rep
 from model.values import replace
 
 
-class Schedule:
+class FaultSchedule:
     """The steps so far. A scenario's times are at Windows Server's speed, so real times are divided by the scale.
 
     `omitted` describes what has happened but has no step.

@@ -15,7 +15,7 @@ from runtime.process.link_store import wall_clock_us
 
 from .recorder import POLL_S as CLUSTER_POLL_S
 from .recorder import RunRecorder
-from .schedule import Schedule
+from .schedule import FaultSchedule
 from .visible_faults import VisibleFault, link_fault, process_fault, process_faults, stopped_group
 
 POLL_S: Final = 0.2
@@ -28,7 +28,7 @@ class FaultWatcher:
     def __init__(self, recorder: RunRecorder) -> None:
         self._recorder = recorder
         self._driver = recorder.clusters[rec.HOSTS].observer.driver
-        self.schedule = Schedule(self._driver.definition.properties.time_scale)
+        self.schedule = FaultSchedule(self._driver.definition.properties.time_scale)
         self._active: dict[str, tuple[int, VisibleFault]] = {}
         self._instances: dict[str, str] = {}
         self._polling = asyncio.Lock()

@@ -19,6 +19,8 @@ from runtime.process.link_store import LinkStore
 class FakeLinks:
     """The part of a `Driver` that link faults need."""
 
+    hosts = None
+
     def __init__(self, definition: ClusterDefinition, monkeypatch: pytest.MonkeyPatch) -> None:
         self.definition = definition
         self.link_store = LinkStore()

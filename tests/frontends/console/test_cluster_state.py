@@ -82,7 +82,7 @@ def record(lab: LiveLab, at_s: float, node: int, kind: str, /, **about: object) 
 @pytest.fixture
 def lab() -> LiveLab:
     """A healthy lab without processes. HV-1 is the leader, and HV-2 runs the VM."""
-    lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=DEFINITION))))
+    lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=DEFINITION, hosts=None))))
     record(lab, 1, 1, "LEADER_ELECTED", term=1)
     for node in NODES:
         record(lab, 1, node.id, "SERVICE_STARTED")
@@ -198,7 +198,9 @@ def test_events_are_in_time_order_when_facts_arrive_late(lab: LiveLab) -> None:
 def test_events_of_a_guest_cluster_are_listed_with_those_of_its_hosts(lab: LiveLab) -> None:
     """Both clusters have a node 1, so each event names the node of its own cluster. They share the array."""
     inner = replace(DEFINITION, name="APP", nodes=(NodeDefinition(NodeId(1), "APP-1"),))
-    guest = lab.guests["APP"] = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner))))
+    guest = lab.guests["APP"] = LiveLab(
+        cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner, hosts=None)))
+    )
     before = event_count(lab)
     for at_s, cluster in ((10, lab), (11, guest), (12, lab)):
         record(cluster, at_s, 1, "DISK_PREEMPTED", lun=at_s)
@@ -214,7 +216,9 @@ def guest(lab: LiveLab) -> LiveLab:
     """A guest cluster of `lab`. Its only node is the VM on HV-2, and it runs the role Orders."""
     nodes, roles = (NodeDefinition(NodeId(1), "SQL 01"),), (Role("Orders", VirtualDisk(LunId(11))),)
     inner = ClusterDefinition("APP", "app", nodes, roles, witness_lun=LunId(10))
-    guest = lab.guests["APP"] = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner))))
+    guest = lab.guests["APP"] = LiveLab(
+        cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner, hosts=None)))
+    )
     record(guest, 3, 1, "LEADER_ELECTED", term=1)
     record(guest, 3, 1, "NODE_UP", peer=1)
     record(guest, 4, 1, "GROUP_ASSIGNED", group="Orders", owner=1, fencing_token=1)
@@ -309,7 +313,7 @@ def test_windows_time_undoes_the_time_scale() -> None:
 def test_full_volume_has_a_notice_with_its_remedy_and_metrics() -> None:
     """Its VM is shown as Paused-Critical, and the commands for the VM's checkpoint are valid."""
     definition = replace(DEFINITION, groups=(on_volume(DEFINITION.groups[0], 0, DEFINITION.volumes),))
-    lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=definition))))
+    lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=definition, hosts=None))))
     record(lab, 1, 1, "LEADER_ELECTED", term=1)
     record(lab, 2, 1, "GROUP_ASSIGNED", group="SQL 01", owner=2, fencing_token=1)
     record(lab, 2, 2, "VM_ONLINE", group="SQL 01", fencing_token=1)

@@ -57,8 +57,6 @@ ONE, TWO, THREE, FOUR = (f"HyperV-{number}" for number in (1, 2, 3, 4))
 class FakeLab(FakeLinks):
     """A four-node lab in which node 1 leads and node 2 holds the witness."""
 
-    hosts = None
-
     def __init__(self, monkeypatch: pytest.MonkeyPatch) -> None:
         super().__init__(lab_for(parse("x", LAB + "[[step]]\nwait_s = 1\n")).definition("x"), monkeypatch)
         self.states = {node.name: ProcessState.RUNNING for node in self.definition.nodes}
