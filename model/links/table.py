@@ -90,6 +90,7 @@ class AttackChange(Value):
         guests: The name of the guest cluster, or "" for the host cluster.
         original: A property's earlier value.
         links: The links that a link fault acts on.
+        value: The value that the run has given a property. Any other is an operator's, and stays.
     """
 
     kind: AttackChangeKind
@@ -97,6 +98,7 @@ class AttackChange(Value):
     guests: str = ""
     original: int = 0
     links: tuple[LinkRule, ...] = ()
+    value: int = 0
 
     @property
     def is_setting(self) -> bool:

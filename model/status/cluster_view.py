@@ -12,6 +12,7 @@ from dataclasses import dataclass
 from functools import cached_property
 
 from model.cluster.definition import ClusterDefinition
+from model.cluster.properties import Properties, with_changes
 from model.cluster.vocabulary import US_PER_MS, GroupState, MigrationState, NodeId
 from model.storage.space import Space
 
@@ -68,6 +69,11 @@ class ClusterView:
     def has_leader(self) -> bool:
         """Whether any node reports that it is the leader and has quorum."""
         return any(view.quorum and view.leader == node for node, view in self.replies.items())
+
+    @property
+    def properties(self) -> Properties:
+        """The cluster's properties, with the changes that operators have made."""
+        return with_changes(self.definition.properties, () if self.best is None else self.best.changes)
 
     @property
     def nodes(self) -> tuple[NodeView, ...]:

@@ -10,7 +10,6 @@ from collections.abc import AsyncIterator, Sequence
 from typing import Final
 
 from model import operations as op
-from model.cluster.properties import with_changes
 from model.errors import Failure
 from model.scenario.actions import Submit
 from orchestrator.observe.snapshot import Snapshot
@@ -30,15 +29,19 @@ async def suspended(
 
     async def restore(cluster: ClusterUnderTest, values: dict[str, int]) -> None:
         try:
-            await _set(cluster, values)
+            current = (await cluster.observer.poll_all()).properties
+            # An operator's change during the run stays.
+            if untouched := {
+                name: value for name, value in values.items() if getattr(current, name) == SUSPENDED[name]
+            }:
+                await _set(cluster, untouched)
         except Failure as error:
             problem = f"the thresholds of {cluster.driver.definition.name} were not restored ({error.text})"
             recorder.note(f"{problem}; run `hvc heal --all`")
 
     async with contextlib.AsyncExitStack() as stack:
         for number, (cluster, snapshot) in enumerate(clusters):
-            assert snapshot.best is not None, "the cluster is healthy"
-            properties = with_changes(snapshot.definition.properties, snapshot.best.changes)
+            properties = snapshot.properties
             wanted = {name: value for name, value in SUSPENDED.items() if getattr(properties, name) != value}
             if not wanted:
                 continue

@@ -36,7 +36,7 @@ WAIT_S: Final = 120.0
 class AttackClaim:
     """A run's claim on a lab with its guest clusters. All methods raise Failure.
 
-    `inherited` has the changes that an earlier run had left.
+    `inherited` has the changes that an earlier run had left, and that no operator has replaced since.
     """
 
     def __init__(self, driver: Driver, command: str) -> None:
@@ -74,8 +74,13 @@ class AttackClaim:
         """Store a change that is about to be made. A property keeps the value from before its first change."""
 
         def add(record: AttackRecord) -> AttackRecord:
-            is_known = any(replace(known, original=change.original) == change for known in record.changes)
-            return record if is_known else replace(record, changes=(*record.changes, change))
+            changes = list(record.changes)
+            for at, known in enumerate(changes):
+                if replace(known, original=change.original, value=change.value) == change:
+                    if change.value != known.original:  # otherwise this is its repair, which may yet fail
+                        changes[at] = replace(known, value=change.value)
+                    return replace(record, changes=tuple(changes))
+            return replace(record, changes=(*changes, change))
 
         await self._update(add)
 
@@ -98,7 +103,9 @@ class AttackClaim:
             async with Observer(cluster) as observer:
                 for change in sorted(changes, key=lambda change: list(AttackChangeKind).index(change.kind)):
                     progress(f"undoing: {change}")
-                    await _undo(observer, change)
+                    if not await _undo(observer, change):
+                        progress(f"{change.target} was set again since, and keeps that value")
+                        self.inherited = tuple(other for other in self.inherited if other != change)
                     await self.forget(change.__eq__)
 
     async def keep_renewing(self) -> None:
@@ -180,7 +187,8 @@ async def undo_abandoned(driver: Driver, healed: OperationResult) -> OperationRe
     return OperationResult("\n".join([healed.text, *lines] if healed.changed else lines))
 
 
-async def _undo(observer: Observer, change: AttackChange) -> None:
+async def _undo(observer: Observer, change: AttackChange) -> bool:
+    """Undo a change. Return False if an operator's later change has replaced it."""
     driver = observer.driver
     states = {member.name: member.state for member in await driver.members()}
     match change.kind:
@@ -201,7 +209,11 @@ async def _undo(observer: Observer, change: AttackChange) -> None:
         case AttackChangeKind.DRAIN:
             await _send_to_leader(observer, op.Resume(change.target))
         case AttackChangeKind.PROPERTY:
+            properties = (await observer.until(lambda now: now.is_settled, "a leader", WAIT_S)).properties
+            if getattr(properties, change.target) not in (change.value, change.original):
+                return False
             await _send_to_leader(observer, op.SetCluster({change.target: change.original}))
+    return True
 
 
 async def _send_to_leader(observer: Observer, operation: op.Operation) -> None:

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Final
 
-from model.cluster.definition import Role
+from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.policy import Priority
-from model.cluster.properties import Properties, resiliency_us, with_changes
+from model.cluster.properties import resiliency_us
 from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState
 from model.cluster.votes import majority
 from model.links.table import LinkKind
@@ -51,6 +51,13 @@ def _lacks_storage(snapshot: Snapshot, node: NodeId) -> bool:
     return not working
 
 
+def onset_s(cluster: ClusterDefinition) -> float:
+    """Return how long a lost process or link may take to affect a VM: until leases and paths have timed out."""
+    timing = cluster.timing()
+    quorum_us = 2 * timing.detection + timing.regroup + timing.longest_arbitration
+    return max(quorum_us, timing.link_down + timing.path_grace) / US_PER_S
+
+
 def why_blocked(snapshot: Snapshot) -> str:
     """Return why no failover could restore service, apart from quorum, or ""."""
     stopped = {member.name: member.state for member in snapshot.members if member.state is not ProcessState.RUNNING}
@@ -68,10 +75,9 @@ class GroupConditions:
     """Computes the conditions of the groups in one snapshot, which must have quorum."""
 
     def __init__(self, snapshot: Snapshot) -> None:
-        assert snapshot.best is not None, "the cluster has quorum"
         self._snapshot = snapshot
         self._timing = snapshot.definition.timing()
-        self._properties: Properties = with_changes(snapshot.definition.properties, snapshot.best.changes)
+        self._properties = snapshot.properties
         self._stranded = {found.group: found.reason for found in snapshot.stranded if not found.lost_target}
 
     def of(self, role: Role, group: GroupView, *, extra_s: float) -> GroupCondition:

@@ -154,7 +154,7 @@ class GroupClients:
         if role.resources or not role.vm.adapter_connected or role.name in self._guest_nodes:
             return _StateClient(lambda: self._why_unserved(key))
         if role.vm.is_real:
-            self._note(f"{role.name} runs its own operating system, so the built-in client does not check its data")
+            self._note(f"{role.name} runs its own operating system, so only a --verify command can check its data")
             has_probe = role.name in self.addresses.probes
             return _GuestClient(lambda: (self.groups[key].role.name, self.addresses), has_probe=has_probe)
         return JournalClient(None, self._choice.earlier_records) if self._choice.write else JournalReader(None)

@@ -46,6 +46,7 @@ class JudgedRun:
         recorder = self.recorder
         if self.criteria.watch:  # it may be causing the faults
             await self._stop_workload()
+            await self.watcher.until_faults_took_effect()
         limit_s = REQUEST_S if has_waited else self.recovery_s
         began_s = time.monotonic()
         unserved = await recorder.until_served(limit_s)

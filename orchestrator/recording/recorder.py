@@ -216,11 +216,18 @@ class RunRecorder:
             self.history.add(rec.RunError(text))
 
     def begin_fault(
-        self, kind: str, text: str, impact: rec.FaultImpact, *, client: str = "", survivable: bool = False
+        self,
+        kind: str,
+        text: str,
+        impact: rec.FaultImpact,
+        *,
+        client: str = "",
+        survivable: bool = False,
+        onset_s: float | None = None,
     ) -> int:
         """Record a `FaultBegan`, and return its number."""
         number = next(self._fault_numbers)
-        self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable))
+        self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s))
         return number
 
     def end_fault(self, number: int, no_effect: str = "") -> None:

@@ -9,6 +9,7 @@ from typing import Final
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import BUS_NAMES
+from model.links.impairment import Impairment
 from model.links.names import describe_effect, describe_links, link_names
 from model.links.table import LinkKind, LinkRule
 from model.scenario import faults
@@ -19,6 +20,9 @@ from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.verdict.records import FaultImpact
 
+SEVERE_DELAY_US: Final = 50_000
+SEVERE_BYTES_PER_S: Final = 1 << 20
+SEVERE_LOSS: Final = 0.1
 _SERVICES: Final[dict[str, tuple[str, Action, Action]]] = {
     "san": ("array", faults.KillArray(), faults.StartArray()),
     "witness": ("witness", faults.KillWitness(), faults.StartWitness()),
@@ -87,7 +91,8 @@ def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
     heal = faults.HealLinks(node, links)
     if rule.impairment is None:
         kind = "cut-array" if rule.kind is LinkKind.ARRAY else "cut-link"
-        impact = _CUT_IMPACTS.get(rule.kind, FaultImpact.FAILOVER)
+        has_spare = rule.kind is LinkKind.BUS and len(rule.ends) < len(BUS_NAMES)
+        impact = FaultImpact.NONE if has_spare else _CUT_IMPACTS.get(rule.kind, FaultImpact.FAILOVER)
         return VisibleFault(kind, text, impact, tuple(cuts_of(cluster, rule)), heal)
     unscaled = rule.impairment.scaled(1 / cluster.properties.time_scale)
     step = faults.DegradeLinks(
@@ -103,7 +108,15 @@ def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
         duration=_amount(unscaled.lasts_us, "us"),
         every=_amount(unscaled.every_us, "us"),
     )
-    return VisibleFault("degrade", text, FaultImpact.LASTING, (step,), heal)
+    impact = FaultImpact.LASTING if _is_severe(rule.impairment) else FaultImpact.NONE
+    return VisibleFault("degrade", text, impact, (step,), heal)
+
+
+def _is_severe(impairment: Impairment) -> bool:
+    """Return True if an impairment can hold up a request of a few round trips for seconds."""
+    is_slow = impairment.delay_us + impairment.jitter_us >= SEVERE_DELAY_US
+    is_narrow = 0 < impairment.bytes_per_s <= SEVERE_BYTES_PER_S
+    return is_slow or is_narrow or impairment.loss >= SEVERE_LOSS or impairment.max_bytes > 0
 
 
 def _amount(value: float, unit: str) -> str:

@@ -13,6 +13,7 @@ from orchestrator.driver.driver import LabMember
 from orchestrator.verdict import records as rec
 from runtime.process.link_store import wall_clock_us
 
+from .conditions import onset_s
 from .recorder import POLL_S as CLUSTER_POLL_S
 from .recorder import RunRecorder
 from .schedule import FaultSchedule
@@ -30,6 +31,7 @@ class FaultWatcher:
         self._driver = recorder.clusters[rec.HOSTS].observer.driver
         self.schedule = FaultSchedule(self._driver.definition.properties.time_scale)
         self._active: dict[str, tuple[int, VisibleFault]] = {}
+        self._onset_s = max(onset_s(cluster.snapshot.definition) for cluster in recorder.clusters)
         self._instances: dict[str, str] = {}
         self._polling = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
@@ -43,6 +45,13 @@ class FaultWatcher:
 
     async def __aexit__(self, *_: object) -> None:
         await self._cancel()
+
+    async def until_faults_took_effect(self) -> None:
+        """Wait out the cluster's timers if a fault is still in force. A VM runs on for a while without quorum."""
+        await self._recorder.poll()
+        await self.poll()
+        if self._active:
+            await asyncio.sleep(max(0.0, self._recorder.timeline.last_change_s + self._onset_s - time.monotonic()))
 
     async def stop(self) -> None:
         """Poll for the last time, if the watcher runs. Raises Failure."""
@@ -112,7 +121,9 @@ class FaultWatcher:
 
     def _begin(self, fault: VisibleFault) -> None:
         self._recorder.say(fault.text)
-        number = self._recorder.begin_fault(fault.kind, fault.text, fault.impact, client=fault.client)
+        number = self._recorder.begin_fault(
+            fault.kind, fault.text, fault.impact, client=fault.client, onset_s=self._onset_s
+        )
         self._active[fault.text] = (number, fault)
         self.schedule.catch_up()
         for step in fault.steps:

@@ -258,7 +258,9 @@ def _recorder(
         own_lab=own_lab,
         clients=ClientChoice(guest_nodes=criteria is not None),
     )
-    recorder = RunRecorder([level.observer for level in levels], options, None if criteria is None else progress)
+    recorder = RunRecorder(
+        [level.observer for level in levels], options, None if scenario.criteria is None else progress
+    )
     for level in levels:
         level.injector.requests.recorder = recorder
     if criteria is not None or any(step.expect is not None and step.expect.refused for step in scenario.steps):

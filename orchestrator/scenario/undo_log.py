@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 from model import operations as op
-from model.cluster.properties import with_changes
 from model.links.table import AttackChange, AttackChangeKind, LinkRule
 from model.scenario.actions import describe_action
 from model.scenario.faults import Fault, FreezeProcess, HealLinks, HideLun, KillProcess, StartProcess, ThawProcess
 from model.scenario.link_changes import LinkFault, selected_links, without_links
+from model.values import replace
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.attack_claim import AttackClaim, guests_name
 
@@ -38,10 +38,12 @@ class UndoLog:
             case op.Pause():
                 await self._record(AttackChangeKind.DRAIN, self._node_name(action.name))
             case op.SetCluster():
-                best = (await self._observer.poll_all()).best
-                properties = with_changes(self._driver.definition.properties, best.changes if best else ())
-                for name in action.properties():
-                    await self._record(AttackChangeKind.PROPERTY, name, int(getattr(properties, name)))
+                properties = (await self._observer.poll_all()).properties
+                for name, value in action.properties().items():
+                    original = int(getattr(properties, name))
+                    await self._claim.record(
+                        AttackChange(AttackChangeKind.PROPERTY, name, self._guests, original, value=value)
+                    )
             case _:
                 pass
 
@@ -64,12 +66,10 @@ class UndoLog:
 
     async def forget(self, kind: AttackChangeKind, target: str, original: int = 0) -> None:
         undone = AttackChange(kind, target, self._guests, original)
-        await self._claim.forget(lambda change: change == undone)
+        await self._claim.forget(lambda change: replace(change, value=0) == undone)
 
-    async def _record(
-        self, kind: AttackChangeKind, target: str, original: int = 0, links: tuple[LinkRule, ...] = ()
-    ) -> None:
-        await self._claim.record(AttackChange(kind, target, self._guests, original, links))
+    async def _record(self, kind: AttackChangeKind, target: str, links: tuple[LinkRule, ...] = ()) -> None:
+        await self._claim.record(AttackChange(kind, target, self._guests, links=links))
 
     def _is_healed(self, change: AttackChange) -> bool:
         if change.kind is not AttackChangeKind.LINKS or change.guests != self._guests:

@@ -17,7 +17,7 @@ from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, Chec
 from .failovers import FailoverEnding, OwedFailover
 from .gaps import Gap
 from .records import ClientKind, FaultImpact
-from .timeline import NO_FAULT, FaultPeriod, RunTimeline
+from .timeline import NO_FAULT, RunTimeline
 
 FAILS_OVER: Final = "VMs fail over in time"
 ACCOUNTED: Final = "every outage has a cause"
@@ -93,10 +93,10 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     longest_s = 0.0
     for client, stats in timeline.clients.items():
         cluster = timeline.cluster_of(client)
-        if cluster is None or not stats.all_gaps:
+        if cluster is None:
             continue
-        accounted = _accounted_periods(timeline, client)
         for gap in stats.all_gaps:
+            accounted = _accounted_periods(timeline, client, gap)
             # A gap begins at the last success, which is up to one interval before the outage.
             unexplained_s = gap.seconds - gap.covered_s(accounted) - stats.interval_s
             longest_s = max(longest_s, unexplained_s)
@@ -119,40 +119,32 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     return CheckResult(ACCOUNTED, PASSED, f"{found}; the limit for those is {limit_s:g} s")
 
 
-def _accounted_periods(timeline: RunTimeline, client: str) -> list[Gap]:
-    """Return the periods in which faults can explain a gap of this client."""
+def _accounted_periods(timeline: RunTimeline, client: str, gap: Gap) -> list[Gap]:
+    """Return the periods in which faults can explain this gap of a client."""
     cluster = timeline.cluster_of(client)
     assert cluster is not None, "the group was observed"
     allowed_s = cluster.conditions[client].allowed_s
-    # Each of these follows from a fault or from a defect. `check_failovers` judges how long a failover takes.
-    consequences = [failover.period for failover in cluster.failovers if failover.client == client]
-    consequences += [Gap(block.begin_s, block.end_s + allowed_s + cluster.group_wait_s) for block in cluster.blocked]
+    blocked = [Gap(block.begin_s, block.end_s + allowed_s + cluster.group_wait_s) for block in cluster.blocked]
+    failovers = [failover for failover in cluster.failovers if failover.client == client]
     periods = []
-    for fault in timeline.faults.values():
-        if fault.began.client not in ("", client):
+    for fault in timeline.faults_during(Gap(gap.begin_s, gap.end_s + NOTICE_S)):
+        began = fault.began
+        is_harmless = began.impact is FaultImpact.NONE and began.survivable  # with another fault, it may not be
+        if is_harmless or began.client not in ("", client):
             continue
-        own = _periods_of(fault, allowed_s)
-        periods += own
-        if own or not fault.began.survivable:  # with another fault, even a lost witness can end quorum
-            reach = Gap(fault.began.at_s - NOTICE_S, min(fault.recovered_s, fault.repaired_s + allowed_s))
-            periods += [
-                Gap(period.begin_s, min(period.end_s, fault.recovered_s))
-                for period in consequences
-                if reach.begin_s <= period.begin_s <= reach.end_s
-            ]
+        reach = Gap(began.at_s - NOTICE_S, min(fault.recovered_s, fault.repaired_s + allowed_s))
+        is_prompt = began.onset_s is None or gap.begin_s <= began.at_s + began.onset_s
+        if began.impact is FaultImpact.LASTING:
+            periods.append(reach)
+        elif began.impact is FaultImpact.FAILOVER:
+            periods.append(Gap(fault.repaired_s, reach.end_s))
+            if is_prompt:
+                periods.append(Gap(reach.begin_s, min(reach.end_s, began.at_s + allowed_s)))
+        # `check_failovers` judges how long a failover takes.
+        owed = [failover.period for failover in failovers if is_prompt or failover.new_host]
+        consequences = [period for period in blocked + owed if reach.begin_s <= period.begin_s <= reach.end_s]
+        periods += [Gap(period.begin_s, min(period.end_s, fault.recovered_s)) for period in consequences]
     return periods
-
-
-def _periods_of(fault: FaultPeriod, allowed_s: float) -> list[Gap]:
-    begin_s = fault.began.at_s - NOTICE_S
-    end_s = min(fault.recovered_s, fault.repaired_s + allowed_s)
-    match fault.began.impact:
-        case FaultImpact.NONE:
-            return []
-        case FaultImpact.LASTING:
-            return [Gap(begin_s, end_s)]
-        case FaultImpact.FAILOVER:
-            return [Gap(begin_s, min(end_s, fault.began.at_s + allowed_s)), Gap(fault.repaired_s, end_s)]
 
 
 def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
@@ -180,6 +172,7 @@ def check_downtime(timeline: RunTimeline, limit_s: float) -> CheckResult:
 def check_served(timeline: RunTimeline) -> CheckResult:
     """Pass if a request has reached the guest of each VM after the last fault."""
     expected = timeline.expected_clients()
+    has_criteria = timeline.began.criteria is not None
     problems = []
     for stats in timeline.clients.values():
         was_never_read = stats.kind is ClientKind.READER and not stats.successes
@@ -188,6 +181,9 @@ def check_served(timeline: RunTimeline) -> CheckResult:
         if not stats.is_served_since(timeline.last_change_s):
             text = f"{stats.vm}: {stats.error or 'no reply'}"
             problems.append(CheckResult(SERVED, FAILED, text, client=stats.vm, period=stats.open_gap))
+        elif has_criteria and (cluster := timeline.cluster_of(stats.vm)) is not None and not cluster.quorum:
+            text = f"{stats.vm} still replies, but its cluster has no quorum and will stop it"
+            problems.append(CheckResult(SERVED, FAILED, text, client=stats.vm))
         elif stats.kind is ClientKind.HOST_ONLY:
             text = f"{stats.vm} is running, but no request has reached its guest"
             problems.append(CheckResult(SERVED, INCONCLUSIVE, text, "give the VM a `readiness` probe in the lab file"))

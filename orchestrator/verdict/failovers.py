@@ -67,6 +67,7 @@ class FailoverTracker:
         self.pending: dict[str, OwedFailover] = {}
         self.blocked: list[Gap] = []
         self.group_wait_s = 0.0
+        self.quorum = True
 
     def served(self, client: str, at_s: float) -> None:
         """Process a successful request."""
@@ -87,6 +88,7 @@ class FailoverTracker:
         elif was_blocked and not is_blocked:
             self.blocked[-1] = Gap(self.blocked[-1].begin_s, seen.at_s)
         self.group_wait_s = seen.group_wait_s
+        self.quorum = seen.quorum
         earlier = self.conditions
         self.conditions = earlier | seen.groups
         for client, condition in self.conditions.items():

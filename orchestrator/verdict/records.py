@@ -201,7 +201,8 @@ class FaultImpact(Enum):
 class FaultBegan(_Record):
     """A fault or a maintenance operation, which affects only `client` if that is set.
 
-    It is `survivable` if it is known to be the only fault, and the hosts must keep quorum.
+    It is `survivable` if it is known to be the only fault, and the hosts must keep quorum. An outage that begins
+    more than `onset_s` after it has another cause, unless a failover follows.
     """
 
     fault: int
@@ -210,6 +211,7 @@ class FaultBegan(_Record):
     impact: FaultImpact = FaultImpact.FAILOVER
     client: str = ""
     survivable: bool = False
+    onset_s: float | None = None
 
 
 class FaultEnded(_Record):

@@ -15,6 +15,7 @@ import pytest
 from model.errors import Exit
 from model.lab.scenario_file import parse
 from model.scenario.faults import CutBuses, DegradeLinks
+from orchestrator.clients.write_budget import SHARED_DISK
 from orchestrator.verdict.availability import DOWNTIME, SERVED
 from orchestrator.verdict.history import read_history
 from orchestrator.verdict.records import CommandsExecuted
@@ -103,11 +104,12 @@ def test_long_downtime_and_failing_commands_each_fail_the_run_and_its_replay(lab
 
 
 def test_client_does_not_fill_a_small_disk_and_earlier_commands_are_not_read(lab: Lab) -> None:
-    lab.ok("add", "vm", "Small", "--storage", "LUN 9", "--size", "128 KiB")
+    lab.ok("add", "vm", "Small", "--storage", "LUN 9", "--size", "1 MiB")
     earlier = lab.probe(seconds=1)["acknowledged"]
     lab.ok("offline", "D1")
-    result = json.loads(lab.ok("chaos", *ONE_ROUND, "--kind=move", "--interval-ms=10", "--json"))
-    assert result["clients"]["Small"]["acknowledged"] < 64 < result["clients"]["Small"]["replies"]
+    result = json.loads(lab.ok("chaos", "--minutes=0.1", "--seed=2", "--kind=move", "--interval-ms=10", "--json"))
+    client = result["clients"]["Small"]
+    assert client["acknowledged"] < min(client["replies"], 2048 * SHARED_DISK)
     parts = [part for part in read_history(lab.hvc.folder / "chaos-2.jsonl") if isinstance(part, CommandsExecuted)]
     luns = {command.lun for part in parts for command in part.commands}
     assert (earlier > 0, 2 in luns, 9 in luns) == (True, False, True)
@@ -154,6 +156,11 @@ def test_watch_selects_its_lab_for_commands_and_notes_earlier_faults_and_an_unfi
     assert any("HyperV-1 to array" in note for note in result["notes"])
     unfinished = [check["name"] for check in result["checks"] if check["outcome"] == "inconclusive"]
     assert (done.returncode, unfinished) == (Exit.INCONCLUSIVE, ["--workload succeeds"])
+
+
+def test_watch_waits_until_its_last_fault_has_taken_effect(lab: Lab) -> None:
+    script = f'"{PROGRAM}" freeze HyperV-2 & "{PROGRAM}" freeze HyperV-3; wait'
+    assert failures(lab, "--watch", f"--workload={script}", "--max-recovery=1")[SERVED].startswith("failed")
 
 
 def test_ctrl_c_repairs_the_fault_and_gives_a_verdict(lab: Lab) -> None:

@@ -69,6 +69,14 @@ def test_killed_chaos_ends_its_workload_and_heal_restores_the_thresholds(lab: La
     assert json.loads(lab.ok("status", "--json"))["attack"] is None
 
 
+def test_heal_keeps_a_threshold_that_an_operator_has_set_since(lab: Lab) -> None:
+    with killed_afterwards(lab, "chaos", "--kind=cut-link", "--seed=1", once_status_has="  cut_"):
+        lab.ok("set", "cluster", "failover_threshold=7")
+    chosen = thresholds(lab)
+    assert "failover_threshold" not in lab.ok("heal", "--all")
+    assert thresholds(lab) == chosen
+
+
 def test_next_run_undoes_the_faults_and_the_drain_of_a_killed_scenario(lab: Lab) -> None:
     (lab.hvc.folder / "long.toml").write_text(SCENARIO)
     (lab.hvc.folder / "next.toml").write_text('why = "x"\nstep = [{ expect = { within_s = 60, healthy = true } }]')

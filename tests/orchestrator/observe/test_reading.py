@@ -27,9 +27,11 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 
 @pytest.mark.conforms("cluster-log")
 def test_cluster_log_includes_a_dead_node(lab: Lab, tmp_path: Path) -> None:
-    listed = lab.ok("get", "log", "--destination", str(tmp_path)).splitlines()
+    folder = tmp_path / "logs"
+    folder.mkdir()
+    listed = lab.ok("get", "log", "--destination", str(folder)).splitlines()
     assert listed[0].split() == ["Mode", "LastWriteTime", "Length", "Name"]
-    files = sorted(tmp_path.iterdir())
+    files = sorted(folder.iterdir())
     assert [file.name for file in files] == [f"HyperV-{n}_cluster.log" for n in (1, 2, 3)]
     for file in files:
         lines = file.read_text().splitlines()

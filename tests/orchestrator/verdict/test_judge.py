@@ -133,6 +133,26 @@ def test_watched_gap_of_unknown_cause_has_a_default_limit(
     assert run.problems() == dict.fromkeys(failed, "failed")
 
 
+@pytest.mark.parametrize(("served_s", "expected"), [(1, {}), (5, {ACCOUNTED: "failed"})])
+def test_fault_that_a_vm_has_ridden_out_accounts_for_no_later_outage(served_s: float, expected: dict[str, str]) -> None:
+    run = ImaginedRun(WATCH)
+    run.serve()
+    run.add(rec.FaultBegan(1, "cut-array", "cut HV1", onset_s=3))
+    run.observe({"HV1": "has no path to the array"})
+    run.serve(served_s)
+    run.down(10)
+    run.serve()
+    assert run.problems() == expected
+
+
+def test_run_that_ends_without_quorum_fails_while_the_vm_still_replies() -> None:
+    run = after_a_failover(WATCH)
+    run.inject()
+    run.observe(DEAD, quorum=False)
+    run.serve()
+    assert run.problems() == {SERVED: "failed"}
+
+
 def test_watch_in_which_nothing_happens_is_inconclusive() -> None:
     run = ImaginedRun(WATCH)
     run.serve()

@@ -1,0 +1,31 @@
+"""What a link fault that another program has injected accounts for, and the step that repeats it."""
+
+from __future__ import annotations
+
+import pytest
+
+from model.scenario.faults import CutLinks, DegradeLinks
+from model.scenario.link_changes import LinkFault, rules_after
+from orchestrator.recording.visible_faults import link_fault
+from orchestrator.verdict.records import FaultImpact
+from sim.faults.labs import Plan
+
+CLUSTER = Plan(3, 1).definition()
+
+
+@pytest.mark.parametrize(
+    ("fault", "impact"),
+    [
+        (DegradeLinks("HyperV-1", ("array",), delay="1ms", loss="1%", rate="100Mbit"), FaultImpact.NONE),
+        (DegradeLinks("HyperV-1", ("array",), "out", delay="2s", duration="5s", every="1min"), FaultImpact.LASTING),
+        (CutLinks("HyperV-1", ("bus:A",)), FaultImpact.NONE),
+        (CutLinks("HyperV-1", ("peers:HyperV-2",), "in"), FaultImpact.FAILOVER),
+        (CutLinks("HyperV-1", ("network",)), FaultImpact.LASTING),
+    ],
+)
+def test_link_fault_has_its_impact_and_a_step_that_gives_the_same_rule(fault: LinkFault, impact: FaultImpact) -> None:
+    (rule,) = rules_after(CLUSTER, (), fault, 0)
+    visible = link_fault(CLUSTER, rule)
+    (step,) = visible.steps
+    assert isinstance(step, LinkFault)
+    assert (visible.impact, rules_after(CLUSTER, (), step, 0)) == (impact, (rule,))
