@@ -11,6 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from model import operations as op
+from model.cluster.policy import Priority
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.formats.wording import format_seconds
@@ -183,6 +184,7 @@ class Attacker:
                 snapshot = await cluster.observer.snapshot()
                 problems += snapshot.unhealthy()
                 await self._retry_witness(cluster, snapshot)
+                problems += await self._start_manual_groups(cluster, snapshot)
             if not problems:
                 left_s = began_s + self._recovery_s - time.monotonic()
                 problems = [f"{vm} does not serve its client" for vm in await self._recorder.until_served(left_s)]
@@ -194,6 +196,16 @@ class Attacker:
                 self._recorder.say(f"  waiting for a healthy lab ({health.summarize(problems, limit=3)})")
                 report_at_s += REPORT_EVERY_S
             await asyncio.sleep(POLL_S)
+
+    async def _start_manual_groups(self, cluster: ClusterUnderTest, snapshot: Snapshot) -> list[str]:
+        """Start the groups that a fault has left offline because of their priority, and describe them."""
+        problems = []
+        for group in snapshot.groups:
+            was_running = self._recorder.group(group.name) is not None
+            if was_running and group.policy.priority is Priority.NO_AUTO_START and not group.desired_online:
+                await reply_to(OutgoingRequest(cluster.observer, op.Online(group.name, "group")).once())
+                problems.append(f"{group.name} is offline")
+        return problems
 
     async def _retry_witness(self, cluster: ClusterUnderTest, snapshot: Snapshot) -> None:
         """Bring a failed file witness online, as an operator would. The cluster itself waits for 15 minutes."""

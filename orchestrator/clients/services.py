@@ -118,16 +118,21 @@ class WritingClient(ServiceClient, ABC):
 
 
 class JournalClient(WritingClient):
-    """Appends each value to a built-in VM's journal. A read-back begins `earlier_records` before the first one."""
+    """Appends each value to a built-in VM's journal. A read-back begins `earlier_records` before the first one.
 
-    def __init__(self, address: str | None, earlier_records: int = 0) -> None:
+    `max_values` is the room on the VM's volume, if the disk takes more of that as it is written.
+    """
+
+    def __init__(self, address: str | None, earlier_records: int = 0, max_values: int | None = None) -> None:
         super().__init__(address)
+        self._max_values = max_values
         self._earlier_records = earlier_records
         self._oldest: int | None = None
 
     async def room(self, session: ClientSession) -> int:
         description = await self.get_json(session, "")
-        return int(description["most"]) - int(description["sequence"])
+        room = int(description["most"]) - int(description["sequence"])
+        return room if self._max_values is None else min(room, self._max_values)
 
     async def write(self, session: ClientSession, value: str) -> int:
         async with session.post(f"{self.url}append", data=value) as response:

@@ -11,7 +11,6 @@ from model.cluster.properties import resiliency_us
 from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState
 from model.cluster.votes import majority
 from model.links.table import LinkKind
-from model.status import redundancy
 from model.status.cluster_view import ClusterView, group_problem
 from model.status.view import GroupView
 from orchestrator.clients.probe import REQUEST_S
@@ -131,9 +130,7 @@ def ends_quorum(cluster: ClusterView, lost: Collection[str], *, with_witness: bo
     return total - lost_votes < majority(total)
 
 
-def design_flaws(cluster: ClusterView) -> list[str]:
-    """Return why a healthy cluster would not survive the loss of some node."""
+def quorum_flaws(cluster: ClusterView) -> list[str]:
+    """Describe each node that a healthy cluster cannot lose without losing quorum."""
     fatal = [node.name for node in cluster.nodes if not node.outside and ends_quorum(cluster, [node.name])]
-    flaws = [f"losing {name} can cost {cluster.definition.name} its quorum" for name in fatal]
-    stranded = [found for found in cluster.stranded if not found.lost_target]
-    return flaws + [redundancy.nowhere_to_fail_over([found.group], found.reason) for found in stranded]
+    return [f"losing {name} can cost {cluster.definition.name} its quorum" for name in fatal]

@@ -60,6 +60,16 @@ class _StateClient(ServiceClient):
         return 0
 
 
+def _share_of_volume(snapshot: Snapshot, role: Role) -> int | None:
+    """Return a VM's share of the free blocks of its volume, or None if its writes take no new space there."""
+    group = snapshot.group(role.name)
+    if snapshot.best is None or group is None or not (role.disk.dynamic or group.checkpoints):
+        return None
+    volume = next((volume for volume in snapshot.best.volumes if volume.lun == role.disk.lun), None)
+    neighbours = sum(other.disk.lun == role.disk.lun for other in snapshot.definition.groups)
+    return None if volume is None else volume.space.free // neighbours
+
+
 @dataclass(frozen=True, slots=True)
 class ClientChoice:
     """Which groups get a client (None for all), and what the clients of built-in VMs do.
@@ -157,7 +167,9 @@ class GroupClients:
             self._note(f"{role.name} runs its own operating system, so only a --verify command can check its data")
             has_probe = role.name in self.addresses.probes
             return _GuestClient(lambda: (self.groups[key].role.name, self.addresses), has_probe=has_probe)
-        return JournalClient(None, self._choice.earlier_records) if self._choice.write else JournalReader(None)
+        if not self._choice.write:
+            return JournalReader(None)
+        return JournalClient(None, self._choice.earlier_records, _share_of_volume(snapshot, role))
 
     def _why_unserved(self, key: str) -> str:
         assert self._snapshot is not None, "clients start with a snapshot"

@@ -40,7 +40,7 @@ from orchestrator.waiting import waiting_for
 
 from .array_evidence import ArrayEvidence
 from .cluster_evidence import ClusterEvidence
-from .conditions import design_flaws
+from .conditions import quorum_flaws
 from .group_clients import ClientChoice, FollowedGroup, GroupClients
 
 MIN_INTERVAL_S: Final = 0.1
@@ -115,7 +115,7 @@ class RunRecorder:
         flaws: list[str] = []
         guest_nodes: set[str] = set()
         for number, snapshot in enumerate(start):
-            flaws += design_flaws(snapshot) if snapshot.quorum else []
+            flaws += quorum_flaws(snapshot) if snapshot.quorum else []
             if number != rec.HOSTS:
                 guest_nodes.update(node.name for node in snapshot.definition.nodes)
         lab = start[rec.HOSTS].definition.name

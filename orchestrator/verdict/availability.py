@@ -11,6 +11,7 @@ from model.formats.counts import count
 from model.formats.wording import format_seconds, listed
 from model.scenario.criteria import Criteria
 from model.status.health import summarize
+from model.status.redundancy import nowhere_to_fail_over
 from model.values import replace
 
 from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
@@ -44,7 +45,7 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     owed = timeline.failovers()
     problems = [problem for failover in owed if (problem := _failover_problem(timeline, failover))]
     if criteria.require_failover and not any(problem.outcome is FAILED for problem in problems):
-        problems += [CheckResult(FAILS_OVER, FAILED, flaw, "see `hvc assess`") for flaw in timeline.began.flaws]
+        problems += [CheckResult(FAILS_OVER, FAILED, flaw, "see `hvc assess`") for flaw in _design_flaws(timeline)]
     if problems:
         return worst_of(problems)
     shown = [failover for failover in owed if failover.ending is FailoverEnding.SERVED and not failover.displaced]
@@ -64,13 +65,24 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     return CheckResult(FAILS_OVER, outcome, text, "let the run kill a host that has VMs")
 
 
+def _design_flaws(timeline: RunTimeline) -> list[str]:
+    """Return why the lab, as it was at the start, would not have survived the loss of some host."""
+    flaws = list(timeline.began.flaws)
+    for cluster in timeline.clusters.values():
+        for client, condition in cluster.conditions.items():
+            if condition.wanted and (reason := cluster.first_conditions[client].stranded):
+                flaws.append(nowhere_to_fail_over([client], reason))
+    return flaws
+
+
 def _failover_problem(timeline: RunTimeline, failover: OwedFailover) -> CheckResult | None:
     stats = timeline.clients[failover.client]
     down_s = failover.down_s(stats)
     period = Gap(failover.begin_s, min(failover.end_s, timeline.end_s))
     problem = CheckResult(FAILS_OVER, FAILED, "", client=failover.client, period=period)
     stayed_down = any(gap.begin_s < period.end_s <= gap.end_s + NOTICE_S for gap in stats.all_gaps)
-    if down_s and stayed_down and (reason := failover.impossible(timeline.end_s)):
+    has_suffered = failover.ending is FailoverEnding.LEFT_OFFLINE or (down_s > 0 and stayed_down)
+    if has_suffered and (reason := failover.impossible(timeline.end_s)):
         what = "run" if failover.displaced else "fail over"
         return replace(problem, text=f"{failover.client} cannot {what} while {failover.loss}: {reason}")
     if not timeline.is_overdue(failover):

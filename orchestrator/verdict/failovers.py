@@ -22,6 +22,7 @@ NO_QUORUM: Final = "the cluster has lost quorum"
 class FailoverEnding(Enum):
     SERVED = auto()
     HOST_RETURNED = auto()
+    LEFT_OFFLINE = auto()
     WAIVED = auto()
 
 
@@ -63,6 +64,7 @@ class FailoverTracker:
 
     def __init__(self) -> None:
         self.conditions: dict[str, GroupCondition] = {}
+        self.first_conditions: dict[str, GroupCondition] = {}
         self.failovers: list[OwedFailover] = []
         self.pending: dict[str, OwedFailover] = {}
         self.blocked: list[Gap] = []
@@ -91,14 +93,21 @@ class FailoverTracker:
         self.quorum = seen.quorum
         earlier = self.conditions
         self.conditions = earlier | seen.groups
+        self.first_conditions = seen.groups | self.first_conditions
         for client, condition in self.conditions.items():
+            before = earlier.get(client, condition)
+            if before.wanted and before.stranded and before.host in seen.lost and not condition.wanted:
+                # For a group that must not start by itself, it is the cluster that takes it offline.
+                if client not in self.pending:
+                    self._begin(client, seen, before, after_block=False)
+                self._end(client, seen.at_s, FailoverEnding.LEFT_OFFLINE)
             if is_blocked or not condition.wanted:
                 self._end(client, seen.at_s, FailoverEnding.WAIVED)
                 continue
             if client in self.pending and self.pending[client].new_host in seen.lost:
                 self._end(client, seen.at_s, FailoverEnding.WAIVED)  # the next failover has its own time
             if client not in self.pending:
-                self._begin(client, seen, earlier.get(client, condition), after_block=was_blocked)
+                self._begin(client, seen, before, after_block=was_blocked)
             if client in self.pending:
                 self._follow(self.pending[client], seen)
 

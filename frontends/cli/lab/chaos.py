@@ -139,11 +139,22 @@ def chaos(
     seed = secrets.randbelow(1_000_000) if seed is None else seed
     schedule = save or ReportPath().convert(f"chaos-{'watch' if criteria.watch else seed}.toml", None, None)
     history = history or ReportPath().convert(f"{str(schedule).removesuffix('.toml')}.jsonl", None, None)
+    _require_replaceable(schedule, "Recorded by `hvc chaos`", "--save")
+    _require_replaceable(history, '"RunBegan"', "--history")
     default_s = MAX_SECONDS if criteria.watch and criteria.workload else USUAL_SECONDS
     seconds = default_s if minutes is None else 60 * minutes
     interval_s = None if interval_ms is None else interval_ms / 1000
     options = ChaosOptions(seconds, seed, criteria, kinds, targets, risky, overlap, interval_s, history)
     return _run_and_report(selector, options, schedule, junit=junit, html=html, as_json=as_json)
+
+
+def _require_replaceable(path: Path, mark: str, option: str) -> None:
+    """Raise UsageError if a file exists, and does not begin as those of an earlier run do."""
+    if path.is_file():
+        with path.open(errors="replace") as file:
+            start = file.read(100)
+        if start and mark not in start:
+            raise click.UsageError(f"{path} is not from an earlier run, and would be replaced; choose another {option}")
 
 
 def _run_and_report(

@@ -163,6 +163,10 @@ def test_watch_waits_until_its_last_fault_has_taken_effect(lab: Lab) -> None:
     assert failures(lab, "--watch", f"--workload={script}", "--max-recovery=1")[SERVED].startswith("failed")
 
 
+def test_lab_file_is_not_replaced_by_a_schedule(tmp_path: Path) -> None:
+    assert Lab(Hvc(tmp_path), "KEPT").run("chaos", "--save=KEPT.toml").returncode == Exit.USAGE
+
+
 def test_ctrl_c_repairs_the_fault_and_gives_a_verdict(lab: Lab) -> None:
     command = [str(PROGRAM), "chaos", "--kind=freeze", "--seed=2", "--json"]
     with subprocess.Popen(

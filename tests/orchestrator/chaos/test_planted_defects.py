@@ -78,6 +78,9 @@ DEFECTS = {
         more=WITNESS + '\naffinity = [{ name = "Apart", kind = "different-node", groups = ["Db", "Web"] }]',
     ),
     "the VM is not clustered": PlantedDefect(FAILS_OVER, "not clustered", (vm("Db", "clustered = false"),)),
+    "the VM does not start by itself": PlantedDefect(
+        FAILS_OVER, "No Auto Start", prepare=("set", "group", "Db", "priority=no-auto-start")
+    ),
     "two hosts without a witness": PlantedDefect(FAILS_OVER, "quorum", more=""),
     "one host": PlantedDefect(FAILS_OVER, "only one node", hosts='{ name = "HV1" }', more=""),
     "fencing is disabled": PlantedDefect(ONE_WRITER, "without a registered cluster key", in_code=True),

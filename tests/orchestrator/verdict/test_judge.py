@@ -95,6 +95,17 @@ def test_unserved_vm_on_a_working_host_is_owed_no_failover() -> None:
     assert RunTimeline(run.records).failovers() == []
 
 
+def test_vm_that_the_cluster_leaves_offline_has_not_failed_over() -> None:
+    run = ImaginedRun(WATCH)
+    run.condition = replace(run.condition, stranded="its priority is No Auto Start")
+    run.observe()
+    run.serve()
+    run.inject()
+    run.condition = replace(run.condition, host="HV2", wanted=False)
+    run.observe(DEAD)
+    assert run.problems()[FAILS_OVER] == "failed"
+
+
 def test_design_that_cannot_lose_another_host_fails_despite_a_failover() -> None:
     run = ImaginedRun(ATTACK, flaws=("losing HV2 ends quorum",))
     run.fail_over()
