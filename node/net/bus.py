@@ -302,7 +302,7 @@ class MqttBus:
             self._ignored.report(error.reason.value, f"bus {self._name}: {error.sender}", error.detail)
 
     def _read(self, topic: str, message: MQTTMessage) -> None:
-        payload = message.payload
+        payload = bytes(message.payload)
         if message.retain:
             raise Rejected(IgnoreReason.MALFORMED, "retained message of unknown age", topic)
         if topic.startswith(self._beats):

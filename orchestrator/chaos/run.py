@@ -186,6 +186,8 @@ def _schedule_start(start: Sequence[Snapshot], recorder: RunRecorder, schedule: 
 def _result(run: JudgedRun, verdict: RunVerdict, start: Sequence[Snapshot], schedule: FaultSchedule) -> ChaosResult:
     definition = start[0].definition
     omits = list(dict.fromkeys(schedule.omitted))
+    if with_checkpoints := [group.name for group in start[0].groups if group.checkpoints]:
+        omits.append(f"the earlier checkpoints of {listed(with_checkpoints)}")
     unmet = [check.name for check in verdict.problems]
     if ACCOUNTED in unmet:
         omits.append("the unknown cause of an outage")

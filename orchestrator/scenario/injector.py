@@ -116,6 +116,7 @@ class LabFaultInjector:
 
     async def end(self) -> None:
         """Cancel pending requests and close the clients."""
+        await asyncio.sleep(0)  # a task that is cancelled before it starts would never await its request
         tasks = tuple(self._tasks)
         for task in tasks:
             task.cancel()

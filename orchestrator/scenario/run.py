@@ -9,6 +9,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import secrets
+import tempfile
 import time
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from dataclasses import dataclass, field
@@ -148,7 +149,12 @@ async def run(
     loop = asyncio.get_running_loop()
     began = loop.time()
     async with contextlib.AsyncExitStack() as stack:
-        lab = await stack.enter_async_context(_start_lab(scenario, config, home, progress, image))
+        name = f"scenario-{scenario.name[:40]}-{secrets.token_hex(6)}"  # unique, and too long for a cluster name
+        if image is None and scenario.criteria is not None and (scenario.criteria.workload or scenario.criteria.verify):
+            # A command that names the recorded lab must find this one, and not the original.
+            home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hvcluster-replay-")))
+            name = config.name
+        lab = await stack.enter_async_context(_start_lab(scenario, config, home, name, progress, image))
         hosts = await stack.enter_async_context(Observer(lab.driver))
         await images.install(hosts, config, progress)
         levels = [ClusterUnderTest(lab.driver, hosts, progress, lab.orchestrator)]
@@ -302,10 +308,9 @@ async def stretched(timeout_s: float, level: ClusterUnderTest) -> float:
 
 @contextlib.asynccontextmanager
 async def _start_lab(
-    scenario: Scenario, lab: Lab, home: Path, progress: Progress, image: str | None
+    scenario: Scenario, lab: Lab, home: Path, name: str, progress: Progress, image: str | None
 ) -> AsyncIterator[RunningLab]:
     """Start the scenario's lab, from a separate process if the scenario kills the orchestrator."""
-    name = f"scenario-{scenario.name[:40]}-{secrets.token_hex(6)}"  # unique, and too long for a cluster name
     variables = {"HVC_COMPOSE": "0", "HVC_STATE": str(home.absolute()), "HVC_LAB": name}
     if image is not None:
         async with compose_project.up(lab, name, image, progress) as driver:

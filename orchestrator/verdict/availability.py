@@ -43,6 +43,8 @@ def _describe(timeline: RunTimeline, client: str, gap: Gap) -> str:
 def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     """Pass if a failover was seen, and none that was owed was late or impossible."""
     owed = timeline.failovers()
+    if criteria.watch:  # a host that is shut down migrates its VMs, which can happen between two observations
+        owed = [failover for failover in owed if not _was_seamless(timeline, failover)]
     problems = [problem for failover in owed if (problem := _failover_problem(timeline, failover))]
     if criteria.require_failover and not any(problem.outcome is FAILED for problem in problems):
         problems += [CheckResult(FAILS_OVER, FAILED, flaw, "see `hvc assess`") for flaw in _design_flaws(timeline)]
@@ -63,6 +65,11 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         return CheckResult(FAILS_OVER, outcome, f"{first.client} was not seen to leave {first.host}", remedy)
     text = "no VM lost its host while the cluster had quorum"
     return CheckResult(FAILS_OVER, outcome, text, "let the run kill a host that has VMs")
+
+
+def _was_seamless(timeline: RunTimeline, failover: OwedFailover) -> bool:
+    around = Gap(failover.begin_s - NOTICE_S, failover.end_s)
+    return failover.ending is FailoverEnding.SERVED and not around.covered_s(timeline.clients[failover.client].all_gaps)
 
 
 def _design_flaws(timeline: RunTimeline) -> list[str]:

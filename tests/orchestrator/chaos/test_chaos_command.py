@@ -71,13 +71,15 @@ def failures(lab: Lab, *options: str) -> dict[str, str]:
 
 
 def test_run_passes_and_its_schedule_replays_everywhere(lab: Lab) -> None:
-    commands = ("--workload=sleep 600", '--verify=test -n "$HVC_ADDRESS_D1"')
+    commands = ("--workload=sleep 600", f'--verify=test -n "$HVC_ADDRESS_D1" && test "$HVC_LAB" = {lab.name}')
     lab.ok("chaos", *ONE_ROUND, "--kind=kill", "--target=HyperV-1", "--html=out.html", *commands)
     assert "kill HyperV-1" in (lab.hvc.folder / "out.html").read_text()
     assert 'do = "kill"' in (lab.hvc.folder / "chaos-2.toml").read_text()
     for untrusted in [("run",), ("run", "--running")]:
         assert lab.hvc(*untrusted, "chaos-2.toml").returncode == Exit.REFUSED
-    for number, command in enumerate([("sim", "run"), ("run", "--trust"), ("run", "--trust", "--running")]):
+    for number, command in enumerate(
+        [("sim", "run"), ("run", "--trust"), ("run", "--trust", "--running", "--name=CHAOS")]
+    ):
         done = lab.hvc(*command, "chaos-2.toml", f"--junit={number}.xml")
         assert done.returncode == Exit.OK, done.stderr + done.stdout
         assert ElementTree.parse(lab.hvc.folder / f"{number}.xml").getroot().get("tests") == "1"
