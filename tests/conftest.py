@@ -75,7 +75,11 @@ GROUPS = (
     ("tests/repo/test_imports.py", "tests/repo/test_names.py", "tests/repo/test_tidy.py"),
 )
 """Tests that one worker runs in turn. Otherwise, each file goes to the next free worker."""
-INDEPENDENT = ("tests/orchestrator/scenario/test_scenarios.py", "tests/clients/test_examples.py")
+INDEPENDENT = (
+    "tests/orchestrator/scenario/test_scenarios.py",
+    "tests/clients/test_examples.py",
+    "tests/orchestrator/chaos/",
+)
 """Long files whose tests share nothing. Each test goes to the next free worker."""
 
 
