@@ -28,9 +28,18 @@ exec /bin/sh -c "$1" 3<&-
 """Runs $1, and kills the process group when standard input ends. A parent-death signal would reach only the shell."""
 
 
-def address_variables(endpoints: Mapping[str, str]) -> dict[str, str]:
-    """Return an environment variable for each endpoint, such as HVC_ADDRESS_WEB_1 for "Web-1"."""
-    return {"HVC_ADDRESS_" + re.sub("[^A-Z0-9]", "_", name.upper()): address for name, address in endpoints.items()}
+def address_variables(endpoints: Mapping[str, str], note: Callable[[str], None]) -> dict[str, str]:
+    """Return an environment variable for each endpoint, such as HVC_ADDRESS_WEB_1 for "Web-1", unless two share it."""
+    names: dict[str, list[str]] = {}
+    for name in endpoints:
+        names.setdefault("HVC_ADDRESS_" + re.sub("[^A-Z0-9]", "_", name.upper()), []).append(name)
+    variables = {}
+    for variable, sharing in names.items():
+        if len(sharing) == 1:
+            variables[variable] = endpoints[sharing[0]]
+        else:
+            note(f"{variable} was not set, because it could mean {' or '.join(sharing)}; use `hvc status --json`")
+    return variables
 
 
 class UserCommand:

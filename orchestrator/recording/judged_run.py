@@ -35,7 +35,7 @@ class JudgedRun:
 
     def command(self, option: str, command: str) -> contextlib.AbstractAsyncContextManager[commands.UserCommand]:
         """Run a user's command during a block, with the VMs' present addresses in its environment."""
-        variables = {**self._variables, **commands.address_variables(self.recorder.endpoints())}
+        variables = {**self._variables, **commands.address_variables(self.recorder.endpoints(), self.recorder.note)}
         return commands.started(option, command, variables, self.recorder.say)
 
     async def conclude(self, *, interrupted: bool = False, has_waited: bool = False) -> RunVerdict:

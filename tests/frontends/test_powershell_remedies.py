@@ -16,7 +16,7 @@ from tests.repo.tree import ROOT
 PACKAGES = ("model", "node/core", "frontends/api", "orchestrator/disks", "orchestrator/observe", "orchestrator/operate")
 NOT_FOR_SESSIONS = (
     "model/formats/", "model/lab/", "model/links/impairment", "frontends/api/guard", "frontends/api/live/monitor",
-    "frontends/api/metrics/", "frontends/api/service", "frontends/api/remedies",
+    "frontends/api/metrics/", "frontends/api/service", "frontends/api/remedies", "orchestrator/operate/lab_health",
 )  # fmt: skip
 WITHOUT_CMDLET = (
     "add vm --", "checkpoint settings", "down", "security", "set network --help", "storage cancel", "storage release",

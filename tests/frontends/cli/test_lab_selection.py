@@ -193,6 +193,8 @@ def test_check_prints_counts_and_quorum(tmp_path: Path) -> None:
 class Fake:
     """A fake driver with one node, on which every operation succeeds."""
 
+    hosts = None
+
     async def members(self) -> tuple[LabMember, ...]:
         return (LabMember("HyperV-1", ProcessRole.NODE, ProcessState.RUNNING, NodeId(1)),)
 

@@ -69,7 +69,7 @@ def monitored(fault: Action, after_s: int) -> tuple[LiveLab, Snapshot]:
     performed = [ScheduledAction(simulation.now, simulation.inject(fault))]
     simulation.run_until(simulation.now + after_s * US_PER_S)
     world = simulation.hosts.world
-    lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=world.definition))))
+    lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=world.definition, hosts=None))))
     lab._apply(recorded(world.definition, simulation.facts(), performed))
     states = {True: ProcessState.RUNNING, False: ProcessState.DEAD}
     members = [
