@@ -14,7 +14,7 @@ from model.history.facts import FactKind
 from model.scenario.faults import DegradeLinks
 from node.core.interface.commands import Command, ReportGroup
 from node.core.interface.disk_commands import ReportDisks
-from node.core.interface.messages import GroupReport, Message
+from node.core.interface.messages import GroupReport, Message, PreVote
 from node.core.interface.outbox import Outbox
 from node.core.raft.replication import Replication
 from sim.checkers.lab import CheckedWorld
@@ -71,3 +71,17 @@ def test_lost_report_backs_off_and_goes_to_a_new_leader_at_once(monkeypatch: pyt
     (elected,) = since(world, killed_at, FactKind.LEADER_ELECTED)
     first_at = next(at for at, to in sent if to != old.node)
     assert first_at - elected.at <= 1.1 * US_PER_S
+
+
+def test_unanswered_pre_votes_of_eight_nodes_back_off(monkeypatch: pytest.MonkeyPatch) -> None:
+    sent: list[Instant] = []
+    world = CheckedWorld(Plan(8, 0).definition(), 1)
+
+    def losing(self: Outbox, to: NodeId, message: Message) -> None:
+        if isinstance(message, PreVote) and (self._node, to) == (1, 2):
+            sent.append(world.now)
+
+    monkeypatch.setattr(Outbox, "send", losing)
+    world.start()
+    wait(world, 20)
+    assert [round((later - earlier) / US_PER_S, 1) for earlier, later in pairwise(sent[:5])] == [0.5, 1, 2, 2]

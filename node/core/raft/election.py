@@ -37,6 +37,8 @@ ELECTION_DELAYS = 4
 """An upper bound on the duration of an election after the witness is won, in heartbeat intervals."""
 CANDIDACY_DELAYS = 2
 """The number of heartbeat intervals after which a candidate resends RequestVote or starts a new pre-vote."""
+MAX_SILENT_PEERS = 4
+"""Pre-votes back off only if more are unanswered. So few overload nobody, and waiting would slow a lossy election."""
 PRE_VOTE_DELAYS = 3
 """In a large cluster, a pre-candidate that sends no PreVote for this many heartbeat intervals has given up."""
 
@@ -293,7 +295,7 @@ class Election:
         reachable = [node for node in peers if self._context.reachable(node)]
         silent = [node for node in reachable if node not in self._replied]
         doubled = min(2 * self._pre_vote_pause, CANDIDACY_DELAYS * self._timing.delay)
-        is_slow = not first and 2 * len(silent) > len(reachable)
+        is_slow = not first and len(silent) > max(MAX_SILENT_PEERS, len(reachable) // 2)
         self._pre_vote_pause = max(shortest, doubled) if is_slow else shortest
         return self._pre_vote_pause
 
