@@ -179,10 +179,10 @@ class _Analysis:
         owner = NodeId(assignment.number("owner"))
         earlier = previous_token(assignment)
         before = self._assigned.get(earlier)
-        previous = NodeId(before.number("owner")) if before is not None else NO_NODE
+        previous = NodeId(before.number("owner")) if before is not None else self._lost_owner(assignment)
         since = before.wall_us if before is not None else 0
         trigger, cause = self._trigger(assignment, previous, since)
-        if before is None and earlier and trigger is not Trigger.RESTORED:  # a restore never changes the owner
+        if not previous and earlier and trigger is not Trigger.RESTORED:  # a restore never changes the owner
             self._unknown.append(f"no log shows the previous owner (fencing token {earlier})")
         roots = self._roots(trigger, cause, previous, since, assignment)
         zero_us = min(fact.wall_us for fact in (*roots, assignment))
@@ -210,6 +210,18 @@ class _Analysis:
             online_us=None if online is None or online.wall_us > end_us else online.wall_us,
             unknown=tuple(self._unknown),
         )
+
+    def _lost_owner(self, assignment: RecordedFact) -> NodeId:
+        """Return the node whose removal an assignment cites, or NO_NODE.
+
+        If the owner was also the leader, only its own log has the previous assignment, and a dead container's is out
+        of reach.
+        """
+        for fact in reversed(self._facts):
+            is_earlier_removal = fact.kind == "NODE_DOWN" and fact.wall_us <= assignment.wall_us
+            if is_earlier_removal and fact.reason and assignment.reason.startswith(fact.reason):
+                return NodeId(fact.number("peer"))
+        return NO_NODE
 
     def _online(self, fencing_token: int) -> RecordedFact | None:
         """Return the fact that shows the group online: VM_ONLINE, or the owner's report for a role without a VM."""

@@ -101,6 +101,11 @@ class Lab:
 async def lab(project: tuple[str, ...]) -> AsyncIterator[Lab]:
     """Yield a healthy lab. Afterwards, verify that no acknowledged write was lost and D1 had one writer at a time."""
     driver = Compose(PROJECT)
+    for member in await driver.members():  # an earlier test may have failed before its repair
+        if member.state is ProcessState.FROZEN:
+            await driver.thaw(member.name)
+        elif member.state is ProcessState.DEAD:
+            await driver.start(member.name)
     async with Observer(driver) as observer:
         await observer.until_healthy(WAIT_S)
         async with Probe((await driver.addresses()).vms, interval_s=0.05) as probe:

@@ -14,6 +14,7 @@ from model.history.facts import Fact, FactKind
 from model.history.recorded import RecordedFact
 from model.lab import lab_file
 from model.lab.template import render
+from model.values import replace
 from orchestrator.observe.causes import AssignmentHistory, FailoverPhase, Trigger, explain
 from orchestrator.observe.explanation import format_lines, summary
 from tests.scenarios.files import ALL, find, read
@@ -278,3 +279,10 @@ def test_restore_is_the_cause_of_the_restart(fencing_token: int) -> None:
 def test_cause_is_found_after_a_storage_migration_skipped_a_token(kind: FactKind, trigger: Trigger) -> None:
     again = fact(51, 3, FactKind.GROUP_ASSIGNED, group="D1", owner=2, fencing_token=3, previous=1)
     assert account(assigned(10, 1, 1), fact(50, 1, kind, group="D1", fencing_token=1), again).trigger is trigger
+
+
+def test_previous_owner_is_known_from_its_removal_without_its_log() -> None:
+    reason = "no heartbeats from HyperV-1 are reaching HyperV-2"
+    assignment = replace(assigned(60, 2, 2), reason=f"{reason}; fewest groups")
+    found = account(fact(59, 2, FactKind.NODE_DOWN, reason, peer=1), assignment, unread=(NodeId(1),))
+    assert (found.trigger, found.previous) == (Trigger.NODE, 1)
