@@ -79,7 +79,7 @@ class PsrpShell(Shell):
 
     async def _read(self, process: Process) -> None:
         assert process.stdout is not None, "standard output is a pipe"
-        errors = asyncio.create_task(_last_bytes(process.stderr), name="PowerShell errors")
+        errors = asyncio.create_task(_error_text(process.stderr), name="PowerShell errors")
         try:
             async for line in process.stdout:
                 if (packet := _PACKET.search(line)) is not None:  # scripts can write other text to the console
@@ -126,10 +126,12 @@ def _fragments(data: bytes) -> Iterator[tuple[int, int, bytes]]:
         yield object_id, flags, data[at - length : at]
 
 
-async def _last_bytes(pipe: asyncio.StreamReader | None) -> str:
-    """Read a pipe to its end, and return the printable part of the last bytes."""
+async def _error_text(pipe: asyncio.StreamReader | None) -> str:
+    """Read a pipe to its end, and return its printable start and end. .NET names a crash before its long stack."""
     assert pipe is not None, "standard error is a pipe"
-    last = b""
+    kept = b""
     while data := await pipe.read(_ERROR_BYTES):
-        last = (last + data)[-_ERROR_BYTES:]
-    return "".join(character if character.isprintable() else " " for character in last.decode(errors="replace"))
+        kept += data
+        if len(kept) > 2 * _ERROR_BYTES:
+            kept = kept[:_ERROR_BYTES] + b" ... " + kept[-_ERROR_BYTES:]
+    return "".join(character if character.isprintable() else " " for character in kept.decode(errors="replace"))

@@ -19,20 +19,16 @@ from orchestrator.driver import compose
 from orchestrator.driver.engine import PROJECT
 from orchestrator.launch import compose_project
 from orchestrator.scenario.run import CONTAINER_TIME_SCALE, run
+from tests.conftest import nightly
 from tests.scenarios.files import find, read
 
 SCENARIOS = (
     "array-power-lost",  # an array with a cache, killed
-    "slow-network",  # through each node's chaos service
     "even-split-file-share",  # two nodes disconnected at once, and a witness in a container of its own
-    "site-cut-off",  # two nodes lose their peers, the witness and the array at once
-    "demo-both",  # a guest cluster
-    "node-killed",  # docker kill
     "late-write-refused",  # docker pause
-    "minority-cut-off",
-    "site-link-cut",
-    "degraded-link-outlasts-restart",
+    "degraded-link-outlasts-restart",  # through each node's chaos service; docker kill
     "orchestrator-killed",  # docker kill of the orchestrator
+    *nightly("slow-network", "site-cut-off", "demo-both", "node-killed", "minority-cut-off", "site-link-cut"),
 )
 
 pytestmark = pytest.mark.system

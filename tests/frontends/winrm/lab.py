@@ -54,7 +54,7 @@ class WinrmLab:
         return WinrmFiles.of(self.directory).drives / node
 
     def pywinrm(self, node: str = "HV-1", user: str = "Administrator", password: str = "", **options: Any) -> Any:
-        options = {"transport": "ntlm", "proxy": None, **options}
+        options = {"transport": "ntlm", "proxy": None, "ca_trust_path": None, **options}
         return winrm.Session(self.url(node), auth=(user, password or self.password), **options)
 
     def pypsrp(self, node: str = "HV-1", user: str = "Administrator", password: str = "", **options: Any) -> WSMan:

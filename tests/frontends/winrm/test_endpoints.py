@@ -135,7 +135,7 @@ def test_pypsrp_exchanges_objects_large_messages_and_secure_strings(lab: WinrmLa
         failing = PowerShell(pool).add_script("Get-Item /missing")
         failing.invoke()
         assert str(failing.streams.error[0].fq_error).startswith("PathNotFound")
-        endless = PowerShell(pool).add_script("'started'; Start-Sleep 600")
+        endless = PowerShell(pool).add_script("while ($true) { Start-Sleep 1; 'running' }")
         endless.begin_invoke()
         while not endless.output:
             endless.poll_invoke()
