@@ -20,7 +20,7 @@ NOT_FOR_SESSIONS = (
 )  # fmt: skip
 WITHOUT_CMDLET = (
     "add vm --", "checkpoint settings", "down", "security", "set network --help", "storage cancel", "storage release",
-    "pwsh", "up", "volume clean", "volume grow",
+    "heal --all", "pwsh", "up", "volume clean", "volume grow",
 )  # fmt: skip
 """The commands that are left out of a remedy."""
 UNREACHABLE = {"use either --name or --all", "add --image"}
