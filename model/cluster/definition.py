@@ -21,7 +21,18 @@ from .properties import Distance, Properties, Timing
 from .resources import ResourceDefinition, disk_name
 from .settings import ClusterSettings, GroupSettings
 from .vm import Vm
-from .vocabulary import HEADER_BLOCKS, INITIAL_ID, MAX_LUNS, LunId, NodeId, ObjectId, PathName, StoreId
+from .vocabulary import (
+    FIRST_EXTENT,
+    HEADER_BLOCKS,
+    INITIAL_ID,
+    MAX_LUNS,
+    OWN_LUN_ANCHOR,
+    LunId,
+    NodeId,
+    ObjectId,
+    PathName,
+    StoreId,
+)
 
 EXTENT_BLOCKS: Final = HEADER_BLOCKS + 2_048
 """The default size of a VM's extent on a volume: the anchor plus a 1 MiB VHD."""
@@ -195,9 +206,14 @@ class VirtualDisk(Value):
         return 0 if self.serial >> _ADDRESS_BITS else self.serial
 
     @property
+    def may_have_image(self) -> bool:
+        """Whether the disk comes from the lab file, so that data in its place is its own before it is formatted."""
+        return 0 < self.id >> _ADDRESS_BITS <= MAX_LUNS
+
+    @property
     def anchor(self) -> int:
         """The block of the LUN at which the anchor starts."""
-        return 0 if self.extent is None else self.extent.first
+        return OWN_LUN_ANCHOR if self.extent is None else self.extent.first
 
     @property
     def blocks(self) -> int:
@@ -208,6 +224,10 @@ class VirtualDisk(Value):
     def is_external(self) -> bool:
         """Whether `file` is a UNC path: the disk is on a share or a host's drive, and `lun` only keeps its data."""
         return self.file.startswith("\\\\")
+
+    def with_system_of(self, vm: Vm) -> VirtualDisk:
+        """Return a first disk with what the next VM needs to boot it."""
+        return replace(self, image=vm.image, ports=vm.ports, setup=vm.setup)
 
     def file_of(self, vm: str) -> str:
         """Return the disk's path below the root of its volume or LUN, while the VM of this name has it."""
@@ -370,6 +390,10 @@ class ClusterDefinition:
     """The cluster's disks, once its layout has changed. Read them with `disk` or `all_disks`."""
     detached_disks: tuple[VirtualDisk, ...] = ()
     """The virtual disks that no VM uses."""
+    unregistered_vms: tuple[Role, ...] = ()
+    """The VMs that only a LUN's catalog has. Their disks are among `detached_disks`, with the same ids."""
+    catalog_problems: tuple[tuple[LunId, str], ...] = ()
+    """The LUNs whose catalogs cannot be used, each with the reason and the remedy."""
     initial_networks: tuple[str, ...] = ()
     """The VM networks that the cluster was created with. They outlive the VMs that use them."""
     record: ClusterRecord = field(default_factory=ClusterRecord)
@@ -497,7 +521,10 @@ def on_volume(group: Role, at: int, volumes: tuple[VolumeDefinition, ...]) -> Ro
         return group
     turn, volume = divmod(at, len(volumes))
     return replace(
-        group, disk=replace(group.disk, lun=volumes[volume].lun, extent=Extent(1 + turn * EXTENT_BLOCKS, EXTENT_BLOCKS))
+        group,
+        disk=replace(
+            group.disk, lun=volumes[volume].lun, extent=Extent(FIRST_EXTENT + turn * EXTENT_BLOCKS, EXTENT_BLOCKS)
+        ),
     )
 
 

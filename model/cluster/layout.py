@@ -55,6 +55,8 @@ class Layout(Value):
     disks: tuple[DiskDefinition, ...] = ()
     detached_disks: tuple[VirtualDisk, ...] = ()
     record: ClusterRecord = ClusterRecord()
+    unregistered_vms: tuple[Role, ...] = ()
+    catalog_problems: tuple[tuple[LunId, str], ...] = ()
 
     def apply_to(self, initial: ClusterDefinition) -> ClusterDefinition:
         """Return the current definition of the cluster that was created as `initial`.
@@ -79,6 +81,8 @@ class Layout(Value):
             former_witness_luns=self.former_witness_luns,
             disks=self.disks,
             detached_disks=self.detached_disks,
+            unregistered_vms=self.unregistered_vms,
+            catalog_problems=self.catalog_problems,
             initial_networks=initial.networks,
             nodes=tuple(
                 replace(node, missing_switches=tuple(name for at, name in self.missing_switches if at == node.id))

@@ -47,6 +47,10 @@ MAX_LUNS: Final = 256  # single-level LUN addressing stops at 255
 MAX_LUN_BYTES: Final = 64 << 40  # the size limit of a VHDX
 BLOCK_BYTES: Final = 512
 HEADER_BLOCKS: Final = 16  # the start of every extent of a virtual disk: its claim and, in the base, two slots
+FIRST_EXTENT: Final = 8192  # on a volume, the label and the catalog take the blocks before this one
+OWN_LUN_ANCHOR: Final = 128 - HEADER_BLOCKS  # the same on a disk's own LUN, where sector 0 is then at 64 KiB
+TRAILER_BLOCKS: Final = 1  # if a LUN ended with a VHD footer, other tools would read it as a VHD from byte 0
+OWN_LUN_OVERHEAD: Final = OWN_LUN_ANCHOR + HEADER_BLOCKS + TRAILER_BLOCKS  # what such a LUN has beyond its VHD
 MAX_LUN_BLOCKS: Final = MAX_LUN_BYTES // BLOCK_BYTES
 
 BUS_NAMES: Final = ("A", "B")

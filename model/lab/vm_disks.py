@@ -7,7 +7,7 @@ from collections.abc import Mapping, Sequence
 from typing import Final
 
 from model.cluster.definition import EXTENT_BLOCKS, MAX_REAL_DISKS, Extent, VirtualDisk, VolumeDefinition
-from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BLOCKS, MAX_LUN_BYTES, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, MAX_LUN_BLOCKS, MAX_LUN_BYTES, LunId
 from model.formats.suggestions import suggest
 from model.formats.toml_reader import Table
 from model.formats.wording import format_size
@@ -21,7 +21,6 @@ from .storage import NO_LUN, check_lun_exists, read_size, vm_noun
 MIN_VHD_BYTES: Final = 128 << 10
 MAX_DATA_DISKS: Final = 64
 """The number of locations on one SCSI controller."""
-FIRST_BLOCK: Final = 1  # block 0 stays unused, so that it is never mistaken for an ownership claim
 
 
 class VmDiskReader:
@@ -90,10 +89,10 @@ class VmDiskReader:
             table.error(key, f"there is no volume {name!r}", suggest(name, self._volumes) or remedy)
             return VirtualDisk(NO_LUN)
         lun = self._volumes[name].lun
-        extent = Extent(self._next_block.get(lun, FIRST_BLOCK), blocks)
+        extent = Extent(self._next_block.get(lun, FIRST_EXTENT), blocks)
         self._next_block[lun] = extent.end
         self._fixed[lun] += 0 if dynamic else blocks
-        needed = FIRST_BLOCK + self._fixed[lun]
+        needed = 1 + self._fixed[lun]  # with the label; the LUN grows for the catalog
         text = f"VM {vm!r} does not fit on volume {name!r}"
         if extent.end > MAX_LUN_BLOCKS:
             table.error(key, text, "its disks may add up to 64 TiB, so use another volume")

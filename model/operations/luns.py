@@ -7,10 +7,9 @@ from typing import Any, TypeAlias
 
 from model.cluster.definition import ClusterDefinition, VirtualDisk
 from model.cluster.identity import find_vhd
-from model.cluster.vocabulary import BLOCK_BYTES, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_OVERHEAD, LunId
 from model.errors import Exit, Failure, find
 from model.formats.wording import describe_size
-from model.storage.layers import HEADER_BLOCKS
 from model.storage.space import DISK_FULL
 from model.values import replace
 
@@ -35,11 +34,11 @@ def lun_wanted(operation: LunOperation, cluster: ClusterDefinition) -> tuple[Lun
         case AddVm():
             return lun_of(cluster, operation.storage or NEW_LUN), blocks_of(operation.size)
         case AddVhd():
-            return lun_of(cluster, operation.path), HEADER_BLOCKS + vhd_blocks(operation.size)
+            return lun_of(cluster, operation.path), OWN_LUN_OVERHEAD + vhd_blocks(operation.size)
         case MoveVhd() if is_external_path(operation.to):
             return None
         case MoveStorage() | MoveVhd():
-            return lun_of(cluster, operation.to), HEADER_BLOCKS + operation.blocks
+            return lun_of(cluster, operation.to), OWN_LUN_OVERHEAD + operation.blocks
         case _:
             return lun_of(cluster, operation.disk), blocks_of(operation.size)
 
@@ -73,7 +72,7 @@ def measured(operation: LunOperation, cluster: ClusterDefinition, sizes: Mapping
 
 def _blocks_to_move(cluster: ClusterDefinition, sizes: Mapping[int, int], disk: VirtualDisk, to: str, what: str) -> int:
     lun = lun_of(cluster, to)
-    blocks = disk.blocks or max(0, sizes.get(disk.lun, 0) - HEADER_BLOCKS)
+    blocks = disk.blocks or max(0, sizes.get(disk.lun, 0) - OWN_LUN_OVERHEAD)
     if lun is not None and cluster.volume_on(lun) is None and sizes.get(lun, blocks) < blocks:
         needed = describe_size(blocks * BLOCK_BYTES)
         text = f"{what} has {needed}, but LUN {lun} has only {describe_size(sizes[lun] * BLOCK_BYTES)}: {DISK_FULL}"

@@ -195,6 +195,8 @@ class RemoveVm(Operation):
 class AddDisk(Operation):
     """Add a disk to Available Storage. A missing LUN is created.
 
+    If the LUN holds a VM's disk, that becomes a detached disk, and the VM can be registered.
+
     Raises:
         NOT_FOUND: `disk` names neither a LUN nor a volume.
         REFUSED: The LUN is already in the cluster or belongs to other hosts, or the cluster has no quorum or is a guest
@@ -204,6 +206,7 @@ class AddDisk(Operation):
 
     disk: _NewDisk = NEW_LUN
     size: _LunSize = "1 GiB"
+    holds_disk: Annotated[bool, MEASURED, "The LUN's catalog lists a virtual disk."] = False
 
     SPEC = Spec("volume", "add disk", {"size": "16GiB"}, ("hvc add disk --size 16GiB", "hvc add disk 7"))
 
@@ -214,7 +217,8 @@ class AddDisk(Operation):
 class AddVolume(Operation):
     """Add a Cluster Shared Volume. A missing LUN is created.
 
-    A disk from Available Storage keeps its name, such as `Cluster Disk 4`; only its folder is VolumeN.
+    A disk from Available Storage keeps its name, such as `Cluster Disk 4`; only its folder is VolumeN. A LUN that
+    was a volume keeps its virtual disks, and its VMs can be registered. Any other LUN must be blank.
 
     Raises:
         NOT_FOUND: `disk` names neither a LUN nor a volume.
@@ -260,11 +264,13 @@ class RenameDisk(Operation):
 
 
 class RemoveVolume(Operation):
-    """Return an empty shared volume to Available Storage. The disk keeps its name.
+    """Return a shared volume to Available Storage. The disk keeps its name and its files.
+
+    The VMs on it must be off. They leave the cluster, and can be registered when the volume is added again.
 
     Raises:
         NOT_FOUND: The cluster has no such volume.
-        REFUSED: The volume has a virtual disk, or the cluster has no quorum or is a guest cluster.
+        REFUSED: A VM on the volume runs or has a disk elsewhere, or the cluster has no quorum or is a guest cluster.
     """
 
     volume: VolumeName
@@ -273,7 +279,7 @@ class RemoveVolume(Operation):
 
 
 class RemoveDisk(Operation):
-    """Remove an available disk or an empty shared volume. Its LUN stays on the array.
+    """Remove an available disk or a shared volume. Its LUN stays on the array, with a volume's files and VMs.
 
     Raises:
         NOT_FOUND: The cluster has no such disk or volume.

@@ -50,6 +50,25 @@ class CheckpointTree(Value):
         """The ids of all checkpoints."""
         return tuple(checkpoint.id for checkpoint in self.checkpoints)
 
+    @property
+    def is_valid(self) -> bool:
+        """Whether each checkpoint follows its parent and has a usable name. Check this for a tree from outside."""
+        seen = {NO_CHECKPOINT}
+        for checkpoint in self.checkpoints:
+            if checkpoint.id in seen or checkpoint.parent not in seen or not checkpoint.name:
+                return False
+            seen.add(checkpoint.id)
+        return self.current in seen
+
+    def joined(self, other: CheckpointTree) -> CheckpointTree:
+        """Return the tree with the checkpoints that another of the VM's disks has brought along."""
+        tree = replace(self, current=self.current or other.current)
+        for new in other.checkpoints:
+            if new.id not in tree.ids:
+                name = new.name if tree.find(new.name) is None else f"{new.name} ({new.id})"
+                tree = replace(tree, checkpoints=(*tree.checkpoints, replace(new, name=name)))
+        return tree
+
     def get(self, checkpoint_id: int) -> Checkpoint | None:
         """Return the checkpoint with this id, if there is one."""
         return next((checkpoint for checkpoint in self.checkpoints if checkpoint.id == checkpoint_id), None)

@@ -85,13 +85,18 @@ def decode_slot(blocks: bytes) -> LayerTree | None:
     return tree if tree.is_valid else None
 
 
-def newest_slot(anchor: bytes) -> tuple[LayerTree | None, int]:
-    """Return the newest tree in the HEADER_BLOCKS of an anchor, and the number of the slot for the next commit."""
+def newest_slot(anchor: bytes, disk: int | None = None) -> tuple[LayerTree | None, int]:
+    """Return the newest tree in the HEADER_BLOCKS of an anchor, and the number of the slot for the next commit.
+
+    If a `disk` is given, the trees of other disks are ignored.
+    """
     newest = None
     spare = 0
     for number, block in enumerate(SLOTS):
         tree = decode_slot(anchor[block * BLOCK_BYTES :])
-        if tree is not None and (newest is None or tree.generation > newest.generation):
+        if tree is None or disk not in (None, tree.disk):
+            continue
+        if newest is None or tree.generation > newest.generation:
             newest = tree
             spare = 1 - number
     return newest, spare

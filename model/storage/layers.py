@@ -14,7 +14,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from model.cluster.vocabulary import BLOCK_BYTES, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_ANCHOR, OWN_LUN_OVERHEAD, LunId
 from model.cluster.vocabulary import HEADER_BLOCKS as HEADER_BLOCKS
 from model.values import Value, replace
 
@@ -31,6 +31,11 @@ def extent_blocks(blocks: int, *, base: bool) -> int:
     """Return the length of the extent for one layer of a disk that has `blocks` sectors."""
     bitmap = 0 if base else -(-blocks // BITS_PER_BLOCK)
     return HEADER_BLOCKS + blocks + 1 + bitmap
+
+
+def sectors_on_own_lun(capacity: int) -> int:
+    """Return the number of sectors of a disk that fills a LUN of `capacity` blocks."""
+    return capacity - OWN_LUN_OVERHEAD - 1  # the footer
 
 
 def memory_extent_blocks(memory_mb: int) -> int:
@@ -166,7 +171,7 @@ class LayerTree(Value):
 
     def first_gap(self, blocks: int) -> int:
         """Return the start of the first unused range of `blocks` on a LUN that the disk has to itself."""
-        first = 0
+        first = OWN_LUN_ANCHOR
         for extent in self.occupied():
             if first + blocks <= extent.start:
                 break

@@ -6,7 +6,7 @@ from enum import Enum
 from typing import Final
 
 from model.cluster.definition import Extent, VirtualDisk
-from model.cluster.vocabulary import LunId
+from model.cluster.vocabulary import OWN_LUN_ANCHOR, LunId
 from model.values import Value
 
 from .layers import HEADER_BLOCKS, LayerTree
@@ -36,7 +36,7 @@ class Location(Value):
     @property
     def first(self) -> int:
         """The block of the LUN at which the VHD starts."""
-        return HEADER_BLOCKS if self.extent is None else self.extent.disk_first
+        return OWN_LUN_ANCHOR + HEADER_BLOCKS if self.extent is None else self.extent.disk_first
 
     def overlaps(self, other: Location) -> bool:
         """Return True if two locations share a block."""

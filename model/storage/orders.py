@@ -34,7 +34,9 @@ class OrderKind(Enum):
     ATTACH = "disk attachment"
     DETACH = "disk detachment"
     INSPECT = "disk inspection"
-    """Only report the disks. Any other order replaces this one."""
+    """Only report the disks, and store the catalogs of their own LUNs. Any other order replaces this one."""
+    ERASE = "disk deletion"
+    """Give the space of a deleted disk back to the array."""
 
 
 class OrderPart(Value):
@@ -48,6 +50,7 @@ class OrderPart(Value):
         layers: The extent for a new leaf or, in a move, for each differencing layer in the order of the tree.
         memory: Where a move puts the VM's saved state.
         file: The disk's `file` after a move.
+        source: Where a move finds the anchor, which is kept until the order ends. The database sets this.
     """
 
     disk: int
@@ -56,6 +59,7 @@ class OrderPart(Value):
     layers: tuple[Extent, ...] = ()
     memory: Extent | None = None
     file: str = ""
+    source: Location | None = None
 
 
 class DiskOrder(Value):
@@ -81,6 +85,11 @@ class DiskOrder(Value):
     offline: FencingToken = NO_TOKEN
     state: OrderState = OrderState.RUNNING
     reason: str = ""
+
+    @property
+    def sources(self) -> list[Location]:
+        """Where the order moves disks from."""
+        return [part.source for part in self.parts if part.source is not None]
 
     @property
     def targets(self) -> list[Location]:

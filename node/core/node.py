@@ -275,7 +275,7 @@ class NodeCore(Parts):
                 self.incoming.address_requested(sender, message)
             case msg.VmServed():
                 self.migrations.served(sender, message)
-            case msg.GroupReport() | msg.MoveReport() | msg.StorageReport():
+            case msg.GroupReport() | msg.MoveReport() | msg.StorageReport() | msg.CatalogReport():
                 self._report(sender, event.incarnation, message)
             case msg.Forward():
                 self.requests.forward(now, sender, message)
@@ -494,6 +494,7 @@ class NodeCore(Parts):
             *self.groups.reports.values(),
             *self.migrations.reports.values(),
             *self.groups.disk_orders.reports.values(),
+            *self.catalogs.reports.values(),
         ]
         for report in self._report_retries.take_due(now, pending, leader=self.state.leader, term=self.state.term):
             self._send_report(report)
@@ -522,6 +523,8 @@ class NodeCore(Parts):
                 return handover.decide(self.replica.database, able, sender, incarnation, report)
             case msg.StorageReport():
                 return report.command if self.replica.database.virtual.is_new(report.command) else None
+            case msg.CatalogReport():
+                return report.command if self.replica.database.catalogs.is_new(report.command) else None
             case msg.GroupReport():
                 return self.group_planner.report(sender, incarnation, report)
 

@@ -7,8 +7,11 @@ from collections.abc import Callable, Sequence
 from model.cluster.definition import ClusterDefinition, NodeDefinition, WitnessResource, initiator_name
 from model.cluster.vocabulary import Incarnation, Instant, LunId, NodeId, PathName
 from model.cluster.votes import Voter
+from model.storage.catalog_format import lab_signature
 from model.values import Value
 
+from .catalog.keeper import CatalogKeeper
+from .catalog.mounting import Mounter
 from .database.context import NodeContext
 from .database.replica import Replica
 from .database.settings import Settings
@@ -197,6 +200,23 @@ class Parts:
         self.clearings = Clearings(
             context, definition=definition, procedures=self.procedures, paths=self.paths, volumes=self.volumes
         )
+        lab = lab_signature(definition.id)
+        mounter = Mounter(
+            context,
+            lab=lab,
+            initiator=initiator,
+            paths=self.paths,
+            volumes=self.volumes,
+            is_current=self.quorum.is_current,
+        )
+        self.catalogs = CatalogKeeper(
+            context,
+            lab=lab,
+            procedures=self.procedures,
+            volumes=self.volumes,
+            mounter=mounter,
+            send=self.migrations.fresh.append,
+        )
         self.groups = Groups(
             context,
             initiator=initiator,
@@ -206,6 +226,7 @@ class Parts:
             migrations=self.migrations,
             incoming=self.incoming,
             volumes=self.volumes,
+            catalogs=self.catalogs,
             is_current=self.quorum.is_current,
             host=self.host,
         )

@@ -13,11 +13,10 @@ from model import operations as op
 from model.cluster.definition import Role
 from model.cluster.identity import find_vhd, vhd_path
 from model.cluster.policy import Priority
-from model.cluster.vocabulary import BLOCK_BYTES, INITIAL_ID
+from model.cluster.vocabulary import BLOCK_BYTES, INITIAL_ID, OWN_LUN_OVERHEAD
 from model.errors import Exit, Failure
 from model.lab.lab import Lab
 from model.storage import vhd
-from model.storage.layers import HEADER_BLOCKS
 from model.values import replace
 from model.vms import real_settings, vm_settings
 from model.vms.guest_network import ARRAY_NAMES, host_name
@@ -102,7 +101,7 @@ async def add_vm(
         raise Failure(Exit.REFUSED, f"the image would overwrite {operation.storage}", "choose another file name")
     wanted = op.lun_wanted(operation, cluster)
     if wanted is not None and (wanted[0] is None or cluster.volume_on(wanted[0]) is None):
-        blocks += HEADER_BLOCKS  # the size is that of the whole LUN
+        blocks += OWN_LUN_OVERHEAD  # the size is that of the whole LUN
     created = await perform(observer, replace(operation, size=op.size_of(blocks), start=False))
     try:
         if iso is not None:

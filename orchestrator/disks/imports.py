@@ -14,17 +14,19 @@ from collections.abc import AsyncIterator, Iterator
 from pathlib import Path
 from typing import Final
 
+from model.cluster.force_epochs import epoch_of_fencing_token
 from model.cluster.holds import DiskHold
-from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, NodeState, ReservationKey
+from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, TRAILER_BLOCKS, NodeState, ReservationKey
 from model.errors import Exit, Failure
 from model.formats.wording import describe_size
 from model.storage import vhd
+from model.storage.catalog import CatalogError
+from model.storage.catalog_format import LABEL_LBA, Label
 from model.storage.disk_format import SLOTS, fresh_slots
 from model.storage.layers import LayerTree
 from model.storage.scsi import (
     Capabilities,
     Command,
-    CompareAndWrite,
     Keys,
     PersistentReserveIn,
     PersistentReserveOut,
@@ -39,7 +41,6 @@ from model.storage.scsi import (
     Write,
 )
 from model.storage.space import DISK_FULL, remedy, whole_clusters
-from model.storage.volume_header import HEADER_LBA, VolumeHeader, may_overwrite
 from model.values import replace
 from orchestrator.driver.initiator import ArraySession
 from orchestrator.images.vhd_file import OpenVhd, opened
@@ -86,11 +87,10 @@ async def overwrite(observer: Observer, disk: VmDisk, hold: DiskHold, image: Ope
     blank = disk.blank
     await require_room(observer, disk, image)
     await require_quorum_without(observer, hold.vm)
-    await luns.grow(observer, blank.lun, blank.extent(blank.base).stop)
+    await luns.grow(observer, blank.lun, blank.extent(blank.base).stop + TRAILER_BLOCKS)
     async with session(observer, blank.lun) as path, registered(path, disk, hold):
         await fence(observer, path, disk, hold)
-        if blank.shared:
-            await admit(path, disk, hold)
+        await admit(path, disk, hold)
         await write(path, disk, image, report)
     return blank.blocks * BLOCK_BYTES
 
@@ -194,21 +194,14 @@ def _is_obsolete(key: ReservationKey, disk: VmDisk, hold: DiskHold, snapshot: Sn
 
 
 async def admit(session: ArraySession, disk: VmDisk, hold: DiskHold) -> None:
-    """Check a disk's extent against the volume's header, and update that, as an owner does. Raises Failure."""
-    created = disk.definition.created
-    allocates = may_overwrite(created, hold.token)
-    header_block = await _read_block(session, disk, HEADER_LBA)
-    first_block = await _read_block(session, disk, disk.blank.base.first)
-    header = VolumeHeader.decode(header_block)
-    admitted = header.admitting(hold.token, allocates=allocates)
-    if admitted is None:
-        text = f"a node on which quorum was forced has taken over the volume of {disk.title}"
+    """Raise Failure unless the LUN's label still belongs to the database that gave the hold."""
+    try:
+        label = Label.decode(await _read_block(session, disk, LABEL_LBA))
+    except CatalogError as error:
+        raise Failure(Exit.REFUSED, f"LUN {disk.lun} {error}") from None
+    if label is not None and epoch_of_fencing_token(label.mount) > epoch_of_fencing_token(hold.token):
+        text = f"a node on which quorum was forced has taken over the LUN of {disk.title}"
         raise Failure(Exit.REFUSED, text, "let all nodes join that node, then import the disk again")
-    if not allocates and not header.is_intact(first_block, disk.blank.disk, created):
-        text = f"the place of {disk.title} may hold another disk, as can happen after forced quorum"
-        raise Failure(Exit.REFUSED, text, "remove the disk or its VM, and import into a new one")
-    if admitted != header:
-        await _do(session, disk, CompareAndWrite(HEADER_LBA, header_block, admitted.encode()))
 
 
 async def _read_block(session: ArraySession, disk: VmDisk, lba: int) -> bytes:

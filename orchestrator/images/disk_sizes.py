@@ -5,11 +5,10 @@ from __future__ import annotations
 from pathlib import Path
 
 from model.cluster.definition import ClusterDefinition, Extent, Role, VirtualDisk
-from model.cluster.vocabulary import BLOCK_BYTES, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, OWN_LUN_OVERHEAD, LunId
 from model.errors import Exit, Failure
 from model.formats.wording import describe_size
 from model.lab.lab import Lab, LabVm
-from model.lab.vm_disks import FIRST_BLOCK
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.space import initial_space
 from model.values import replace
@@ -39,7 +38,7 @@ def with_image_disks(lab: Lab, stored: ClusterDefinition | None) -> Lab:
         used = initial_space(volume, (vm.role for vm in vms)).used
         if used > volume.blocks:
             text = f"volume {volume.name} is too small for the images of its VMs"
-            remedy = f"give it and its LUN at least {_whole_mib(used + FIRST_BLOCK)}, or set dynamic_disk = true"
+            remedy = f"give it and its LUN at least {_whole_mib(used + 1)}, or set dynamic_disk = true"
             raise Failure(Exit.LAB_INVALID, text, remedy)
     return replace(lab, vms=tuple(vms))
 
@@ -58,7 +57,7 @@ def _for_image(lab: Lab, vm: LabVm, image: Path, existing: Role | None) -> LabVm
         setup = replace(vm.setup, uefi_loader=machine_of(existing).setup.uefi_loader)
         blocks = role.disk.blocks + 1 if vm.size_given else existing.disk.blocks
     if role.disk.extent is None:
-        _require_lun(lab, role.disk.lun, HEADER_BLOCKS + blocks, f"the image of {vm.name}")
+        _require_lun(lab, role.disk.lun, OWN_LUN_OVERHEAD + blocks, f"the image of {vm.name}")
     else:
         role = replace(role, disk=_sized(role.disk, blocks))
     if vm.iso_image is not None:
@@ -83,14 +82,14 @@ def _as_generation_2(lab: Lab, role: Role) -> Role:
 
 
 def _sized(disk: VirtualDisk, blocks: int) -> VirtualDisk:
-    return replace(disk, extent=Extent(FIRST_BLOCK, HEADER_BLOCKS + blocks))
+    return replace(disk, extent=Extent(FIRST_EXTENT, HEADER_BLOCKS + blocks))
 
 
 def _placed(disk: VirtualDisk, ends: dict[LunId, int]) -> VirtualDisk:
     """Give a disk on a volume the extent after the last one, and note its end in `ends`."""
     if disk.extent is None:
         return disk
-    extent = Extent(ends.get(disk.lun, FIRST_BLOCK), disk.extent.blocks)
+    extent = Extent(ends.get(disk.lun, FIRST_EXTENT), disk.extent.blocks)
     ends[disk.lun] = extent.end
     return replace(disk, extent=extent)
 

@@ -9,7 +9,7 @@ from typing import Final
 
 from model.cluster import identity
 from model.cluster.definition import Role, VirtualDisk
-from model.cluster.vocabulary import BLOCK_BYTES
+from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_OVERHEAD
 from model.status.view import GroupView, VhdView
 from model.storage.file_sizes import file_length
 from model.storage.layers import HEADER_BLOCKS
@@ -55,7 +55,7 @@ def vhd_blocks(snapshot: Snapshot, disk: VirtualDisk) -> int | None:
     if disk.blocks:
         return disk.blocks
     lun = snapshot.lun(disk.lun)
-    return None if lun is None else lun.blocks - HEADER_BLOCKS
+    return None if lun is None else lun.blocks - OWN_LUN_OVERHEAD
 
 
 def listed_vhds(snapshot: Snapshot) -> Iterator[ListedVhd]:

@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final
 
 from model.cluster.force_epochs import epoch_of_fencing_token
+from model.cluster.vocabulary import OWN_LUN_ANCHOR
 from model.storage.layers import LayerTree
 from model.storage.location import OrderState
 from model.storage.orders import DiskOrder, OrderKind
@@ -67,6 +68,10 @@ class CheckpointChecker:
             return False
         return any(part.disk == disk for part in task.order.parts)
 
+    def erases(self, vm: VmInstance) -> bool:
+        """Return True if an instance was ordered to erase its disk."""
+        return vm in self._tasks and self._tasks[vm].order.kind is OrderKind.ERASE
+
     def guest_wrote(self, vm: VmInstance) -> None:
         """Note that a sector of one of a VM's disks has changed."""
         if vm in self._tasks:
@@ -105,7 +110,10 @@ class CheckpointChecker:
 
     def _check_target(self, disk: DiskState, order: DiskOrder, tree: LayerTree) -> None:
         target = next((part.target for part in order.parts if part.disk == tree.disk), None)
-        if target is None or tree.anchor != (target.lun, 0 if target.extent is None else target.extent.first):
+        if target is None or tree.anchor != (
+            target.lun,
+            OWN_LUN_ANCHOR if target.extent is None else target.extent.first,
+        ):
             raise self._violation(f"{disk.name} switched to LUN {tree.lun} without a current order from the cluster")
 
     def entry_committed(self, database: Database, command: Command) -> None:

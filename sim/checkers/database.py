@@ -21,7 +21,6 @@ def problems(database: Database, *, layout: bool) -> Iterator[str]:
     virtual = database.virtual
     users = ChainMap(groups, virtual.stand_ins)
     yield from _dangling("the checkpoints and orders", virtual.uses, users)
-    yield from _dangling("the unverified disks", virtual.unverified, users)
     yield from _dangling("the holds", (hold.vm for hold in database.disks.holds), users)
     for hold in database.disks.holds:
         if hold.vm not in users:
@@ -118,8 +117,6 @@ def _files(database: Database) -> Iterator[str]:
 def _users(database: Database) -> Iterator[tuple[Location, str]]:
     """Yield each location that is in use, with the name of its user."""
     for user in database.virtual.users():
-        if user.name in database.virtual.unverified:
-            continue  # its place may have been given away before quorum was forced
         for location in database.virtual.locations(user):
             yield location, user.name
     for lun in database.disks.available:

@@ -9,8 +9,16 @@ from collections.abc import Iterator, Mapping
 from typing import TYPE_CHECKING, Final
 
 from model.cluster.definition import VirtualDisk
-from model.cluster.force_epochs import epoch_of_fencing_token
-from model.cluster.vocabulary import US_PER_S, FencingToken, GroupState, LunId, NodeId, ReservationKey
+from model.cluster.vocabulary import (
+    FIRST_EXTENT,
+    OWN_LUN_ANCHOR,
+    US_PER_S,
+    FencingToken,
+    GroupState,
+    LunId,
+    NodeId,
+    ReservationKey,
+)
 from model.history.facts import Fact
 from model.storage.layers import LayerTree
 from model.storage.scsi import Status
@@ -56,7 +64,7 @@ class DiskChecker:
         self._handed = self.sectors.journals.handed
 
     def layout_changed(self) -> None:
-        """Follow the newest database that any node has applied. Forced quorum may bring back a removed disk."""
+        """Follow the newest database that any node has applied."""
         world = self._world
         databases = (machine.core.replica.database for machine in world.machines.values() if machine.run_id)
         self._identities.follow(max(databases, key=lambda database: database.layout.version))
@@ -64,17 +72,12 @@ class DiskChecker:
             if volume.lun not in self._volumes:
                 self._volumes[volume.lun] = VolumeChecker(world, volume.lun)
         for _, definition in world.definition.virtual_disks():
-            if definition.id not in self._present:
+            if definition.id not in self._present and definition.id not in self.sectors.disks:
                 self._check_outranks(definition)
-        self._present = {disk.id for _, disk in world.definition.virtual_disks()}
-        for disk_id, disk in self.sectors.disks.items():
-            disk.removed = disk_id not in self._present
+        self._present |= {disk.id for _, disk in world.definition.virtual_disks()}
 
     def _check_outranks(self, new: VirtualDisk) -> None:
         """Check that a new disk's token exceeds that of every disk that was in its place."""
-        databases = (machine.core.replica.database for machine in self._world.machines.values() if machine.run_id)
-        if epoch_of_fencing_token(FencingToken(new.created)) < max(database.epoch for database in databases):
-            return  # forced quorum has brought back a removed disk
         for old in self.sectors.disks.values():
             if old.anchor == (new.lun, new.anchor) and old.fence >= new.created:
                 raise self._violation(f"a new disk has token {new.created}, but {old.name} used {old.fence} there")
@@ -98,12 +101,15 @@ class DiskChecker:
         self._writer = self.sectors.changed(change)
         vm = change.sender
         volume = self._volumes.get(change.lun)
+        if change.blocks.start < (OWN_LUN_ANCHOR if volume is None else FIRST_EXTENT):
+            self.sectors.catalogs.changed(change)
+            return
         if volume is None:
             return
         if vm is None:
             volume.claimed(change)
         elif self._writer is None:
-            volume.prepared(change, vm.fencing_token, self.sectors.uses[vm])
+            volume.prepared(change, self.sectors.uses[vm])
 
     def journal(self, entry: JournalEntry) -> None:
         """Check a command that the array executed or rejected."""
@@ -164,6 +170,7 @@ class DiskChecker:
 
     def problems(self, database: Database) -> Iterator[str]:
         """Yield the work on disks that has not ended, and what the database has wrong about a running VM's disks."""
+        yield from self.sectors.catalogs.problems(database)
         for machine in self._world.machines.values():
             for run in machine.core.groups.runs.values() if machine.alive else ():
                 if not run.boots:
@@ -228,7 +235,7 @@ class DiskChecker:
     def _fenced(self, vm: VmInstance, known: LayerTree, token: int) -> None:
         use = self.sectors.give(vm, known, token)
         disk = use.disk
-        disk.removed = known.disk not in self._present
+        disk.removed = self.sectors.catalogs.is_deleted(known.disk)
         if known.anchor == disk.anchor:  # otherwise the instance finds only a forward
             disk.fence = max(disk.fence, token)
         if known.shared:

@@ -97,7 +97,7 @@ class RaftChecker:
         self._prevented_runs: set[tuple[NodeId, int]] = set()
         self._handed_over: dict[tuple[NodeId, int], int] = {}  # (transfer target, term) -> time of TimeoutNow
         self.pre_votes = PreVoteChecker(world)
-        self.requests = RequestChecker(world, counts, self._histories.of(0))
+        self.requests = RequestChecker(world, counts, self._histories.of(0), disks.sectors.catalogs)
 
     # Saved state and messages
 

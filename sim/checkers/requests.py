@@ -22,8 +22,10 @@ from node.core.interface.effects import Reply
 from node.core.interface.messages import Entry, Forwarded
 from node.core.interface.requests import STARTED, Outcome, RecordRequest, Request
 from node.core.interface.saved_state import SavedState
+from node.core.requests.catalogs import NOT_RECORDED
 from node.core.requests.requests import BUSY, EXPIRED, NO_LEADER
 
+from .catalogs import CatalogChecker, View, views_in
 from .committed_log import CommittedLog
 from .database import problems
 from .one_cluster import OneClusterChecker
@@ -44,15 +46,18 @@ class _Replay:
     database: Database
     records: dict[str, RecordRequest] = field(default_factory=dict)
     clusters: OneClusterChecker = field(init=False)
+    views: dict[View, str] = field(init=False)
 
     def __post_init__(self) -> None:
         self.clusters = OneClusterChecker(self.database)
+        self.views = views_in(self.database)
 
 
 class RequestChecker:
     """Follows the committed log of each force epoch, and the replies to the requests that were announced by `sent`."""
 
-    def __init__(self, world: World, counts: dict[str, int], log: CommittedLog) -> None:
+    def __init__(self, world: World, counts: dict[str, int], log: CommittedLog, catalogs: CatalogChecker) -> None:
+        self._catalogs = catalogs
         self._violation = world.violation
         self._counts = counts
         self._replays = {log: _Replay(Database.created(world.definition, images_written=True))}
@@ -84,7 +89,9 @@ class RequestChecker:
         """Check a reply."""
         request = self._tickets.pop((node, reply.ticket), None)
         if request is not None and reply.code not in _NOT_RESULTS:
-            self._has_result(request.id, Outcome(reply.ok, reply.code, reply.text))
+            self._has_result(request.id, Outcome(reply.ok, reply.code, reply.text.removesuffix(NOT_RECORDED)))
+            if reply.ok and not reply.text.endswith(NOT_RECORDED):
+                self._catalogs.acknowledged(request.id)
 
     def _has_result(self, request: str, result: Outcome) -> None:
         first = self._results.setdefault(request, result)
@@ -97,11 +104,16 @@ class RequestChecker:
         database = replay.database
         layout, rules = database.layout, database.rules
         orders = database.virtual.open_orders()
+        uses = dict(database.virtual.uses)
         idle = [command for command in commands if not database.apply(command)]
         for problem in replay.clusters.problems(commands, database):
             raise self._violation(f"{problem}, after entry {entry.index}")
         if isinstance(record := commands[-1], RecordRequest):
             self._recorded(replay, entry.index, record, commands[:-1], idle)
+        if database.layout is not layout or database.virtual.uses != uses:
+            before = replay.views
+            replay.views = views_in(database)
+            self._catalogs.committed(entry, before, replay.views, database)
         has_changed = database.layout is not layout or database.rules is not rules
         for problem in problems(database, layout=has_changed or database.virtual.open_orders() != orders):
             if problem not in self._accepted:

@@ -4,7 +4,7 @@
 2. A checkpoint never changes, and a read returns what the model has.
 3. A commit changes no sector, whether it formats, merges or moves. Only a restore does (see `checkpoints`).
 4. A commit names only durable blocks, and leaves the previous slot intact.
-5. Only an instance that was given a disk writes to the disk's extents, unless the disk was removed.
+5. Only an instance that was given a disk writes to the disk's extents, unless an operator has deleted the disk.
 
 `reservations` and `volumes` check that this instance is the newest.
 """
@@ -14,7 +14,6 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import TYPE_CHECKING, NamedTuple
 
-from model.cluster.force_epochs import epoch_of, epoch_of_fencing_token
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId
 from model.storage.disk_format import Claim, newest_slot
 from model.storage.journal import decode
@@ -23,6 +22,7 @@ from model.storage.vhd import footer_problem
 from node.core.disk.interface import ReadDisk, WriteDisk
 from sim.world.medium import ZEROS
 
+from .catalogs import CatalogChecker
 from .checkpoints import CheckpointChecker
 from .disk_state import CheckedDisk, DiskState, describe_sector
 from .journals import JournalChecker
@@ -57,6 +57,7 @@ class SectorChecker:
         self._extents: dict[LunId, list[_NamedExtent]] = {}
         self.journals = JournalChecker(world.violation)
         self.checkpoints = CheckpointChecker(world, counts, self.disks)
+        self.catalogs = CatalogChecker(world, counts, self.disks)
 
     def give(self, vm: VmInstance, known: LayerTree, token: int) -> CheckedDisk:
         """Note that an instance may open a disk, which it looks for at the anchor of `known`."""
@@ -112,12 +113,12 @@ class SectorChecker:
         node = self._node_behind(change)
         for extent in self._overlapping(change.lun, change.blocks, node):
             disk = self.disks[extent.disk]
-            if self._is_claim(change, extent):
+            if self._is_claim(change, extent) or self._is_confirmation(change, disk):
                 continue
             use = uses.get(extent.disk)
-            if use is None:
+            if use is None or self.checkpoints.erases(use.vm):
                 place = f"block {max(extent.start, change.blocks.start)} of LUN {change.lun}"
-                self._reuse(extent.disk, place, node)
+                self._reuse(extent.disk, place)
             elif extent.layer is not None:
                 self._layer_changed(use, extent.layer, change)
             elif change.before:
@@ -162,30 +163,24 @@ class SectorChecker:
         claim = Claim.decode(self._world.array.media[change.lun].block(extent.start))
         return claim is not None and claim.disk == extent.disk
 
+    def _is_confirmation(self, change: MediumChange, disk: DiskState) -> bool:
+        """Return True if a mount has copied the tree of a committed move to the anchor of its target."""
+        _, first = disk.anchor
+        in_slots = first < change.blocks.start and change.blocks.stop <= first + HEADER_BLOCKS
+        if change.sender is not None or disk.stored is None or not in_slots:
+            return False
+        return _leads_to(self._tree_at(disk.anchor), disk.stored.tree)
+
     def _node_behind(self, change: MediumChange) -> NodeId | None:
         if change.sender is not None:
             return change.sender.node
         claim = Claim.decode(self._world.array.media[change.lun].block(change.blocks.start))
         return None if claim is None else claim.node
 
-    def _is_removed_for(self, node: NodeId | None, disk_id: int) -> bool:
-        """Return True if a node has missed forced quorum and lacks a disk that the forced side has not opened yet.
-
-        Nothing can tell that node that the disk is back. The forced side must notice that it is overwritten.
-        """
-        if node is None:
-            return False
-        machines = self._world.machines
-        database = machines[node].core.replica.database
-        newest = max(epoch_of(machine.saved.term) for machine in machines.values())
-        if not epoch_of_fencing_token(self.disks[disk_id].fence) <= database.epoch < newest:
-            return False
-        return not any(disk_id in {disk.id for disk in user.definition.disks} for user in database.virtual.users())
-
-    def _reuse(self, disk_id: int, place: str, taker: NodeId | None) -> None:
+    def _reuse(self, disk_id: int, place: str) -> None:
         """Check that a disk whose blocks someone else takes was removed, and stop following it."""
         disk = self.disks[disk_id]
-        if not disk.removed and not self._is_removed_for(taker, disk_id):
+        if not disk.removed:
             raise self._violation(f"a stranger took blocks of a disk: {place} belongs to {disk.name}")
         self._forget_extents(disk_id)
         disk.stored = None
@@ -260,11 +255,12 @@ class SectorChecker:
             if self._is_discarded(extent, use.vm.node):
                 continue
             for taken in self._overlapping(tree.lun, blocks, use.vm.node):
-                self._reuse(taken.disk, f"the extent at block {blocks.start} of LUN {tree.lun}", use.vm.node)
+                self._reuse(taken.disk, f"the extent at block {blocks.start} of LUN {tree.lun}")
             if self._world.array.unflushed(tree.lun, blocks):
                 raise self._violation(f"{disk.name} committed blocks that are still in the array's volatile cache")
             self._extents.setdefault(tree.lun, []).append(extent)
         self._verify(disk, disk.stored, "a commit changed a disk's contents")
+        self.catalogs.check(tree.disk)
 
     def lost_cache(self) -> None:
         """Check every disk after the array has lost unflushed writes."""

@@ -8,11 +8,9 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import TYPE_CHECKING
 
-from model.cluster.force_epochs import epoch_of_fencing_token
-from model.cluster.vocabulary import FencingToken, LunId, ReservationKey
-from model.storage.disk_format import Claim
+from model.cluster.vocabulary import LunId, ReservationKey
+from model.storage.disk_format import SLOTS, Claim
 from model.storage.scsi import Nexus
-from model.storage.volume_header import HEADER_LBA, VolumeHeader
 from san.core.interface import JournalEntry
 
 from .disk_state import CheckedDisk
@@ -33,7 +31,6 @@ class VolumeChecker:
         self._claims: dict[int, list[Claim]] = {}  # an extent's first block -> its claims, oldest first
         self._claimed_at: dict[int, int] = {}  # the command count at the latest of them
         self._used: dict[int, int] = {}  # the token of the latest of them under which the extent was written
-        self._header = VolumeHeader()
         self._held = False
         self._commands = 0
         self._registered: dict[Nexus, int] = {}
@@ -104,9 +101,8 @@ class VolumeChecker:
     def claimed(self, change: MediumChange) -> None:
         """Check that the cluster service writes only claims, and never with an older fencing token."""
         first = change.blocks.start
-        if change.blocks == range(HEADER_LBA, HEADER_LBA + 1):
-            self._header_changed()
-            return
+        if any(first - slot in self._claims for slot in SLOTS):
+            return  # a mount confirms a move, which `sectors` checks
         claim = Claim.decode(self._world.array.media[self._lun].block(first))
         if claim is None or len(change.blocks) > 1:
             raise self._violation(f"the cluster service wrote something other than a claim to LUN {self._lun}")
@@ -116,23 +112,13 @@ class VolumeChecker:
         claims.append(claim)
         self._claimed_at[first] = self._commands
 
-    def _header_changed(self) -> None:
-        header = VolumeHeader.decode(self._world.array.media[self._lun].block(HEADER_LBA))
-        if header.opened < self._header.opened or header.allocated < self._header.allocated:
-            raise self._violation(f"the header of LUN {self._lun} went back to an earlier force epoch")
-        self._header = header
-
-    def prepared(self, change: MediumChange, fencing_token: FencingToken, disks: Container[int]) -> None:
+    def prepared(self, change: MediumChange, disks: Container[int]) -> None:
         """Check that a VM writes outside its layers only to an extent that is claimed for one of its `disks`.
 
         An extent's next user claims it, fences the previous one, and then erases it. So the late writes of a removed
         disk are harmless until that user's first write.
         """
-        epoch = epoch_of_fencing_token(fencing_token)
-        below = [first for first in self._claims if first < change.blocks.start]
-        # After forced quorum, a new extent may cover claims of which the database has never heard.
-        known = (first for first in below if _binds(self._claims[first][-1], epoch, disks))
-        first = max(known, default=None)
+        first = max((first for first in self._claims if first < change.blocks.start), default=None)
         if first is not None:
             valid = [claim for claim in self._claims[first] if claim.fencing_token >= self._used.get(first, 0)]
             own = [claim.fencing_token for claim in valid if claim.disk in disks]
@@ -142,7 +128,3 @@ class VolumeChecker:
         raise self._violation(
             f"a VM wrote to an extent that is not claimed for it: block {change.blocks.start} of LUN {self._lun}"
         )
-
-
-def _binds(claim: Claim, epoch: int, disks: Container[int]) -> bool:
-    return claim.disk in disks or epoch_of_fencing_token(claim.fencing_token) >= epoch

@@ -6,7 +6,6 @@ from collections.abc import Callable
 
 from model.cluster.vocabulary import Instant, LunId, PathName
 from model.storage.scsi import FullStatus, PersistentReserveOut, ReserveOut, Status
-from model.storage.volume_header import VolumeHeader
 from model.values import replace
 from node.core.database.database import Database, Group
 from node.core.fencing import volume_extents
@@ -98,13 +97,6 @@ def extent_is_not_claimed(patch: Patch) -> None:
     patch.set(volume_extents, "stake", stake)
 
 
-@breaks("a disk that a forced database counted as free space is never opened again (decision 0064)")
-def volume_forgets_who_allocated(patch: Patch) -> None:
-    """A volume's header does not record the force epochs that give out extents."""
-    admitting = VolumeHeader.admitting
-    patch.set(VolumeHeader, "admitting", lambda header, token, **_: admitting(header, token, allocates=False))
-
-
 @breaks("a volume always has a reservation holder")
 def volume_is_not_reserved(patch: Patch) -> None:
     """Nodes register on a volume, but none reserves it."""
@@ -139,7 +131,6 @@ def isolated_node_keeps_its_volume(patch: Patch) -> None:
     patch.edit(Groups, "follow_volumes", "isolated=self.isolated", "isolated=False")
 
 
-# Only a fixed test finds `volume_forgets_who_allocated`: see test_forced_quorum_after_layout_changes.py.
 VOLUMES: tuple[Mutant, ...] = (
     volume_takeover_skips_preempt,
     key_changes_before_old_vm_is_off,

@@ -654,7 +654,7 @@ def rename_disk(
 
 
 def remove_volume(volume: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Return an empty shared volume to Available Storage. The disk keeps its name.
+    """Return a shared volume to Available Storage. The disk keeps its name and its files.
 
     Args:
         volume: The name of a Cluster Shared Volume (case-insensitive).
@@ -674,7 +674,7 @@ def remove_volume(volume: str, configuration: Configuration = None) -> dict[str,
 
 
 def remove_disk(disk: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Remove an available disk or an empty shared volume. Its LUN stays on the array.
+    """Remove an available disk or a shared volume. Its LUN stays on the array, with a volume's files and VMs.
 
     Args:
         disk: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`.

@@ -1203,6 +1203,8 @@ class Calls(ABC):
     def add_disk(self, disk: str = "new", *, size: str = "1 GiB") -> ActionResult:
         """Add a disk to Available Storage. A missing LUN is created.
 
+        If the LUN holds a VM's disk, that becomes a detached disk, and the VM can be registered.
+
         Args:
             disk: A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created.
             size: The size of a LUN that is created, such as "64 MiB".
@@ -1228,7 +1230,8 @@ class Calls(ABC):
     def add_volume(self, disk: str = "new", *, size: str = "1 GiB", name: str = "") -> ActionResult:
         """Add a Cluster Shared Volume. A missing LUN is created.
 
-        A disk from Available Storage keeps its name, such as `Cluster Disk 4`; only its folder is VolumeN.
+        A disk from Available Storage keeps its name, such as `Cluster Disk 4`; only its folder is VolumeN. A LUN
+        that was a volume keeps its virtual disks, and its VMs can be registered. Any other LUN must be blank.
 
         Args:
             disk: A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created.
@@ -1287,7 +1290,9 @@ class Calls(ABC):
         )
 
     def remove_volume(self, volume: str) -> ActionResult:
-        """Return an empty shared volume to Available Storage. The disk keeps its name.
+        """Return a shared volume to Available Storage. The disk keeps its name and its files.
+
+        The VMs on it must be off. They leave the cluster, and can be registered when the volume is added again.
 
         Args:
             volume: The name of a Cluster Shared Volume (case-insensitive).
@@ -1297,7 +1302,8 @@ class Calls(ABC):
 
         Raises:
             NotFoundError: The cluster has no such volume.
-            RefusedError: The volume has a virtual disk, or the cluster has no quorum or is a guest cluster.
+            RefusedError: A VM on the volume runs or has a disk elsewhere, or the cluster has no quorum or is a guest
+                cluster.
             LabTimeoutError: The result did not arrive in time.
             UnreachableError: The API, or a process that it needs, does not respond.
 
@@ -1312,7 +1318,7 @@ class Calls(ABC):
         return self._send(ActionResult, "POST", "/remove-volume", body={"volume": volume})
 
     def remove_disk(self, disk: str) -> ActionResult:
-        """Remove an available disk or an empty shared volume. Its LUN stays on the array.
+        """Remove an available disk or a shared volume. Its LUN stays on the array, with a volume's files and VMs.
 
         Args:
             disk: A shared volume's name or a path on it, or a LUN as `4`, `LUN4` or `Cluster Disk 4`.

@@ -28,6 +28,7 @@ from model.cluster.votes import Configuration, Voter
 from model.formats.canonical_json import dump, load
 from model.values import replace
 from model.vms import unclustered
+from node.core.interface.catalog_commands import CatalogCommand
 from node.core.interface.commands import (
     AddMember,
     AssignGroup,
@@ -77,17 +78,19 @@ from node.core.interface.commands import (
     StopGroup,
     UseWitness,
 )
-from node.core.interface.disk_commands import LunCommand, ReportDisks
+from node.core.interface.disk_commands import DiskCommand, DropDisk, LunCommand, ReportDisks, UnshareVolume
 from node.core.interface.requests import RecordRequest
 from node.core.interface.storage_commands import (
     StorageCommand,
 )
 
 from . import hardware, lifetime
+from .catalogs import Catalogs
 from .disk_changes import DiskChanges
 from .disk_reports import DiskReports
 from .disks import Disks
 from .group_index import GroupIndex
+from .mounts import Mounts
 from .records import NO_MEMORY, DatabaseImage, DisksImage, Group, Member, Volume, fresh
 from .requests import DecidedRequests
 from .storage import Storage
@@ -129,10 +132,12 @@ class Database:
         self.former_witness_luns = image.former_witness_luns
         self._last_move = image.last_move
         self.virtual = VirtualDisks(self, image.virtual)
-        self.disks = Disks(self, self.virtual, image.disks)
-        self.disk_changes = DiskChanges(self, self.disks, self.virtual)
+        self.catalogs = Catalogs(self, self.virtual, image.catalogs)
+        self.disks = Disks(self, self.virtual, self.catalogs, image.disks)
+        self.disk_changes = DiskChanges(self, self.disks, self.virtual, self.catalogs)
+        self._mounts = Mounts(self)
         self._disk_reports = DiskReports(self, self.disks, self.virtual, self.disk_changes)
-        self.storage = Storage(self, self.virtual)
+        self.storage = Storage(self, self.virtual, self.catalogs)
         self._unsettled: set[str] = set()  # the users of disks that the current command has changed
         self.requests = DecidedRequests(image.requests)
         self._set_layout(image.layout_version)
@@ -147,6 +152,7 @@ class Database:
             witness_name=self.witness_name, available=self.disks.available, missing_switches=self.missing_switches,
             former_witness_luns=self.former_witness_luns, disks=tuple(self.disks.definitions.values()),
             holds=self.disks.holds, detached_disks=self.virtual.detached, record=self.record,
+            unregistered_vms=self.virtual.unregistered, catalog_problems=self.catalogs.problems,
         )  # fmt: skip
         """The current groups, volumes and witness. The object is replaced only when they change."""
 
@@ -188,7 +194,12 @@ class Database:
             witness_name=definition.witness_name, disks=DisksImage(definitions=definition.all_disks()),
             missing_switches=tuple(sorted((n.id, name) for n in definition.nodes for name in n.missing_switches)),
         )  # fmt: skip
-        return Database(image)
+        database = Database(image)
+        for volume in volumes:
+            database.catalogs.add_volume(volume.lun, token=0)
+        for name in database.groups:
+            database.catalogs.follow(name)
+        return database
 
     def first_configuration(self) -> Configuration:
         """Return the initial voters: nodes with NodeWeight 1, and the witness if it is static or breaks a tie."""
@@ -207,7 +218,7 @@ class Database:
             members, groups, self._witness, self._dynamic_witness, self.epoch, self.forced, self.rules, volumes,
             self.changes, self.disk_only, self.witness_lun, self.file_witness, self.layout.version,
             sets=self.sets, settings=self.settings, record=self.record,
-            virtual=self.virtual.image(), disks=self.disks.image(),
+            virtual=self.virtual.image(), disks=self.disks.image(), catalogs=self.catalogs.image(),
             witness_name=self.witness_name, former_witness_luns=self.former_witness_luns,
             missing_switches=self.missing_switches, last_move=self._last_move, requests=self.requests.image(),
         )  # fmt: skip
@@ -304,10 +315,18 @@ class Database:
         changed = self._apply(command)
         if changed:
             self.version += 1
-            for user in filter(None, map(self.disk_user, sorted(self._unsettled))):
-                self.disk_changes.settle(user)
+            for name in sorted(self._unsettled):
+                self._settle(name)
         self._unsettled.clear()
         return changed
+
+    def _settle(self, name: str) -> None:
+        self.catalogs.follow(name)
+        if (user := self.disk_user(name)) is not None:
+            use = self.virtual.of(name)
+            self.disk_changes.settle(user)
+            if self.virtual.of(name) is not use:
+                self.catalogs.follow(name)
 
     def _apply(self, command: SingleCommand | Configure) -> bool:
         changed: bool
@@ -368,13 +387,20 @@ class Database:
                     self._change_group(move)
             case AssignGroup() | BeginMove() | CancelMigration() | Preempt() | ReportGroup() | SetDesired():
                 changed = self._change_group(command)
-            case _ if isinstance(command, LunCommand):
-                changed = self.disks.apply(command)
-            case ReportDisks():
-                changed = self._disk_reports.apply(command)
+            case _ if isinstance(command, CatalogCommand):
+                changed = self._mounts.apply(command)
             case _:
-                changed = self.disk_changes.apply(command)
+                changed = self._change_disks(command)
         return changed
+
+    def _change_disks(self, command: DiskCommand) -> bool:
+        if isinstance(command, DropDisk | UnshareVolume):
+            self.disk_changes.forget_volume_users(command.lun)
+        if isinstance(command, LunCommand):
+            return self.disks.apply(command)
+        if isinstance(command, ReportDisks):
+            return self._disk_reports.apply(command)
+        return self.disk_changes.apply(command)
 
     def with_property(self, name: str, value: int) -> Changes:
         """Return `changes` with one more property set. Properties that cannot change at run time are ignored."""
@@ -431,7 +457,7 @@ class Database:
     def _force(self, command: ForceQuorum) -> bool:
         self.epoch = command.epoch
         self.forced = True
-        self.disk_changes.quorum_forced()
+        self._mounts.quorum_forced()
         minimum = first_fencing_token(command.epoch)
         self._set_layout(max(self.layout.version, minimum))
         for group in tuple(self.virtual.users()):

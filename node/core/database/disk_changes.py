@@ -14,7 +14,8 @@ from contextlib import contextmanager
 
 from model.cluster.definition import Role, VirtualDisk
 from model.cluster.holds import DiskHold
-from model.cluster.vocabulary import NO_NODE, FencingToken, GroupState, NodeId, ObjectId
+from model.cluster.vocabulary import NO_NODE, FencingToken, GroupState, LunId, NodeId, ObjectId
+from model.storage.checkpoints import CheckpointTree
 from model.storage.layers import memory_extent_blocks
 from model.storage.location import Location, OrderState
 from model.storage.orders import NO_TOKEN, DiskOrder, OrderKind, OrderPart
@@ -35,8 +36,9 @@ from node.core.interface.disk_commands import (
     RenameVhd,
 )
 
+from .catalogs import Catalogs, as_listed
 from .disks import Disks
-from .records import Group, PowerState
+from .records import DiskUse, Group, PowerState
 from .tables import Tables
 from .virtual_disks import VirtualDisks, stand_in_name
 
@@ -59,7 +61,8 @@ def _new_group(role: Role, owner: NodeId, token: FencingToken) -> Group:
 class DiskChanges:
     """Changes the users of virtual disks. It has no state of its own."""
 
-    def __init__(self, database: Tables, disks: Disks, virtual: VirtualDisks) -> None:
+    def __init__(self, database: Tables, disks: Disks, virtual: VirtualDisks, catalogs: Catalogs) -> None:
+        self._catalogs = catalogs
         self._database = database
         self._disks = disks
         self._virtual = virtual
@@ -150,52 +153,93 @@ class DiskChanges:
             return False
         token = self._disks.next_token()
         self._disks.take(Location.of(disk), token)
-        self._add_stand_in(replace(disk, serial=token), min(self._database.members), token)
+        self.add_stand_in(replace(disk, serial=token), min(self._database.members), token)
+        self._database.layout_changed()
         return True
 
-    def _add_stand_in(self, disk: VirtualDisk, owner: NodeId, token: FencingToken) -> None:
+    def add_stand_in(self, disk: VirtualDisk, owner: NodeId, token: FencingToken) -> None:
+        """Make a disk a detached one. The caller publishes the layout."""
         stand_in = _new_group(Role(stand_in_name(disk), replace(disk, drive="")), owner, token)
         self._virtual.stand_ins[stand_in.name] = stand_in
         self._database.put(stand_in)
-        self._database.layout_changed()
 
-    def _detach(self, user: Group, disk: VirtualDisk) -> None:
-        """Give a disk to a new stand-in. A hidden disk has no path by which to find it, so it is deleted."""
+    def _detach(self, user: Group, disk: VirtualDisk, use: DiskUse) -> None:
+        """Give a disk to a new stand-in, with those checkpoints of `use` that the disk is part of.
+
+        A hidden disk has no path by which to find it, so it is deleted.
+        """
         if not disk.drive:
+            self._delete(user, disk, use)
+            return
+        detached = as_listed(disk, user.name)
+        if disk == user.definition.disk:
+            detached = detached.with_system_of(user.definition.vm)
+        self.add_stand_in(detached, user.owner, self._disks.next_token(user.fencing_token))
+        others = [old.id for old in use.checkpoints.checkpoints if disk.id not in old.disks]
+        self._virtual.put_checkpoints(stand_in_name(disk), use.checkpoints.without(others))
+
+    def _delete(self, user: Group, disk: VirtualDisk, use: DiskUse) -> None:
+        """Give a disk to a stand-in that no catalog lists, and whose last order erases it."""
+        if user.definition.resources or self._catalogs.problem(disk.lun):
             self._virtual.forget(disk)
             return
-        if user.name in self._virtual.unverified:
-            self._virtual.unverified.add(stand_in_name(disk))
-        detached = replace(disk, serial=disk.id, file=disk.file_of(user.name))
-        if disk == user.definition.disk:
-            vm = user.definition.vm
-            detached = replace(detached, image=vm.image, ports=vm.ports, setup=vm.setup)
-        self._add_stand_in(detached, user.owner, self._disks.next_token(user.fencing_token))
+        file = f"<deleted {disk.id}>"  # no valid path, so the old one is free at once
+        token = self._disks.next_token(user.fencing_token)
+        self.add_stand_in(replace(disk, serial=disk.id, file=file), user.owner, token)
+        moves = []  # only the end of an open move tells which place has the data
+        for order in use.orders:
+            parts = tuple(replace(part, file=file) for part in order.parts if part.disk == disk.id)
+            if order.kind is OrderKind.MOVE and order.state.active and parts:
+                moves.append(replace(order, parts=parts, offline=NO_TOKEN))
+        memory = use.memory if disk.id == user.definition.disk.id else None
+        self._virtual.uses[stand_in_name(disk)] = DiskUse(orders=tuple(moves), memory=memory, deleted=True)
 
     def _adopt(self, disk: VirtualDisk, vm: str) -> None:
-        """Remove the stand-in of a disk that a VM takes. The VM needs a new token afterwards."""
-        stand_in = self._virtual.stand_ins.pop(stand_in_name(disk))
+        """Remove the stand-in of a disk that a VM takes with its checkpoints. The VM needs a new token afterwards."""
+        stand_in = self._virtual.stand_ins[stand_in_name(disk)]
+        use = self._virtual.of(stand_in.name)
         self._database.retire_volume_key(stand_in)
         self._disks.next_token(stand_in.fencing_token)
-        if stand_in.name in self._virtual.unverified:
-            self._virtual.unverified.add(vm)
-        self._forget_user(stand_in.name)
+        self._virtual.put_checkpoints(vm, self._virtual.checkpoints(vm).joined(use.checkpoints))
+        if use.memory is not None:
+            self._disks.release([Location(disk.lun, use.memory)], stand_in)
+        self.unlist(stand_in)
 
     def _forget_user(self, name: str) -> None:
         self._virtual.uses.pop(name, None)
-        self._virtual.unverified.discard(name)
-        self._disks.keep_holds(lambda hold: hold.vm != name)
+        self._disks.end_holds(name)
+
+    def unlist(self, user: Group) -> None:
+        """Take a user out of the database, without freeing or erasing anything. The caller publishes the layout."""
+        self._database.put(user)  # so that its catalogs are followed
+        self._forget_user(user.name)
+        if self._virtual.stand_ins.pop(user.name, None) is None:
+            self._database.drop(user)
+
+    def _forget(self, user: Group) -> None:
+        with self.changing(user):
+            self.unlist(user)
+            for disk in user.definition.disks:
+                self._virtual.forget(disk)
+        self._database.layout_changed()
+
+    def forget_volume_users(self, lun: LunId) -> None:
+        """Forget the disks and VMs of a volume that leaves the cluster. Its catalog keeps them."""
+        if self._disks.volume_on(lun) is not None:
+            users = [self._virtual.user(name) for name in self._disks.users(lun)]
+            if not any(user.runs or user.definition.luns != (lun,) for user in users):
+                for user in users:
+                    self._forget(user)
 
     def _drop(self, user: Group, *, keep_disks: bool) -> bool:
+        use = replace(self._virtual.of(user.name), checkpoints=CheckpointTree())  # they are removed with their VM
         with self.changing(user):
+            self.unlist(user)
             for disk in user.definition.disks:
                 if keep_disks:
-                    self._detach(user, disk)
+                    self._detach(user, disk, use)
                 else:
-                    self._virtual.forget(disk)
-            self._forget_user(user.name)
-            if self._virtual.stand_ins.pop(user.name, None) is None:
-                self._database.drop(user)
+                    self._delete(user, disk, use)
         self._database.layout_changed()
         return True
 
@@ -206,7 +250,7 @@ class DiskChanges:
         lost = list(old.values())
         new = replace(user, definition=role)
         for disk in lost:
-            self._detach(user, disk)
+            self._detach(user, disk, self._virtual.of(user.name))
         for disk in gained:
             self._adopt(disk, user.name)
         # The new token outranks a gained disk's last user, and ends an inspection that would still open a lost disk.
@@ -242,7 +286,7 @@ class DiskChanges:
         if command.keeps_off:  # an assignment that is already planned is void, and the next one outranks the hold
             self._database.put(replace(user, fencing_token=token, power=PowerState() if command.writes else user.power))
         if command.writes and any(disk.dynamic for disk in user.definition.disks):
-            self._virtual.uses[user.name] = replace(self._virtual.of(user.name), imported=True)
+            self._virtual.uses[user.name] = replace(self._virtual.of(user.name), uncounted=True)
         self._database.layout_changed()
         return True
 
@@ -252,7 +296,7 @@ class DiskChanges:
         This happens at every assignment, because a host that is stopping must save its VMs even without a leader.
         """
         role = group.definition
-        if not role.vm.is_real or role.disk.extent is None or self._virtual.unverified:
+        if not role.vm.is_real or role.disk.extent is None:
             return NO_TOKEN
         blocks = memory_extent_blocks(role.vm.memory_mb)
         use = self._virtual.of(group.name)
@@ -272,7 +316,7 @@ class DiskChanges:
             return False
         if not all(map(self._disks.is_free, virtual.reserved(user, order))):
             return False
-        self._abandon(user, "another order has replaced it")
+        self.abandon(user, "another order has replaced it")
         if role is not None:
             self.redefine(user, role)
             user = virtual.user(user.name)
@@ -284,6 +328,9 @@ class DiskChanges:
         token = self._disks.next_token(user.fencing_token)
         if order.taking is not None:
             order = replace(order, checkpoint=token, taking=replace(order.taking, id=token))
+        if order.kind is OrderKind.MOVE:
+            sources = {disk.id: Location.of(disk) for disk in user.definition.disks}
+            order = replace(order, parts=tuple(replace(part, source=sources[part.disk]) for part in order.parts))
         offline = user.fencing_token if user.is_off else NO_TOKEN
         virtual.put_order(user.name, replace(order, id=token, instance=user.fencing_token, offline=offline))
         for target in order.targets:
@@ -308,7 +355,8 @@ class DiskChanges:
         self._virtual.put_order(user.name, replace(order, state=OrderState.CANCELLING, offline=NO_TOKEN))
         return True
 
-    def _abandon(self, user: Group, reason: str) -> None:
+    def abandon(self, user: Group, reason: str) -> None:
+        """Make a user's open order fail, if it has one."""
         if (order := self._virtual.open_order(user.name)) is not None:
             with self.changing(user):
                 self._virtual.put_order(user.name, replace(order, state=OrderState.FAILED, reason=reason))
@@ -336,19 +384,15 @@ class DiskChanges:
             self._virtual.put_order(user.name, replace(order, offline=NO_TOKEN))
         self._database.put(user)
 
-    def quorum_forced(self) -> None:
-        """Note that orders may be missing from this database, and so may the ends of its open orders and holds."""
-        self._disks.holds = ()
-        for user in tuple(self._virtual.users()):
-            self._abandon(user, "quorum was forced before its outcome was known")
-            if not user.definition.resources:
-                self._virtual.unverified.add(user.name)
-
     def settle(self, user: Group) -> None:
-        """End a user's temporary checkpoints, and have its owner finish an open order, merge or inspect."""
+        """End a user's temporary checkpoints, and have its owner finish an open order, merge, inspect or erase."""
         virtual = self._virtual
         name = user.name
-        if name not in virtual.uses and name not in virtual.unverified and not virtual.growing:
+        if name not in virtual.uses and not virtual.growing and not user.is_off:
+            return
+        erasure = virtual.latest(name, OrderKind.ERASE)
+        if erasure is not None and not erasure.state.active:
+            self._forget(user)
             return
         holders = [hold.holder for hold in self._disks.holds_on(name)]
         tree = virtual.checkpoints(name)
@@ -365,8 +409,11 @@ class DiskChanges:
 
     def _work_left(self, user: Group) -> OrderKind | None:
         use = self._virtual.of(user.name)
+        if use.deleted:
+            return OrderKind.ERASE
         if use.gave_up == user.fencing_token:
             return None
-        if use.imported or user.name in self._virtual.unverified:
-            return OrderKind.INSPECT if user.is_off else None
-        return OrderKind.MERGE if self._virtual.needs_merge(user) else None
+        if self._virtual.needs_merge(user):
+            return OrderKind.MERGE
+        has_lagging_lun = any(not state.shared for state in self._catalogs.lagging(user.name))
+        return OrderKind.INSPECT if user.is_off and (use.uncounted or has_lagging_lun) else None

@@ -2,20 +2,26 @@
 
 from __future__ import annotations
 
+from model.cluster.definition import Role
 from model.cluster.vocabulary import GroupState
+from model.formats.counts import count
 from model.history.facts import FactKind
+from model.storage.catalog_format import unpack
 from model.storage.location import OrderState
 from model.storage.orders import DiskOrder, OrderKind
 from model.values import replace
+from node.core.interface.catalog_commands import EndMount, MountResult, ReportCatalog
 from node.core.interface.commands import Command
 from node.core.interface.disk_commands import (
     BeginOrder,
     DropCheckpoints,
+    DropDisk,
     DropVhd,
     NameCheckpoint,
     PutVhd,
     RenameVhd,
     ReportDisks,
+    UnshareVolume,
 )
 from node.core.interface.outbox import Outbox
 
@@ -37,6 +43,10 @@ def note_virtual_disks(out: Outbox, database: Database, command: Command, ended:
             out.fact(FactKind.STORAGE_CHANGED, f"an operator created the virtual disk {disk.file}", lun=disk.lun)
         case RenameVhd(_, _, file):
             out.fact(FactKind.STORAGE_CHANGED, f"an operator renamed a virtual disk to {file}")
+        case EndMount():
+            _note_mount(out, database, unpack(MountResult, command.result))
+        case ReportCatalog(lun) if database.catalogs.states[lun].problem:
+            out.fact(FactKind.STORAGE_CHANGED, database.catalogs.problem(lun), lun=lun)
         case DropVhd():
             out.fact(FactKind.STORAGE_CHANGED, "an operator deleted a detached virtual disk")
         case NameCheckpoint(name, _, new_name):
@@ -57,6 +67,27 @@ def note_virtual_disks(out: Outbox, database: Database, command: Command, ended:
             pass
 
 
+def note_unlisted(out: Outbox, database: Database, command: Command, before: tuple[Role, ...]) -> None:
+    """Record the VMs among `before` that have left the cluster because of their storage."""
+    if isinstance(command, EndMount):
+        reason = "the mounted LUNs do not hold its configuration and all its disks"
+    elif isinstance(command, DropDisk | UnshareVolume):
+        reason = "it left the cluster with its volume"
+    else:
+        return
+    for role in before:
+        if role.name not in database.groups:
+            out.fact(FactKind.GROUP_REMOVED, reason, group=role.name)
+
+
+def _note_mount(out: Outbox, database: Database, result: MountResult) -> None:
+    for found in result.mounted:
+        text = f"LUN {found.lun} is mounted; its catalog lists {count(len(found.disks), 'virtual disk')}"
+        out.fact(FactKind.STORAGE_CHANGED, text, lun=found.lun)
+    for lun, _ in result.problems:
+        out.fact(FactKind.STORAGE_CHANGED, database.catalogs.problem(lun), lun=lun)
+
+
 def _note_start(out: Outbox, database: Database, name: str, order: DiskOrder) -> None:
     if order.targets:
         out.fact(FactKind.STORAGE_MOVING, "an operator requested it", group=name, lun=order.targets[0].lun)
@@ -67,6 +98,11 @@ def _note_start(out: Outbox, database: Database, name: str, order: DiskOrder) ->
 
 def _note_end(out: Outbox, database: Database, name: str, order: DiskOrder) -> None:
     completed = order.state is OrderState.COMPLETED
+    if completed and order.kind in (OrderKind.INSPECT, OrderKind.ERASE):
+        return  # routine
+    if database.disk_user(name) is None:
+        out.fact(FactKind.STORAGE_CHANGED, f"a deleted disk was not erased: {order.reason}")
+        return
     outcome = "is complete" if completed else f"failed: {order.reason}"
     text = f"the {order.kind.value} of {database.virtual.describe(name)} {outcome}"
     if name not in database.groups:

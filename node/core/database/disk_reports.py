@@ -3,9 +3,10 @@
 from __future__ import annotations
 
 from model.cluster.definition import VirtualDisk
-from model.cluster.vocabulary import GroupState, LunId
+from model.cluster.vocabulary import GroupState
+from model.storage.layers import LayerTree
 from model.storage.location import Location, OrderState
-from model.storage.orders import NO_TOKEN, DiskOrder, OrderKind
+from model.storage.orders import NO_TOKEN, DiskOrder, OrderKind, OrderPart
 from model.values import replace
 from model.vms import vm_settings
 from node.core.interface.disk_commands import ReportDisks
@@ -34,7 +35,7 @@ class DiskReports:
         name = report.group
         available = self._disks.available
         with self._changes.changing(virtual.user(name)):
-            if problem := self._unusable(report):
+            if problem := self._stray_forward(report):
                 self._fail(virtual.user(name), problem)
             else:
                 self._follow(report)
@@ -45,10 +46,8 @@ class DiskReports:
     def _follow(self, report: ReportDisks) -> None:
         virtual = self._virtual
         name = report.group
-        if virtual.verifies(report):
-            virtual.unverified.discard(name)
-            virtual.uses[name] = replace(virtual.of(name), imported=False)
-            self._drop_overlapped_memory(report)
+        if virtual.recounts(report):
+            virtual.uses[name] = replace(virtual.of(name), uncounted=False)
         for known in virtual.news(report):
             virtual.remember(known)
         user = virtual.user(name)
@@ -59,63 +58,33 @@ class DiskReports:
         order = virtual.open_order(name)
         if order is not None and report.outcome is not None and virtual.ends_order(report):
             self._end(virtual.user(name), replace(order, state=report.outcome, reason=report.reason))
-        self._drop_lost_checkpoints(virtual.user(name))
+        virtual.drop_unpinned_checkpoints(virtual.user(name).definition)
         if report.stopped:
             self._stop(virtual.user(name), report.reason)
 
-    def _drop_overlapped_memory(self, report: ReportDisks) -> None:
-        """Forget the extents for saved states that went to the reported layers before quorum was forced."""
-        virtual = self._virtual
-        layers: list[Location] = []
-        for found in report.disks:
-            layers += Location.of_layers(found.tree)
-        for name, use in tuple(virtual.uses.items()):
-            memory = Location(virtual.user(name).definition.disk.lun, use.memory)
-            if use.memory is not None and any(map(memory.overlaps, layers)):
-                virtual.uses[name] = replace(use, memory=None)
-
     def _relocated(self, user: Group, disk: VirtualDisk) -> VirtualDisk:
-        """Return a disk at the place of its tree. After forced quorum, no order in this database may have moved it."""
+        """Return a disk at the place of its tree."""
         tree = self._virtual.tree(disk)
-        if tree.anchor == (disk.lun, disk.anchor):
+        part = self._move_to(user.name, tree)
+        if part is None or tree.anchor == (disk.lun, disk.anchor):
             return disk
-        target = Location.of_layers(tree)[0]
-        order = self._virtual.open_order(user.name)
-        part = next((part for part in (order.parts if order else ()) if part.target == target), None)
-        if part is None:
-            self._disks.take(target, self._disks.next_token())
         if disk.id == user.definition.disk.id:
-            memory = None if part is None else part.memory
-            self._virtual.uses[user.name] = replace(self._virtual.of(user.name), memory=memory)
-        file = self._free_file(user, disk, target.lun) if part is None else part.file
+            self._virtual.uses[user.name] = replace(self._virtual.of(user.name), memory=part.memory)
+        extent = Location.of_layers(tree)[0].extent
         size = 0 if tree.shared else tree.blocks + 1
-        return replace(disk, serial=disk.id, lun=target.lun, extent=target.extent, file=file, measured_blocks=size)
+        return replace(disk, serial=disk.id, lun=tree.lun, extent=extent, file=part.file, measured_blocks=size)
 
-    def _free_file(self, user: Group, disk: VirtualDisk, lun: LunId) -> str:
-        """Return the file of a disk that is found on a LUN, with its id added if this database has a namesake there."""
-        path = disk.file_of(user.name)
-        for other_user, other in self._virtual.disks_on(lun):
-            if other.id != disk.id and other.file_of(other_user.name).lower() == path.lower():
-                stem, _, extension = path.rpartition(".")
-                return f"{stem}-{disk.id}.{extension}"
-        return disk.file
+    def _move_to(self, name: str, tree: LayerTree) -> OrderPart | None:
+        order = self._virtual.open_order(name)
+        parts = () if order is None else order.parts
+        return next((part for part in parts if part.target == Location.of_layers(tree)[0]), None)
 
-    def _unusable(self, report: ReportDisks) -> str:
-        """Return why a user cannot follow its disk to the place that an anchor forwards to, and the remedy; or ""."""
-        name = report.group
+    def _stray_forward(self, report: ReportDisks) -> str:
+        """Describe an anchor that forwards although no move is open, as on a LUN from an old backup; or return ""."""
+        places = self._virtual.locations(self._virtual.user(report.group))
         for found in report.disks if report.stopped else ():
-            target = Location.of_layers(found.tree)[0]
-            if target in self._virtual.locations(self._virtual.user(name)) or self._disks.is_free(target, besides=name):
-                continue
-            lun = target.lun
-            start = f"its disk was moved to LUN {lun} before quorum was forced"
-            others = [user for user, place in self._disks.occupied(lun) if user != name and place.overlaps(target)]
-            if others:
-                other = self._virtual.describe(others[0])
-                return f"{start}, but this database has {other} there; start or remove {other}, then start {name}"
-            if target.extent is not None and self._disks.volume_on(lun) is None:
-                return f"{start}; add that volume again with `hvc add volume {lun}`, then start {name}"
-            return f"{start}, but this database has reserved that location for another use"
+            if Location.of_layers(found.tree)[0] not in places:
+                return f"its disk was moved to LUN {found.tree.lun} without this cluster; restore it from a backup"
         return ""
 
     def _fail(self, user: Group, reason: str) -> None:
@@ -162,12 +131,3 @@ class DiskReports:
                 role = vm_settings.without_device(role, disk.drive)
         kept = tuple(disk for disk in role.data_disks if disk.id not in leaving)
         self._changes.redefine(user, replace(role, data_disks=kept))
-
-    def _drop_lost_checkpoints(self, user: Group) -> None:
-        """Forget the checkpoints that were removed from the disks before quorum was forced."""
-        checkpoints = self._virtual.checkpoints(user.name)
-        lost = []
-        for disk in user.definition.disks:
-            pins = self._virtual.tree(disk).pins
-            lost += [old.id for old in checkpoints.checkpoints if disk.id in old.disks and old.id not in pins]
-        self._virtual.put_checkpoints(user.name, checkpoints.without(lost))

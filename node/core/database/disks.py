@@ -13,17 +13,27 @@ partitions that have each forced quorum.
 from __future__ import annotations
 
 from collections.abc import Callable, Sequence
-from itertools import pairwise
+from itertools import count, pairwise
 from typing import Final
 
 from model.cluster.definition import DiskDefinition, Extent, Role, free_folder
 from model.cluster.force_epochs import first_fencing_token
 from model.cluster.holds import DiskHold
-from model.cluster.vocabulary import MAX_LUN_BLOCKS, MAX_LUNS, FencingToken, LunId, ObjectId
+from model.cluster.vocabulary import (
+    FIRST_EXTENT,
+    MAX_LUN_BLOCKS,
+    MAX_LUNS,
+    TRAILER_BLOCKS,
+    FencingToken,
+    LunId,
+    ObjectId,
+)
+from model.storage.catalog import Catalog, CatalogEntry
 from model.storage.location import Location
 from model.storage.orders import NO_TOKEN
 from model.storage.volume_resource import describe_down
 from model.values import replace
+from node.core.interface.catalog_commands import MountedLun
 from node.core.interface.disk_commands import (
     DescribeDisk,
     DropDisk,
@@ -33,30 +43,20 @@ from node.core.interface.disk_commands import (
     UnshareVolume,
 )
 
+from .catalogs import Catalogs
 from .records import DisksImage, Group, Volume
 from .tables import Tables
 from .virtual_disks import VirtualDisks
 
-_BLOCK_ZERO: Final = Extent(0, 1)
-"""The first block of a volume is its header. As a released extent, it marks a LUN that was a volume."""
-
-
-def _covered_starts(extents: Sequence[Extent]) -> set[int]:
-    """Return the first blocks that lie inside another extent, which a diverged database gave out (decision 0064)."""
-    covered = set()
-    reached = 0
-    longest = {extent.first: extent.end for extent in sorted(extents, key=lambda extent: extent.blocks)}
-    for first, end in sorted(longest.items()):
-        if first < reached:
-            covered.add(first)
-        reached = max(reached, end)
-    return covered
+_CATALOG: Final = Extent(0, FIRST_EXTENT)
+"""The label and the catalog of a volume. As a released extent, it marks a LUN that was a volume."""
 
 
 class Disks:
     """The users of the cluster's LUNs and extents, past and present."""
 
-    def __init__(self, database: Tables, virtual: VirtualDisks, image: DisksImage) -> None:
+    def __init__(self, database: Tables, virtual: VirtualDisks, catalogs: Catalogs, image: DisksImage) -> None:
+        self._catalogs = catalogs
         self._virtual = virtual
         self._database = database
         self._retired = image.retired
@@ -97,18 +97,40 @@ class Disks:
         return found
 
     def users(self, lun: LunId) -> list[str]:
-        """Return the names of the groups and stand-ins that have a disk on a LUN or are moving one there."""
-        return list(dict.fromkeys(user.name for user, _ in self._virtual.disks_on(lun)))
+        """Return the names of the groups and stand-ins that have a disk on a LUN or are moving one to or from it."""
+        names = [user.name for user, _ in self._virtual.disks_on(lun)]
+        for name, order in self._virtual.open_orders().items():
+            names += [name for source in order.sources if source.lun == lun]
+        return list(dict.fromkeys(names))
+
+    def catalog(self, lun: LunId) -> Catalog:
+        """Return what the catalog on a LUN must say."""
+        entries: list[CatalogEntry] = []
+        for user in map(self._virtual.user, self.users(lun)):
+            entries += [entry for entry in self._catalogs.entries(user) if entry.disk.lun == lun]
+        volume = self.volume_on(lun)
+        if volume is None:
+            return Catalog(tuple(entries), token=self._retired)
+        places = (*self._released, *(place for _, place in self.occupied(lun)))
+        extents = [place.extent for place in places if place.lun == lun and place.extent and place.extent != _CATALOG]
+        longest = {extent.first: extent for extent in sorted(extents, key=lambda extent: (extent.first, extent.blocks))}
+        return Catalog(
+            tuple(entries), tuple(longest.values()), self._retired, volume.name, volume.folder, volume.blocks
+        )
+
+    def was_volume(self, lun: LunId) -> bool:
+        """Return True if an operator has removed a volume on this LUN."""
+        return Location(lun, _CATALOG) in self._released
 
     def volume_on(self, lun: LunId) -> Volume | None:
         """Return the Cluster Shared Volume on a LUN, if there is one."""
         return next((volume for volume in self._database.volumes.values() if volume.lun == lun), None)
 
     def volume_problem(self, lun: LunId) -> str:
-        """Describe the volume on a LUN if it is offline or failed, or return "". No node can start or take its VMs."""
+        """Return why no node can start or take the VMs on a LUN, such as that its volume is offline; or ""."""
         volume = self.volume_on(lun)
         if volume is None or not volume.is_down:
-            return ""
+            return self._catalogs.problem(lun)
         return describe_down(volume.name, volume.state, bare=not self._database.record.exists)
 
     def volumes_problem(self, role: Role) -> str:
@@ -143,6 +165,8 @@ class Disks:
         volume = self.volume_on(lun)
         if users := self.users(lun) if volume is None else [volume.name]:
             return f"is the disk of {self._virtual.describe(users[0])}"
+        if lun in self._catalogs.states:
+            return "may hold a virtual disk"
         return "was the disk of a VM, role or volume" if any(released.lun == lun for released in self._released) else ""
 
     def find_extent(self, lun: LunId, blocks: int, reserved: Sequence[Location] = ()) -> Extent | None:
@@ -156,10 +180,11 @@ class Disks:
             *taken,
             *(released.extent for released in self._released if released.lun == lun and released.extent),
         ]
-        starts = sorted({extent.first for extent in known} - {_BLOCK_ZERO.first})
-        unused = max((extent.end for extent in known), default=_BLOCK_ZERO.end)
-        in_use = {extent.first for extent in taken} | _covered_starts(known)
-        for first, end in (*pairwise((*starts, MAX_LUN_BLOCKS)), (unused, MAX_LUN_BLOCKS)):
+        starts = sorted({extent.first for extent in known} - {_CATALOG.first})
+        unused = max((extent.end for extent in known), default=_CATALOG.end)
+        in_use = {extent.first for extent in taken}
+        last = MAX_LUN_BLOCKS - TRAILER_BLOCKS
+        for first, end in (*pairwise((*starts, last)), (unused, last)):
             if first not in in_use and first + blocks <= end:
                 return Extent(first, blocks)
         return None
@@ -169,7 +194,7 @@ class Disks:
         lun, extent = location.lun, location.extent
         if extent is None:
             return self.lun_problem(lun, shared=False, besides=besides) is None
-        if self.volume_on(lun) is None or extent.first < 1 or extent.blocks < 2:
+        if self.volume_on(lun) is None or extent.first < FIRST_EXTENT or extent.blocks < 2:
             return False
         old = (released.extent for released in self._released if released.lun == lun and released.extent is not None)
         if any(old_extent.overlaps(extent) and old_extent.first != extent.first for old_extent in old):
@@ -198,6 +223,40 @@ class Disks:
         if self.holds != before:
             self._database.layout_changed()
         return self.holds != before
+
+    def end_holds(self, name: str) -> None:
+        """End the holds on a user's disks."""
+        self.keep_holds(lambda hold: hold.vm != name)
+
+    def add_found_volume(self, lun: LunId, catalog: Catalog) -> None:
+        """Add a volume that the database had missed, with its old name if that is free."""
+        taken = {name.lower() for name in (*self._database.volumes, *self._database.groups, "")}
+        numbered = (f"Volume{number}" for number in count(1) if f"volume{number}" not in taken)
+        name = next(numbered) if catalog.name.lower() in taken else catalog.name
+        self._put_disk(PutDisk(lun, name, catalog.blocks))
+
+    def mounted(self, found: MountedLun) -> None:
+        """Take over what a catalog says about its LUN. The users of its disks must be in place."""
+        lun = found.lun
+        volume = self.volume_on(lun)
+        if volume is None and self.users(lun):
+            self.take(Location(lun), self.next_token())
+        elif volume is None:
+            self._free_lun(lun)
+        elif (catalog := found.catalog) is not None:
+            elsewhere = (released for released in self._released if released.lun != lun)
+            self._released = (*elsewhere, *(Location(lun, extent) for extent in catalog.extents))
+            folders = {other.folder.lower() for other in self._database.volumes.values()}
+            folder = volume.folder if catalog.folder.lower() in {"", *folders} else catalog.folder
+            self._database.volumes[volume.name] = replace(volume, folder=folder, blocks=catalog.blocks or volume.blocks)
+
+    def _free_lun(self, lun: LunId) -> None:
+        self._catalogs.forget(lun)
+        self._remember(Location(lun))
+        if lun in self.definitions and self._database.record.exists:  # bare hosts have no Available Storage
+            self.available = tuple(sorted({*self.available, lun}))
+        else:
+            self._forget(lun)
 
     def next_token(self, above: FencingToken = NO_TOKEN) -> FencingToken:
         """Return a new token, above `above` and above that of every earlier user of a free location."""
@@ -233,10 +292,9 @@ class Disks:
         for location in locations:
             self._retired = max(self._retired, user.fencing_token)
             if location.extent is None:
-                self.available = tuple(sorted({*self.available, location.lun}))
-                if not self._database.record.exists:  # bare hosts have no Available Storage
-                    self._forget(location.lun)
-            self._remember(location)
+                self._free_lun(location.lun)
+            else:
+                self._remember(location)
         if any(location.extent is not None for location in locations):
             self._database.retire_key(user.owner)
 
@@ -263,6 +321,7 @@ class Disks:
             if disk is not None and disk.name == added.name:
                 added = replace(added, id=disk.id, description=disk.description)
             database.volumes = dict(sorted({**database.volumes, added.name: added}.items()))
+            self._catalogs.add_volume(lun, token)
         else:
             self.take(Location(lun), token)
             self.available = tuple(sorted((*self.available, lun)))
@@ -274,9 +333,10 @@ class Disks:
         if self.users(lun) or (volume is None and lun not in self.available):
             return False
         self._forget(lun)
+        self._catalogs.forget(lun)
         if volume is not None:
             del self._database.volumes[volume.name]
-            self._remember(Location(lun, _BLOCK_ZERO))
+            self._remember(Location(lun, _CATALOG))
         self._database.layout_changed()
         return True
 
@@ -298,6 +358,7 @@ class Disks:
                 return False
             renamed = replace(volume, name=command.name, folder=command.folder)
             database.volumes = dict(sorted({**others, renamed.name: renamed}.items()))
+            self._catalogs.touch([volume.lun])
         elif command.lun in self.definitions:
             self.definitions[command.lun] = replace(self.definitions[command.lun], given_name=command.name)
         else:

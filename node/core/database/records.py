@@ -464,15 +464,19 @@ class DiskUse(Value):
     Attributes:
         orders: The latest order of each kind, oldest first. Only the last can be open.
         memory: The extent for a real VM's saved state, on the volume of its first disk.
-        imported: An import has written to the disks since they were reported.
+        uncounted: An import or another database may have written to the disks since their use was reported.
         gave_up: The fencing token of the instance whose merge or inspection failed. It is not asked again.
+        deleted: An operator has deleted the detached disk, which is kept only until it is erased.
+        unregistered: The VM that boots from the detached disk according to its catalog, and that the cluster lacks.
     """
 
     checkpoints: CheckpointTree = CheckpointTree()
     orders: tuple[DiskOrder, ...] = ()
     memory: Extent | None = None
-    imported: bool = False
+    uncounted: bool = False
     gave_up: FencingToken | None = None
+    deleted: bool = False
+    unregistered: Role | None = None
 
 
 class VirtualDisksImage(Value):
@@ -481,7 +485,51 @@ class VirtualDisksImage(Value):
     known: tuple[KnownDisk, ...] = ()
     uses: tuple[tuple[str, DiskUse], ...] = ()
     stand_ins: tuple[Group, ...] = ()
-    unverified: tuple[str, ...] = ()
+
+
+class CatalogState(Value):
+    """What the database knows about the catalog on one LUN.
+
+    Attributes:
+        mount: The token with which this database has taken the LUN. A volume's label has it too.
+        revision: The latest revision that concerns the LUN.
+        stored: The latest revision that the LUN has stored, or 0.
+        mounted: The database knows everything on the LUN.
+        problem: Why the catalog cannot be read or written, as the rest of a sentence that begins with the LUN.
+    """
+
+    lun: LunId
+    shared: bool
+    mount: int = 0
+    revision: int = 0
+    stored: int = 0
+    mounted: bool = True
+    problem: str = ""
+
+
+class UserRevision(Value):
+    """The latest change to what the catalogs of `luns` must say about one user, and a digest of that."""
+
+    revision: int = 0
+    digest: bytes = b""
+    luns: tuple[LunId, ...] = ()
+
+
+class CatalogsImage(Value):
+    """The state of `catalogs.Catalogs`.
+
+    Attributes:
+        revision: The number of changes that concerned any catalog.
+        mounter, mount_token: The node that is mounting LUNs, or NO_NODE, and the token with which it fences them.
+        scans: The array may have LUNs of this lab that the database lacks.
+    """
+
+    states: tuple[CatalogState, ...] = ()
+    users: tuple[tuple[str, UserRevision], ...] = ()
+    revision: int = 0
+    mounter: NodeId = NO_NODE
+    mount_token: FencingToken = NEVER_ADMITTED
+    scans: bool = False
 
 
 class DisksImage(Value):
@@ -546,3 +594,4 @@ class DatabaseImage(Value):
     last_move: int = 0
     requests: RequestsImage = RequestsImage()
     record: ClusterRecord = ClusterRecord()
+    catalogs: CatalogsImage = CatalogsImage()

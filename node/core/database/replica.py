@@ -76,7 +76,7 @@ from node.core.interface.storage_commands import (
 from node.core.raft.state import RaftState
 
 from .database import Database, DatabaseImage
-from .disk_facts import note_virtual_disks, order_ended_by
+from .disk_facts import note_unlisted, note_virtual_disks, order_ended_by
 from .settings import Settings
 
 
@@ -274,6 +274,7 @@ class Replica:
             for command in parts(entry.command):
                 cleared = self._failure_cleared_by(command)
                 ending = order_ended_by(self.database, command)
+                roles = self.database.definitions
                 if self.database.apply(command):
                     self._on_change()
                 elif not isinstance(command, Configure):
@@ -285,6 +286,7 @@ class Replica:
                 if state.leads and (self.member or entry.term == state.term):
                     self._note(state.term, command)  # skipped for old entries that are replayed after a restart
                     note_virtual_disks(self._out, self.database, command, ending)
+                    note_unlisted(self._out, self.database, command, roles)
                     if isinstance(command, CreateCluster):
                         self._note_creation(command, state)
                     if cleared:

@@ -12,6 +12,7 @@ from node.core.interface.storage_commands import (
     StorageCommand,
 )
 
+from .catalogs import Catalogs
 from .tables import Tables
 from .virtual_disks import VirtualDisks
 
@@ -19,7 +20,8 @@ from .virtual_disks import VirtualDisks
 class Storage:
     """The state and the free space of each volume."""
 
-    def __init__(self, database: Tables, virtual: VirtualDisks) -> None:
+    def __init__(self, database: Tables, virtual: VirtualDisks, catalogs: Catalogs) -> None:
+        self._catalogs = catalogs
         self._database = database
         self._virtual = virtual
 
@@ -61,5 +63,6 @@ class Storage:
             after = replace(after, filler=max(1, space.filler + space.free) if command.filled else 0)
         database.volumes[before.name] = after
         if after.blocks != before.blocks:
+            self._catalogs.touch([after.lun])
             database.layout_changed()
         return after != before

@@ -12,7 +12,7 @@ from collections.abc import Iterable, Iterator
 from itertools import chain
 from typing import Final
 
-from model.cluster.definition import Extent, VirtualDisk
+from model.cluster.definition import Extent, Role, VirtualDisk
 from model.cluster.vocabulary import FencingToken, LunId
 from model.storage.checkpoints import CheckpointTree
 from model.storage.layers import LayerTree
@@ -42,8 +42,6 @@ class VirtualDisks:
         """The disks that an owner has reported, by id."""
         self.uses = dict(image.uses)
         self.stand_ins = {group.name: group for group in image.stand_ins}
-        self.unverified = set(image.unverified)
-        """The users whose disks were not reported since quorum was forced. Their layers may be anywhere."""
         self.growing = {disk for disk, known in self.known.items() if known.found.used}
         """The ids of the disks whose use is counted."""
 
@@ -53,7 +51,6 @@ class VirtualDisks:
             known=tuple(self.known.values()),
             uses=tuple(self.uses.items()),
             stand_ins=tuple(self.stand_ins.values()),
-            unverified=tuple(sorted(self.unverified)),
         )
 
     def users(self) -> Iterator[Group]:
@@ -66,12 +63,19 @@ class VirtualDisks:
 
     def describe(self, name: str) -> str:
         """Return a user's name for messages."""
+        if self.of(name).deleted:
+            return "a deleted disk that is still being erased"
         return f"the detached disk {self.stand_ins[name].definition.disk.file}" if name in self.stand_ins else name
 
     @property
     def detached(self) -> tuple[VirtualDisk, ...]:
         """The disks that no VM uses."""
-        return tuple(group.definition.disk for group in self.stand_ins.values())
+        return tuple(group.definition.disk for group in self.stand_ins.values() if not self.of(group.name).deleted)
+
+    @property
+    def unregistered(self) -> tuple[Role, ...]:
+        """The VMs that only a catalog has."""
+        return tuple(use.unregistered for use in self.uses.values() if use.unregistered is not None)
 
     def of(self, name: str) -> DiskUse:
         """Return what belongs to all the disks of a user."""
@@ -149,7 +153,9 @@ class VirtualDisks:
         if (memory := self.memory(role.name)) is not None:
             locations.append(Location(role.disk.lun, memory))
         if (order := self.open_order(role.name)) is not None:
-            locations += [location for location in self.reserved(user, order) if location not in locations]
+            locations += [
+                location for location in (*self.reserved(user, order), *order.sources) if location not in locations
+            ]
         return locations
 
     def reserved(self, user: Group, order: DiskOrder) -> list[Location]:
@@ -200,7 +206,7 @@ class VirtualDisks:
         order = self.open_order(user.name)
         if report.stopped:
             return user.runs or (order is not None and order.offline == report.seen)
-        return self.ends_order(report) or self.verifies(report) or bool(self.news(report))
+        return self.ends_order(report) or self.recounts(report) or bool(self.news(report))
 
     def ends_order(self, report: ReportDisks) -> bool:
         """Return True if a report has the outcome of the open order."""
@@ -208,10 +214,9 @@ class VirtualDisks:
         has_outcome = report.outcome is not None and not report.outcome.active
         return has_outcome and order is not None and order.id == report.order
 
-    def verifies(self, report: ReportDisks) -> bool:
-        """Return True if a report is the first since forced quorum or an import."""
-        is_awaited = report.group in self.unverified or self.of(report.group).imported
-        return is_awaited and bool(report.disks) and not report.stopped
+    def recounts(self, report: ReportDisks) -> bool:
+        """Return True if a report is the first since an import or a mount."""
+        return self.of(report.group).uncounted and bool(report.disks) and not report.stopped
 
     def news(self, report: ReportDisks) -> list[KnownDisk]:
         """Return the records that a report changes. The reports of one instance may arrive in any order."""
@@ -236,6 +241,20 @@ class VirtualDisks:
             self.growing.add(disk)
         else:
             self.growing.discard(disk)
+
+    def remember_tree(self, disk: VirtualDisk, tree: LayerTree) -> None:
+        """Store the tree that a mount has found. Any instance's report replaces it."""
+        used = _counted(disk, FoundDisk(tree), self.known.get(disk.id))
+        self.remember(KnownDisk(FoundDisk(tree, used), NO_TOKEN))
+
+    def drop_unpinned_checkpoints(self, role: Role) -> None:
+        """Forget the checkpoints that one of their disks lacks: it was never taken there, or has been removed."""
+        checkpoints = self.checkpoints(role.name)
+        lost = []
+        for disk in role.disks:
+            pins = self.tree(disk).pins
+            lost += [old.id for old in checkpoints.checkpoints if disk.id in old.disks and old.id not in pins]
+        self.put_checkpoints(role.name, checkpoints.without(lost))
 
     def forget(self, disk: VirtualDisk) -> None:
         """Forget a deleted disk."""

@@ -19,7 +19,7 @@ from .channel import ChannelCommand
 from .extents import grow_lun
 from .interface import MEMORY, Emit, ReadDisk, Transferred, WriteDisk
 from .open_disk import OpenDisk
-from .opening import check_footer, check_layer, read_anchor, write_claim
+from .opening import check_footer, read_anchor, write_claim
 from .steps import DiskError, DiskSteps, StepRunner
 
 
@@ -67,8 +67,6 @@ class DiskSet:
                 raise DiskError(f"the disk has been moved to LUN {tree.lun}", "relocated")
         claims = [write_claim(tree, Claim(tree.disk, token, self._node)) for tree in trees if not tree.shared]
         checks = [check_footer(tree) for tree in trees if for_guest]
-        for tree in trees:
-            checks += [check_layer(tree, layer) for layer in tree.layers[1:] if tree.shared]
         yield from self._runner.together([*checks, *claims])
         self.by_id.update({disk.known.disk: opened[disk] for disk in disks})
 
@@ -127,8 +125,7 @@ class DiskSet:
             blocks = memory_extent_blocks(memory_mb)
             extent = Extent(tree.first_gap(blocks), blocks)
             yield from grow_lun(tree.lun, extent.end)
-        # After forced quorum, the database may not know that this extent has become one of the disk's own layers.
-        if extent is None or any(layer.first == extent.first for layer in tree.layers):
+        if extent is None:
             raise DiskError("its volume has no place for a saved state")
         self._memory_blocks = range(extent.first + HEADER_BLOCKS, extent.end)
         return len(self._memory_blocks) * BLOCK_BYTES

@@ -1,28 +1,17 @@
-"""Read the anchor of a fenced disk, and decide whether this is the disk (decision 0036).
-
-Forced quorum can revive a database that is older than a move or the reuse of a place. The anchor that it knows may then
-forward to another one, or belong to another disk.
-"""
+"""Read the anchor of a fenced disk, and decide whether this is the disk (decision 0036)."""
 
 from __future__ import annotations
 
-from typing import Final
-
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BLOCKS
 from model.storage.disk_format import SLOTS, Claim, base_footer, current_tree, encode_slot, newest_slot
-from model.storage.layers import HEADER_BLOCKS, Layer, LayerTree, extent_blocks
+from model.storage.layers import HEADER_BLOCKS, LayerTree, sectors_on_own_lun
 from model.storage.scsi import Read, Write
 from model.storage.vhd import footer_problem
 from model.values import replace
 from node.core.interface.disk_tasks import FencedDisk
 
-from .extents import erase, holds_data, lun_blocks
+from .extents import erase, lun_blocks
 from .steps import DiskError, DiskSteps, LunCommand
-
-NOT_ERASED: Final = (
-    "its location holds other data, which may be the only disk of another VM if quorum was forced before its "
-    "first start; remove the new VM or disk and create it again"
-)
 
 
 def read_anchor(disk: FencedDisk, claim: Claim) -> DiskSteps[tuple[LayerTree, int]]:
@@ -38,10 +27,8 @@ def read_anchor(disk: FencedDisk, claim: Claim) -> DiskSteps[tuple[LayerTree, in
     before = Claim.decode(anchor[:BLOCK_BYTES])
     if tree is None:
         is_blank = not any(anchor if before is None else anchor[BLOCK_BYTES:])
-        if known.generation:
+        if known.generation or not (is_blank or disk.erases):
             raise DiskError(_describe_missing(known, found, is_blank=is_blank))
-        if not (is_blank or disk.erases):
-            raise DiskError(NOT_ERASED)
         return (yield from _format(disk)), 1
     if before is not None and outranks(before, claim) and not tree.restored:
         reason = f"node {before.node} has already written to the disk with fencing token {before.fencing_token}"
@@ -59,7 +46,7 @@ def outranks(found: Claim, ours: Claim) -> bool:
 
 def _describe_missing(known: LayerTree, found: LayerTree | None, *, is_blank: bool) -> str:
     if found is not None:
-        what = "holds another disk, as can happen after forced quorum"
+        what = "holds another disk"
     else:
         what = "is blank: there is no VHD on it" if is_blank else "is damaged, or holds other data"
     return f"the disk's place on LUN {known.lun} {what}; restore the disk from a backup"
@@ -70,16 +57,11 @@ def _format(disk: FencedDisk) -> DiskSteps[LayerTree]:
     tree = replace(disk.known, generation=1)
     if not tree.shared:
         capacity = yield from lun_blocks(tree.lun)
-        tree = replace(tree, blocks=capacity - extent_blocks(0, base=True))
+        tree = replace(tree, blocks=sectors_on_own_lun(capacity))
         if tree.blocks < 1 or capacity > MAX_LUN_BLOCKS:
             raise DiskError(f"a LUN of {capacity} blocks cannot hold a VHD")
     if disk.erases:
         yield from erase(tree.lun, tree.extent(tree.base)[1:])
-    elif disk.starts_empty:
-        # A blank anchor proves nothing: a leaf or a saved state has none, and an erasure may have been interrupted.
-        sectors = range(tree.base.data, tree.footer(tree.base))
-        if (yield from holds_data(tree.lun, sectors)):
-            raise DiskError(NOT_ERASED)
     if any((yield LunCommand(tree.lun, Read(tree.footer(tree.base), 1)))):
         yield from check_footer(tree)
     else:
@@ -99,19 +81,6 @@ def read_footer(tree: LayerTree) -> DiskSteps[bytes]:
 def check_footer(tree: LayerTree) -> DiskSteps[None]:
     """Raise DiskError unless the base is a valid fixed VHD."""
     yield from read_footer(tree)
-
-
-def check_layer(tree: LayerTree, layer: Layer) -> DiskSteps[None]:
-    """Raise DiskError unless a layer on a volume still has its disk's claim.
-
-    Forced quorum can bring back a removed disk whose anchor is intact, although another of its extents was reused.
-    """
-    claim = Claim.decode((yield LunCommand(tree.lun, Read(layer.first, 1))))
-    if claim is None or claim.disk != tree.disk:
-        raise DiskError(
-            f"the place of a differencing disk on LUN {tree.lun} was given to another disk, as can happen after "
-            "forced quorum; remove the disk, or restore it from a backup"
-        )
 
 
 def write_claim(tree: LayerTree, claim: Claim) -> DiskSteps[None]:

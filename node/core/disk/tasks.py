@@ -11,10 +11,18 @@ from contextlib import suppress
 from itertools import pairwise
 from typing import assert_never
 
-from model.cluster.vocabulary import FencingToken
+from model.cluster.vocabulary import OWN_LUN_ANCHOR, TRAILER_BLOCKS, FencingToken
 from model.storage import vhd
 from model.storage.disk_format import SLOTS, fresh_slots
-from model.storage.layers import HEADER_BLOCKS, MAX_LAYERS, Layer, LayerTree, SavedMemory, extent_blocks
+from model.storage.layers import (
+    HEADER_BLOCKS,
+    MAX_LAYERS,
+    Layer,
+    LayerTree,
+    SavedMemory,
+    extent_blocks,
+    sectors_on_own_lun,
+)
 from model.storage.scsi import Write
 from model.storage.space import DISK_FULL
 from model.values import replace
@@ -25,6 +33,7 @@ from node.core.interface.disk_tasks import (
     DiskInstruction,
     DiskTarget,
     DiskTask,
+    EraseDisks,
     MeasureDisks,
     MergeLayers,
     MoveDisks,
@@ -83,6 +92,8 @@ class DiskTasks:
                     yield from self._move_all(task)
                 case ChangeDrives():
                     yield from self._change_drives(task)
+                case EraseDisks():
+                    yield from self._erase_all()
                 case _:
                     assert_never(task)
         except DiskError as error:
@@ -172,6 +183,19 @@ class DiskTasks:
         if is_first:
             self._disks.memory = target.memory
 
+    def _erase_all(self) -> DiskSteps[None]:
+        """The headers stay, so that a later instance can continue, and an earlier owner still finds a newer claim."""
+        for disk in self._disks.by_id.values():
+            tree = disk.tree
+            if tree.shared:
+                extents = [tree.extent(layer) for layer in tree.layers]
+            else:
+                extents = [range(tree.base.first, (yield from lun_blocks(tree.lun)))]
+            if (memory := self._disks.memory) is not None:
+                extents.append(range(memory.first, memory.end))
+            for extent in extents:
+                yield from erase(tree.lun, extent[HEADER_BLOCKS:])
+
     def _change_drives(self, task: ChangeDrives) -> DiskSteps[None]:
         yield from self._disks.open(task.attach, FencingToken(task.order), for_guest=True)
         self._disks.changing = True
@@ -224,8 +248,8 @@ def _plan_move(source: LayerTree, target: DiskTarget) -> DiskSteps[LayerTree]:
             raise DiskError(f"LUN {target.lun} has {capacity} blocks, but the disk has {needed}: {DISK_FULL}")
         blocks = source.blocks
         if len(source.layers) == 1:
-            blocks = max(blocks, capacity - extent_blocks(0, base=True))
-        firsts = [0]
+            blocks = max(blocks, sectors_on_own_lun(capacity))
+        firsts = [OWN_LUN_ANCHOR]
         for layer in source.layers[:-1]:
             firsts.append(firsts[-1] + extent_blocks(blocks, base=layer.is_base))
     if len(firsts) != len(source.layers) or blocks < source.blocks:
@@ -249,7 +273,7 @@ def _prepare_target(source: LayerTree, moved: LayerTree) -> DiskSteps[None]:
     footer = vhd.read_footer((yield from read_footer(source)))
     assert footer is not None, "it was checked"
     if not moved.shared:
-        yield from grow_lun(moved.lun, moved.occupied()[-1].stop, optional=True)
+        yield from grow_lun(moved.lun, moved.occupied()[-1].stop + TRAILER_BLOCKS, optional=True)
     yield LunCommand(moved.lun, Write(moved.base.first + SLOTS[0], fresh_slots(source)), optional=True)
     for layer in moved.layers:
         yield from erase(moved.lun, moved.extent(layer)[HEADER_BLOCKS:], optional=True)

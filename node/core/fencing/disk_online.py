@@ -44,17 +44,15 @@ class DiskOutcome(Enum):
     NO_PATH = "the array did not respond on any path"
     MISSING = "the array responds but does not present this LUN to the node"
     FOREIGN = "a host outside the cluster has registered a key on the disk"
-    REUSED = "the VM's place on the volume may hold another VM's disk or unknown data"
+    UNKNOWN_CONTENTS = "the LUN does not hold what the cluster database expects"
     CONTENDED = "other initiators kept changing the reservation"
 
 
 def describe_outcome(outcome: DiskOutcome, group: str, lun: LunId) -> str:
     """Return why a disk did not come online, with the remedy if an operator must act."""
-    if outcome is DiskOutcome.REUSED:
-        return f"{outcome.value}, as can happen after forced quorum; remove the VM, and create it again from a backup"
     if outcome is not DiskOutcome.FOREIGN:
         return str(outcome.value)
-    return f"{outcome.value}; {_remedy(lun)}, then `hvc online {shlex.quote(group)}`"
+    return f"{outcome.value}; {foreign_remedy(lun)}, then `hvc online {shlex.quote(group)}`"
 
 
 def describe_holder(holder: int | None, lun: LunId) -> str:
@@ -62,11 +60,12 @@ def describe_holder(holder: int | None, lun: LunId) -> str:
     if holder is None:
         return "the disk has no reservation: the array lost it in a power failure, or it was cleared"
     if ReservationKey.decode(holder) is None:
-        return f"a host outside the cluster has taken the disk; {_remedy(lun)}"
+        return f"a host outside the cluster has taken the disk; {foreign_remedy(lun)}"
     return "another node holds the reservation"
 
 
-def _remedy(lun: LunId) -> str:
+def foreign_remedy(lun: LunId) -> str:
+    """Return the advice for a disk on which a host outside the cluster has a key."""
     return f"if that host should not have the disk, run `hvc remove reservation {lun}`"
 
 

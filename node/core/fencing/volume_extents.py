@@ -23,8 +23,19 @@ from typing import Final
 
 from model.cluster.definition import Extent
 from model.cluster.force_epochs import epoch_of_fencing_token
-from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, LunId, NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import (
+    BLOCK_BYTES,
+    MAX_LUN_BLOCKS,
+    NO_NODE,
+    TRAILER_BLOCKS,
+    LunId,
+    NodeId,
+    PathName,
+    ReservationKey,
+)
 from model.history.facts import FactKind
+from model.storage.catalog import CatalogError
+from model.storage.catalog_format import LABEL_LBA, Label
 from model.storage.disk_format import Claim
 from model.storage.scsi import (
     Capacity,
@@ -37,9 +48,9 @@ from model.storage.scsi import (
     SetCapacity,
     Status,
 )
-from model.storage.volume_header import HEADER_LBA, VolumeHeader
 from model.values import Value
 from node.core.database.database import Database
+from node.core.database.mounts import describe_replaced
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Paths, Steps, Wait, send_scsi
 
@@ -58,28 +69,26 @@ from .reservation import (
 
 
 def stake(path: PathName, wanted: ExtentRequest) -> Steps[str | None]:
-    """Replace an extent's older claim. Return "ours", "newer", "foreign", or None if the caller should retry."""
+    """Replace an extent's older claim. Return "ours", "newer", or None if the caller should retry.
+
+    Raises CatalogError if the volume's label is damaged, or is not the one that the database has written.
+    """
     lun = wanted.lun
     claim = wanted.claim
-    answers = yield from send_scsi(path, lun, Read(HEADER_LBA, 1), Read(wanted.extent.first, 1))
-    header_block, claim_block = map(_block_of, answers)
-    if header_block is None or claim_block is None:
+    answers = yield from send_scsi(path, lun, Read(LABEL_LBA, 1), Read(wanted.extent.first, 1))
+    label_block, claim_block = map(_block_of, answers)
+    if label_block is None or claim_block is None:
         return None
-    header = VolumeHeader.decode(header_block)
-    admitted = header.admitting(claim.fencing_token, allocates=wanted.reused)
-    if admitted is None:
+    label = Label.decode(label_block)
+    if label is None or (label.lab, label.lun) != (wanted.lab, lun):
+        raise CatalogError(describe_replaced(lun))
+    if label.mount > claim.fencing_token:
         return "newer"
-    if not wanted.reused and not header.is_intact(claim_block, claim.disk, wanted.created):
-        return "foreign"
     before = Claim.decode(claim_block)
     if before == claim:
         return "ours"
     if before is not None and before.fencing_token >= claim.fencing_token:
         return "newer"
-    if admitted != header:
-        (answer,) = yield from send_scsi(path, lun, CompareAndWrite(HEADER_LBA, header_block, admitted.encode()))
-        if answer.status is not Status.GOOD:
-            return None
     (answer,) = yield from send_scsi(path, lun, CompareAndWrite(wanted.extent.first, claim_block, claim.encode()))
     return "ours" if answer.status is Status.GOOD else None
 
@@ -95,8 +104,9 @@ def _make_room(path: PathName, lun: LunId, extent: Extent) -> Steps[bool]:
     (answer,) = yield from send_scsi(path, lun, ReadCapacity())
     if not isinstance(answer.payload, Capacity):
         return False
-    if answer.payload.blocks < extent.end:
-        (answer,) = yield from send_scsi(path, lun, SetCapacity(extent.end))
+    blocks = min(extent.end + TRAILER_BLOCKS, MAX_LUN_BLOCKS)
+    if answer.payload.blocks < blocks:
+        (answer,) = yield from send_scsi(path, lun, SetCapacity(blocks))
     return answer.status is Status.GOOD
 
 
@@ -254,10 +264,9 @@ class ExtentRequest(Value):
     lun: LunId
     extent: Extent
     claim: Claim
-    reused: bool = False  # the database has just given the extent to this VM, so it may have another disk's claim
+    lab: bytes  # see `Label`
     is_new: bool = False  # the LUN may have to grow for the extent
     is_anchor: bool = True  # the extent is the home of a disk, so it is recorded as online
-    created: int | None = 0  # see `VolumeHeader.is_intact`
 
 
 def bring_extent_online(
@@ -269,7 +278,7 @@ def bring_extent_online(
 ) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
     """Claim an extent and remove obsolete keys. Return the outcome and, for ONLINE, the verified paths.
 
-    NO_PATH means that this node's key is no longer on the volume.
+    NO_PATH means that this node's key is no longer on the volume. Raises CatalogError, as `stake` does.
     """
     ours = claimed = False
     grace_left = GRACE_ROUNDS
@@ -282,11 +291,9 @@ def bring_extent_online(
             return DiskOutcome.NO_PATH, ()
         path = at.paths[0]
         if not claimed:
-            verdict = yield from _claim(path, wanted, classify)
+            verdict = yield from _claim(path, wanted)
             if verdict == "newer":
                 return DiskOutcome.SUPERSEDED, ()
-            if verdict == "foreign":
-                return DiskOutcome.REUSED, ()
             claimed = verdict == "ours"
         state = (yield from read_keys(_single_path(path), wanted.lun)) if claimed else None
         if state is None:
@@ -321,14 +328,8 @@ def bring_extent_online(
     return DiskOutcome.CONTENDED, ()
 
 
-def _claim(path: PathName, wanted: ExtentRequest, classify: Callable[[int], KeyKind]) -> Steps[str | None]:
+def _claim(path: PathName, wanted: ExtentRequest) -> Steps[str | None]:
     """Make room for an extent and claim it. For the result, see `stake`."""
-    if wanted.reused:  # such a claim overwrites whatever is there
-        state = yield from read_keys(_single_path(path), wanted.lun)
-        if state is None:
-            return None
-        if _is_forced_out(wanted, state, classify):
-            return "newer"
     if wanted.is_new and not (yield from _make_room(path, wanted.lun, wanted.extent)):
         return None
     return (yield from stake(path, wanted))
@@ -337,7 +338,7 @@ def _claim(path: PathName, wanted: ExtentRequest, classify: Callable[[int], KeyK
 def _is_forced_out(wanted: ExtentRequest, state: KeyState, classify: Callable[[int], KeyKind]) -> bool:
     """Return True if a partition that has forced quorum since uses the volume.
 
-    Its key shows that earlier than the volume's header, which changes only with its first claim.
+    Its key shows that even if it has mounted the volume after the claim read the label.
     """
     ours = epoch_of_fencing_token(wanted.claim.fencing_token)
     keys = (ReservationKey.decode(key) for key in state.keys if classify(key) is KeyKind.MEMBER)

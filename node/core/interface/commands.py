@@ -29,6 +29,7 @@ from model.cluster.vocabulary import (
 from model.cluster.votes import Configuration, Voter
 from model.values import Tagged
 
+from .catalog_commands import CatalogCommand
 from .disk_commands import DiskCommand
 from .requests import RecordRequest
 from .storage_commands import (
@@ -463,6 +464,7 @@ SingleCommand: TypeAlias = (
     | AddMember
     | SetProperty
     | DiskCommand
+    | CatalogCommand
     | RecordRequest
 )
 

@@ -48,13 +48,13 @@ class PutDisk(Tagged):
 
 
 class DropDisk(Tagged):
-    """Remove an available disk or an empty volume from the cluster."""
+    """Remove an available disk or a volume from the cluster. The volume takes its disks and VMs with it."""
 
     lun: LunId
 
 
 class UnshareVolume(Tagged):
-    """Turn an empty volume into a disk in Available Storage, with the same name and id."""
+    """Remove a volume as `DropDisk` does, and make it a disk in Available Storage, with the same name and id."""
 
     lun: LunId
 

@@ -19,13 +19,11 @@ class FencedDisk(Value):
             its LUN, unless the LUN is shared.
         erases: The disk is new, so what an earlier user has left in its place is erased.
         dynamic: The base layer takes only the space that was written.
-        starts_empty: The disk was created at run time, so data without its anchor is not its image.
     """
 
     known: LayerTree
     erases: bool = False
     dynamic: bool = False
-    starts_empty: bool = False
 
 
 class NewLeaves(Value):
@@ -79,6 +77,12 @@ class ChangeDrives(Value):
     detach: tuple[int, ...] = ()
 
 
+class EraseDisks(Value):
+    """Unmap the data of all disks, and of their saved state."""
+
+    order: int
+
+
 class AllowSwitch(Value):
     """The reply to findings that await a switch: the target has room for the disk as it is now."""
 
@@ -99,7 +103,7 @@ class MeasureDisks(Value):
     """Count the allocated blocks of the layers that were written since they were last counted."""
 
 
-DiskTask: TypeAlias = NewLeaves | MergeLayers | MoveDisks | ChangeDrives
+DiskTask: TypeAlias = NewLeaves | MergeLayers | MoveDisks | ChangeDrives | EraseDisks
 DiskInstruction: TypeAlias = DiskTask | AllowSwitch | CancelTask | PauseTask | MeasureDisks
 
 

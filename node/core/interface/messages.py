@@ -19,6 +19,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, Incarnation, Nod
 from model.storage.journal import Tail, capacity, decode, follow_problem, lba_of, size_problem, tail_after
 from model.values import Tagged, Value
 
+from .catalog_commands import EndMount, ReportCatalog
 from .commands import Command, Configuration
 from .disk_commands import ReportDisks
 from .requests import Outcome, Request
@@ -120,7 +121,15 @@ class StorageReport(Tagged):
     command: ReportDisks
 
 
-MigrationMessage: TypeAlias = OfferVm | VmTaken | LastOfVm | WhereIsVm | VmServed | MoveReport | StorageReport
+class CatalogReport(Tagged):
+    """A node's report on the catalogs that it has written or mounted. Repeated like a `StorageReport`."""
+
+    command: EndMount | ReportCatalog
+
+
+MigrationMessage: TypeAlias = (
+    OfferVm | VmTaken | LastOfVm | WhereIsVm | VmServed | MoveReport | StorageReport | CatalogReport
+)
 
 MIGRATION_MESSAGES: tuple[type[MigrationMessage], ...] = (
     OfferVm,
@@ -130,6 +139,7 @@ MIGRATION_MESSAGES: tuple[type[MigrationMessage], ...] = (
     VmServed,
     MoveReport,
     StorageReport,
+    CatalogReport,
 )
 
 
@@ -278,7 +288,7 @@ class GroupReport(Value):
     resources: tuple[tuple[str, ResourceState], ...] = ()
 
 
-Report: TypeAlias = GroupReport | MoveReport | StorageReport
+Report: TypeAlias = GroupReport | MoveReport | StorageReport | CatalogReport
 
 
 class Forward(Value):
@@ -325,5 +335,14 @@ def term_in(message: Message) -> int:
             return message.entries.term
         case GroupReport() | Forward() | Forwarded():
             return 0
-        case OfferVm() | VmTaken() | LastOfVm() | WhereIsVm() | VmServed() | MoveReport() | StorageReport():
+        case (
+            OfferVm()
+            | VmTaken()
+            | LastOfVm()
+            | WhereIsVm()
+            | VmServed()
+            | MoveReport()
+            | StorageReport()
+            | CatalogReport()
+        ):
             return 0

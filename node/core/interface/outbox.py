@@ -103,3 +103,18 @@ class Outbox:
             effects.insert(0, save)
             self._clear_save()
         return effects
+
+
+class Unrecorded(Outbox):
+    """Drops the facts of fencing for an order or a mount, which would read as a new instance of a VM."""
+
+    def __init__(self, out: Outbox) -> None:
+        self._real = out
+        self._names = {}
+
+    @property
+    def now(self) -> Instant:  # type: ignore[override]
+        return self._real.now
+
+    def fact(self, kind: FactKind, reason: str, **about: FactValue) -> None:
+        pass

@@ -129,6 +129,7 @@ class Planner:
             commands.extend(self._votes(now, database))
         commands.extend(self._group_planner.plan(now, database, {**down, **self._resiliency.waited_for}))
         commands.extend(self._volume_planner.plan(now, database, set(down)))
+        commands.extend(self._volume_planner.plan_mount(database, set(down)))
         return commands
 
     def awaits_reply(self, node: NodeId, store: StoreId) -> bool:

@@ -18,6 +18,7 @@ from model.cluster.vocabulary import Instant, LunId, NodeId, ResourceState
 from model.history.facts import times
 from node.core.database.database import Database, Volume
 from node.core.database.settings import Settings
+from node.core.interface.catalog_commands import BeginMount
 from node.core.interface.commands import AssignVolume, Command
 from node.core.interface.storage_commands import SetVolumeState
 from node.core.membership.node_status import NodeStatusTracker
@@ -76,11 +77,19 @@ class VolumePlanner:
             commands += self._apply_policy(now, volume, able, len(database.members))
         return commands or coordinators(database, able, spreads_coordinators(self._settings.now.profile))
 
+    def plan_mount(self, database: Database, down: set[NodeId]) -> list[BeginMount]:
+        """Choose a node that reaches the array to read the catalogs, unless one is doing that."""
+        if not database.catalogs.needs_mount:
+            return []
+        able = self._reaching_array(database, down)
+        return [BeginMount(able[0])] if able and database.catalogs.mounter not in able else []
+
     def _possible_coordinators(self, database: Database, down: set[NodeId]) -> list[NodeId]:
         """Return the nodes that take groups or, as VMs need a coordinator, else all members that reach the array."""
+        return list(self._node_status.eligible_nodes(database, down)) or self._reaching_array(database, down)
+
+    def _reaching_array(self, database: Database, down: set[NodeId]) -> list[NodeId]:
         status = self._node_status
-        if eligible := status.eligible_nodes(database, down):
-            return list(eligible)
         alive = [member.id for member in database.members.values() if status.is_alive(member)]
         return [node for node in alive if node not in down and status.storage_of(node)[0]]
 

@@ -50,7 +50,7 @@ SWITCHED_EARLIER: Final = "a storage migration switched the disk before the VM's
 
 _ONE_ATTEMPT: Final = (OrderKind.CHECKPOINT, OrderKind.MOVE)
 """The orders that a later instance does not continue."""
-_HOUSEKEEPING: Final = (OrderKind.MERGE, OrderKind.INSPECT)
+_HOUSEKEEPING: Final = (OrderKind.MERGE, OrderKind.INSPECT, OrderKind.ERASE)
 """The orders that allocate nothing, so that the database stays safe if it never learns what they did."""
 
 
@@ -134,16 +134,26 @@ class DiskOrders:
     def _awaits_volume(self, run: Run) -> bool:
         return any(self._volumes.mount(lun).holds_io for lun in run.volume_luns)
 
+    def _lagging(self, run: Run) -> list[LunId]:
+        """Return the LUNs whose catalogs an order must wait for. Fencing writes that of a new own LUN."""
+        states = self._database().catalogs.lagging(run.group)
+        return [state.lun for state in states if state.shared or state.lun in run.disk_luns]
+
     def _take(self, now: Instant, run: Run, order: DiskOrder) -> None:
         inherited = order.instance != run.fencing_token
-        if order.kind is OrderKind.INSPECT:
-            self._finish(run, order.id)
-        elif order.kind in _ONE_ATTEMPT and _is_committed(order, run.found):
+        if order.kind in _ONE_ATTEMPT and _is_committed(order, run.found):
             self._finish(run, order.id, note=SWITCHED_EARLIER if order.kind is OrderKind.MOVE else "")
         elif order.kind in _ONE_ATTEMPT and order.state is OrderState.CANCELLING:
             self._finish(run, order.id, CANCELLED)
         elif order.kind in _ONE_ATTEMPT and inherited:
             self._finish(run, order.id, _describe_interruption(run, order))
+        elif lagging := self._lagging(run):  # the catalogs must know of the order before it changes a disk
+            problems = (self._database().catalogs.problem(lun) for lun in lagging)
+            if problem := next(filter(None, problems), ""):
+                self._finish(run, order.id, problem)
+        elif order.kind is OrderKind.INSPECT:
+            if not self._database().virtual.news(run.report):  # the news may have to be stored too
+                self._finish(run, order.id)
         elif order.kind is not OrderKind.RESTORE or not run.boots:  # no disk is restored under a running guest
             job = OrderInProgress(run, order, *plan_task(self._database().virtual, run, order))
             self.jobs[run.group] = job
@@ -187,6 +197,8 @@ class DiskOrders:
         elif outcome in (DiskOutcome.NO_PATH, DiskOutcome.CONTENDED) and waits:
             self._run_paths.drop_unused(job.run)
             self._procedures.start(now, _waiting(job.run), _pause(PAUSE_US), partial(self._fence, job))
+        elif outcome is DiskOutcome.UNKNOWN_CONTENTS:
+            self._finish(job.run, job.order.id, job.run.catalog_problem)
         else:
             self._finish(job.run, job.order.id, f"LUN {lun} cannot be brought online: {outcome.value}")
 

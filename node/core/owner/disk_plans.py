@@ -6,12 +6,12 @@ from model.cluster.definition import VirtualDisk
 from model.cluster.vocabulary import FencingToken
 from model.storage.location import Location
 from model.storage.orders import DiskOrder, OrderKind, OrderPart
-from model.storage.volume_header import may_overwrite
 from node.core.database.virtual_disks import VirtualDisks
 from node.core.interface.disk_tasks import (
     ChangeDrives,
     DiskTarget,
     DiskTask,
+    EraseDisks,
     FencedDisk,
     MergeLayers,
     MoveDisks,
@@ -26,13 +26,11 @@ def plan_start(virtual: VirtualDisks, run: Run) -> list[PlaceToFence]:
     """Note in `run` with which disks it starts, and return what must be fenced before that."""
     role = run.assigned.definition
     token = run.fencing_token
-    run.disks = tuple(_fenced_disk(virtual, disk, token) for disk in role.disks)
+    run.disks = tuple(_fenced_disk(virtual, disk) for disk in role.disks)
     places = [_anchor_of(virtual, disk, token) for disk in role.disks]
     run.memory = virtual.memory(run.group)
     if run.memory is not None:
-        # After forced quorum, another disk may be there without this database knowing of it.
-        reused = not virtual.unverified
-        places.append(PlaceToFence(role.disk.id, Location(role.disk.lun, run.memory), token, reused=reused))
+        places.append(PlaceToFence(role.disk.id, Location(role.disk.lun, run.memory), token))
     order = virtual.open_order(run.group)
     if run.boots and order is not None and order.kind is OrderKind.RESTORE:
         run.restore = _new_leaves(order)
@@ -48,29 +46,26 @@ def plan_task(virtual: VirtualDisks, run: Run, order: DiskOrder) -> tuple[DiskTa
             return MergeLayers(order.id, virtual.pins(run.group)), []
         case OrderKind.MOVE:
             return MoveDisks(order.id, tuple(map(_target_of, order.parts))), _new_places(virtual, run, order)
+        case OrderKind.ERASE:
+            return EraseDisks(order.id), []
         case OrderKind.DETACH:
             return ChangeDrives(order.id, detach=tuple(named)), []
         case OrderKind.ATTACH:
             missing = set(named) - {found.tree.disk for found in run.found}
             disks = [disk for disk in virtual.user(run.group).definition.disks if disk.id in missing]
-            attach = tuple(_fenced_disk(virtual, disk, order.id) for disk in disks)
+            attach = tuple(_fenced_disk(virtual, disk) for disk in disks)
             return ChangeDrives(order.id, attach), [_anchor_of(virtual, disk, order.id) for disk in disks]
         case _:
             return _new_leaves(order), _new_places(virtual, run, order)
 
 
-def _fenced_disk(virtual: VirtualDisks, disk: VirtualDisk, token: FencingToken) -> FencedDisk:
+def _fenced_disk(virtual: VirtualDisks, disk: VirtualDisk) -> FencedDisk:
     tree = virtual.tree(disk)
-    erases = not tree.generation and may_overwrite(disk.created, token)
-    return FencedDisk(tree, erases=erases, dynamic=disk.dynamic, starts_empty=disk.created > 0)
+    return FencedDisk(tree, erases=not tree.generation and not disk.may_have_image, dynamic=disk.dynamic)
 
 
 def _anchor_of(virtual: VirtualDisks, disk: VirtualDisk, token: FencingToken) -> PlaceToFence:
-    is_new = virtual.found(disk) is None
-    reused = is_new and may_overwrite(disk.created, token)
-    return PlaceToFence(
-        disk.id, Location.of(disk), token, reused=reused, is_new=is_new, is_anchor=True, created=disk.created
-    )
+    return PlaceToFence(disk.id, Location.of(disk), token, is_new=virtual.found(disk) is None, is_anchor=True)
 
 
 def _new_leaves(order: DiskOrder) -> NewLeaves:

@@ -60,6 +60,7 @@ class Run:
         self._set_disk_luns({disk.lun: disk.extent is not None for disk in group.definition.disks})
         self.luns: dict[LunId, LunAccess] = {}  # of the disks, and of the targets of an order
         self.fencing: list[str] = []  # the names of the fencing procedures that are running
+        self.catalog_problem = ""  # why fencing ended with UNKNOWN_CONTENTS
         self.disks: tuple[FencedDisk, ...] = ()  # for this and the next two, see StartVm
         self.memory: Extent | None = None
         self.restore: NewLeaves | None = None

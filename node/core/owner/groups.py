@@ -25,6 +25,7 @@ from model.cluster.vocabulary import (
 from model.history.facts import START_FAILURE_FACTS, FactKind
 from model.storage.damage import Damage, describe_damage
 from model.storage.volume_resource import describe_down
+from node.core.catalog.keeper import CatalogKeeper
 from node.core.database.context import NodeContext
 from node.core.database.database import Group
 from node.core.database.records import MISSING_DEVICE, NO_VOLUME
@@ -40,7 +41,7 @@ from node.core.migration.target import Incoming
 from .disk_orders import DiskOrders
 from .disk_plans import plan_start
 from .group_run import LunAccess, Phase, Run, checking
-from .run_fencing import RunFencing
+from .run_fencing import PlaceToFence, RunFencing
 from .run_paths import RunPaths
 from .space import follow_free_space
 from .volume_state import MountState, VolumeMount
@@ -68,6 +69,7 @@ class Groups:
         migrations: Migrations,
         incoming: Incoming,
         volumes: Volumes,
+        catalogs: CatalogKeeper,
         is_current: Callable[[Instant], bool],
         host: Callable[[], NodeDefinition],
     ) -> None:
@@ -88,6 +90,7 @@ class Groups:
             context.timing, context.out, started=self.role_started, stopped=self.vm_stopped, changed=self.role_changed
         )
         self._volumes = volumes
+        self._catalogs = catalogs
         self.runs = volumes.runs
         self._run_paths = RunPaths(
             self.runs, procedures=procedures, paths=paths, volumes=volumes, work=self.work, refused=self._check_disk
@@ -96,7 +99,13 @@ class Groups:
         self.fresh = migrations.fresh
         """The reports that have not been sent yet, including those of migrations."""
         self._fencing = RunFencing(
-            context, initiator=initiator, procedures=procedures, paths=paths, volumes=volumes, is_current=is_current
+            context,
+            initiator=initiator,
+            procedures=procedures,
+            paths=paths,
+            volumes=volumes,
+            catalogs=catalogs,
+            is_current=is_current,
         )
         self.disk_orders = DiskOrders(
             context,
@@ -111,6 +120,7 @@ class Groups:
         """Set when a group instance ends, because the database may require a new one to replace it."""
         self.isolated = False
         """Set while existing group instances continue without quorum. No new instance starts during that time."""
+        self._awaits_catalog = False
         self._ran: dict[str, FencingToken] = {}
 
     # Changes in the database
@@ -147,6 +157,10 @@ class Groups:
         self._volumes.reconcile(now)
         self.follow_volumes(now)
         self.disk_orders.reconcile(now)
+        self._catalogs.reconcile(now)
+        if self._awaits_catalog:
+            self._awaits_catalog = False
+            self.retry(now)
         mine = database.pending_on(self._me)
         if member and mine:
             for group in sorted(mine, key=lambda g: -g.definition.policy.priority):
@@ -227,11 +241,25 @@ class Groups:
             self._volumes.reconcile(now)
             self._out.timer(RETRY_TIMER, now + self._timing.delay)
             return
+        if not self._is_listed(now, run, places):
+            return
         run.phase = Phase.ARBITRATING
         run.luns.clear()
         reason = f"the group is assigned to {self._out.name(self._me)} with fencing token {run.fencing_token}"
         self._record(run, FactKind.DISK_ARBITRATING, reason, run.lun)
         self._fencing.start(now, run, places, partial(self._disks_fenced, run), recorded=not run.is_stand_in)
+
+    def _is_listed(self, now: Instant, run: Run, places: list[PlaceToFence]) -> bool:
+        """Return True if the volumes' catalogs have an instance's places. Otherwise it waits for them, or fails."""
+        catalogs = self._database().catalogs
+        luns = {place.location.lun for place in places}
+        if problem := next(filter(None, map(catalogs.problem, sorted(luns))), ""):
+            self._fail(now, run, NO_VOLUME, problem)
+            return False
+        if any(state.shared and state.lun in luns for state in catalogs.lagging(run.group)):
+            self._awaits_catalog = True
+            return False
+        return True
 
     def _record(self, run: Run, kind: FactKind, reason: str, lun: LunId) -> None:
         if not run.is_stand_in:
@@ -242,7 +270,8 @@ class Groups:
         self._volumes.reconcile(now)
         waiting = [run for run in self.runs.values() if run.phase is Phase.WAITING]
         for run in sorted(waiting, key=lambda run: -run.priority):
-            self._begin(now, run)
+            if self.runs.get(run.group) is run and run.phase is Phase.WAITING:  # a failure retries the others
+                self._begin(now, run)
 
     def path_up(self, now: Instant, path: PathName, login: int) -> None:
         """Handle a login on a path. A VM uses the path once its key has been verified there."""
@@ -253,11 +282,13 @@ class Groups:
     def path_down(self, path: PathName) -> None:
         """Handle the loss of a path. The path must be verified again after its next login."""
         self._run_paths.down(path)
+        self._catalogs.path_down(self._out.now)
 
     def volumes_changed(self, now: Instant) -> None:
         """Offer newly registered volume paths to running VMs, and retry the waiting groups."""
         self.follow_volumes(now)
         self._run_paths.offer(now)
+        self._catalogs.reconcile(now)
         self.retry(now)
 
     def _disks_fenced(self, run: Run, now: Instant, outcome: DiskOutcome, lun: LunId) -> None:
@@ -283,8 +314,8 @@ class Groups:
             case DiskOutcome.MISSING:
                 self._record(run, FactKind.DISK_MISSING, outcome.value, lun)
                 self._fail(now, run, "disk", outcome.value)
-            case DiskOutcome.FOREIGN | DiskOutcome.REUSED | DiskOutcome.CONTENDED:
-                reason = describe_outcome(outcome, run.group, lun)
+            case DiskOutcome.FOREIGN | DiskOutcome.UNKNOWN_CONTENTS | DiskOutcome.CONTENDED:
+                reason = run.catalog_problem or describe_outcome(outcome, run.group, lun)
                 self._record(run, FactKind.RESOURCE_FAILED, reason, lun)
                 self._fail(now, run, "reservation", reason)
 
@@ -353,6 +384,7 @@ class Groups:
             return
         before = run.disk_luns
         self.disk_orders.handle_news(run, event.news)
+        self._catalogs.reconcile(now)
         self.disk_orders.reconcile(now)
         if run.disk_luns != before:
             self.needs_reconcile = True

@@ -7,14 +7,16 @@ from functools import partial
 from typing import TypeAlias
 
 from model.cluster.vocabulary import FencingToken, Instant, LunId, PathName, ReservationKey
-from model.history.facts import FactKind, FactValue
+from model.storage.catalog import CatalogError
 from model.storage.disk_format import Claim
 from model.storage.location import Location
 from model.values import Value
+from node.core.catalog.keeper import CatalogKeeper
+from node.core.catalog.lun_io import CommandFailed
 from node.core.database.context import NodeContext
 from node.core.fencing.disk_online import DiskOutcome, bring_online
 from node.core.fencing.volume_extents import ExtentRequest
-from node.core.interface.outbox import Outbox
+from node.core.interface.outbox import Outbox, Unrecorded
 from node.core.interface.procedure import Paths, Procedures, Steps
 
 from .group_run import LunAccess, Run
@@ -30,25 +32,8 @@ class PlaceToFence(Value):
     disk: int
     location: Location
     token: FencingToken
-    reused: bool = True
     is_new: bool = True
     is_anchor: bool = False
-    created: int | None = None
-
-
-class _Unrecorded(Outbox):
-    """Drops the facts of fencing for an order, which would read as a new instance of a VM."""
-
-    def __init__(self, out: Outbox) -> None:
-        self._real = out
-        self._names = {}
-
-    @property
-    def now(self) -> Instant:  # type: ignore[override]
-        return self._real.now
-
-    def fact(self, kind: FactKind, reason: str, **about: FactValue) -> None:
-        pass
 
 
 class RunFencing:
@@ -62,6 +47,7 @@ class RunFencing:
         procedures: Procedures,
         paths: Paths,
         volumes: Volumes,
+        catalogs: CatalogKeeper,
         is_current: Callable[[Instant], bool],
     ) -> None:
         self._me = context.me
@@ -70,6 +56,8 @@ class RunFencing:
         self._procedures = procedures
         self._paths = paths
         self._volumes = volumes
+        self._catalogs = catalogs
+        self._database = context.database
         self._is_current = is_current
 
     def has_paths(self, places: Sequence[PlaceToFence]) -> bool:
@@ -84,7 +72,7 @@ class RunFencing:
         self, now: Instant, run: Run, places: Sequence[PlaceToFence], done: FencingDone, *, recorded: bool
     ) -> None:
         """Fence at least one place, and add the new LUNs to `run.luns`. `has_paths` and `volumes_ready` must hold."""
-        out = self._out if recorded else _Unrecorded(self._out)
+        out = self._out if recorded else Unrecorded(self._out)
         # A LUN cannot shrink, so concurrent requests to grow it succeed only in ascending order.
         ascending = sorted(places, key=lambda place: place.location.first)
         names = [f"disk:{run.group}:{number}" for number in range(len(places))]
@@ -104,19 +92,44 @@ class RunFencing:
     def _steps(
         self, out: Outbox, run: Run, place: PlaceToFence, key: ReservationKey
     ) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
+        try:
+            if place.location.extent is None:
+                return (yield from self._own_lun(out, run, place, key))
+            return (yield from self._extent(out, run, place, key))
+        except CommandFailed:
+            return DiskOutcome.NO_PATH, ()
+        except CatalogError as error:
+            run.catalog_problem = f"LUN {place.location.lun} {error}"
+            return DiskOutcome.UNKNOWN_CONTENTS, ()
+
+    def _own_lun(
+        self, out: Outbox, run: Run, place: PlaceToFence, key: ReservationKey
+    ) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
+        """Reserve a LUN, and have its catalog list the disk before anything is written to it."""
+        lun = place.location.lun
+        access = run.luns[lun]
+        outcome, paths = yield from bring_online(
+            out, self._paths, self._initiator, run.group, lun, key, self._is_current
+        )
+        lags = any(state.lun == lun for state in self._database().catalogs.lagging(run.group))
+        if outcome is DiskOutcome.ONLINE and not run.has_resources and (lags or place.is_new):
+            yield from self._catalogs.store(run, access, lambda: tuple(sorted(set(paths) - access.dropped)))
+        return outcome, paths
+
+    def _extent(
+        self, out: Outbox, run: Run, place: PlaceToFence, key: ReservationKey
+    ) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
         location = place.location
-        if location.extent is None:
-            return bring_online(out, self._paths, self._initiator, run.group, location.lun, key, self._is_current)
+        assert location.extent is not None, "the place is on a volume"
         wanted = ExtentRequest(
             group=run.group,
             key=key,
             lun=location.lun,
             extent=location.extent,
             claim=Claim(place.disk, place.token, self._me),
-            reused=place.reused,
+            lab=self._catalogs.lab,
             is_new=place.is_new,
             is_anchor=place.is_anchor,
-            created=place.created,
         )
         return self._volumes.online(out, wanted)
 
@@ -135,9 +148,6 @@ class RunFencing:
         if outcome is DiskOutcome.ONLINE:
             # `volumes` verifies each login separately
             access.verified = set(verified) if access.shared else set(verified) - access.dropped
-        elif outcome is DiskOutcome.REUSED and place.location == Location(run.lun, run.memory):
-            run.memory = None  # the VM can run, although it cannot be saved
-            outcome = DiskOutcome.ONLINE
         else:
             self.cancel(run)
         if not run.fencing:

@@ -167,18 +167,19 @@ class Volumes:
         """Return the state machine of a volume."""
         return self._on(lun).mount
 
-    def _registered(self, lun: LunId) -> tuple[PathName, ...]:
+    def registered_paths(self, lun: LunId) -> tuple[PathName, ...]:
+        """Return the paths on which this node's key was verified since they came up."""
         volume = self._on(lun)
         return tuple(path for path in self.paths() if path in volume.fresh)
 
     def usable(self, lun: LunId) -> tuple[PathName, ...]:
         """Return the paths that VMs on a volume may use."""
         avoided = self.avoided(lun)
-        return tuple(path for path in self._registered(lun) if path not in avoided)
+        return tuple(path for path in self.registered_paths(lun) if path not in avoided)
 
     def avoided(self, lun: LunId) -> tuple[PathName, ...]:
         """Return the paths that VMs leave unused while the node has both direct paths and a redirected one."""
-        paths = self._registered(lun)
+        paths = self.registered_paths(lun)
         redirected = tuple(filter(is_redirected, paths))
         if not redirected or redirected == paths:
             return ()
@@ -188,7 +189,7 @@ class Volumes:
         return redirected
 
     def _is_direct(self, lun: LunId) -> bool:
-        return not all(map(is_redirected, self._registered(lun)))
+        return not all(map(is_redirected, self.registered_paths(lun)))
 
     def online(self, out: Outbox, wanted: ExtentRequest) -> Steps[tuple[DiskOutcome, tuple[PathName, ...]]]:
         """Return the procedure that brings an extent online."""
@@ -238,7 +239,7 @@ class Volumes:
 
     def any_redirected(self) -> bool:
         """Return True if any volume is reachable through another node."""
-        return any(is_redirected(path) for lun in self._volumes for path in self._registered(lun))
+        return any(is_redirected(path) for lun in self._volumes for path in self.registered_paths(lun))
 
     def advance(self, now: Instant, *, isolated: bool) -> bool:
         """Run the state machine of each volume. Return True if this node's access to any of them has changed."""
@@ -247,7 +248,7 @@ class Volumes:
         changed = False
         for record in self._database().volumes.values():
             volume = self._on(record.lun)
-            has_path = bool(self._registered(record.lun))
+            has_path = bool(self.registered_paths(record.lun))
             self._rules.advance(now, volume.mount, record, has_path=has_path, isolated=isolated)
             state = self._state(record)
             if state is not volume.state:
@@ -318,6 +319,12 @@ class Volumes:
     def invalidate(self, lun: LunId) -> None:
         """Require the paths to be verified again, because our key was not found on the volume."""
         self._on(lun).fresh.clear()
+
+    def verify_keys(self) -> None:
+        """Check this node's registrations again, because the array has rejected a write of the cluster service."""
+        for volume in self._volumes.values():
+            volume.partly = True
+        self.reconcile(self._out.now)
 
     def path_down(self, path: PathName) -> None:
         """Forget that a path was verified, because verification does not carry over to the next login."""

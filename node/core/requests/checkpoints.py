@@ -30,7 +30,6 @@ from .orders import (
     require_no_order,
     require_not_held,
     require_ready,
-    require_verified,
     require_volumes_online,
 )
 
@@ -155,7 +154,6 @@ def _restore(operation: op.RestoreCheckpoint, cluster: Cluster) -> Decision:
     require_not_held(cluster, name)
     checkpoint = _checkpoint(cluster, name, operation.name)
     require_no_order(cluster, name)
-    require_verified(cluster, name)
     require_volumes_online(cluster.database, group.definition)
     if (group.runs or not operation.start) and (problem := owner_problem(cluster, group)):
         return refused("refused", problem)

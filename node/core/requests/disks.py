@@ -27,12 +27,14 @@ from model.cluster.resources import disk_name
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import NO_NODE, LunId
 from model.errors import Exit, Failure, not_emulated
+from model.formats.wording import name_list
 from model.operations.cluster import no_cluster
 from model.storage.orders import OrderKind
 from model.values import replace
 from model.vms import real_settings, unclustered, vm_rules, vm_settings
 from node.core.database.database import Database
 from node.core.database.hardware import with_iso
+from node.core.interface.catalog_commands import RemountLun
 from node.core.interface.disk_commands import (
     AddGroup,
     DropDisk,
@@ -45,6 +47,7 @@ from node.core.interface.disk_commands import (
 )
 from node.core.interface.requests import GroupRef, GroupSettles
 
+from .catalogs import CATALOG_BUSY
 from .decision import (
     Cluster,
     Decision,
@@ -66,7 +69,6 @@ from .orders import (
     lun_named,
     require_no_order,
     require_not_held,
-    require_verified,
 )
 
 _CORE_NAMES: Final = (
@@ -194,7 +196,6 @@ def _rename_vm(operation: op.RenameVm, cluster: Cluster) -> Decision:
         return refused("refused", f"{group.name} is not off or saved: {INVALID_STATE}; {remedy}")
     require_not_held(cluster, group.name)
     require_no_order(cluster, group.name)
-    require_verified(cluster, group.name)
     renamed = _renamed(cluster.definition, group.definition, name)
     return done(f"{group.name} is now named {name}", RenameGroup(group.name, renamed))
 
@@ -204,6 +205,11 @@ def _add_disk(operation: op.AddDisk, cluster: Cluster) -> Decision:
     disks, lun = cluster.database.disks, lun_named(cluster, operation.disk)
     if (problem := disks.unavailable(lun)) is not None:
         return refused("in-use", f"{problem}; use a new LUN")
+    if operation.holds_disk:
+        if (problem := disks.lun_problem(lun, shared=False)) is not None:
+            return refused("in-use", f"{problem}; use a new LUN")
+        added = () if lun in disks.available else (PutDisk(lun),)
+        return done(f"LUN {lun} is added with its virtual disk", *added, RemountLun(lun))
     if lun in disks.available:
         return refused("exists", f"LUN {lun} is already in Available Storage: {EXISTS}")
     return done(f"LUN {lun} is in Available Storage", PutDisk(lun))
@@ -212,6 +218,8 @@ def _add_disk(operation: op.AddDisk, cluster: Cluster) -> Decision:
 @decide.register
 def _add_volume(operation: op.AddVolume, cluster: Cluster) -> Decision:
     database, lun, taken = cluster.database, lun_named(cluster, operation.disk), _taken_names(cluster.database)
+    if database.disks.volume_on(lun) is not None and database.catalogs.problem(lun):
+        return _refuse_busy(cluster, lun) or done(f"the catalog of LUN {lun} is read again", RemountLun(lun))
     own_name = database.disks.definitions[lun].name if lun in database.disks.available else ""
     free_name = next(f"Volume{number}" for number in count(1) if f"volume{number}" not in taken)
     name = operation.name or own_name or free_name
@@ -222,12 +230,40 @@ def _add_volume(operation: op.AddVolume, cluster: Cluster) -> Decision:
     return done(f"LUN {lun} is the shared volume {name}", PutDisk(lun, name, op.blocks_of(operation.size)))
 
 
-def _refuse_used(database: Database, lun: LunId) -> Decision | None:
+def _refuse_busy(cluster: Cluster, lun: LunId) -> Decision | None:
+    """Return a refusal if a VM runs on a volume. Raises Failure if one of its disks is held or being changed."""
+    database = cluster.database
+    for user in map(database.virtual.user, database.disks.users(lun)):
+        if user.runs or user.arrives:
+            text = f"{describe(database, lun)} holds {disk_of(database, user.name)}: {IN_USE}"
+            return refused("in-use", f"{text}; stop that VM or move its storage first")
+        require_not_held(cluster, user.name)
+        if not database.catalogs.problem(lun):
+            require_no_order(cluster, user.name)
+    return None
+
+
+def _refuse_used(cluster: Cluster, lun: LunId) -> Decision | None:
+    """Return a refusal unless a LUN is unused, or is a volume that can take all its users along. Raises Failure."""
+    database = cluster.database
+    for user in map(database.virtual.user, database.disks.users(lun)):
+        if database.disks.volume_on(lun) is None or user.definition.luns != (lun,):
+            text = f"{describe(database, lun)} holds {disk_of(database, user.name)}: {IN_USE}"
+            return refused("in-use", f"{text}; move its storage or remove it first")
+    if (refusal := _refuse_busy(cluster, lun)) is not None:
+        return refusal
+    state = database.catalogs.states.get(lun)
+    if state is not None and state.stored < state.revision and not state.problem and database.disks.users(lun):
+        return refused(CATALOG_BUSY, f"the catalog of LUN {lun} is not up to date; see `hvc status`, and try again")
+    return None
+
+
+def _describe_leaving(database: Database, lun: LunId) -> str:
     users = database.disks.users(lun)
-    if not users:
-        return None
-    text = f"{describe(database, lun)} holds {disk_of(database, users[0])}: {IN_USE}"
-    return refused("in-use", f"{text}; move its storage or remove it first")
+    vms = [name for name in users if name in database.groups]
+    if vms:
+        return f"; its files stay on LUN {lun}, and the cluster no longer has {name_list(vms)}"
+    return f"; its files stay on LUN {lun}" if users else ""
 
 
 def _refuse_disk_name(database: Database, lun: LunId, name: str) -> Decision | None:
@@ -273,7 +309,8 @@ def _rename_disk(operation: op.RenameDisk, cluster: Cluster) -> Decision:
 def _remove_volume(operation: op.RemoveVolume, cluster: Cluster) -> Decision:
     volume = cluster.database.volumes[operation.volume]
     text = f"{volume.name} is no longer a shared volume, and is in Available Storage"
-    return _refuse_used(cluster.database, volume.lun) or done(text, UnshareVolume(volume.lun))
+    text += _describe_leaving(cluster.database, volume.lun)
+    return _refuse_used(cluster, volume.lun) or done(text, UnshareVolume(volume.lun))
 
 
 @decide.register
@@ -282,8 +319,8 @@ def _remove_disk(operation: op.RemoveDisk, cluster: Cluster) -> Decision:
     name = describe(database, lun)
     if lun == database.witness_lun:
         return refused("in-use", f"{name} is the disk witness: {IN_USE}; change the witness with `hvc set quorum`")
-    if (refusal := _refuse_used(database, lun)) is not None:
+    if (refusal := _refuse_used(cluster, lun)) is not None:
         return refusal
     if lun not in database.disks.available and database.disks.volume_on(lun) is None:
         return refused("unknown-disk", f"{name} is not a disk of the cluster; see `hvc get luns`")
-    return done(f"{name} is removed from the cluster", DropDisk(lun))
+    return done(f"{name} is removed from the cluster{_describe_leaving(database, lun)}", DropDisk(lun))

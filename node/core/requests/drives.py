@@ -23,7 +23,7 @@ from node.core.interface.commands import ChangeVm
 from node.core.interface.disk_commands import PutVhd
 
 from .decision import Cluster, Decision, done
-from .orders import IN_USE, Allocation, ordered, require_no_order, require_not_held, require_ready, require_verified
+from .orders import IN_USE, Allocation, ordered, require_no_order, require_not_held, require_ready
 
 HIDDEN_BLOCKS: Final = (64 << 20) // BLOCK_BYTES
 """The size of the dynamic disk that a VM gets when its first disk is detached."""
@@ -47,7 +47,6 @@ def detached_disk(cluster: Cluster, path: str) -> VirtualDisk:
         raise Failure(Exit.REFUSED, text, "detach it first; shared virtual disks are not emulated", code="in-use")
     name = stand_in_name(disk)
     require_not_held(cluster, name)
-    require_verified(cluster, name)
     order = cluster.database.virtual.open_order(name)
     if order is not None and order.kind is not OrderKind.MERGE:  # the VM continues a merge
         require_no_order(cluster, name)

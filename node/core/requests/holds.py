@@ -9,6 +9,7 @@ from node.core.database.database import Group
 from node.core.interface.disk_commands import DropHolds, PutHold
 from node.core.interface.requests import MergeEnds
 
+from .catalogs import CATALOG_BUSY
 from .decision import Cluster, Decision, decide, done, refused, state_of
 from .orders import argument_for, disk_of, require_no_order, require_not_held, user_named
 
@@ -22,7 +23,10 @@ def _require_single_layer(cluster: Cluster, user: Group) -> None:
         raise Failure(Exit.REFUSED, f"replacing {disk} would destroy its checkpoints", fix)
     if virtual.needs_merge(user) or virtual.open_order(user.name) is not None:
         text = f"{cluster.name_of(user.owner)} still has to merge or inspect {disk}"
-        raise Failure(Exit.REFUSED, text, "check that node with `hvc status`, and try again", code="busy")
+        raise Failure(Exit.REFUSED, text, "check that node with `hvc status`, and try again", code=CATALOG_BUSY)
+    for state in cluster.database.catalogs.lagging(user.name):
+        text = f"the catalog of LUN {state.lun} does not list {disk} yet"
+        raise Failure(Exit.REFUSED, text, "see `hvc status`, and try again", code=CATALOG_BUSY)
 
 
 @decide.register
@@ -38,6 +42,9 @@ def _hold(operation: op.HoldDisk, cluster: Cluster) -> Decision:
         text = f"{name} is {state_of(user)} and could write to its disk during the copy"
         return refused("refused", f"{text}; take it offline first: `hvc offline {argument_for(cluster, name)}`")
     require_no_order(cluster, name)
+    for lun in user.definition.luns:
+        if problem := cluster.database.catalogs.problem(lun):
+            return refused("refused", problem)
     if writes:
         _require_single_layer(cluster, user)
     return done(f"{disk_of(cluster.database, name)} is held by {holder}", PutHold(name, holder, keeps_off, writes))

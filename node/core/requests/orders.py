@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import ntpath
-import re
 import shlex
 from collections.abc import Callable
 from typing import Final
@@ -15,6 +14,7 @@ from model.cluster.holds import DiskHold
 from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, GroupState, LunId
 from model.errors import Exit, Failure
 from model.formats.wording import describe_size
+from model.storage.catalog import is_valid_file
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.location import Location, OrderState
 from model.storage.orders import DiskOrder, OrderKind
@@ -32,7 +32,6 @@ from .names import resolve
 EXISTS: Final = "the object already exists (5010)"
 IN_USE: Final = "the requested resource is in use (170)"
 INVALID_STATE: Final = "the group or resource is not in the correct state (5023)"
-_FILE: Final = re.compile(r'[^\x00-\x1f<>:"|?*]+')
 
 
 def describe(database: Database, lun: LunId) -> str:
@@ -56,7 +55,7 @@ def file_named(path: str) -> str:
     if not (match or identity.UNC_PATH.fullmatch(path)) or not path.lower().endswith((".vhd", ".vhdx")):
         return ""
     file = path if match is None else path[match.end(1) + 1 :]
-    if not _FILE.fullmatch(file):
+    if not is_valid_file(file):
         raise Failure(Exit.USAGE, f"{path!r} is not a valid path", 'leave out the characters <>:"|?*')
     return file
 
@@ -140,17 +139,6 @@ def require_ready(cluster: Cluster, user: Group) -> None:
     require_no_order(cluster, user.name)
     if problem := owner_problem(cluster, user):
         raise Failure(Exit.REFUSED, problem)
-    require_verified(cluster, user.name)
-
-
-def require_verified(cluster: Cluster, name: str) -> None:
-    """Raise Failure if the database may not know where the layers of a user's disks are."""
-    if name in cluster.database.virtual.unverified:
-        text = f"{disk_of(cluster.database, name)} has not been opened since quorum was forced"
-        fix = f"run `hvc online {shlex.quote(name)}` once, or remove that VM"
-        if name not in cluster.database.groups:
-            fix = f"wait, or run `hvc remove vhd {argument_for(cluster, name)}`"
-        raise Failure(Exit.REFUSED, f"{text}, so it may be in a place that seems free", fix)
 
 
 class Allocation:
@@ -164,7 +152,6 @@ class Allocation:
 
     def extent(self, lun: LunId, blocks: int) -> Extent:
         """Return unused addresses on a volume."""
-        self._require_all_verified()
         extent = self._database.disks.find_extent(lun, blocks, self._taken)
         if extent is None:
             text = f"{describe(self._database, lun)} has no room: {DISK_FULL}"
@@ -175,7 +162,6 @@ class Allocation:
 
     def place(self, disk: VirtualDisk, blocks: int, vm: str) -> VirtualDisk:
         """Return a disk of `blocks` with its place on `disk.lun`. One that exists already must have its `serial`."""
-        self._require_all_verified()
         disks = self._database.disks
         volume = disks.volume_on(disk.lun)
         if volume is None:
@@ -212,10 +198,6 @@ class Allocation:
         return [
             (vm, other) for vm, other in (*present, *self._disks) if other.lun == disk.lun and other.id != disk.serial
         ]
-
-    def _require_all_verified(self) -> None:
-        if self._database.virtual.unverified:
-            require_verified(self._cluster, min(self._database.virtual.unverified))
 
 
 def order_wait(cluster: Cluster, user: Group, text: str, command: BeginOrder) -> OrderEnds:

@@ -48,12 +48,23 @@ from . import (  # noqa: F401  handlers
     vms,
     volumes,
 )
+from .catalogs import (
+    CATALOG_BUSY,
+    NOT_RECORDED,
+    changes_storage,
+    is_mounting,
+    is_recording,
+    require_usable_catalogs,
+    unrecorded,
+)
 from .decision import Cluster, Decision, ProbeWitness, decide, failed, result_of
 from .names import resolved
 from .votes import Votes
 
 TIMER: Final = "requests"
 MAX_PENDING: Final = 1000
+CATALOG_WAIT_DELAYS: Final = 40
+"""The heartbeat intervals for which a decision or a reply waits for the catalogs."""
 MAX_RESULT_TEXT: Final = 1024
 MAY_LEAVE: Final = Outcome(True, "leave", "")
 NO_LEADER: Final = failed(
@@ -99,6 +110,7 @@ class _Pending:
     """A request whose result the leader still has to send to `requesters`, or only its start to those in `early`.
 
     `record` is None until the request is decided. It is committed once the commit index reaches `index`.
+    `revisions` are those of the catalogs from the decision to the outcome. The wait for them ends at `patient_until`.
     """
 
     request: Request
@@ -108,6 +120,11 @@ class _Pending:
     early: set[NodeId] = field(default_factory=set)
     record: RecordRequest | None = None
     index: int = 0
+    changes_storage: bool = True  # assumed of a request that an earlier leader has decided
+    first_revision: int = 1
+    revisions: range | None = None
+    patient_until: int = 0
+    is_postponed: bool = False
 
 
 class Requests:
@@ -130,6 +147,7 @@ class Requests:
         self._votes = votes
         self._node = node
         self._timeout_us = timeout_us
+        self._patience_us = CATALOG_WAIT_DELAYS * context.timing.delay
         self._out = context.out
         self._received = 0
         self._checked = 0
@@ -215,6 +233,7 @@ class Requests:
             (pending.early if request.early else pending.requesters).add(sender)
             self._set_timer()
             if is_new:
+                pending.patient_until = now + self._patience_us
                 self._decide(request, now, {})
             self._check(now, pending)
 
@@ -224,8 +243,10 @@ class Requests:
         expected = self._database().after([log.entry(index).command for index in range(first, log.last_index + 1)])
         pending = self.pending[request.id]
         pending.record, pending.index = expected.requests.records.get(request.id), log.last_index
+        pending.is_postponed = False
         if pending.record is not None:
             return
+        pending.first_revision = expected.catalogs.revision + 1
         if request.since < expected.requests.discarded:
             self._finish(pending, EXPIRED)
             return
@@ -236,11 +257,16 @@ class Requests:
                 raise no_cluster()
             operation = resolved(request.operation, expected)
             decision = decide(operation, view)
+            if isinstance(decision, Decision):
+                require_usable_catalogs(expected, decision.commands)
         except Failure as error:
             decision = Decision(outcome_of(error))
         if isinstance(decision, ProbeWitness):
             self._votes.probe(now, request.id, decision.witness, partial(self._probed, request, decision.witness))
+        elif now < pending.patient_until and _may_succeed_soon(decision, expected):
+            pending.is_postponed = True
         else:
+            pending.changes_storage = changes_storage(decision.commands)
             self._propose(pending, log.last_index + 1, decision)
 
     def _propose(self, pending: _Pending, decided_at: int, decision: Decision) -> None:
@@ -275,9 +301,14 @@ class Requests:
 
     def check_pending(self, now: Instant) -> None:
         """Send the results that are committed, and propose those of the operations that have ended."""
-        if self._checked != self._state.commit or self._node.blocked:
-            self._checked = self._state.commit
-            for pending in list(self.pending.values()):
+        has_news = self._checked != self._state.commit
+        self._checked = self._state.commit
+        for pending in list(self.pending.values()):
+            awaits_catalog = pending.is_postponed or pending.revisions is not None
+            is_due = has_news or (awaits_catalog and now >= pending.patient_until)
+            if is_due and pending.is_postponed:
+                self._decide(pending.request, now, {})
+            elif is_due or self._node.blocked:
                 self._check(now, pending)
 
     def _check(self, now: Instant, pending: _Pending) -> None:
@@ -285,9 +316,12 @@ class Requests:
         if record is None or self._state.commit < pending.index:
             return
         if isinstance(record.result, Outcome):
+            outcome = self._once_recorded(now, pending, record.result)
+            if outcome is None:
+                return
             if record.result.ok or record.index < pending.index:  # a success, or the failure of a lasting operation
                 self._out.fact(FactKind.REQUEST_DONE, record.result.text, asker=pending.asker)
-            self._finish(pending, record.result)
+            self._finish(pending, outcome)
             return
         try:
             result = result_of(record.result, self._view(now, database, request, {}))
@@ -299,6 +333,20 @@ class Requests:
         for requester in sorted(pending.early):
             self._answer(requester, request.id, STARTED)
         pending.early.clear()
+
+    def _once_recorded(self, now: Instant, pending: _Pending, outcome: Outcome) -> Outcome | None:
+        """Return the reply for a committed outcome, or None while the LUNs are recording what the request changed."""
+        database = self._database()
+        if not outcome.ok or not pending.changes_storage:
+            return outcome
+        if pending.revisions is None:
+            pending.revisions = range(pending.first_revision, database.catalogs.revision + 1)
+            pending.patient_until = now + self._patience_us
+        if now < pending.patient_until and is_recording(database, pending.revisions):
+            return None
+        if unrecorded(database, pending.revisions):
+            return replace(outcome, text=outcome.text + NOT_RECORDED)
+        return outcome
 
     def _finish(self, pending: _Pending, outcome: Outcome) -> None:
         del self.pending[pending.request.id]
@@ -315,6 +363,12 @@ class Requests:
         """End all pending requests after losing leadership. The next leader has the records of those that count."""
         for pending in list(self.pending.values()):
             self._finish(pending, INTERRUPTED)
+
+
+def _may_succeed_soon(decision: Decision, database: Database) -> bool:
+    """Return True for a refusal that may rest on catalogs which are about to be read or written."""
+    result = decision.result
+    return isinstance(result, Outcome) and not result.ok and (result.code == CATALOG_BUSY or is_mounting(database))
 
 
 def outcome_of(error: Failure) -> Outcome:

@@ -1,0 +1,1 @@
+"""Reads and writes the catalogs on the LUNs (decision 0070)."""
