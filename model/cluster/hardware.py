@@ -1,4 +1,4 @@
-"""What a VM needs from a host: its switch, its ISO file, enough logical processors and, to migrate, their features.
+"""What a VM needs from a host: its switch, its files, enough logical processors and, to migrate, their features.
 
 The messages follow event 21502 and the message ids of Compare-VM. See docs/explanation/hosts-that-differ.md.
 """
@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from typing import Final
 
 from .definition import ClusterDefinition, NodeDefinition, Role
+from .missing_files import REMEDY, file_problem
 
 VENDORS: Final = ("intel", "amd")
 LOCAL_ISO: Final = r"D:\ISO\setup.iso"
@@ -23,7 +24,7 @@ def is_local(path: str) -> bool:
 
 def has_host_needs(role: Role) -> bool:
     """Return False if `start_problem` cannot apply to a VM on any host."""
-    return bool(role.vm.network or role.vm.iso_hosts or role.vm.processors > 1)
+    return bool(role.vm.network or role.vm.iso_hosts or role.vm.processors > 1 or file_problem(role))
 
 
 def lacks_processors(virtual: int, logical: int) -> bool:
@@ -43,7 +44,7 @@ def start_problem(role: Role, host: NodeDefinition) -> str:
     if lacks_processors(role.vm.processors, host.processors):
         logical = "1 logical processor" if host.processors == 1 else f"{host.processors} logical processors"
         return f"{role.name} has {role.vm.processors} virtual processors, but {host.name} has only {logical}"
-    return ""
+    return file_problem(role)
 
 
 def migration_problem(role: Role, booted_on: NodeDefinition, host: NodeDefinition) -> str:
@@ -84,7 +85,9 @@ def start_remedy(role: Role, host: NodeDefinition) -> str:
         return "add the switch (New-VMSwitch) or disconnect the adapter (Disconnect-VMNetworkAdapter)"
     if role.vm.iso_hosts and host.id not in role.vm.iso_hosts:
         return "eject the ISO or use a copy on shared storage (Set-VMDvdDrive)"
-    return f"turn the VM off and give it fewer processors (Set-VMProcessor -Count {host.processors})"
+    if lacks_processors(role.vm.processors, host.processors):
+        return f"turn the VM off and give it fewer processors (Set-VMProcessor -Count {host.processors})"
+    return REMEDY
 
 
 def migration_remedy(booted_on: NodeDefinition, host: NodeDefinition) -> str:

@@ -16,9 +16,12 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from .definition import ClusterDefinition, Role, VirtualDisk, VolumeDefinition
+from .vocabulary import LunId
 
 VOLUMES_ROOT: Final = "C:\\ClusterStorage"
 VOLUME_PATH: Final = re.compile(r"[A-Za-z]:[\\/]ClusterStorage[\\/]([^\\/]+).*", re.IGNORECASE)
+LUN_PATH: Final = re.compile(r"(\\\\\?\\Volume\{[^\\]+\})\\.+", re.IGNORECASE)
+"""A path on a LUN that is not a shared volume. The group is the volume name."""
 UNC_PATH: Final = re.compile(r"\\\\[\w.-]+\\[^\\]+\\.+")
 ADMIN_SHARE_PATH: Final = re.compile(r"\\\\([\w.-]+)\\([A-Za-z])\$(\\.*)")
 """The groups are the host, its drive's letter, and the path on that drive."""
@@ -102,6 +105,15 @@ def volume_at(volumes: Iterable[VolumeDefinition], path: str) -> VolumeDefinitio
     """Return the volume whose folder in C:\\ClusterStorage is or contains `path`, or None if there is none."""
     match = VOLUME_PATH.fullmatch(ntpath.normpath(path))
     return next((volume for volume in volumes if match and volume.folder.lower() == match[1].lower()), None)
+
+
+def lun_at(definition: ClusterDefinition, path: str) -> LunId | None:
+    """Return the cluster disk whose volume name begins `path`, or None if there is none."""
+    if LUN_PATH.fullmatch(path):
+        for disk in definition.all_disks():
+            if path.lower().startswith(volume_name(definition, disk.lun).lower()):
+                return disk.lun
+    return None
 
 
 def volume_guid(definition: ClusterDefinition, lun: int) -> str:

@@ -16,7 +16,7 @@ from msgspec import field
 from model.cluster.definition import MAX_GUEST_PORTS, ClusterDefinition, Role, VirtualDisk
 from model.cluster.guest_setup import GuestSetup
 from model.cluster.holds import Purpose
-from model.cluster.identity import find_vhd, vhd_files, volume_at
+from model.cluster.identity import find_vhd, lun_at, vhd_files, volume_at
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, MAX_LUNS, LunId
 from model.errors import Exit, Failure, find
 from model.formats.sizes import parse_size
@@ -69,6 +69,8 @@ def means_lun(name: str) -> bool:
 
 def lun_of(cluster: ClusterDefinition, disk: str) -> LunId | None:
     """Return the LUN that a `Ref.DISK` names, or None for `new`. The LUN may not exist. Raises Failure."""
+    if (lun := lun_at(cluster, disk)) is not None:
+        return lun
     luns = {volume.name: volume.lun for volume in cluster.volumes}
     luns |= {named.name: named.lun for named in cluster.disks if named.given_name}
     name = volume.name if (volume := volume_at(cluster.volumes, disk)) else disk

@@ -27,7 +27,7 @@ def vhd_blocks(size: str) -> int:
 class AddVhd(Operation):
     """Create an empty virtual disk that no VM uses yet (New-VHD).
 
-    Attach it with `hvc add device VM HardDrive --set Path=PATH`.
+    Attach it with `hvc add device VM HardDrive --set Path=PATH`. A drive that has this path already gets it at once.
 
     Raises:
         NOT_FOUND: The lab has no such volume.
@@ -94,6 +94,7 @@ class MoveVhd(Operation):
         Cli(metavar="TARGET"),
         "The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames the disk.",
     ]
+    file_only: Annotated[bool, "Leave the old path in the VM's drive, as Move-Item does. The VM must be off."] = False
     source_lun: Annotated[int | None, MEASURED, "The LUN that had the disk when it was measured."] = None
     blocks: Annotated[int, MEASURED, "The size of the disk."] = 0
 
@@ -107,11 +108,13 @@ class MoveVhd(Operation):
 
 
 class RemoveVhd(Operation):
-    """Delete a virtual disk that is not attached to a VM. Its data is lost.
+    """Delete a virtual disk. Its data is lost.
+
+    The drive of a VM that is off keeps the path. That VM cannot start until a disk is at the path again.
 
     Raises:
         NOT_FOUND: The cluster has no such disk.
-        REFUSED: The disk is attached, or the cluster has no quorum.
+        REFUSED: The disk's VM runs, is saved or has a checkpoint of it, or the cluster has no quorum.
     """
 
     path: _Vhd

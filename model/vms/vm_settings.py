@@ -19,6 +19,7 @@ from typing import Any, Final
 
 from model.cluster import identity
 from model.cluster.definition import ClusterDefinition, Role, VirtualDisk
+from model.cluster.missing_files import missing_files
 from model.cluster.vm import (
     MEMORY_LIMITS_MB,
     MEMORY_STEP_MB,
@@ -335,6 +336,8 @@ def values(cluster: ClusterDefinition, role: Role) -> dict[str, dict[str, Any]]:
         if disk.drive and disk.drive in found and stored_path(role, disk.drive) is None:
             path = identity.vhd_path(cluster, disk, role.name)
             found[disk.drive]["Path"] = identity.path_on_host(cluster, role, path)
+    for drive, path in missing_files(role).items():
+        found[drive]["Path"] = identity.path_on_host(cluster, role, path)
     if generation == 2 and "Firmware.BootOrder" not in dict(role.vm.stored):
         found["Firmware"]["BootOrder"] = devices(role)
     return {part: settings for part, settings in found.items() if settings}

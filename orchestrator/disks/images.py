@@ -12,6 +12,7 @@ from typing import Final, cast
 from model import operations as op
 from model.cluster.definition import Role
 from model.cluster.identity import find_vhd, vhd_path
+from model.cluster.missing_files import missing_files
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import BLOCK_BYTES, INITIAL_ID
 from model.errors import Exit, Failure
@@ -58,7 +59,7 @@ async def install(observer: Observer, lab: Lab, progress: Progress = no_progress
     snapshot = await observer.until(lambda now: now.is_settled, "the cluster to form", formed_s)
     for group in snapshot.definition.groups:
         row = snapshot.group(group.name)
-        if group.name not in files or group.id != INITIAL_ID or row is None:
+        if group.name not in files or group.id != INITIAL_ID or row is None or missing_files(group):
             continue
         if row.served:
             progress(f"{group.name} keeps its disk; only `hvc up --fresh` copies {group.vm.image} again")

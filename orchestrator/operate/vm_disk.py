@@ -15,6 +15,7 @@ from hvcluster.v1 import san_pb2
 from model import operations as op
 from model.cluster import identity
 from model.cluster.definition import FIRST_DRIVE, Role, VirtualDisk
+from model.cluster.missing_files import file_problem
 from model.cluster.vocabulary import LunId
 from model.errors import Exit, Failure, find
 from model.storage.layers import LayerTree
@@ -84,6 +85,8 @@ async def choose_disks(observer: Observer, name: str) -> DiskChoice:
     is_vm = any(group.name.lower() == name.lower() for group in cluster.groups)
     if is_vm or not name.lower().endswith((".vhd", ".vhdx")):
         role = find_vm(observer, name)
+        if problem := file_problem(role):
+            raise Failure(Exit.NOT_FOUND, f"{role.name} lacks a disk: {problem}", "create it with `hvc add vhd`")
         return DiskChoice(role.name, role)
     vm, disk = op.vhd_named(cluster, name)
     return DiskChoice(identity.vhd_path(cluster, disk) if vm is None else vm.name, vm, disk.id)

@@ -1,11 +1,13 @@
-"""Checks that no VM starts on a host that lacks its switch, its ISO or the processors that it needs."""
+"""Checks that no VM starts on a host that lacks its switch, its files or the processors that it needs."""
 
 from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
-from model.cluster.definition import NodeDefinition, Role
+from model.cluster.definition import FIRST_DRIVE, NodeDefinition, Role
+from model.cluster.identity import is_on_cluster_storage
 from model.history.facts import Fact
+from model.vms import vm_settings
 from node.core.interface.effects import StartVm
 
 if TYPE_CHECKING:
@@ -19,6 +21,10 @@ def lacks(role: Role, host: NodeDefinition) -> str:
         return f"switch {role.vm.network!r}"
     if host.processors and role.vm.processors > host.processors:
         return f"{role.vm.processors} logical processors"
+    for drive in vm_settings.devices(role, vm_settings.HARD_DRIVE):
+        path = vm_settings.stored_path(role, drive)  # an attached disk has none
+        if path and (drive == FIRST_DRIVE or role.vm.is_real or is_on_cluster_storage(path)):
+            return f"the file {path}"
     return f"the file {role.vm.iso}" if role.vm.iso_hosts and host.id not in role.vm.iso_hosts else ""
 
 

@@ -1247,13 +1247,16 @@ def grow_vhd(
     return asdict(lab(configuration).grow_vhd(path=path, size=size, wait_s=wait_s))
 
 
-def move_vhd(path: str, *, to: str, wait_s: float | None = None, configuration: Configuration = None) -> dict[str, Any]:
+def move_vhd(
+    path: str, *, to: str, file_only: bool = False, wait_s: float | None = None, configuration: Configuration = None
+) -> dict[str, Any]:
     """Move or rename one virtual disk, with its checkpoints. Its VM keeps running or stays off.
 
     Args:
         path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
         to: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames the
             disk.
+        file_only: Leave the old path in the VM's drive, as Move-Item does. The VM must be off.
         wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
             Default: wait until it ends.
 
@@ -1268,11 +1271,11 @@ def move_vhd(path: str, *, to: str, wait_s: float | None = None, configuration: 
         func: move_vhd
         arguments: {"path": "data.vhdx", "to": "C:/ClusterStorage/Volume1/old.vhdx"}
     """
-    return asdict(lab(configuration).move_vhd(path=path, to=to, wait_s=wait_s))
+    return asdict(lab(configuration).move_vhd(path=path, to=to, file_only=file_only, wait_s=wait_s))
 
 
 def remove_vhd(path: str, configuration: Configuration = None) -> dict[str, Any]:
-    """Delete a virtual disk that is not attached to a VM. Its data is lost.
+    """Delete a virtual disk. Its data is lost.
 
     Args:
         path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.

@@ -1929,7 +1929,8 @@ class Calls(ABC):
     ) -> ActionResult:
         """Create an empty virtual disk that no VM uses yet (New-VHD).
 
-        Attach it with `hvc add device VM HardDrive --set Path=PATH`.
+        Attach it with `hvc add device VM HardDrive --set Path=PATH`. A drive that has this path already gets it at
+        once.
 
         Args:
             path: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`.
@@ -1994,13 +1995,14 @@ class Calls(ABC):
         """
         return self._send(ActionResult, "POST", "/grow-vhd", body={"path": path, "size": size, "wait_s": wait_s})
 
-    def move_vhd(self, path: str, *, to: str, wait_s: float | None = None) -> ActionResult:
+    def move_vhd(self, path: str, *, to: str, file_only: bool = False, wait_s: float | None = None) -> ActionResult:
         """Move or rename one virtual disk, with its checkpoints. Its VM keeps running or stays off.
 
         Args:
             path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
             to: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames
                 the disk.
+            file_only: Leave the old path in the VM's drive, as Move-Item does. The VM must be off.
             wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
                 Default: wait until it ends.
 
@@ -2023,10 +2025,14 @@ class Calls(ABC):
             [32]
             >>> result = cluster.remove_vhd("old.vhdx")
         """
-        return self._send(ActionResult, "POST", "/move-vhd", body={"path": path, "to": to, "wait_s": wait_s})
+        return self._send(
+            ActionResult, "POST", "/move-vhd", body={"path": path, "to": to, "file_only": file_only, "wait_s": wait_s}
+        )
 
     def remove_vhd(self, path: str) -> ActionResult:
-        """Delete a virtual disk that is not attached to a VM. Its data is lost.
+        """Delete a virtual disk. Its data is lost.
+
+        The drive of a VM that is off keeps the path. That VM cannot start until a disk is at the path again.
 
         Args:
             path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
@@ -2036,7 +2042,7 @@ class Calls(ABC):
 
         Raises:
             NotFoundError: The cluster has no such disk.
-            RefusedError: The disk is attached, or the cluster has no quorum.
+            RefusedError: The disk's VM runs, is saved or has a checkpoint of it, or the cluster has no quorum.
             LabTimeoutError: The result did not arrive in time.
             UnreachableError: The API, or a process that it needs, does not respond.
 
@@ -3486,9 +3492,13 @@ class AsyncCalls(ABC):
         """See `Lab.grow_vhd`."""
         return await self._send(ActionResult, "POST", "/grow-vhd", body={"path": path, "size": size, "wait_s": wait_s})
 
-    async def move_vhd(self, path: str, *, to: str, wait_s: float | None = None) -> ActionResult:
+    async def move_vhd(
+        self, path: str, *, to: str, file_only: bool = False, wait_s: float | None = None
+    ) -> ActionResult:
         """See `Lab.move_vhd`."""
-        return await self._send(ActionResult, "POST", "/move-vhd", body={"path": path, "to": to, "wait_s": wait_s})
+        return await self._send(
+            ActionResult, "POST", "/move-vhd", body={"path": path, "to": to, "file_only": file_only, "wait_s": wait_s}
+        )
 
     async def remove_vhd(self, path: str) -> ActionResult:
         """See `Lab.remove_vhd`."""

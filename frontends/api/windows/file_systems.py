@@ -9,6 +9,7 @@ from collections.abc import Iterator
 
 from model.cluster import identity
 from model.cluster.definition import FileWitnessKind
+from model.cluster.missing_files import missing_files
 from model.cluster.vocabulary import LunId, VolumeState
 from model.lab.windows import SHARE_PATH
 from model.storage.volume_resource import DOWN_STATES, NO_PATH
@@ -26,6 +27,10 @@ def file_systems(view: WindowsView) -> list[Object]:
     """
     cluster = view.definition
     own_luns = {disk.lun for _, disk in cluster.virtual_disks() if disk.extent is None}
+    for vm in cluster.groups:
+        for path in missing_files(vm).values():
+            if (lun := identity.lun_at(cluster, path)) is not None:
+                own_luns.add(lun)
     found = [_shared_volume(view, volume.lun) for volume in cluster.volumes]
     found += [_row(identity.disk_path(cluster, lun), _lun_problem(view)) for lun in sorted(own_luns)]
     return [*found, *_shares(view)]

@@ -14,6 +14,7 @@ from uuid import UUID
 
 from model.cluster import identity
 from model.cluster.definition import Role
+from model.cluster.missing_files import missing_files
 from model.cluster.vocabulary import BLOCK_BYTES, GroupState
 from model.errors import Exit, Failure
 from model.status.view import GroupView
@@ -91,7 +92,7 @@ def _files_of(view: WindowsView, vm: Role, row: GroupView, disks: list[ListedVhd
             ids = [view.group_guid("checkpoint", vm.name, checkpoint.id) for checkpoint in checkpoints]
             yield {**drive, **_disk(view, listed), "device": device, "CheckpointIds": ids}
         elif drive["Path"]:
-            yield {"kind": "attached", **drive}
+            yield {"kind": "attached", **drive, "missing": device in missing_files(vm)}
 
 
 def _disk(view: WindowsView, listed: ListedVhd) -> Object:

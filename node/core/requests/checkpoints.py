@@ -22,6 +22,7 @@ from node.core.interface.disk_commands import BeginOrder, DropCheckpoints, NameC
 from node.core.interface.requests import MergeEnds, Outcome, RestoreEnds
 
 from .decision import Cluster, Decision, decide, done, failed, refused, result_of, without_node
+from .drives import require_files
 from .orders import (
     Allocation,
     order_wait,
@@ -79,6 +80,7 @@ def _take(operation: op.TakeCheckpoint, cluster: Cluster) -> Decision:
         return refused("not-held", f"the disk of {vm.name} is not held by {operation.holder}")
     if vm_settings.value(vm, "CheckpointType") == "Disabled" and not operation.holder:
         raise Failure(Exit.REFUSED, f"checkpoints are disabled for {vm.name}", "set its CheckpointType")
+    require_files(vm, "cannot get a checkpoint")
     require_ready(cluster, group)
     tree = database.virtual.checkpoints(vm.name)
     numbered = (f"Checkpoint {number}" for number in count(len(tree.checkpoints) + 1))

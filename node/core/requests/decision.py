@@ -15,7 +15,7 @@ from model.cluster.properties import Properties, with_changes
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId
 from model.errors import Exit, Failure
 from model.operations import Operation
-from model.values import Value
+from model.values import Value, replace
 from node.core.database.database import Database, Group, Member
 from node.core.interface.commands import SingleCommand
 from node.core.interface.outbox import Outbox
@@ -58,6 +58,10 @@ class Cluster(Value):
     def after(self, *commands: SingleCommand) -> Database:
         """Return the database as it will be after `commands`."""
         return self.database.after(commands)
+
+    def assuming(self, *commands: SingleCommand) -> Cluster:
+        """Return the cluster as it will be after `commands`, to decide the next step of the same operation."""
+        return replace(self, database=self.after(*commands))
 
     def candidates(self, *after: SingleCommand) -> Candidates:
         """Return the nodes that can take groups, once the commands in `after` are applied."""

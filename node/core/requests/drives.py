@@ -2,14 +2,20 @@
 
 `vm_rules` stores a drive's new path like any other setting. A path on cluster storage is then replaced by the disk that
 it names. The disks of a VM that is off change at once; for a running VM, the owner gets an order.
+
+A drive whose file is deleted or moved away stores its path again (`model.cluster.missing_files`). It gets the next disk
+at that path as soon as that is possible, and at the latest when an operator starts the VM.
 """
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+from contextlib import suppress
 from typing import Final
 
 from model.cluster import identity
 from model.cluster.definition import FIRST_DRIVE, Role, VirtualDisk
+from model.cluster.missing_files import REMEDY, file_problem, missing_files, needs_stored_disk
 from model.cluster.real_policy import with_real_defaults
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit, Failure, not_emulated
@@ -19,7 +25,7 @@ from model.vms import real_settings, vm_settings
 from model.vms.real_machine import FIRMWARE_DISK_BLOCKS, firmware_disk, new_firmware_disk
 from node.core.database.database import Group
 from node.core.database.virtual_disks import stand_in_name
-from node.core.interface.commands import ChangeVm
+from node.core.interface.commands import ChangeVm, SingleCommand
 from node.core.interface.disk_commands import PutVhd
 
 from .decision import Cluster, Decision, done
@@ -71,13 +77,15 @@ def with_firmware_disk(cluster: Cluster, vm: Role, allocation: Allocation) -> tu
     return vm.with_disks((*vm.disks, cluster.after(command).virtual.detached[-1])), (command,)
 
 
-def _disks_by_drive(cluster: Cluster, vm: Role) -> tuple[Role, dict[str, VirtualDisk]]:
+def _disks_by_drive(cluster: Cluster, vm: Role, missing: Mapping[str, str]) -> tuple[Role, dict[str, VirtualDisk]]:
     """Return the VM without the stored paths that name virtual disks, and the disk of each drive that has one."""
     attached = {disk.drive: disk for disk in vm.disks}
     disks = {}
     dvd = () if vm.vm.setup is None else vm_settings.devices(vm, vm_settings.DVD)
     for drive in (*vm_settings.devices(vm, vm_settings.HARD_DRIVE), *dvd):
         path = vm_settings.stored_path(vm, drive)
+        if path and path == missing.get(drive):
+            continue
         found = identity.find_vhd(cluster.definition, path) if path else None
         if drive in attached and (path is None or (found is not None and found[1] == attached[drive])):
             disks[drive] = attached[drive]
@@ -85,7 +93,7 @@ def _disks_by_drive(cluster: Cluster, vm: Role) -> tuple[Role, dict[str, Virtual
             raise not_emulated(f"a host's ISO file for the real VM {vm.name}", real_settings.ISO_REMEDY)
         elif path and (found is not None or identity.is_on_cluster_storage(path)):
             disks[drive] = replace(detached_disk(cluster, path), drive=drive)
-        elif path and (vm.vm.is_real or drive == FIRST_DRIVE):
+        elif path and needs_stored_disk(vm, drive, path):
             what = "a disk of a real VM" if vm.vm.is_real else "a first disk"
             raise not_emulated(f"{what} outside cluster storage", "use a path in C:\\ClusterStorage")
         if drive in disks or not path:
@@ -102,13 +110,64 @@ def _hidden_disk(cluster: Cluster, vm: Role) -> PutVhd:
         fix = "add one, set HardDrive0.Path to another disk, or remove the VM with --keep-disks"
         raise Failure(Exit.REFUSED, f"without its first disk, {vm.name} needs a shared volume", fix)
     disk = VirtualDisk(volume.lun, dynamic=True, file=hidden_file(vm.name), drive="")
-    return PutVhd(Allocation(cluster).place(disk, HIDDEN_BLOCKS, vm.name))
+    # It is empty, and deleting a disk must work on a full volume.
+    return PutVhd(Allocation(cluster).place(disk, HIDDEN_BLOCKS, vm.name, needs_space=False))
 
 
 def change_vm(cluster: Cluster, group: Group, new: Role, text: str) -> Decision:
     """Return the decision that gives a VM the settings of `new`, and the disks that those name. Raises Failure."""
+    return _change_vm(cluster, group, new, text, missing_files(group.definition))
+
+
+def release_file(cluster: Cluster, group: Group, disk: VirtualDisk) -> tuple[SingleCommand, ...]:
+    """Return the commands that detach a disk, if a VM has it, and leave its path in the drive. Raises Failure."""
+    if not disk.drive:
+        return ()
+    vm = group.definition
+    path = identity.vhd_path(cluster.definition, disk, vm.name)
+    if group.runs or disk.drive == vm_settings.DVD:
+        remedy = f"turn {vm.name} off, or remove that drive first" if group.runs else "remove that drive first"
+        raise Failure(Exit.REFUSED, f"{path} is {disk.drive} of {vm.name}: {IN_USE}", remedy, code="in-use")
+    new = vm_settings.with_values(vm, {f"{disk.drive}.Path": path})
+    missing = missing_files(vm) | {disk.drive: path}
+    return _change_vm(cluster, group, new, f"the file of {disk.drive}, {path}, is gone", missing).commands
+
+
+def _attach_found_files(cluster: Cluster, group: Group) -> tuple[SingleCommand, ...]:
+    """Return the commands that give a VM the disks that are at the paths of its missing files. Raises Failure."""
+    paths = missing_files(group.definition)
+    missing = {drive: path for drive, path in paths.items() if identity.find_vhd(cluster.definition, path) is None}
+    if missing == paths:
+        return ()
+    return _change_vm(cluster, group, group.definition, "a missing file is back", missing).commands
+
+
+def offer_file(cluster: Cluster, path: str) -> tuple[SingleCommand, ...]:
+    """Return the commands that attach a disk that is new at `path`, if a VM that is off lacks that file."""
+    for group in cluster.database.groups.values():
+        if group.is_off and path.lower() in map(str.lower, missing_files(group.definition).values()):
+            with suppress(Failure):  # the VM's next start tries again, and reports the reason
+                return _attach_found_files(cluster, group)
+    return ()
+
+
+def open_files(cluster: Cluster, group: Group) -> tuple[SingleCommand, ...]:
+    """Return the commands that must precede the start of a VM. Raises Failure if a file is missing or in use."""
+    commands = _attach_found_files(cluster, group)
+    require_files(cluster.after(*commands).groups[group.name].definition, "failed to start")
+    return commands
+
+
+def require_files(vm: Role, consequence: str) -> None:
+    """Raise Failure (REFUSED) if a drive lacks its disk. In the message, `consequence` follows the VM's name."""
+    if problem := file_problem(vm):
+        raise Failure(Exit.REFUSED, f"{vm.name} {consequence}: {problem}", REMEDY)
+
+
+def _change_vm(cluster: Cluster, group: Group, new: Role, text: str, missing: Mapping[str, str]) -> Decision:
+    """Decide as `change_vm` does. A drive whose path is the one in `missing` keeps that path, without a disk."""
     old = group.definition
-    new, disks = _disks_by_drive(cluster, new)
+    new, disks = _disks_by_drive(cluster, new, missing)
     first = disks.pop(FIRST_DRIVE, None if old.disk.drive else old.disk)
     created: tuple[PutVhd, ...] = () if first is not None else (_hidden_disk(cluster, old),)
     new = new.with_disks((first or cluster.after(*created).virtual.detached[-1], *disks.values()))

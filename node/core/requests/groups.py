@@ -36,6 +36,7 @@ from .decision import (
     succeeded,
     without_node,
 )
+from .drives import open_files
 from .names import fixed_resources, resolve, witness_resources
 from .orders import require_not_held
 from .vms import require_role
@@ -53,9 +54,9 @@ def _set_online(operation: op.Online | op.Offline, cluster: Cluster) -> Decision
         require_not_held(cluster, group.name, lambda hold: online and hold.keeps_off)
         if online and group.power.paused and not group.leaves:
             return refuse_unmonitored(cluster, group) or done(f"{group.name} is resumed", SetPaused(group.name, False))
-        return refuse_unmonitored(cluster, group) or begun(
-            cluster, _settles(cluster, group, online), SetDesired(group.name, online)
-        )
+        opened = open_files(cluster, group) if online else ()
+        settles = _settles(cluster, cluster.after(*opened).groups[group.name], online)
+        return refuse_unmonitored(cluster, group) or begun(cluster, settles, *opened, SetDesired(group.name, online))
     if online and database.file_witness is not None and operation.name in witness_resources(database):
         cluster.votes.retry_witness(cluster.now)
         return done(f"{operation.name} is being brought online")

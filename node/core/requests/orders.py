@@ -52,7 +52,7 @@ def lun_named(cluster: Cluster, disk: str) -> LunId:
 def file_named(path: str) -> str:
     """Return the `VirtualDisk.file` for a .vhd or .vhdx file's path, or "" for other text. Raises Failure USAGE."""
     path = ntpath.normpath(path)
-    match = identity.VOLUME_PATH.fullmatch(path)
+    match = identity.VOLUME_PATH.fullmatch(path) or identity.LUN_PATH.fullmatch(path)
     if not (match or identity.UNC_PATH.fullmatch(path)) or not path.lower().endswith((".vhd", ".vhdx")):
         return ""
     file = path if match is None else path[match.end(1) + 1 :]
@@ -173,7 +173,7 @@ class Allocation:
         self._taken.append(Location(lun, extent))
         return extent
 
-    def place(self, disk: VirtualDisk, blocks: int, vm: str) -> VirtualDisk:
+    def place(self, disk: VirtualDisk, blocks: int, vm: str, *, needs_space: bool = True) -> VirtualDisk:
         """Return a disk of `blocks` with its place on `disk.lun`. One that exists already must have its `serial`."""
         self._require_all_verified()
         disks = self._database.disks
@@ -191,7 +191,7 @@ class Allocation:
         contents = [(other, virtual.found(other)) for _, other in self._others(disk)]
         contents.append((placed, virtual.found(disk) if disk.serial else None))
         after = volume_space(volume.blocks, contents, volume.filler)
-        if after.used > after.size or after.full:
+        if needs_space and (after.used > after.size or after.full):
             whose = f"of {vm}" if disk.drive or not disk.file else disk.file
             text = f"{volume.name} has no room for the {describe_size(blocks * BLOCK_BYTES)} disk {whose}: {DISK_FULL}"
             raise Failure(Exit.REFUSED, text, remedy(volume.name, virtual.space(volume)), code="no-space")

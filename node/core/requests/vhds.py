@@ -18,12 +18,13 @@ from model.storage.orders import DiskOrder, OrderKind, OrderPart
 from model.values import replace
 from model.vms import real_settings, vm_settings
 from node.core.database.database import Group
+from node.core.database.virtual_disks import stand_in_name
 from node.core.interface.disk_commands import BeginOrder, CancelOrder, DropVhd, PutVhd, RenameVhd
 from node.core.interface.requests import Outcome, StorageMoveStops
 
 from .decision import Cluster, Decision, decide, done, failed, refused, result_of, succeeded
+from .drives import offer_file, release_file
 from .orders import (
-    IN_USE,
     Allocation,
     describe,
     disk_of,
@@ -56,18 +57,19 @@ def _add(operation: op.AddVhd, cluster: Cluster) -> Decision:
     file = file or next(f"Disk{number}.vhd" for number in count(1) if f"disk{number}.vhd" not in taken)
     new = VirtualDisk(lun, dynamic=operation.dynamic, file=file, drive="")
     command = PutVhd(Allocation(cluster).place(new, op.vhd_blocks(operation.size), ""))
-    path = vhd_path(cluster.after(command).layout.apply_to(cluster.initial), new)
-    return done(f"{path} is created on {describe(cluster.database, lun)}", command)
+    created = cluster.assuming(command)
+    path = vhd_path(created.definition, new)
+    return done(f"{path} is created on {describe(cluster.database, lun)}", command, *offer_file(created, path))
 
 
 @decide.register
 def _remove(operation: op.RemoveVhd, cluster: Cluster) -> Decision:
     user, disk = user_of(cluster, operation.path)
     path = vhd_path(cluster.definition, disk, user.name)
-    if disk.drive:
-        return refused("in-use", f"{path} is {disk.drive} of {user.name}: {IN_USE}; remove that drive first")
+    released = release_file(cluster, user, disk)
     require_not_held(cluster, user.name)
-    return done(f"{path} is deleted", DropVhd(user.name))
+    notice = f"; {disk.drive} of {user.name} keeps that path, and needs a disk there" if released else ""
+    return done(f"{path} is deleted{notice}", *released, DropVhd(stand_in_name(disk)))
 
 
 def _move_part(
@@ -144,6 +146,12 @@ def _blocks(cluster: Cluster, user: Group, disk: VirtualDisk, operation: op.Move
 
 @decide.register
 def _move_vhd(operation: op.MoveVhd, cluster: Cluster) -> Decision:
+    released = release_file(cluster, *user_of(cluster, operation.path)) if operation.file_only else ()
+    decision = _move_disk(operation, cluster.assuming(*released))
+    return replace(decision, commands=(*released, *decision.commands)) if decision.commands else decision
+
+
+def _move_disk(operation: op.MoveVhd, cluster: Cluster) -> Decision:
     user, disk = user_of(cluster, operation.path)
     lun = disk.lun if op.is_external_path(operation.to) else lun_named(cluster, operation.to)
     if disk.drive and user.definition.clustered and ADMIN_SHARE_PATH.fullmatch(operation.to):
@@ -162,7 +170,8 @@ def _move_vhd(operation: op.MoveVhd, cluster: Cluster) -> Decision:
     require_not_held(cluster, user.name)
     require_no_order(cluster, user.name)
     Allocation(cluster).require_free_path(renamed, user.name)
-    return done(text, RenameVhd(user.name, disk.id, file))
+    command = RenameVhd(user.name, disk.id, file)
+    return done(text, command, *offer_file(cluster.assuming(command), vhd_path(cluster.definition, renamed, user.name)))
 
 
 @decide.register

@@ -28,7 +28,7 @@ from .decision import (
     result_of,
     succeeded,
 )
-from .drives import change_vm
+from .drives import change_vm, open_files
 from .orders import require_no_order, require_not_held
 
 _STOPS: Final = {
@@ -106,13 +106,22 @@ def _power(operation: op.PowerVm, cluster: Cluster) -> Decision:
             wait, (AssignGroup(name, group.fencing_token, group.owner, cause, (group.owner,), rule, *counts),)
         )
     if action == "start":
-        require_not_held(cluster, name, lambda hold: hold.keeps_off)
-        if not group.definition.clustered:
-            require_host(cluster, group)
-        return done(f"{name} is running already") if state == "running" else Decision(wait, (SetDesired(name, True),))
+        return _start(cluster, group)
     if group.is_off and group.power.saved is wait.saved:
         return done(f"{name} is {state} already")
     return Decision(wait, (StopGroup(name, _STOPS[action]),) if group.stopped(_STOPS[action]) != group else ())
+
+
+def _start(cluster: Cluster, group: Group) -> Decision:
+    name = group.name
+    require_not_held(cluster, name, lambda hold: hold.keeps_off)
+    if not group.definition.clustered:
+        require_host(cluster, group)
+    if _power_state(group) == "running":
+        return done(f"{name} is running already")
+    opened = open_files(cluster, group)
+    wait = GroupSettles(cluster.ref(cluster.after(*opened).groups[name]), True)
+    return Decision(PowerSettles(wait, saved=False), (*opened, SetDesired(name, True)))
 
 
 @result_of.register

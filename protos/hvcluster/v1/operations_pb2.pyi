@@ -1123,12 +1123,15 @@ class MoveVhd(_message.Message):
 
     PATH_FIELD_NUMBER: _builtins.int
     TO_FIELD_NUMBER: _builtins.int
+    FILE_ONLY_FIELD_NUMBER: _builtins.int
     SOURCE_LUN_FIELD_NUMBER: _builtins.int
     BLOCKS_FIELD_NUMBER: _builtins.int
     path: _builtins.str
     """The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself."""
     to: _builtins.str
     """The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames the disk."""
+    file_only: _builtins.bool
+    """Leave the old path in the VM's drive, as Move-Item does. The VM must be off."""
     source_lun: _builtins.int
     """The LUN that had the disk when it was measured."""
     blocks: _builtins.int
@@ -1138,15 +1141,18 @@ class MoveVhd(_message.Message):
         *,
         path: _builtins.str | None = ...,
         to: _builtins.str | None = ...,
+        file_only: _builtins.bool | None = ...,
         source_lun: _builtins.int | None = ...,
         blocks: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocks", b"_blocks", "_path", b"_path", "_source_lun", b"_source_lun", "_to", b"_to", "blocks", b"blocks", "path", b"path", "source_lun", b"source_lun", "to", b"to"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocks", b"_blocks", "_file_only", b"_file_only", "_path", b"_path", "_source_lun", b"_source_lun", "_to", b"_to", "blocks", b"blocks", "file_only", b"file_only", "path", b"path", "source_lun", b"source_lun", "to", b"to"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocks", b"_blocks", "_path", b"_path", "_source_lun", b"_source_lun", "_to", b"_to", "blocks", b"blocks", "path", b"path", "source_lun", b"source_lun", "to", b"to"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocks", b"_blocks", "_file_only", b"_file_only", "_path", b"_path", "_source_lun", b"_source_lun", "_to", b"_to", "blocks", b"blocks", "file_only", b"file_only", "path", b"path", "source_lun", b"source_lun", "to", b"to"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__blocks: _TypeAlias = _typing.Literal["blocks"]  # noqa: Y015
     _WhichOneofArgType__blocks: _TypeAlias = _typing.Literal["_blocks", b"_blocks"]  # noqa: Y015
+    _WhichOneofReturnType__file_only: _TypeAlias = _typing.Literal["file_only"]  # noqa: Y015
+    _WhichOneofArgType__file_only: _TypeAlias = _typing.Literal["_file_only", b"_file_only"]  # noqa: Y015
     _WhichOneofReturnType__path: _TypeAlias = _typing.Literal["path"]  # noqa: Y015
     _WhichOneofArgType__path: _TypeAlias = _typing.Literal["_path", b"_path"]  # noqa: Y015
     _WhichOneofReturnType__source_lun: _TypeAlias = _typing.Literal["source_lun"]  # noqa: Y015
@@ -1155,6 +1161,8 @@ class MoveVhd(_message.Message):
     _WhichOneofArgType__to: _TypeAlias = _typing.Literal["_to", b"_to"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__blocks) -> _WhichOneofReturnType__blocks | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__file_only) -> _WhichOneofReturnType__file_only | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__path) -> _WhichOneofReturnType__path | None: ...
     @_typing.overload
@@ -1728,7 +1736,7 @@ Global___RemoveRole: _TypeAlias = RemoveRole  # noqa: Y015
 
 @_typing.final
 class RemoveVhd(_message.Message):
-    """Delete a virtual disk that is not attached to a VM. Its data is lost."""
+    """Delete a virtual disk. Its data is lost."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
