@@ -155,7 +155,7 @@ class DiskWork:
             [op.Move(vm, type="live")],
             [op.HoldDisk(vm, "export", "backup"), op.TakeCheckpoint(vm, holder="export"), op.ReleaseDisk(vm)],
             [op.RemoveVm(vm, force=True, keep_disks=True), replacement, _attach(vm, self._paths[vm])],
-            [take, op.RemoveVm(vm, force=True), successor, take],  # a deleted layer keeps its data until it is reused
+            [take, op.RemoveVm(vm, force=True), successor, take],
             [op.PowerVm(vm, "turn-off"), op.RemoveVhd(first_disk), self._new_disk(first_disk), op.Online(vm)],
         )
         return self._chance.choices(choices, (4, 2, 1, 3, 3, 2, 1, 1, 1))[0]

@@ -28,7 +28,6 @@ NEW_VMS: Final = ("New1", "New2")
 SPARE_LUNS: Final = (240, 241)
 SPARE_VOLUME: Final = 242
 """There are few names and LUNs, so that they are often reused."""
-NEW_LUNS: Final = range(228, 240)
 DISK_SIZE: Final = op.size_of(EXTENT_BLOCKS - HEADER_BLOCKS)
 FIRST_US: Final = 8 * US_PER_S
 MEAN_GAP_S: Final = 5.0
@@ -70,20 +69,6 @@ def layout_changes(seed: int, cluster: ClusterDefinition, moments: Sequence[int]
         if draw < 0.8:
             yield from _interruptions(chance, vm, when, end)
         at += int(chance.expovariate(1 / MEAN_GAP_S) * US_PER_S)
-
-
-def moves_to_new_luns(seed: int, cluster: ClusterDefinition, moments: Sequence[int], end: int) -> Iterator[Timed]:
-    """Yield storage migrations that use each LUN once, for a run in which quorum is forced.
-
-    An old database can follow these without an operator. After other changes a VM may correctly stay failed, which the
-    liveness checkers would reject.
-    """
-    chance = random.Random(f"{seed}/layout")
-    vms = [group.name for group in cluster.groups if not group.resources][:2]
-    for lun in NEW_LUNS if vms else ():
-        vm, when = chance.choice(vms), min(chance.choice(moments) + chance.randrange(30 * US_PER_S), end - 1)
-        when = yield from _move(chance, vm, str(lun), when, end)
-        yield from _interruptions(chance, vm, when, end)
 
 
 def _move(chance: random.Random, vm: str, lun: str, when: int, end: int) -> Generator[Timed, None, int]:

@@ -61,20 +61,19 @@ _CHANGE_LAYOUT: Final = (
     op.RemoveCluster,
     op.RenameDisk,
 )
-"""After these, a forced quorum on an old database may rightly leave a VM failed until an operator repairs it."""
+"""A cluster without an array has no LUN to add or remove."""
 
 
 def operations(
-    seed: int, plan: Plan, cluster: ClusterDefinition, moments: Sequence[int], end: int, *, forced: bool
+    seed: int, plan: Plan, cluster: ClusterDefinition, moments: Sequence[int], end: int
 ) -> Iterator[tuple[int, Action, int | None]]:
     """Yield (time, operation or fault, delay until it is undone or None) in microseconds.
 
-    Half of the bursts are close to one of `moments`. `forced` tells whether quorum is forced in this history.
+    Half of the bursts are close to one of `moments`.
     """
     chance = random.Random(f"{seed}/operations")
     chosen = _swarm(chance) if plan.operations is None else plan.operations
-    fixed_layout = forced or not cluster.paths  # a cluster without an array has no LUN to add or remove
-    kinds = [kind for kind in chosen if not (fixed_layout and kind in _CHANGE_LAYOUT)]
+    kinds = [kind for kind in chosen if cluster.paths or kind not in _CHANGE_LAYOUT]
     draw, nodes = _Draw(chance, cluster), [node.name for node in cluster.nodes]
     for _ in range(1 + chance.randrange(MAX_BURSTS) if kinds else 0):
         close = chance.choice(moments) + chance.randrange(-2 * US_PER_S, 2 * US_PER_S)

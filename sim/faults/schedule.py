@@ -71,7 +71,7 @@ from .disk_work import DiskWork
 from .hardware import hardware_changes
 from .impairments import bad_link, bad_network, slow_array, with_amounts
 from .labs import Plan
-from .layout_changes import layout_changes, moves_to_new_luns
+from .layout_changes import layout_changes
 from .operations import operations
 from .storage import storage_faults
 from .witness_changes import witness_changes
@@ -313,12 +313,10 @@ class _Draw:
         if self._plan.disk_work:
             changes += DiskWork(self._seed, self._cluster, end).actions()
         self._schedule.extend(ScheduledAction(*change) for change in changes)
-        forced = any(isinstance(scheduled.action, StartForced) for scheduled in self._schedule)
         if self._plan.layout_changes and self._paths:
-            generate = moves_to_new_luns if forced else layout_changes
-            for at, fault, lasts in generate(self._seed, self._cluster, self._moments(end), end):
+            for at, fault, lasts in layout_changes(self._seed, self._cluster, self._moments(end), end):
                 self._schedule.append(ScheduledAction(at, fault, lasts))
-        drawn = operations(self._seed, self._plan, self._cluster, self._moments(end), end, forced=forced)
+        drawn = operations(self._seed, self._plan, self._cluster, self._moments(end), end)
         self._schedule.extend([ScheduledAction(*actions) for actions in drawn])
         self._array_stalls(end)
         self._bad_links(end)

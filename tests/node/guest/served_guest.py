@@ -9,7 +9,7 @@ from dataclasses import dataclass, field
 
 import aiohttp
 
-from model.cluster.vocabulary import FencingToken, LunId, NodeId, PathName
+from model.cluster.vocabulary import OWN_LUN_ANCHOR, FencingToken, LunId, NodeId, PathName
 from model.storage.layers import LayerTree
 from model.storage.scsi import Command, Nexus, PersistentReserveOut, ReserveOut, Result, TestUnitReady
 from node.core.interface.disk_tasks import FencedDisk
@@ -30,7 +30,7 @@ def start_of(
     vm: str, token: FencingToken, lun: LunId, boot_delay_us: int = 0, paths: tuple[PathName, ...] = (A, B)
 ) -> StartVm:
     """Return the start of a VM whose disk fills a LUN, and has that LUN's number as its id."""
-    disk = FencedDisk(LayerTree.new(lun, lun, 0, 0, shared=False))
+    disk = FencedDisk(LayerTree.new(lun, lun, OWN_LUN_ANCHOR, 0, shared=False))
     return StartVm(vm, token, (disk,), boot_delay_us, tuple((lun, path, 1) for path in paths))
 
 

@@ -10,9 +10,8 @@ from collections.abc import Callable, Coroutine
 import aiohttp
 import pytest
 
-from model.cluster.vocabulary import FencingToken, LunId, NodeId, PathName
+from model.cluster.vocabulary import OWN_LUN_OVERHEAD, FencingToken, LunId, NodeId, PathName
 from model.storage.journal import JOURNAL_LBA, client_capacity
-from model.storage.layers import HEADER_BLOCKS
 from model.storage.scsi import UNKNOWN, Command, Result
 from node.core.disk.interface import PathAllowed
 from node.guest.host import VmHost
@@ -70,7 +69,7 @@ async def test_vm_serves_appended_records_and_its_status() -> None:
                 "fencing_token": 1,
                 "sequence": 3,
                 "boots": 1,
-                "most": client_capacity(LUN_BLOCKS - HEADER_BLOCKS),
+                "most": client_capacity(LUN_BLOCKS - OWN_LUN_OVERHEAD),
             },
         )
         _, records = await get(f"{base}/records?from=2")
@@ -312,7 +311,7 @@ async def test_bind_failure_crashes_vm_and_names_the_host() -> None:
 @on_both_loops
 async def test_full_journal_returns_507() -> None:
     """A distinct status tells clients not to retry."""
-    async with lab(San(blocks=HEADER_BLOCKS + JOURNAL_LBA + 9)) as node:
+    async with lab(San(blocks=OWN_LUN_OVERHEAD + JOURNAL_LBA + 9)) as node:
         node.host.start(start_of("D1", FIRST, LUN))
         base = await node.online()
         statuses = [(await post(f"{base}/append", b"a"))[0] for _ in range(8)]

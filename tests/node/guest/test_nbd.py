@@ -13,7 +13,15 @@ from signal import SIGKILL
 
 import pytest
 
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, FencingToken, NodeId, PathName
+from model.cluster.vocabulary import (
+    BLOCK_BYTES,
+    OWN_LUN_ANCHOR,
+    OWN_LUN_OVERHEAD,
+    US_PER_S,
+    FencingToken,
+    NodeId,
+    PathName,
+)
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.scsi import Read, Transport
 from model.values import replace
@@ -127,7 +135,9 @@ class Node(VmHost):
 
 @pytest.fixture(params=["fc", "iscsi"])
 async def node(tmp_path: Path, request: pytest.FixtureRequest) -> AsyncIterator[Node]:
-    async with array(tmp_path, iscsi=request.param == "iscsi", blocks=HEADER_BLOCKS + SIZE // BLOCK_BYTES + 1) as san:
+    async with array(
+        tmp_path, iscsi=request.param == "iscsi", blocks=OWN_LUN_OVERHEAD + SIZE // BLOCK_BYTES + 1
+    ) as san:
         delay = Delay(san.iscsi_port, b"") if san.iscsi_port else Delay(san.port, HTTP2_PING)
         proxy = await asyncio.start_server(delay.forward, ports.LOOPBACK, 0, limit=1 << 20)
         with tempfile.TemporaryDirectory() as folder, contextlib.closing(proxy):  # a socket's path must be short
@@ -154,7 +164,7 @@ async def test_image_that_qemu_img_copies_in_parallel_reads_back_from_its_range(
     compared = await node.run("qemu-img", "compare", "-f", "raw", "-F", "raw", str(image))
     assert compared == (0, "Images are identical.\n")
     async with host("b", node.san) as other:
-        assert (await other.execute(Read(HEADER_BLOCKS, 8))).payload == data[: 8 * BLOCK_BYTES]
+        assert (await other.execute(Read(OWN_LUN_ANCHOR + HEADER_BLOCKS, 8))).payload == data[: 8 * BLOCK_BYTES]
 
 
 async def test_unaligned_and_long_requests_work_and_the_end_of_the_image_holds(node: Node) -> None:

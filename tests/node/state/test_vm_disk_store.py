@@ -12,7 +12,16 @@ from pathlib import Path
 import pytest
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition
-from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, FencingToken, Incarnation, NodeId, StoreId
+from model.cluster.vocabulary import (
+    BLOCK_BYTES,
+    NO_NODE,
+    OWN_LUN_ANCHOR,
+    OWN_LUN_OVERHEAD,
+    FencingToken,
+    Incarnation,
+    NodeId,
+    StoreId,
+)
 from model.cluster.votes import Configuration, Voter
 from model.storage.layers import HEADER_BLOCKS
 from model.values import replace
@@ -36,7 +45,7 @@ FOUNDED = SavedState(
     (),
 )
 SECTORS = 64
-AREA = slice((HEADER_BLOCKS + NODE_JOURNAL_BLOCKS) * BLOCK_BYTES, -BLOCK_BYTES)
+AREA = slice((OWN_LUN_ANCHOR + HEADER_BLOCKS + NODE_JOURNAL_BLOCKS) * BLOCK_BYTES, -2 * BLOCK_BYTES)
 
 
 @pytest.fixture
@@ -48,7 +57,7 @@ def san(monkeypatch: pytest.MonkeyPatch) -> San:
 
     monkeypatch.setattr(MigratableProgram, "run", run)
     monkeypatch.setattr("node.state.vm_disk_store.MAX_LOG_SECTORS", 10)
-    return San(blocks=HEADER_BLOCKS + NODE_JOURNAL_BLOCKS + SECTORS + 1)
+    return San(blocks=OWN_LUN_OVERHEAD + NODE_JOURNAL_BLOCKS + SECTORS + 1)
 
 
 async def boot(node: Lab, token: FencingToken = FIRST) -> str:

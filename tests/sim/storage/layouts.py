@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from model.cluster.vocabulary import LunId
+from model.cluster.vocabulary import OWN_LUN_ANCHOR, LunId
 from model.storage.disk_format import newest_slot
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.orders import DiskOrder, OrderKind
@@ -21,7 +21,7 @@ def database_of(lab: Operator) -> Database:
 
 def whole_disks(lab: Operator, luns: tuple[LunId, ...]) -> list[LunId]:
     """Return those of the LUNs whose anchor has a disk and does not forward."""
-    trees = {lun: newest_slot(lab.world.array.media[lun].read(0, HEADER_BLOCKS))[0] for lun in luns}
+    trees = {lun: newest_slot(lab.world.array.media[lun].read(OWN_LUN_ANCHOR, HEADER_BLOCKS))[0] for lun in luns}
     return [lun for lun, tree in trees.items() if tree is not None and tree.lun == lun]
 
 

@@ -8,11 +8,12 @@ from model.cluster import identity
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, VirtualDisk, free_folder, make_volumes
 from model.cluster.force_epochs import next_epoch
 from model.cluster.vm import Vm
-from model.cluster.vocabulary import FencingToken, LunId, NodeId
+from model.cluster.vocabulary import FencingToken, Incarnation, LunId, NodeId
+from model.storage.location import OrderState
 from model.values import replace
 from node.core.database.database import Database
-from node.core.interface.commands import Command, ForceQuorum
-from node.core.interface.disk_commands import AddGroup, DropDisk, DropGroup, PutDisk
+from node.core.interface.commands import Command, ForceQuorum, NodeUp
+from node.core.interface.disk_commands import AddGroup, DropDisk, DropGroup, PutDisk, ReportDisks
 
 ONE, TWO = NodeId(1), NodeId(2)
 D1 = Role("D1", VirtualDisk(LunId(2)), owner=ONE, vm=Vm(network="Front"))
@@ -25,8 +26,11 @@ DROP_D1 = DropGroup("D1", FencingToken(0))
 def after(*commands: Command) -> ClusterDefinition:
     """Return the definition after the commands, with a restart from a snapshot after each."""
     database = Database.created(INITIAL)
+    database.apply(NodeUp(ONE, Incarnation(1), database.members[ONE].store))
     for command in commands:
         assert database.apply(command), command
+        for name, order in database.virtual.open_orders().items():  # a deleted disk is erased
+            database.apply(ReportDisks(name, order.offline, order=order.id, outcome=OrderState.COMPLETED))
         database = Database.decode(database.encode())
     return database.layout.apply_to(INITIAL)
 

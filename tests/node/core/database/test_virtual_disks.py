@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, VirtualDisk, make_volumes, on_volume
-from model.cluster.force_epochs import next_epoch
 from model.cluster.vocabulary import FencingToken, Incarnation, LunId, NodeId, ResourceState
 from model.storage.checkpoints import Checkpoint, CheckpointTree
 from model.storage.layers import LayerTree, extent_blocks
@@ -11,7 +10,7 @@ from model.storage.location import Location, OrderState
 from model.storage.orders import DiskOrder, FoundDisk, OrderKind, OrderPart
 from model.values import replace
 from node.core.database.database import Database
-from node.core.interface.commands import Command, ForceQuorum, NodeDown, NodeUp, SetDesired
+from node.core.interface.commands import Command, NodeDown, NodeUp, SetDesired
 from node.core.interface.disk_commands import BeginOrder, DropCheckpoints, DropGroup, DropHolds, PutHold, ReportDisks
 from node.core.interface.storage_commands import SetVolumeState
 
@@ -121,18 +120,6 @@ def test_merge_waits_for_its_volume_and_after_a_failure_for_another_instance() -
     assert records.open_kinds() == []
     records.join(ONE)
     assert records.open_kinds() == [OrderKind.MERGE]
-
-
-def test_forced_quorum_inspects_a_vm_that_is_off_and_forgets_a_checkpoint_that_is_gone() -> None:
-    records = DiskRecords()
-    plain = records.tree
-    records.end(records.begin_checkpoint())
-    records.apply(ForceQuorum(next_epoch(0, ONE), "forced"))
-    records.join(ONE)
-    assert (records.open_kinds(), records.database.virtual.unverified) == ([OrderKind.INSPECT], {"D1"})
-    records.end(plain)
-    assert records.database.virtual.checkpoints("D1") == CheckpointTree()
-    assert not records.database.virtual.unverified
 
 
 def test_kept_disk_is_merged_by_another_node_when_its_owner_is_lost() -> None:

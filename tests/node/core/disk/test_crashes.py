@@ -8,7 +8,7 @@ from random import Random
 
 import pytest
 
-from model.cluster.vocabulary import BLOCK_BYTES, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_ANCHOR, LunId
 from model.storage.disk_format import find_tree, read_sectors
 from model.storage.layers import LayerTree
 from model.storage.scsi import UNKNOWN, ResetNexus, SetCapacity
@@ -42,7 +42,7 @@ class CrashingVm:
         self.luns = {LunId(LUN + disk): Lun(SECTORS + 1) for disk in DISKS}
         self.luns |= {LunId(lun): Lun(SECTORS + 1) for lun in range(10, 50)}
         self.unused_luns = list(self.luns)[len(DISKS) :]
-        self.first_trees = [LayerTree.new(disk, LunId(LUN + disk), 0, 0, shared=False) for disk in DISKS]
+        self.first_trees = [LayerTree.new(disk, LunId(LUN + disk), OWN_LUN_ANCHOR, 0, shared=False) for disk in DISKS]
         self.known = self.first_trees
         self.contents: Contents = {}
         for disk in DISKS:

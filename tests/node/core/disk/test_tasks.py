@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.cluster.vocabulary import BLOCK_BYTES, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_ANCHOR, LunId
 from model.storage.disk_format import SLOTS
 from model.storage.layers import BITS_PER_BLOCK, LayerTree
 from model.storage.scsi import UNKNOWN, OrWrite, Read, Unmap, Write
@@ -30,7 +30,7 @@ OLD = b"o" * BLOCK_BYTES
 NEW = b"n" * BLOCK_BYTES
 LEAVES = ((DISK, None),)
 MOVE = MoveDisks(20, (DiskTarget(DISK, OTHER),))
-SECOND = FencedDisk(LayerTree.new(8, OTHER, 0, 0, shared=False))
+SECOND = FencedDisk(LayerTree.new(8, OTHER, OWN_LUN_ANCHOR, 0, shared=False))
 
 
 def running(blocks: int = 100) -> Bench:
@@ -149,7 +149,7 @@ def test_abandoned_copy_forwards_an_older_database_to_the_source() -> None:
     first = running()
     first.feed(MOVE)
     first.feed(CancelTask("cancelled"))
-    bench = successor(first, LayerTree.new(DISK, OTHER, 0, 0, shared=False)).power_on()
+    bench = successor(first, LayerTree.new(DISK, OTHER, OWN_LUN_ANCHOR, 0, shared=False)).power_on()
     assert not bench.online
     assert (bench.findings[-1].relocated, bench.findings[-1].disks[0].tree.lun) == (True, LUN)
 
@@ -157,7 +157,7 @@ def test_abandoned_copy_forwards_an_older_database_to_the_source() -> None:
 @pytest.mark.parametrize("erases", [False, True])
 def test_new_disk_in_the_place_of_another_is_erased_or_refused(erases: bool) -> None:
     lun = running().lun
-    disk = FencedDisk(LayerTree.new(9, LUN, 0, 0, shared=False), erases=erases)
+    disk = FencedDisk(LayerTree.new(9, LUN, OWN_LUN_ANCHOR, 0, shared=False), erases=erases)
     bench = Bench(lun, 10, real=True, disks=(disk,)).power_on()
     assert (bench.online, OLD in lun.data) == (erases, not erases)
 

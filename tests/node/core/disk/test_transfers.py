@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.cluster.vocabulary import BLOCK_BYTES
+from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_ANCHOR
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.scsi import (
     CONFLICT,
@@ -25,7 +25,7 @@ from tests.node.core.guest.guest_bench import DISK, DISK_TIMEOUT_US, LUN, A, B, 
 
 BLOCKS = 2 * MAX_TRANSFER_BLOCKS
 DATA = b"\1" * BLOCK_BYTES
-WRITE = Write(HEADER_BLOCKS, DATA, fua=True)
+WRITE = Write(OWN_LUN_ANCHOR + HEADER_BLOCKS, DATA, fua=True)
 
 
 def real_vm(*, answers: bool = False, freeze_us: int = 0) -> Bench:
@@ -47,7 +47,7 @@ def test_image_lies_between_the_anchor_and_the_footer() -> None:
     bench.feed(WriteDisk(2, DISK, BLOCKS - 1, DATA))
     bench.feed(ReadDisk(3, DISK, 0, 2))
     assert replies(bench) == {1: b"", 2: b"", 3: DATA + bytes(BLOCK_BYTES)}
-    assert bench.lun.writes[-2:] == [WRITE, Write(bench.lun.blocks - 2, DATA, fua=True)]
+    assert bench.lun.writes[-2:] == [WRITE, Write(bench.lun.blocks - 3, DATA, fua=True)]
     assert bench.guest.drives == ((DISK, BLOCKS),)
 
 
@@ -122,7 +122,7 @@ def test_unanswered_read_needs_no_reset() -> None:
     bench = real_vm()
     bench.feed(ReadDisk(1, DISK, 0, 1))
     bench.reply(UNKNOWN)
-    assert [(request.path, request.command) for request in bench.open] == [(B, Read(HEADER_BLOCKS, 1))]
+    assert [(request.path, request.command) for request in bench.open] == [(B, Read(OWN_LUN_ANCHOR + HEADER_BLOCKS, 1))]
 
 
 @pytest.mark.parametrize(

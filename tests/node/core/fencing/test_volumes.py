@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 import pytest
 
 from model.cluster.definition import Extent
 from model.cluster.vocabulary import FencingToken, Incarnation, LunId, NodeId, PathName, StoreId
+from model.storage.catalog import CatalogError
+from model.storage.catalog_format import LABEL_LBA, Label, lab_signature
 from model.storage.disk_format import Claim
-from model.storage.scsi import Nexus, PersistentReserveOut, Read, ReserveOut, Status
+from model.storage.scsi import Nexus, PersistentReserveOut, Read, ReserveOut, Status, Write
 from model.values import replace
 from node.core.database.database import Database, DatabaseImage, Member, Volume
 from node.core.fencing.disk_online import ROUNDS, DiskOutcome
@@ -43,6 +47,13 @@ from tests.node.core.scsi_steps import (
 from tests.san.core.array_driver import LUN, Bench, nexus
 
 EXTENT = Extent(8, 16)
+LAB = lab_signature("lab")
+
+
+def labelled_volume(initiators: Sequence[str] = "abcd") -> Bench:
+    bench = Bench(initiators)
+    bench.execute(nexus("a"), Write(LABEL_LBA, Label(LAB, LUN, shared=True).encode()))
+    return bench
 
 
 def database(*admissions: int, down: tuple[int, ...] = ()) -> Database:
@@ -69,7 +80,7 @@ def start(bench: Bench, node: int, fencing_token: int, says: Database, *paths: s
     ports = tuple(PathName(path) for path in paths or ("A",))
     at = VolumeKey(key(says.members[NodeId(node)].admission, node).encode(), ports)
     claim = Claim(1, FencingToken(fencing_token), NodeId(node))
-    wanted = ExtentRequest("D1", key(fencing_token, node), LUN, EXTENT, claim)
+    wanted = ExtentRequest("D1", key(fencing_token, node), LUN, EXTENT, claim, LAB)
 
     def classify(one: int) -> KeyKind:
         return classify_key(says, NodeId(node), one)
@@ -82,7 +93,7 @@ def start(bench: Bench, node: int, fencing_token: int, says: Database, *paths: s
 
 def test_every_member_is_registered_and_one_holds_the_volume() -> None:
     """All nodes write directly, which a type 5 reservation allows for registrants."""
-    bench = Bench()
+    bench = labelled_volume()
     assert join(bench, 1, 1, "A", "B")[0] is Adopted.DONE
     assert join(bench, 2, 1)[0] is Adopted.DONE
     one, two = key(1, 1).encode(), key(1, 2).encode()
@@ -94,7 +105,7 @@ def test_every_member_is_registered_and_one_holds_the_volume() -> None:
 
 def test_vm_starts_after_non_members_are_preempted() -> None:
     """Members stay registered, and a preempted holder's reservation is transferred (decision 0016)."""
-    bench = Bench()
+    bench = labelled_volume()
     for node in (1, 2, 3):
         join(bench, node, 1)
     assert holder(bench) == {key(1, 1).encode()}
@@ -106,7 +117,7 @@ def test_vm_starts_after_non_members_are_preempted() -> None:
 
 def test_member_that_lost_a_vm_gets_time_to_change_its_key() -> None:
     """Preempting the key would also fence its other VMs on the volume."""
-    bench = Bench()
+    bench = labelled_volume()
     _, known = join(bench, 1, 1)
     join(bench, 2, 1)
     taking = start(bench, 2, 2, database(2, 1))
@@ -120,7 +131,7 @@ def test_member_that_lost_a_vm_gets_time_to_change_its_key() -> None:
 
 def test_a_member_that_does_not_change_its_key_is_fenced() -> None:
     """It may still have a pending write from the VM that it lost."""
-    bench = Bench()
+    bench = labelled_volume()
     join(bench, 1, 1)
     join(bench, 2, 1)
     taking = start(bench, 2, 2, database(2, 1))
@@ -130,7 +141,7 @@ def test_a_member_that_does_not_change_its_key_is_fenced() -> None:
 
 
 def test_preempted_key_is_not_registered_again_while_vms_run() -> None:
-    bench = Bench()
+    bench = labelled_volume()
     _, known = join(bench, 1, 1)
     join(bench, 2, 1)
     assert start(bench, 2, 2, database(1, 1, down=(1,))).run() is DiskOutcome.ONLINE
@@ -142,7 +153,7 @@ def test_preempted_key_is_not_registered_again_while_vms_run() -> None:
 
 def test_path_is_added_only_while_another_is_continuously_registered() -> None:
     """A registration on the new path alone would not show that the key was never preempted."""
-    bench = Bench()
+    bench = labelled_volume()
     _, known = join(bench, 1, 1, "A")
     assert join(bench, 1, 1, "A", "B", known=known, idle=False)[0] is Adopted.DONE
     assert sorted(known) == ["A", "B"]
@@ -159,7 +170,7 @@ def test_path_is_added_only_while_another_is_continuously_registered() -> None:
 
 def test_key_change_without_a_reply_is_resolved_by_reading() -> None:
     for fate in (Delivery.LOST, Delivery.RESPONSE_LOST):
-        bench = Bench()
+        bench = labelled_volume()
         _, known = join(bench, 1, 1)
         mine = key(2, 1).encode()
         steps = adopt(known, paths_up("A"), initiator(1), LUN, mine, lambda: False)
@@ -174,7 +185,7 @@ def test_vms_get_no_path_before_the_volume_is_reserved() -> None:
     for fate in (Delivery.LOST, Delivery.RESPONSE_LOST):
         for lost in range(10):
             for width in (1, 2, 3):
-                bench = Bench()
+                bench = labelled_volume()
                 steps = adopt({}, paths_up("A", "B"), initiator(1), LUN, key(1, 1).encode(), lambda: True)
                 _, paths = ProcedureRun(bench, 1, steps, once(lost, fate, width)).run()
                 assert holder(bench) or not paths, f"{paths} with command {lost} lost ({width}, {fate})"
@@ -184,7 +195,7 @@ def test_vms_get_no_path_before_the_volume_is_reserved() -> None:
 
 def test_older_assignment_is_superseded() -> None:
     """A claim only increases, so a node with a stale database cannot start the VM (decision 0016)."""
-    bench = Bench()
+    bench = labelled_volume()
     join(bench, 1, 1)
     join(bench, 2, 1)
     assert start(bench, 2, 2, database(1, 1)).run() is DiskOutcome.ONLINE
@@ -192,10 +203,10 @@ def test_older_assignment_is_superseded() -> None:
 
 
 def test_claim_without_a_reply_is_resolved_by_reading() -> None:
-    bench = Bench()
+    bench = labelled_volume()
     join(bench, 1, 1)
     claim = Claim(1, FencingToken(1), NodeId(1))
-    wanted = ExtentRequest("D1", key(1, 1), LUN, EXTENT, claim)
+    wanted = ExtentRequest("D1", key(1, 1), LUN, EXTENT, claim, LAB)
     unanswered = ProcedureRun(bench, 1, stake(PathName("A"), wanted), once(1, Delivery.RESPONSE_LOST))
     while unanswered.step():
         pass
@@ -207,24 +218,23 @@ def test_claim_without_a_reply_is_resolved_by_reading() -> None:
     assert Claim.decode(block[:-1] + b"!") is None
 
 
-def test_blocks_of_another_vm_are_not_claimed() -> None:
-    """An extent with other data indicates a configuration error."""
-    bench = Bench()
+def test_extent_on_the_volume_of_another_lab_is_not_claimed() -> None:
+    bench = labelled_volume()
     join(bench, 1, 1)
-    assert start(bench, 1, 1, database(1)).run() is DiskOutcome.ONLINE
-    other = stake(PathName("A"), ExtentRequest("D2", key(7, 1), LUN, EXTENT, Claim(2, FencingToken(7), NodeId(1))))
-    assert ProcedureRun(bench, 1, other).run() == "foreign"
+    wanted = ExtentRequest("D1", key(1, 1), LUN, EXTENT, Claim(1, FencingToken(1), NodeId(1)), lab_signature("other"))
+    with pytest.raises(CatalogError):
+        ProcedureRun(bench, 1, stake(PathName("A"), wanted)).run()
 
 
 def test_unregistered_node_cannot_claim_an_extent() -> None:
-    bench = Bench()
+    bench = labelled_volume()
     join(bench, 2, 1)
     assert start(bench, 1, 1, database(1, 1)).run() is DiskOutcome.CONTENDED
     assert registrations(bench) == {("b", "A", key(1, 2).encode())}
 
 
 def test_foreign_keys_are_not_removed() -> None:
-    bench = Bench()
+    bench = labelled_volume()
     join(bench, 1, 1)
     bench.execute(nexus("c"), PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, service_key=0xABCD))
     assert start(bench, 1, 1, database(1)).run() is DiskOutcome.FOREIGN
@@ -277,7 +287,7 @@ def test_extents_overlap_only_if_they_share_a_block() -> None:
 
 
 def test_bench_rejects_writes_from_an_unregistered_node() -> None:
-    bench = Bench()
+    bench = labelled_volume()
     join(bench, 1, 1)
     assert not may_write(bench, 2)
     assert bench.execute(Nexus("b", PathName("A")), Read(0, 1)).status is Status.GOOD
@@ -312,7 +322,7 @@ def test_coordinators_are_spread_evenly_and_fail_over() -> None:
 def test_owners_removing_the_same_keys_do_not_time_out() -> None:
     """Many hosts have failed, and another owner preempts each of their keys just before we do."""
     dead = tuple(range(3, 5 + ROUNDS))
-    bench = Bench([initiator(node) for node in (1, 2, *dead)])
+    bench = labelled_volume([initiator(node) for node in (1, 2, *dead)])
     for node in (1, 2, *dead):
         join(bench, node, 1)
     taking = start(bench, 2, 2, database(*[1] * dead[-1], down=dead))

@@ -10,7 +10,16 @@ from collections.abc import Callable
 from dataclasses import dataclass, field
 from itertools import product
 
-from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, Instant, LunId, NodeId, PathName
+from model.cluster.vocabulary import (
+    BLOCK_BYTES,
+    OWN_LUN_ANCHOR,
+    OWN_LUN_OVERHEAD,
+    FencingToken,
+    Instant,
+    LunId,
+    NodeId,
+    PathName,
+)
 from model.storage.disk_format import SLOTS, fresh_slots, newest_slot
 from model.storage.journal import JOURNAL_LBA, Chain, check, genesis
 from model.storage.layers import HEADER_BLOCKS, LayerTree
@@ -43,7 +52,7 @@ A, B = PathName("A"), PathName("B")
 DISK_TIMEOUT_US = 60_000_000
 DISK = 7
 LUN = LunId(2)
-JOURNAL_BLOCK = HEADER_BLOCKS + JOURNAL_LBA
+JOURNAL_BLOCK = OWN_LUN_ANCHOR + HEADER_BLOCKS + JOURNAL_LBA
 """Where the journal starts on the LUN."""
 
 
@@ -52,7 +61,7 @@ class Lun:
 
     def __init__(self, blocks: int = 4096) -> None:
         """Create a LUN for an anchor and a VHD of `blocks`."""
-        self.blocks = HEADER_BLOCKS + blocks
+        self.blocks = OWN_LUN_OVERHEAD + blocks
         self.data = bytearray(self.blocks * BLOCK_BYTES)
         self.reads: list[Read] = []
         self.writes: list[Write] = []
@@ -99,19 +108,19 @@ class Lun:
 
     @property
     def tree(self) -> LayerTree:
-        """The tree in the anchor at block 0."""
-        tree, _ = newest_slot(self.read(0, HEADER_BLOCKS))
+        """The tree in the anchor."""
+        tree, _ = newest_slot(self.read(OWN_LUN_ANCHOR, HEADER_BLOCKS))
         assert tree is not None
         return tree
 
     def mark_restored(self) -> None:
         """Change the anchor as an import does."""
-        self.store(SLOTS[0], fresh_slots(replace(self.tree, restored=True)))
+        self.store(OWN_LUN_ANCHOR + SLOTS[0], fresh_slots(replace(self.tree, restored=True)))
 
     def journal(self, vm: str = "D1") -> Chain:
         """Return the journal records on the disk."""
         start = JOURNAL_BLOCK * BLOCK_BYTES
-        end = (self.blocks - 1) * BLOCK_BYTES
+        end = (self.blocks - 2) * BLOCK_BYTES
         blocks = [bytes(self.data[at : at + BLOCK_BYTES]) for at in range(start, end, BLOCK_BYTES)]
         return check(genesis(vm), blocks)
 
@@ -139,7 +148,7 @@ class Bench:
     def __post_init__(self) -> None:
         self.luns = {LUN: self.lun, **self.other_luns}
         is_new = self.fencing_token == 1 if self.format_blank is None else self.format_blank
-        known = replace(LayerTree.new(DISK, LUN, 0, 0, shared=False), generation=0 if is_new else 1)
+        known = replace(LayerTree.new(DISK, LUN, OWN_LUN_ANCHOR, 0, shared=False), generation=0 if is_new else 1)
         start = StartVm(
             "D1",
             FencingToken(self.fencing_token),

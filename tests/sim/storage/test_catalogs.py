@@ -1,0 +1,99 @@
+"""The catalogs in ordinary use: deletions, volumes that leave and return, damage, and LUNs that are not blank."""
+
+from __future__ import annotations
+
+import pytest
+
+from model import operations as op
+from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT
+from model.scenario.faults import CutArray, KillAll, KillProcess, RepairAll, StartForced
+from model.storage.catalog_format import LABEL_LBA, read_lun
+from node.core.owner.groups import Groups
+from node.core.requests.catalogs import NOT_RECORDED
+from tests.sim.lab import wait
+from tests.sim.regressions import fails_with
+from tests.sim.storage.disk_operator import Operator
+from tests.sim.storage.layouts import SPARE, assert_serves, database_of
+
+JUNK = b"x" * BLOCK_BYTES
+
+
+@pytest.mark.parametrize("volumes", [0, 1])
+def test_removed_vm_is_erased_and_unlisted_when_the_reply_arrives(volumes: int) -> None:
+    lab = Operator(volumes=volumes)
+    lab.perform(op.TakeCheckpoint("D1"))
+    stored = lab.disk().stored
+    assert stored is not None
+    data = [range(layer.data, stored.tree.extent(layer).stop) for layer in stored.tree.layers]
+    assert all(map(stored.medium.used, data))
+    lab.submit(op.RemoveVm("D1", force=True))
+    lab.run_until(lambda: lab.faults.last_reply() is not None)
+    contents = read_lun(stored.medium.read)
+    assert contents is not None
+    assert not contents.disks
+    assert not any(map(stored.medium.used, data))
+
+
+def test_volume_leaves_and_returns_with_its_vm() -> None:
+    lab = Operator(volumes=1)
+    lun = database_of(lab).volumes["Volume1"].lun
+    assert lab.send(op.RemoveVolume("Volume1")).code == "in-use"
+    lab.perform(op.TakeCheckpoint("D1", "kept"), op.Offline("D1"), op.RemoveVolume("Volume1"))
+    assert not list(database_of(lab).virtual.users())
+    lab.perform(op.AddVolume(str(lun)))
+    assert [vm.name for vm in database_of(lab).virtual.unregistered] == ["D1"]
+    lab.perform(op.AddVm("D1", "C:/ClusterStorage/Volume1/D1/D1.vhd"), op.RestoreCheckpoint("D1", "kept"))
+    assert_serves(lab)
+
+
+@pytest.mark.parametrize(
+    "operation",
+    [op.AddVolume(str(SPARE)), op.AddVm("Web", str(SPARE)), op.AddVhd(str(SPARE)), op.MoveStorage("D1", str(SPARE))],
+    ids=lambda operation: operation.NAME,
+)
+def test_lun_with_unknown_data_is_not_written(operation: op.Operation) -> None:
+    lab = Operator()
+    lab.world.array.create_lun(SPARE, 2 * FIRST_EXTENT)
+    medium = lab.world.array.media[SPARE]
+    medium.write(FIRST_EXTENT, JUNK)
+    lab.send(operation, 20)
+    assert medium.used(range(medium.blocks)) == {FIRST_EXTENT: JUNK}
+    assert any("holds data, but no catalog" in fact.reason for fact in lab.world.facts)
+
+
+@pytest.mark.parametrize("part", ["label", "catalog"])
+def test_damaged_catalog_keeps_its_volume_unmounted_until_it_is_repaired(part: str) -> None:
+    lab = Operator(volumes=1)
+    medium = lab.world.array.media[database_of(lab).volumes["Volume1"].lun]
+    lab.do(KillAll(), seconds=1)
+    contents = read_lun(medium.read)
+    assert contents is not None
+    lba = LABEL_LBA if part == "label" else contents.label.blocks.start
+    intact = medium.write(lba, JUNK)[lba]
+    lab.do(StartForced("HyperV-1"), seconds=20)
+    assert database_of(lab).layout.catalog_problems
+    assert not database_of(lab).groups["D1"].runs
+    assert not lab.send(op.AddVhd("Volume1", "1 MiB"), node="HyperV-1").ok
+    medium.write(lba, intact)
+    lab.do(RepairAll(), seconds=30)
+    assert_serves(lab)
+
+
+def test_reply_says_when_a_lun_cannot_record_a_change() -> None:
+    lab = Operator()
+    lab.perform(op.TakeCheckpoint("D1"), op.Offline("D1"), op.RemoveRole("D1"))
+    lab.do(KillProcess("HyperV-1"), seconds=15)
+    assert lab.send(op.RenameCheckpoint("D1", "renamed")).text.endswith(NOT_RECORDED)
+    lab.do(RepairAll(), seconds=20)
+    assert not database_of(lab).catalogs.lagging("D1")
+
+
+@fails_with(Groups, "_is_listed", "state.shared and", "False and")
+def test_new_vm_writes_nothing_until_its_volume_lists_it() -> None:
+    lab = Operator(volumes=1)
+    lab.perform(op.MoveCsv("Volume1", "HyperV-3"))
+    lab.do(CutArray("HyperV-3"))
+    lab.submit(op.AddVm("Web", "Volume1", "1 MiB", node="HyperV-2"))
+    wait(lab.world, 5)
+    lab.do(RepairAll(), seconds=30)
+    assert lab.world.checker.records("Web")
