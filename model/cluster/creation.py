@@ -17,6 +17,8 @@ CREATE_REMEDY: Final = "create one with `hvc add cluster NAME`"
 HOSTS_DISAGREE: Final = "too few of the hosts are in contact to agree on a change"
 """What bare hosts lack if their log has no quorum."""
 CONTACT_REMEDY: Final = "start or reconnect the others (unlike in Windows Server, bare hosts need a majority)"
+ALL_WIPED: Final = "every host was wiped, so the cluster is lost, but its LUNs keep their virtual disks"
+REBUILD_REMEDY: Final = "run `hvc add cluster NAME`, then `hvc add volume LUN` or `hvc add disk LUN` for each LUN"
 MIN_WITNESS_MIB: Final = 512
 
 

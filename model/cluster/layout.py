@@ -22,6 +22,7 @@ from .definition import (
     VirtualDisk,
     VolumeDefinition,
 )
+from .force_epochs import epoch_of_fencing_token
 from .holds import DiskHold
 from .policy import GroupSet
 from .settings import ClusterSettings
@@ -58,6 +59,11 @@ class Layout(Value):
     unregistered_vms: tuple[Role, ...] = ()
     catalog_problems: tuple[tuple[LunId, str], ...] = ()
 
+    @property
+    def epoch(self) -> int:
+        """The force epoch of the database, whose versions start at its first fencing token."""
+        return epoch_of_fencing_token(self.version)
+
     def apply_to(self, initial: ClusterDefinition) -> ClusterDefinition:
         """Return the current definition of the cluster that was created as `initial`.
 
@@ -91,3 +97,9 @@ class Layout(Value):
             witness_name=self.witness_name,
             witness_site="" if self.witness_name else initial.witness_site,  # an added witness is outside every site
         )
+
+
+def without_database(initial: ClusterDefinition) -> ClusterDefinition:
+    """Return what is left of a lab once every host was wiped: bare hosts, as the lab file describes them."""
+    empty = Layout(version=1, record=ClusterRecord(exists=False))
+    return replace(empty.apply_to(initial), nodes=initial.nodes, rules=())

@@ -44,8 +44,11 @@ def require_cluster(definition: ClusterDefinition) -> None:
 class NewCluster(Operation):
     """Create a cluster from bare hosts.
 
-    Every unused LUN goes to Available Storage, except that the smallest of at least 512 MiB becomes the witness. A lab
-    has at most one cluster. `hvc up bare-hosts` starts a lab without one.
+    Every unused LUN goes to Available Storage, except that the smallest blank one of at least 512 MiB becomes the
+    witness. A lab has at most one cluster. `hvc up bare-hosts` starts a lab without one.
+
+    Hosts that were all wiped are bare too. All of them and the array must be up. The LUNs keep their virtual disks,
+    which `hvc add volume LUN` and `hvc add disk LUN` bring back.
 
     Raises:
         NOT_FOUND: The lab has no such host.
@@ -61,6 +64,7 @@ class NewCluster(Operation):
     lun_blocks: Annotated[Mapping[str, int], MEASURED, "The size of each LUN that the hosts can use."] = field(
         default_factory=dict
     )
+    known_epoch: Annotated[int, MEASURED, "The newest force epoch that the lab has seen."] = 0
 
     SPEC = Spec(
         "cluster",

@@ -13,7 +13,7 @@ from functools import cached_property
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import Properties, with_changes
-from model.cluster.vocabulary import US_PER_MS, GroupState, MigrationState, NodeId
+from model.cluster.vocabulary import US_PER_MS, GroupState, MigrationState, NodeId, ServiceState
 from model.storage.space import Space
 
 from .view import (
@@ -64,6 +64,16 @@ class ClusterView:
     def quorum(self) -> bool:
         """Whether any node reports that the cluster has quorum. This stays true while a failed leader is replaced."""
         return any(view.quorum for view in self.replies.values())
+
+    @property
+    def wiped_hosts(self) -> list[NodeId]:
+        """The hosts that report an empty store."""
+        return [node for node, view in self.replies.items() if view.service is ServiceState.JOINING and not view.nodes]
+
+    @property
+    def is_wiped(self) -> bool:
+        """Whether every host reports an empty store, so that only a new cluster can help."""
+        return len(self.wiped_hosts) == len(self.definition.nodes)
 
     @property
     def has_leader(self) -> bool:

@@ -27,7 +27,7 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
-from model.cluster.creation import HOSTS_DISAGREE
+from model.cluster.creation import ALL_WIPED, HOSTS_DISAGREE, REBUILD_REMEDY
 from model.cluster.vocabulary import GroupState, NodeState, NodeStatus, ResourceState, ServiceState, VolumeState
 from model.storage import space
 from model.storage.volume_resource import online_remedy
@@ -58,6 +58,7 @@ class HealthProblem:
     needs_operator: bool = False
 
 
+NO_DATABASE: Final = HealthProblem("", f"{ALL_WIPED} ({REBUILD_REMEDY})", needs_operator=True)
 NO_WITNESS_VOTE: Final = HealthProblem("", "the witness has no vote")
 """After a file share or cloud witness fails, this problem lasts for WitnessRestartInterval (default 15 minutes)."""
 
@@ -94,6 +95,8 @@ def problems(lab: LabState) -> list[HealthProblem]:
     found = [_is(name, state) for name, state in lab.stopped.items() if name not in evicted]
     if view is None:
         return [*found, HealthProblem("", "no node is responding")]
+    if lab.cluster.is_wiped:
+        return [*found, NO_DATABASE]
     if not view.quorum:
         found.append(HealthProblem("", HOSTS_DISAGREE if lab.cluster.definition.bare else "no quorum"))
     # Votes are still being adjusted while a node is missing, so they are not reported as a separate problem.

@@ -40,6 +40,7 @@ from .owner.workloads import TIMER as RESOURCES_TIMER
 from .parts import Hooks, Parts
 from .quorum.disk_witness import DiskWitness
 from .quorum.force_quorum import Start, force, refusal
+from .quorum.founding import Founding
 from .quorum.lease import TIMER as QUORUM_TIMER
 from .quorum.witness import TIMER as WITNESS_TIMER
 from .quorum.witness import HoldState
@@ -367,11 +368,15 @@ class NodeCore(Parts):
 
     def _requested(self, now: Instant, event: ev.Requested) -> None:
         request = self.requests.identified(event.request)
-        if not request.operation.SPEC.receiver:
-            self.requests.requested(now, event.ticket, request)
-            return
+        operation = request.operation
         try:
-            self._execute_here(now, event.ticket, request)
+            if operation.SPEC.receiver:
+                self._execute_here(now, event.ticket, request)
+            elif isinstance(operation, op.NewCluster) and self.state.log.snapshot is None:
+                operation.check()
+                Founding(self, event.ticket, request, self._won).start(now)
+            else:
+                self.requests.requested(now, event.ticket, request)
         except Failure as error:
             self.requests.reply(event.ticket, outcome_of(error))
 

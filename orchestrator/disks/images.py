@@ -55,7 +55,7 @@ async def install(observer: Observer, lab: Lab, progress: Progress = no_progress
     files = {vm.name: {DISK: vm.image, DVD: vm.iso_image} for vm in lab.real_vms}
     if not files:
         return
-    snapshot = await observer.until(lambda now: now.is_settled, "the cluster to form", formed_s)
+    snapshot = await observer.until(lambda now: now.is_settled or now.is_wiped, "the cluster to form", formed_s)
     for group in snapshot.definition.groups:
         row = snapshot.group(group.name)
         if group.name not in files or group.id != INITIAL_ID or row is None or missing_files(group):

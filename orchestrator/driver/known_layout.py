@@ -7,11 +7,12 @@ the current definition, even while the cluster is down. The initial definition i
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 from pathlib import Path
 
 from model.cluster.definition import ClusterDefinition
-from model.cluster.layout import Layout
+from model.cluster.layout import Layout, without_database
 from model.formats import packed_layout
 from model.formats.canonical_json import Malformed
 
@@ -22,6 +23,9 @@ class KnownLayout:
     def __init__(self, file: Path | None = None) -> None:
         self.file = file
         self._layout = Layout()
+        self.is_lost = False
+        """Whether the latest poll found every host wiped. The layout is kept, because a store may be restored."""
+        self._without_database = functools.lru_cache(maxsize=1)(without_database)
         self._read: tuple[int, int] | None = None
         self._applied: tuple[Layout, ClusterDefinition, ClusterDefinition] | None = None
 
@@ -39,6 +43,8 @@ class KnownLayout:
 
     def apply_to(self, initial: ClusterDefinition) -> ClusterDefinition:
         """Return the current definition. The same object is returned until the layout changes."""
+        if self.is_lost:
+            return self._without_database(initial)
         layout, applied = self.layout, self._applied
         if applied is None or applied[0] is not layout or applied[1] is not initial:
             applied = self._applied = (layout, initial, layout.apply_to(initial))

@@ -180,6 +180,7 @@ class Observer:
             del replies[node]
             replies |= await self._query_nodes({node: targets[node]}, BUSY_TIMEOUT_S, brief=False)
         await self._refresh_layout(replies, targets)
+        self.driver.known_layout.is_lost = ClusterView(definition, replies).is_wiped
         definition, self._leader = self.driver.definition, NO_NODE if best is None else best.leader
         link_faults = await self._link_faults(replies, targets)
         attack = self.driver.link_store.read().attack

@@ -37,7 +37,7 @@ def to_health(snapshot: Snapshot, within_s: float) -> dict[str, str]:
     state, outside = snapshot.lab_state(), snapshot.outside()
     stopped = _processes(member for member in snapshot.members if member.is_needed and member.node not in outside)
     if not snapshot.has_leader:  # without a leader, the database may be out of date
-        return stopped
+        return stopped | to_quorum(snapshot, within_s) if snapshot.is_wiped else stopped
     found = {problem.subject: problem.text for problem in health.problems(state) if problem.needs_operator}
     for node in snapshot.nodes:
         if node.status is NodeStatus.QUARANTINED and snapshot.definition.timing().quarantine < within_s * US_PER_S:
@@ -90,7 +90,9 @@ def to_run(name: str) -> Obstacles:
 
 
 def to_quorum(snapshot: Snapshot, _within_s: float) -> dict[str, str]:
-    """Return the nodes if every one of them is stopped. Whether fewer nodes can form the cluster is not predicted."""
+    """Return an obstacle if all nodes are stopped or wiped. Whether fewer can form the cluster is not predicted."""
+    if snapshot.is_wiped:
+        return {health.NO_DATABASE.subject: health.NO_DATABASE.text}
     nodes = [member for member in snapshot.members if member.node]
     stopped = _processes(nodes)
     return stopped if len(stopped) == len(nodes) else {}

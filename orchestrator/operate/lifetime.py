@@ -23,7 +23,7 @@ from .steps import Caller, run
 async def _new_cluster(operation: op.NewCluster, caller: Caller) -> OperationResult:
     observer = caller.observer
     snapshot = await observer.poll_all()
-    if snapshot.definition.bare:
+    if snapshot.definition.bare and not snapshot.is_wiped:
         with contextlib.suppress(Failure):  # the refusal of the hosts says more than a timeout
             snapshot = await observer.until(_knows_hosts, "the hosts to find each other", START_S)
     text = await send(observer, with_luns(operation, snapshot))

@@ -12,10 +12,12 @@ import uuid
 from typing import Final
 
 from hvcluster.v1 import node_pb2
+from model.cluster.creation import ALL_WIPED, NO_CLUSTER, REBUILD_REMEDY
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
-from model.operations import Operation
+from model.operations import NewCluster, Operation
 from model.operations.definition import UNKNOWN_OUTCOME
+from model.values import replace
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from runtime.rpc import channels, operation_codec
 
@@ -39,6 +41,8 @@ class OutgoingRequest:
 
     def __init__(self, observer: Observer, operation: Operation, via: NodeId | None = None) -> None:
         operation.check()
+        if isinstance(operation, NewCluster):
+            operation = replace(operation, known_epoch=observer.driver.known_layout.layout.epoch)
         self._observer = observer
         self._operation = operation
         self._via = via
@@ -103,6 +107,8 @@ class OutgoingRequest:
 
     async def _attempt(self, timeout_s: float, at: NodeId | None) -> node_pb2.OperatorReply:
         snapshot = await (self._observer.poll_leader() if self._via is None else self._observer.poll())
+        if snapshot.is_wiped and not (isinstance(self._operation, NewCluster) or at or self._may_have_taken_effect):
+            raise Failure(Exit.REFUSED, ALL_WIPED, REBUILD_REMEDY, code=NO_CLUSTER)
         best = snapshot.best
         if best is None and at is None:
             if not self._may_have_taken_effect:
@@ -115,6 +121,8 @@ class OutgoingRequest:
         if at is None and best is not None:
             able = {node for node, reply in snapshot.replies.items() if reply.quorum}
             at = next((node for node in (self._via, best.leader) if node in able), best.node)
+            if not able and isinstance(self._operation, NewCluster):
+                at = min(snapshot.wiped_hosts, default=at)  # it founds a new log, or says why it cannot
         assert at is not None, "a node has replied"
         reply = await self._call(at, snapshot.node_name(at), timeout_s)
         self._may_have_taken_effect |= reply.code in (STARTED, UNANSWERED, *UNKNOWN_OUTCOME)

@@ -3,8 +3,8 @@
 The node keeps one line in FILE: the Unix time until which it counts as healthy, and its state. The check reads that
 line with the shell's built-in commands, so it starts no Python, and a node that hangs becomes unhealthy.
 
-`docker compose up --wait` fails if any container is unhealthy at its end, but a lab must start with an evicted or
-quarantined node. So the `ready` service exempts such nodes from the check for EXEMPT_S.
+`docker compose up --wait` fails if any container is unhealthy at its end, but a lab must start with an evicted,
+quarantined or wiped node. So the `ready` service exempts such nodes from the check for EXEMPT_S.
 """
 
 import time

@@ -1,7 +1,7 @@
 """Records the committed log of each force epoch, for use by the Raft and vote checkers.
 
 Raft's invariants hold only within a force epoch. Forcing quorum starts a new log based on the forced node's log;
-entries committed by another partition are not part of it.
+entries committed by another partition are not part of it. Wiped hosts found a log that has no earlier entries.
 """
 
 from __future__ import annotations
@@ -84,7 +84,7 @@ class CommittedLogs:
     def with_entry(self, index: int, term: int) -> CommittedLog | None:
         """Return any log that contains the entry. All such logs are identical up to that entry."""
         if index < FIRST:
-            return self._of[0]
+            return self._of.get(epoch_of(term))
         for history in self._of.values():
             entry = history.entry(index)
             if entry is not None and entry.term == term:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING
 
+from model.cluster.definition import initial_store_id
 from model.cluster.force_epochs import epoch_of, first_term, forced_node, format_epoch
 from model.cluster.vocabulary import GroupState, NodeId
 from model.history.facts import Fact
@@ -94,6 +95,8 @@ class RaftChecker:
         self._images: dict[
             tuple[int, int | None], tuple[NodeId, DatabaseImage]
         ] = {}  # by the last entry's index and term
+        self._founded_terms: set[int] = set()
+        self._stores_with_log = {initial_store_id(world.definition.id, node.id) for node in world.definition.nodes}
         self._prevented_runs: set[tuple[NodeId, int]] = set()
         self._handed_over: dict[tuple[NodeId, int], int] = {}  # (transfer target, term) -> time of TimeoutNow
         self.pre_votes = PreVoteChecker(world)
@@ -111,22 +114,36 @@ class RaftChecker:
                     f"node {machine.node} voted for {self._votes[key]} and for {choice} in term {term}"
                 )
         if save.snapshot is not None:
+            if save.snapshot.index < FIRST and machine.core.state.leads:
+                self._founded(machine, save.snapshot)
             self._snapshot(machine.node, save.snapshot)
+            self._stores_with_log.add(machine.saved.store)
         if save.append and machine.core.state.leads:
             for entry in save.append:
                 if isinstance(entry.command, ForceQuorum) and entry.term == machine.saved.term:
-                    self._forced(machine, entry.term)
+                    self._begin_epoch(machine, entry.term, "forced")
         self.votes.saved(machine, save)
 
-    def _forced(self, machine: NodeProcess, term: int) -> None:
-        """Start a force epoch. Each epoch starts exactly once, on the forced node."""
+    def _founded(self, machine: NodeProcess, snapshot: RaftSnapshot) -> None:
+        """Check that a new log replaces no database, has no cluster yet, and takes no LUN."""
+        for other in self._world.machines.values():
+            if other.saved.store in self._stores_with_log:
+                raise self._violation(f"node {machine.node} founds a log while node {other.node} has a database")
+        database = Database.decode(snapshot.database)
+        if database.record.exists or database.catalogs.states or database.catalogs.scans:
+            raise self._violation(f"node {machine.node} founds a log whose database is not empty")
+        self._founded_terms.add(snapshot.term)
+        self._begin_epoch(machine, snapshot.term, "founded")
+
+    def _begin_epoch(self, machine: NodeProcess, term: int, how: str) -> None:
+        """Start a force epoch. Each epoch starts exactly once, on the node that forces quorum or founds a log."""
         if self._histories.begun(term):
             raise self._violation(
                 f"node {machine.node} starts epoch {format_epoch(epoch_of(term))}, which has already started"
             )
         self._histories.begin(term, machine.saved)
         self.requests.forced(self._histories.of(term), machine.saved)
-        self._counts["forced"] = self._counts.get("forced", 0) + 1
+        self._counts[how] = self._counts.get(how, 0) + 1
 
     def _snapshot(self, node: NodeId, snapshot: RaftSnapshot) -> None:
         history = self._histories.with_entry(snapshot.index, snapshot.term)
@@ -382,10 +399,11 @@ class RaftChecker:
         raise self._violation(f"node {node} leads term {term} without a quorum of votes on disk of {quorums}")
 
     def _was_forced(self, machine: NodeProcess, term: int) -> None:
-        """Check that the leader of a force epoch's first term was started with forced quorum and saved its vote."""
+        """Check that the leader of a force epoch's first term was forced or founded the log, and saved its vote."""
         node = forced_node(epoch_of(term))
         on_disk = self._votes.get((machine.core.state.store, term)) == machine.node
-        if machine.node != node or machine.run_id not in machine.forced_in or not on_disk:
+        is_entitled = machine.run_id in machine.forced_in or term in self._founded_terms
+        if machine.node != node or not is_entitled or not on_disk:
             raise self._violation(
                 f"node {machine.node} leads the first term of a force epoch but was not started with forced quorum"
             )

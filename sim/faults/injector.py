@@ -367,7 +367,8 @@ class FaultInjector:
                 operation, disk=str(self._lun(None if witness is None else witness.lun, world.witness_blocks))
             )
         if isinstance(operation, op.NewCluster):
-            return replace(operation, lun_blocks={str(lun): image.blocks for lun, image in world.array.images.items()})
+            blocks = {str(lun): image.blocks for lun, image in world.array.images.items()}
+            return replace(operation, lun_blocks=blocks, known_epoch=world.layout.epoch)
         if not isinstance(operation, op.LunOperation):
             return operation
         operation.check()

@@ -44,7 +44,7 @@ class Simulation:
         self.initial = definition
         self.definition = definition
         """The cluster as the newest applied database defines it. Its groups, volumes and witness can change."""
-        self._layout_version = 0
+        self.layout = Layout()
         self.disconnected = _disconnected(definition)
         """The VMs whose network adapters are disconnected."""
         self.lun_blocks = LUN_BLOCKS
@@ -69,8 +69,8 @@ class Simulation:
 
     def follow_layout(self, layout: Layout) -> None:
         """Update `definition` if a node has applied a newer layout than any node before."""
-        if layout.version > self._layout_version:
-            self._layout_version = layout.version
+        if layout.version > self.layout.version:
+            self.layout = layout
             self.definition = layout.apply_to(self.initial)
             self.disconnected = _disconnected(self.definition)
             self.watcher.layout_changed()

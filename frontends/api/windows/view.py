@@ -13,7 +13,7 @@ from fastapi import Query
 from frontends.api.live.monitor import LiveLab
 from frontends.api.script_session import report_difference
 from model.cluster import identity
-from model.cluster.creation import CREATE_REMEDY
+from model.cluster.creation import ALL_WIPED, CREATE_REMEDY, REBUILD_REMEDY
 from model.cluster.definition import ClusterDefinition, DiskDefinition, NodeDefinition, Role
 from model.cluster.properties import Properties
 from model.cluster.settings import AVAILABLE_STORAGE, GroupSettings
@@ -76,6 +76,8 @@ class WindowsView:
         reply = self.snapshot.replies.get(self.node)
         if not self.definition.bare:
             self.require_quorum()
+        elif self.snapshot.is_wiped:
+            raise Failure(Exit.UNREACHABLE, ALL_WIPED, REBUILD_REMEDY, code=NO_SERVICE)
         elif reply is None or not reply.quorum:
             text = f"{self.host.name} does not reach a majority of the bare hosts"
             raise Failure(Exit.UNREACHABLE, text, "start or reconnect the others", code=NO_SERVICE)

@@ -13,7 +13,7 @@ from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.options import LabSelector, lab_options
 from frontends.cli.terminal.output import FORMS, render
-from model.cluster.creation import HOSTS_DISAGREE
+from model.cluster.creation import ALL_WIPED, HOSTS_DISAGREE, REBUILD_REMEDY
 from model.errors import Exit, Failure, find
 from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import Addresses, Driver
@@ -95,7 +95,9 @@ def _show(
     text = render(rows, kind.columns, kind.wide, form)
     if text:
         click.echo(text)
-    if snapshot.replies and not snapshot.quorum:
+    if snapshot.is_wiped:
+        click.echo(f"hvc: {ALL_WIPED}; {REBUILD_REMEDY}", err=True)
+    elif snapshot.replies and not snapshot.quorum:
         problem = HOSTS_DISAGREE if snapshot.definition.bare else "the cluster has no quorum"
         click.echo(f"hvc: {problem}; showing the last known state", err=True)
     return Exit.OK if snapshot.replies else Exit.UNREACHABLE

@@ -99,7 +99,7 @@ def ready(lab: Path, definition_file: Path, timeout: float | None) -> None:
     snapshot = asyncio.run(until_served(parsed, InContainer(definition_file), timeout))
     has_run_before = container_health.exemptions_file(definition_file).exists()
     excluded = [node.id for node in snapshot.nodes if node.outside or node.status is NodeStatus.QUARANTINED]
-    container_health.exempt(definition_file, excluded)
+    container_health.exempt(definition_file, [*excluded, *snapshot.wiped_hosts])
     if has_run_before:  # Docker may still show a node as unhealthy, and `up --wait` would fail at once
         time.sleep(container_health.NOTICED_S)
     click.echo(f"{parsed.name} is up")

@@ -162,7 +162,7 @@ async def until_served(lab: Lab, driver: Driver, timeout_s: float | None) -> Sna
         snapshot, blocked = await _settle(lab, driver, await timeout_or_default(timeout_s, driver))
     for cluster in blocked:
         text = "\n".join(cluster.obstacles.values())
-        if not _only_idle_nodes(cluster):
+        if not (_only_idle_nodes(cluster) or cluster.snapshot.is_wiped):
             raise Failure(Exit.REFUSED, text, "see `hvc status --compose`")
         print_progress(text)
     return snapshot
@@ -209,7 +209,7 @@ async def bring_up(
         if console:
             click.echo(await asyncio.to_thread(start_console, directory, tied=start.tied))
         texts = [text for task in blocked for text in task.obstacles.values()]
-        if not start.tied and not all(_only_paused(task) for task in blocked):
+        if not start.tied and not all(_only_paused(task) or task.snapshot.is_wiped for task in blocked):
             raise Failure(Exit.REFUSED, "\n".join(texts), _STILL_RUNNING)
         for text in texts:
             click.echo(f"hvc: {text}", err=True)

@@ -12,7 +12,7 @@ from typing import Final
 from frontends.api.live.monitor import LiveLab
 from frontends.console.state.commands import Command, command, new_cluster, restarts
 from frontends.console.state.items import NOT_IN_CLUSTER, STOPPED, link_titles, node_state, title
-from model.cluster.creation import CONTACT_REMEDY, HOSTS_DISAGREE
+from model.cluster.creation import ALL_WIPED, CONTACT_REMEDY, HOSTS_DISAGREE
 from model.cluster.properties import resiliency_us
 from model.formats.counts import count
 from model.formats.wording import name_list
@@ -120,10 +120,12 @@ def _remedy(
 
 
 def _bare_hosts(lab: LiveLab, state: health.LabState) -> Iterator[Notice]:
-    if health.verdict(state) is health.Health.DOWN:
+    create = new_cluster(lab)
+    if state.cluster.is_wiped:
+        yield Notice("bad", NOT_IN_CLUSTER, f"No VM runs: {ALL_WIPED}.", remedy=create.label, commands=(create,))
+    elif health.verdict(state) is health.Health.DOWN:
         yield Notice("bad", NOT_IN_CLUSTER, f"{HOSTS_DISAGREE.capitalize()}; {CONTACT_REMEDY}.")
     else:
-        create = new_cluster(lab)
         yield Notice("plain", NOT_IN_CLUSTER, "No VM can fail over.", remedy=create.label, commands=(create,))
 
 

@@ -119,7 +119,7 @@ class Mounter:
             catalog = Catalog()
             with suppress(CatalogError):  # the mount reports a damaged catalog
                 if lun not in self._database().catalogs.states:
-                    label = Label.decode((yield from _read_label(io)))
+                    label = Label.decode((yield from read_label(io)))
                 if label is not None:
                     catalog = yield from io.read_catalog(label)
             if label is None or (label.lab, label.lun) != (self._lab, lun):
@@ -153,7 +153,7 @@ class Mounter:
         return _FencedLun(io, label, catalog, anchors, listed_disks(catalog, anchors))
 
     def _usable_label(self, io: LunIo, state: CatalogState, key: ReservationKey) -> Steps[tuple[bytes, Label]]:
-        block = yield from _read_label(io)
+        block = yield from read_label(io)
         label = Label.decode(block)
         if label is None:
             disks = [disk for _, disk in self._database().virtual.disks_on(io.lun)]
@@ -248,7 +248,7 @@ class Mounter:
         return signed
 
 
-def _read_label(io: LunIo) -> Steps[bytes]:
+def read_label(io: LunIo) -> Steps[bytes]:
     """Return the label's block. Raises CatalogError if the array refuses it, so that other LUNs need not wait."""
     try:
         return (yield from io.read(LABEL_LBA))

@@ -4,13 +4,18 @@ from __future__ import annotations
 
 from functools import lru_cache
 
-from model.cluster.definition import ClusterDefinition, initial_store_id
+from model.cluster.definition import NO_WITNESS, ClusterDefinition, initial_store_id
+from model.cluster.force_epochs import first_fencing_token, first_term
+from model.cluster.layout import without_database
 from model.cluster.vocabulary import (
     NO_NODE,
     Incarnation,
+    LunId,
     NodeId,
     StoreId,
 )
+from model.cluster.votes import Configuration, Voter
+from model.values import replace
 from node.core.interface.saved_state import RaftSnapshot, SavedState
 
 from .database import Database
@@ -41,3 +46,15 @@ def wiped(store: StoreId, incarnation: Incarnation) -> SavedState:
     shell uses the Unix time in seconds.
     """
     return SavedState(store, incarnation, 0, NO_NODE, None, ())
+
+
+def snapshot_of_wiped_hosts(
+    initial: ClusterDefinition, founder: Voter, epoch: int, former_witness_luns: tuple[LunId, ...]
+) -> RaftSnapshot:
+    """Return the start of a new log in a new force epoch: bare hosts that use no LUN, of which the founder votes."""
+    image = Database.created(without_database(initial)).image()
+    minimum = first_fencing_token(epoch)
+    hosts = tuple(replace(host, weight=1, outside=False, admission=minimum) for host in image.members)
+    image = replace(image, members=hosts, epoch=epoch, layout_version=minimum, former_witness_luns=former_witness_luns)
+    votes = Configuration((founder,), False, NO_WITNESS)
+    return RaftSnapshot(FIRST_INDEX, first_term(epoch), votes, Database(image).encode())

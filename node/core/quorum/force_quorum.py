@@ -49,7 +49,8 @@ def refusal(node: NodeId, saved: SavedState) -> str | None:
     if saved.snapshot is None:
         return (
             "its store is empty, so it has no cluster database; force quorum on a node that has one, then "
-            "start this one without --force-quorum to let it join"
+            "start this one without --force-quorum to let it join; if every host was wiped, start them all and run "
+            "`hvc add cluster NAME`"
         )
     if not _membership(saved.snapshot.database, saved.entries).record.exists:
         return "it is not in a cluster; start it without --force-quorum, and create one with `hvc add cluster NAME`"

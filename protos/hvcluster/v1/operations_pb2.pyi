@@ -1191,12 +1191,15 @@ class NewCluster(_message.Message):
     STATIC_ADDRESS_FIELD_NUMBER: _builtins.int
     NO_STORAGE_FIELD_NUMBER: _builtins.int
     LUN_BLOCKS_FIELD_NUMBER: _builtins.int
+    KNOWN_EPOCH_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The cluster's name."""
     static_address: _builtins.str
     """The IPv4 address that scripts see for the cluster. Nothing listens on it."""
     no_storage: _builtins.bool
     """Add no disk, and so no witness."""
+    known_epoch: _builtins.int
+    """The newest force epoch that the lab has seen."""
     @_builtins.property
     def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """The hosts that become nodes. Default: all."""
@@ -1213,17 +1216,22 @@ class NewCluster(_message.Message):
         static_address: _builtins.str | None = ...,
         no_storage: _builtins.bool | None = ...,
         lun_blocks: _abc.Iterable[Global___Setting] | None = ...,
+        known_epoch: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_no_storage", b"_no_storage", "_static_address", b"_static_address", "name", b"name", "no_storage", b"no_storage", "static_address", b"static_address"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_known_epoch", b"_known_epoch", "_name", b"_name", "_no_storage", b"_no_storage", "_static_address", b"_static_address", "known_epoch", b"known_epoch", "name", b"name", "no_storage", b"no_storage", "static_address", b"static_address"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_name", b"_name", "_no_storage", b"_no_storage", "_static_address", b"_static_address", "lun_blocks", b"lun_blocks", "name", b"name", "no_storage", b"no_storage", "nodes", b"nodes", "static_address", b"static_address"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_known_epoch", b"_known_epoch", "_name", b"_name", "_no_storage", b"_no_storage", "_static_address", b"_static_address", "known_epoch", b"known_epoch", "lun_blocks", b"lun_blocks", "name", b"name", "no_storage", b"no_storage", "nodes", b"nodes", "static_address", b"static_address"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__known_epoch: _TypeAlias = _typing.Literal["known_epoch"]  # noqa: Y015
+    _WhichOneofArgType__known_epoch: _TypeAlias = _typing.Literal["_known_epoch", b"_known_epoch"]  # noqa: Y015
     _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
     _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
     _WhichOneofReturnType__no_storage: _TypeAlias = _typing.Literal["no_storage"]  # noqa: Y015
     _WhichOneofArgType__no_storage: _TypeAlias = _typing.Literal["_no_storage", b"_no_storage"]  # noqa: Y015
     _WhichOneofReturnType__static_address: _TypeAlias = _typing.Literal["static_address"]  # noqa: Y015
     _WhichOneofArgType__static_address: _TypeAlias = _typing.Literal["_static_address", b"_static_address"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__known_epoch) -> _WhichOneofReturnType__known_epoch | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
     @_typing.overload
