@@ -132,7 +132,9 @@ def check_disks(catalog: Catalog, listed: Sequence[ListedDisk], *, shared: bool)
     """Raise CatalogError unless the disks on a LUN have paths and extents of their own."""
     here = [disk for disk in listed if disk.is_here]
     _require(len({disk.entry.disk.id for disk in here}) == len(here), "a disk twice")
-    _require(len({disk.entry.disk.file.lower() for disk in here}) == len(here), "two disks with one path")
+    files = (disk.entry.disk.file.lower() for disk in here)
+    paths = [file for file in files if file.endswith((".vhd", ".vhdx"))]  # a hidden disk is not found by its path
+    _require(len(set(paths)) == len(paths), "two disks with one path")
     used: list[range] = []
     for disk in here:
         used += _extents_of(disk, shared=shared)

@@ -10,8 +10,6 @@ from model.cluster.votes import Voter
 from model.storage.catalog_format import lab_signature
 from model.values import Value
 
-from .catalog.keeper import CatalogKeeper
-from .catalog.mounting import Mounter
 from .database.context import NodeContext
 from .database.replica import Replica
 from .database.settings import Settings
@@ -29,7 +27,9 @@ from .membership.node_status import NodeStatusTracker
 from .membership.relayed_heartbeats import heartbeats_for
 from .migration.source import Migrations
 from .migration.target import Incoming
+from .owner.catalog_keeper import CatalogKeeper
 from .owner.groups import Groups
+from .owner.mounting import Mounter
 from .owner.redirected_io import Redirection
 from .owner.volume_state import MountRules
 from .owner.volumes import Volumes

@@ -4,8 +4,10 @@ from __future__ import annotations
 
 from typing import TYPE_CHECKING, Final
 
+from model.cluster.vocabulary import FencingToken
 from model.storage.location import OrderState
 from model.storage.orders import DiskOrder, OrderKind
+from node.core.interface.disk_commands import ReportDisks
 from node.core.interface.requests import Outcome, RecordRequest
 
 if TYPE_CHECKING:
@@ -52,6 +54,9 @@ class OrderCounts:
         """Look at the orders after an entry whose last part is `command`."""
         result = command.result if isinstance(command, RecordRequest) else None
         refusal = result.text if isinstance(result, Outcome) and result.code == "busy" else ""
+        if isinstance(command, ReportDisks) and command.outcome is OrderState.COMPLETED:
+            # A deletion leaves the database with its disk.
+            self.count(command.group, DiskOrder(OrderKind.ERASE, id=FencingToken(command.order)), "done")
         for name, use in database.virtual.uses.items():
             for order in use.orders:
                 if order.state.active:

@@ -281,7 +281,7 @@ class DiskOrders:
                 self._finish(run, order.id, f"the VM is stopping: {reason}")
             return
         gives_up = cause in ("boot", "reservation") if order.kind in _HOUSEKEEPING else untouched
-        if gives_up:
+        if gives_up or (order.kind is OrderKind.INSPECT and cause == "disk"):  # the VM's next start does that work
             self._finish(run, order.id, f"LUN {run.lun} cannot be brought online: {reason}")
         else:  # only a new fencing token stops this instance's delayed writes
             report = ReportDisks(run.group, run.fencing_token, reason=reason, stopped=True)

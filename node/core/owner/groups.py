@@ -25,7 +25,6 @@ from model.cluster.vocabulary import (
 from model.history.facts import START_FAILURE_FACTS, FactKind
 from model.storage.damage import Damage, describe_damage
 from model.storage.volume_resource import describe_down
-from node.core.catalog.keeper import CatalogKeeper
 from node.core.database.context import NodeContext
 from node.core.database.database import Group
 from node.core.database.records import MISSING_DEVICE, NO_VOLUME
@@ -38,6 +37,7 @@ from node.core.migration.offline import POWER_OFF, Ending, ending_of, saving_us
 from node.core.migration.source import Migrations
 from node.core.migration.target import Incoming
 
+from .catalog_keeper import CatalogKeeper
 from .disk_orders import DiskOrders
 from .disk_plans import plan_start
 from .group_run import LunAccess, Phase, Run, checking

@@ -11,7 +11,6 @@ from model.storage.catalog import CatalogError
 from model.storage.disk_format import Claim
 from model.storage.location import Location
 from model.values import Value
-from node.core.catalog.keeper import CatalogKeeper
 from node.core.catalog.lun_io import CommandFailed
 from node.core.database.context import NodeContext
 from node.core.fencing.disk_online import DiskOutcome, bring_online
@@ -19,6 +18,7 @@ from node.core.fencing.volume_extents import ExtentRequest
 from node.core.interface.outbox import Outbox, Unrecorded
 from node.core.interface.procedure import Paths, Procedures, Steps
 
+from .catalog_keeper import CatalogKeeper
 from .group_run import LunAccess, Run
 from .volumes import Volumes
 

@@ -25,12 +25,12 @@ from model.storage.catalog import CatalogError
 from model.storage.catalog_format import Label
 from model.storage.scsi import Keys
 from node.core.catalog.lun_io import CommandFailed, LunIo
-from node.core.catalog.mounting import read_label
 from node.core.database.bootstrap import snapshot_of_wiped_hosts
 from node.core.fencing.reservation import READ_KEYS
 from node.core.interface.procedure import Steps, Wait
 from node.core.interface.requests import Request
 from node.core.membership.heartbeats import Peer
+from node.core.owner.mounting import read_label
 from node.core.requests.decision import failed
 from node.core.requests.requests import NO_LEADER
 

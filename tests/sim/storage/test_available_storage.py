@@ -53,8 +53,10 @@ def test_former_volume_can_rejoin_available_storage_but_not_hold_a_whole_vm(worl
     assert send_request(world, op.AddVm("Web", "9"), seconds=1).code == "in-use"
 
 
-def test_volume_that_holds_a_vm_is_not_removed(world: CheckedWorld) -> None:
-    perform(world, op.AddVolume("9"), op.AddVm("Web", "Volume1", size="1 MiB", start=False))
+def test_volume_that_holds_only_a_part_of_a_vm_is_not_removed(world: CheckedWorld) -> None:
+    path = "C:/ClusterStorage/Volume1/data.vhdx"
+    perform(world, op.AddVolume("9"), op.AddVm("Web", "8", size="1 MiB", start=False), op.AddVhd(path, "1 MiB"))
+    perform(world, op.AddDevice("Web", "HardDrive", {"ControllerType": "SCSI", "Path": path}))
     assert send_request(world, op.RemoveVolume("Volume1"), seconds=1).code == "in-use"
 
 

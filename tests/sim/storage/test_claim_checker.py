@@ -25,7 +25,7 @@ def test_previous_user_may_write_only_until_the_next_one_has_written() -> None:
         checker.claimed(MediumChange(lun, range(1, 2), before, sender=None))
     write = MediumChange(lun, range(100, 101), {}, sender=None)
 
-    checker.prepared(write, OLD.fencing_token, {OLD.disk})
-    checker.prepared(write, NEW.fencing_token, {NEW.disk})
+    checker.prepared(write, {OLD.disk})
+    checker.prepared(write, {NEW.disk})
     with pytest.raises(InvariantViolation, match="not claimed for it"):
-        checker.prepared(write, OLD.fencing_token, {OLD.disk})
+        checker.prepared(write, {OLD.disk})

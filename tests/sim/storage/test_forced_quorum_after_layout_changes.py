@@ -20,9 +20,9 @@ from model.scenario.faults import (
     StartForced,
 )
 from model.storage.layers import HEADER_BLOCKS
-from node.core.catalog.mounting import Mounter
 from node.core.database.database import Group
 from node.core.database.mounts import Mounts
+from node.core.owner.mounting import Mounter
 from tests.sim.regressions import fails_with
 from tests.sim.storage.disk_operator import Operator
 from tests.sim.storage.layouts import BLOCKS, SPARE, assert_serves, database_of, whole_disks

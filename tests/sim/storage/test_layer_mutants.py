@@ -6,6 +6,7 @@ import pytest
 
 from model import operations as op
 from model.scenario.faults import KillProcess
+from node.core.disk.tasks import DiskTasks
 from sim.world.interface import InvariantViolation
 from tests.mutants import in_layers
 from tests.mutants.in_checkpoints import checkpoint_is_restored_at_every_start
@@ -25,9 +26,12 @@ REASONS = {
 
 
 def work_with_checkpoints() -> None:
-    """Reuse the layer of a removed VM, unpin a fork, and merge under a guest that writes."""
+    """Reuse the layer of a removed VM whose erasure has failed, unpin a fork, and merge under a guest that writes."""
     lab = with_two_disks()
-    lab.perform(op.AddVm("Web", "Volume1", "1 MiB"), op.TakeCheckpoint("Web"), op.RemoveVm("Web", force=True))
+    lab.perform(op.AddVm("Web", "Volume1", "1 MiB"), op.TakeCheckpoint("Web"))
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(DiskTasks, "_erase_all", lambda _: iter(()))
+        lab.perform(op.RemoveVm("Web", force=True))
     lab.perform(op.TakeCheckpoint("D1", "root"), op.TakeCheckpoint("D1", "left"), op.RestoreCheckpoint("D1", "root"))
     lab.perform(op.RemoveCheckpoint("D1", "root"), op.RemoveCheckpoint("D1", "left"))
     for _ in range(3):

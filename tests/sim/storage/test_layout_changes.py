@@ -6,7 +6,7 @@ import pytest
 
 from model import operations as op
 from model.cluster.definition import Extent
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_MS, GroupState, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, TRAILER_BLOCKS, US_PER_MS, GroupState, LunId
 from model.history.facts import FactKind
 from model.scenario.faults import (
     LEADER,
@@ -129,7 +129,7 @@ def test_owner_grows_the_lun_for_dynamic_disks_that_exceed_their_volume() -> Non
     )
     assert lab.send(op.AddVm("Shop", f"LUN {SPARE}", op.size_of(large), dynamic_disk=True), 10).ok
     assert lab.send(op.AddVm("Fixed", f"LUN {SPARE}", op.size_of(large))).code == "no-space"
-    assert lab.world.array.images[SPARE].blocks == 1 + 2 * (HEADER_BLOCKS + large)
+    assert lab.world.array.images[SPARE].blocks == FIRST_EXTENT + 2 * (HEADER_BLOCKS + large) + TRAILER_BLOCKS
     home = database_of(lab).groups["D1"].definition.disk.lun
     lab.submit(op.MoveStorage("Web", str(home)), seconds=2)
     lab.do(CutArrayPower())

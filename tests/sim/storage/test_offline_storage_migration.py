@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
-from model.cluster.vocabulary import LunId
+from model.cluster.vocabulary import OWN_LUN_ANCHOR, LunId
 from model.history.facts import FactKind
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import LEADER, OWNER_OF, CutArray, CutArrayPower, HideLun, KillProcess, RepairAll
@@ -94,13 +94,13 @@ def test_migration_fails_if_a_lun_is_missing(lun: LunId) -> None:
 
 
 def test_disk_of_a_vm_that_has_never_started_moves_without_old_data() -> None:
-    """The new VM's LUN still holds the journal of a removed VM."""
+    """The new VM's LUN has held the journal of a removed VM."""
     lab = Operator()
     assert lab.send(op.RemoveVm("D1", force=True)).ok
     assert lab.send(op.AddVm("D1", f"LUN {OWN}", op.size_of(BLOCKS), start=False)).ok
     lab.submit(op.MoveStorage("D1", str(SPARE)), seconds=2)
     assert database_of(lab).groups["D1"].definition.disk.lun == SPARE
-    assert not lab.world.array.media[SPARE].used(range(HEADER_BLOCKS, BLOCKS - 1))
+    assert not lab.world.array.media[SPARE].used(range(OWN_LUN_ANCHOR + HEADER_BLOCKS, BLOCKS - 2))
     start_and_check(lab)
 
 

@@ -86,5 +86,5 @@ def test_checker_detects_a_disk_that_is_placed_over_a_saved_state(monkeypatch: p
     lab = Operator(volumes=1, real=True)
     lab.perform(op.PowerVm("D1", "save"))
     monkeypatch.setattr(VirtualDisks, "locations", lambda _, user: [Location.of(user.definition.disk)])
-    with pytest.raises(InvariantViolation, match="belongs to D1"):
+    with pytest.raises(InvariantViolation, match="overlapping extents"):
         lab.perform(op.AddVm("Web", "Volume1", "1 MiB"))

@@ -96,7 +96,7 @@ def test_torn_slot_leaves_the_previous_tree() -> None:
     bench = running()
     before = bench.lun.tree
     bench.feed(NewLeaves(10, LEAVES))
-    bench.lun.data[SLOTS[1] * BLOCK_BYTES + 70] ^= 1
+    bench.lun.data[(OWN_LUN_ANCHOR + SLOTS[1]) * BLOCK_BYTES + 70] ^= 1
     assert successor(bench).power_on().guest.trees == (before,)
 
 
@@ -131,7 +131,7 @@ def test_move_keeps_a_late_write_and_grows_the_disk_to_its_new_lun() -> None:
     bench.feed(PauseTask(False))
     assert DrivesChanged(((DISK, 200),)) in bench.seen
     assert read(bench, 0, 2) == OLD + NEW
-    assert footer_problem(bytes(bench.luns[OTHER].data[-BLOCK_BYTES:]), 201) is None
+    assert footer_problem(bytes(bench.luns[OTHER].data[-2 * BLOCK_BYTES : -BLOCK_BYTES]), 201) is None
     assert OLD not in bench.lun.data
 
 

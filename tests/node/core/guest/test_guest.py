@@ -86,7 +86,7 @@ def test_disk_without_room_for_a_journal_fails_the_boot() -> None:
 def test_a_disk_that_lost_only_its_footer_is_not_formatted() -> None:
     """A journal without a footer is still data."""
     lun = Bench().power_on().lun
-    lun.data[-BLOCK_BYTES:] = bytes(BLOCK_BYTES)
+    lun.store(lun.tree.footer(lun.tree.base), bytes(BLOCK_BYTES))
     bench = Bench(lun, fencing_token=1).power_on()
     assert bench.stopped is not None
     assert bench.stopped.cause == "boot"

@@ -25,6 +25,8 @@ from model.storage.layers import LayerTree
 from model.storage.scsi import UNKNOWN, Keys, PersistentReserveOut, ReserveOut, Status, Write
 from model.storage.signatures import NewSignature
 from model.values import replace
+from node.core.catalog.lun_io import CommandFailed, LunIo, listed_disks
+from node.core.catalog.storing import SUPERSEDED, describe_other_use, require_not_superseded
 from node.core.database.context import NodeContext
 from node.core.database.records import CatalogState
 from node.core.fencing.disk_online import PAUSE_US, DiskOutcome, bring_online, foreign_remedy
@@ -33,10 +35,8 @@ from node.core.fencing.volume_extents import KeyKind, classify_key
 from node.core.interface.catalog_commands import MountedLun, MountResult
 from node.core.interface.outbox import Unrecorded
 from node.core.interface.procedure import Paths, Steps, Wait, should_retry
-from node.core.owner.volumes import Volumes
 
-from .lun_io import CommandFailed, LunIo, listed_disks
-from .storing import SUPERSEDED, describe_other_use, require_not_superseded
+from .volumes import Volumes
 
 
 @dataclass(slots=True)

@@ -15,16 +15,16 @@ from model.storage.catalog import CatalogError
 from model.storage.catalog_format import pack
 from model.storage.location import Location
 from model.storage.scsi import UNKNOWN, Status
+from node.core.catalog.lun_io import CommandFailed, LunIo
+from node.core.catalog.storing import store_on_own_lun, store_on_volume
 from node.core.database.context import NodeContext
 from node.core.interface.catalog_commands import EndMount, MountResult, ReportCatalog
 from node.core.interface.messages import CatalogReport
 from node.core.interface.procedure import Paths, Procedures, Steps, Wait
-from node.core.owner.group_run import LunAccess, Run
-from node.core.owner.volumes import Volumes
 
-from .lun_io import CommandFailed, LunIo
+from .group_run import LunAccess, Run
 from .mounting import Mounter
-from .storing import store_on_own_lun, store_on_volume
+from .volumes import Volumes
 
 _MOUNT: Final = "catalog:mount"
 FIRST_PAUSE_US: Final = 10_000
