@@ -27,6 +27,7 @@ from model.storage.scsi import (
     Status,
     Write,
 )
+from model.storage.catalog_format import LABEL_LBA, Label, lab_signature
 from model.values import replace
 from orchestrator.disks import imports
 from orchestrator.driver.driver import Address
@@ -113,18 +114,13 @@ async def test_import_keeps_reservations_persistent(tmp_path: Path) -> None:
     assert able.ptpl_active
 
 
-async def test_import_after_forced_quorum_updates_and_obeys_the_volume_header(tmp_path: Path) -> None:
+async def test_import_is_refused_on_a_lun_that_a_later_force_epoch_has_mounted(tmp_path: Path) -> None:
     def hold_in(epoch: int) -> DiskHold:
         return replace(HOLD, token=FencingToken(first_fencing_token(epoch) + 2))
 
-    def created_in(epoch: int) -> VmDisk:
-        serial = first_fencing_token(epoch) + 1
-        return VmDisk("D1", "D1.vhd", VirtualDisk(LUN, serial=serial), LayerTree.new(serial, LUN, 1, 8, shared=True))
-
+    label = Label(lab_signature("lab"), LUN, shared=False, mount=first_fencing_token(64) + 1)
     async with array(tmp_path) as san, ArraySession(Address("127.0.0.1", san.port), "b", "A") as tool:
-        await imports.admit(tool, created_in(64), hold_in(64))
-        with pytest.raises(Failure, match="has taken over the volume"):
-            await imports.admit(tool, created_in(0), hold_in(0))
-        with pytest.raises(Failure, match="may hold another disk"):
-            await imports.admit(tool, created_in(0), hold_in(66))
-        await imports.admit(tool, created_in(64), hold_in(66))
+        await tool.do(LUN, Write(LABEL_LBA, label.encode()))
+        await imports.admit(tool, DISK, hold_in(64))
+        with pytest.raises(Failure, match="has taken over the LUN"):
+            await imports.admit(tool, DISK, hold_in(0))
