@@ -51,6 +51,7 @@ FIRST_EXTENT: Final = 8192  # on a volume, the label and the catalog take the bl
 OWN_LUN_ANCHOR: Final = 128 - HEADER_BLOCKS  # the same on a disk's own LUN, where sector 0 is then at 64 KiB
 TRAILER_BLOCKS: Final = 1  # if a LUN ended with a VHD footer, other tools would read it as a VHD from byte 0
 OWN_LUN_OVERHEAD: Final = OWN_LUN_ANCHOR + HEADER_BLOCKS + TRAILER_BLOCKS  # what such a LUN has beyond its VHD
+WITNESS_MAGIC: Final = b"HVWITN01"  # the start of a disk witness
 MAX_LUN_BLOCKS: Final = MAX_LUN_BYTES // BLOCK_BYTES
 
 BUS_NAMES: Final = ("A", "B")

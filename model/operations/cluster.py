@@ -65,6 +65,7 @@ class NewCluster(Operation):
         default_factory=dict
     )
     known_epoch: Annotated[int, MEASURED, "The newest force epoch that the lab has seen."] = 0
+    luns_with_data: Annotated[tuple[str, ...], MEASURED, "Those of the LUNs that a witness must not overwrite."] = ()
 
     SPEC = Spec(
         "cluster",

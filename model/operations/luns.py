@@ -5,14 +5,17 @@ from __future__ import annotations
 from collections.abc import Mapping
 from typing import Any, TypeAlias
 
+from model.cluster.creation import unused_luns
 from model.cluster.definition import ClusterDefinition, VirtualDisk
 from model.cluster.identity import find_vhd
 from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_OVERHEAD, LunId
 from model.errors import Exit, Failure, find
 from model.formats.wording import describe_size
+from model.status.lun_survey import LunKind, LunSurvey
 from model.storage.space import DISK_FULL
 from model.values import replace
 
+from .cluster import SetQuorum
 from .definition import Ref
 from .storage import NEW_LUN, AddDisk, AddVm, AddVolume, MoveStorage, blocks_of, lun_of, size_of, vhd_named
 from .vhds import AddVhd, MoveVhd, is_external_path, vhd_blocks
@@ -78,3 +81,38 @@ def _blocks_to_move(cluster: ClusterDefinition, sizes: Mapping[int, int], disk: 
         text = f"{what} has {needed}, but LUN {lun} has only {describe_size(sizes[lun] * BLOCK_BYTES)}: {DISK_FULL}"
         raise Failure(Exit.REFUSED, text, "choose a larger disk or volume, or `new`", code="no-space")
     return blocks
+
+
+def uses_lun(cluster: ClusterDefinition, lun: LunId) -> bool:
+    """Return True if a LUN is a volume, the witness, or the disk of a VM or role. The leader decides about those."""
+    return lun not in cluster.available_disks and not unused_luns(cluster, [lun])
+
+
+def with_contents(operation: LunOperation, found: LunSurvey) -> LunOperation:
+    """Return the operation with what the leader must know about the contents of its LUN."""
+    if isinstance(operation, AddDisk):
+        return replace(operation, holds_disk=found.kind is LunKind.DISK)
+    return operation
+
+
+def require_no_overwrite(operation: LunOperation | SetQuorum, lun: LunId, found: LunSurvey) -> None:
+    """Raise Failure REFUSED unless an operation can take an unused LUN and keep what it holds."""
+    match operation:
+        case AddDisk():
+            is_safe = found.kind is not LunKind.UNREADABLE
+        case AddVolume():
+            is_safe = found.kind in (LunKind.BLANK, LunKind.VOLUME)
+        case SetQuorum():
+            is_safe = found.may_become_witness
+        case _:
+            is_safe = found.kind in (LunKind.BLANK, LunKind.VACATED)
+    if is_safe:
+        return
+    erase = f"erase it with `hvc storage format {lun}`"
+    remedies = {
+        LunKind.VOLUME: f"use another LUN, add this one with `hvc add volume {lun}`, or {erase}",
+        LunKind.DISK: f"use another LUN, add this one with `hvc add disk {lun}`, or {erase}",
+        LunKind.VACATED: "use a new LUN",  # the cluster keeps it for VMs, even if it is erased
+    }
+    remedy = remedies.get(found.kind, f"use another LUN, or {erase}")
+    raise Failure(Exit.REFUSED, f"LUN {lun} {found.describe()}", remedy, code="in-use")

@@ -124,6 +124,7 @@ def check_catalog(catalog: Catalog, lun: int, *, shared: bool) -> None:
         _require(is_valid_file(disk.file), "an invalid path")
         _require(entry.checkpoints.is_valid, f"invalid checkpoints for {disk.file}")
         if entry.vm is not None:
+            _require(all(is_valid_file(other.file) for other in entry.vm.disks), "an invalid path")
             is_vm = not entry.vm.resources and entry.vm.disk.id == disk.id
             _require(is_vm and OBJECT_NAME.fullmatch(entry.vm.name) is not None, f"an invalid VM for {disk.file}")
 

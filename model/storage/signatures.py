@@ -14,11 +14,17 @@ from model.cluster.vocabulary import LunId
 from model.values import Value, replace
 
 from .catalog import MAX_ID, ListedDisk
+from .catalog_format import Label, lab_signature
 from .checkpoints import CheckpointTree
 from .layers import LayerTree
 
 _FIRST_ID: Final = MAX_ID // 2
 """Above every token, and above the id of every disk of a lab file."""
+
+
+def label_of_copy(label: Label) -> Label:
+    """Return a label that is foreign in every lab. Two labs in containers have one id if they have one name."""
+    return replace(label, lab=lab_signature(f"a copy from {label.lab.hex()}"))
 
 
 class NewSignature(Value):

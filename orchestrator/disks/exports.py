@@ -111,7 +111,7 @@ async def export(
     choice = await choose_disks(observer, source)
     options = output_options(file)
     _require_writer(file)
-    _require_free([file], force=force)
+    require_free([file], force=force)
     if options == TO_FIXED and choice.vm is not None and checkpoint is None:
         # Refuse before the temporary checkpoint, for which a disk this large may have no room.
         for disk in choice.vm.disks:
@@ -121,11 +121,11 @@ async def export(
         parts = [_new_part(stack, file)]
         async with unchanging(observer, choice, checkpoint) as readers:
             files = files_for(file, tuple(readers))
-            _require_free(files, force=force)
+            require_free(files, force=force)
             parts += [_new_part(stack, other) for other in files[1:]]
-            sizes = await _copy(readers, parts, files, percent)
+            sizes = await _copy(list(readers.values()), parts, files, percent)
         parts = [await _convert(stack, part, file) for part in parts]
-        _require_free(files, force=force)  # check again, because the copy can take minutes
+        require_free(files, force=force)  # check again, because the copy can take minutes
         for part, target in zip(parts, files, strict=True):
             part.replace(target)
     return list(map(ExportedDisk, files, sizes))
@@ -142,9 +142,22 @@ async def export_drives(observer: Observer, choice: DiskChoice, files: dict[str,
                 raise Failure(Exit.REFUSED, f"the disks of {choice.name} have just changed", "export it again")
             targets = [files[disk.definition.drive] for disk in readers]
             parts = [_new_part(stack, target) for target in targets]
-            await _copy(readers, parts, targets, percent)
+            await _copy(list(readers.values()), parts, targets, percent)
         for part, target in zip(parts, targets, strict=True):
             (await _convert(stack, part, target)).replace(target)
+
+
+async def export_one(reader: DiskReader, file: Path, percent: Percent, *, force: bool) -> ExportedDisk:
+    """Write a disk that is open and does not change to a file, as `export` does. Raises Failure."""
+    _require_writer(file)
+    require_free([file], force=force)
+    with contextlib.ExitStack() as stack:
+        part = _new_part(stack, file)
+        (size,) = await _copy([reader], [part], [file], percent)
+        part = await _convert(stack, part, file)
+        require_free([file], force=force)
+        part.replace(file)
+    return ExportedDisk(file, size)
 
 
 def _needs_conversion(file: Path) -> bool:
@@ -161,7 +174,8 @@ def _require_vhd_size(title: str, size: int) -> None:
         raise Failure(Exit.REFUSED, f"{title} is too large for a VHD file", "export it to a .vhdx file")
 
 
-def _require_free(files: list[Path], *, force: bool) -> None:
+def require_free(files: list[Path], *, force: bool) -> None:
+    """Raise Failure REFUSED if one of the files exists, unless `force` is set."""
     for file in files:
         if file.exists() and not force:
             raise Failure(Exit.REFUSED, f"{file} already exists", "choose another name, or overwrite it with --force")
@@ -175,16 +189,16 @@ def _new_part(stack: contextlib.ExitStack, file: Path) -> Path:
     return part
 
 
-async def _copy(readers: dict[VmDisk, DiskReader], parts: list[Path], files: list[Path], percent: Percent) -> list[int]:
+async def _copy(readers: list[DiskReader], parts: list[Path], files: list[Path], percent: Percent) -> list[int]:
     """Write each disk to its part, as a fixed VHD if its file is one, or else raw. Return the disks' sizes in bytes."""
-    meter = PercentMeter(sum(reader.tree.blocks for reader in readers.values()), percent)
+    meter = PercentMeter(sum(reader.tree.blocks for reader in readers), percent)
     sizes = []
     done = 0
-    for (disk, reader), part, file in zip(readers.items(), parts, files, strict=True):
+    for reader, part, file in zip(readers, parts, files, strict=True):
         as_vhd = output_options(file) == TO_FIXED
         size = -(-reader.tree.blocks * BLOCK_BYTES // MIB) * MIB
         if as_vhd:
-            _require_vhd_size(disk.title, size)
+            _require_vhd_size(f"the disk for {file}", size)
         try:
             with part.open("wb") as opened:
                 opened.truncate(size)

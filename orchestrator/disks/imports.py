@@ -48,12 +48,13 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import luns
 from orchestrator.operate.guest_quorum import require_quorum_without
+from orchestrator.operate.lun_blocks import CHUNK_BLOCKS, next_mapped
 from orchestrator.operate.vm_disk import VmDisk, choose_disks, session
 from orchestrator.waiting import waiting_for
 
 from .holds import confirm, holding
 from .percent import Percent, PercentMeter, no_percent
-from .stored_disk import CHUNK_BLOCKS, next_mapped, stored_tree
+from .stored_disk import stored_tree
 
 _READ_RESERVATION: Final = PersistentReserveIn(ReserveIn.READ_RESERVATION)
 MIB: Final = 1 << 20

@@ -7,6 +7,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
+from pathlib import Path
 from typing import Final
 
 from hvcluster.v1 import san_pb2
@@ -15,6 +16,7 @@ from model.errors import Exit, Failure
 from model.formats.wording import format_size
 from model.history.invariants import ExecutedCommand
 from model.storage.scsi import ReservationType
+from orchestrator.driver.local import Local
 from runtime.rpc import channels
 
 from .inventory import Row
@@ -91,6 +93,8 @@ class ArrayStatus:
     targets: tuple[san_pb2.SanTarget, ...] = ()
     tallies: dict[int, san_pb2.SanTally] = field(default_factory=dict)
     """I/O statistics by LUN."""
+    folder: Path | None = None
+    """The folder with the LUNs' files, in a lab of local processes."""
 
 
 async def query(observer: Observer) -> ArrayStatus:
@@ -110,6 +114,7 @@ async def query(observer: Observer) -> ArrayStatus:
         dict(counters.counters),
         tuple(targets.targets),
         dict(counters.luns),
+        observer.driver.directory.data("array") if isinstance(observer.driver, Local) else None,
     )
 
 
@@ -169,6 +174,7 @@ def luns(status: ArrayStatus) -> list[Row]:
             "Reservation": _type(row.type),
             "Registrations": len(row.registrations),
             "Initiators": ", ".join(row.initiators),
+            "File": None if status.folder is None else str(status.folder / f"lun-{row.lun}.blocks"),
             **_statistics(status.tallies.get(row.lun, san_pb2.SanTally())),
         }
         for row in status.luns
@@ -237,7 +243,7 @@ class Listing:
 
 
 LISTINGS: Final = {
-    "luns": Listing(luns, ("LUN", "Size", "Use", "Reservation", "Registrations"), (*STATISTICS, "Initiators")),
+    "luns": Listing(luns, ("LUN", "Size", "Use", "Reservation", "Registrations"), (*STATISTICS, "Initiators", "File")),
     "targets": Listing(targets, ("Target", "Transport", "Portal", "Group", "LUNs")),
     "sessions": Listing(sessions, ("Session", "Initiator", "Port", "Transport", "Commands"), (*STATISTICS, "Peer")),
     "reservations": Listing(reservations, ("LUN", "Initiator", "Port", "Key", "Meaning", "Holds")),

@@ -9,8 +9,9 @@ from typing import Final, NamedTuple
 from model import operations as op
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.errors import NOT_EMULATED, Exit, Failure
-from model.formats.wording import format_size
-from orchestrator.observe.observer import POLL_S, Observer
+from model.formats.wording import format_size, listed
+from model.status.lun_survey import LunKind, LunSurvey
+from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 
 from . import luns
@@ -22,6 +23,7 @@ from .steps import Caller, run
 
 ADDRESS_TIMEOUT_S: Final = 5.0
 """How long to wait for the switch to open a new VM's port. It polls the nodes every two seconds."""
+_NOTHING_NEW: Final = LunSurvey(LunKind.BLANK)
 
 
 async def current(observer: Observer) -> Snapshot:
@@ -40,6 +42,7 @@ class StartedOperation(NamedTuple):
     text: str | None
     lun: LunId | None = None
     blocks: int = 0
+    found: LunSurvey = _NOTHING_NEW
 
 
 async def start_on_lun(observer: Observer, operation: op.LunOperation, wait_s: float | None = None) -> StartedOperation:
@@ -50,9 +53,15 @@ async def start_on_lun(observer: Observer, operation: op.LunOperation, wait_s: f
     if wanted is None:
         request = OutgoingRequest(observer, operation)
         return StartedOperation(request, await request.started(wait_s))
+    found = _NOTHING_NEW
+    if wanted[0] is not None and luns.needs_survey(snapshot, wanted[0]):
+        found = await luns.survey(observer, snapshot, wanted[0])
+        op.require_no_overwrite(operation, wanted[0], found)
+    operation = op.with_contents(operation, found)
     async with luns.provided(observer, snapshot, *wanted) as lun:
         request = OutgoingRequest(observer, operation if wanted[0] is not None else op.on_lun(operation, lun))
-        return StartedOperation(request, await request.started(wait_s), lun, luns.sizes(snapshot).get(lun, wanted[1]))
+        blocks = luns.sizes(snapshot).get(lun, wanted[1])
+        return StartedOperation(request, await request.started(wait_s), lun, blocks, found)
 
 
 @run.register
@@ -80,8 +89,31 @@ async def _address(observer: Observer, vm: str) -> str:
 @run.register
 async def _add_disk(operation: op.AddDisk | op.AddVolume, caller: Caller) -> OperationResult:
     started = await start_on_lun(caller.observer, operation)
-    await caller.observer.poll_all()
-    return OperationResult(f"{started.text} ({format_size(started.blocks * BLOCK_BYTES)})")
+    lun = started.lun
+    found = started.found
+    assert lun is not None, "the operation names its LUN"
+    text = f"{started.text or await started.request.result()} ({format_size(started.blocks * BLOCK_BYTES)})"
+    if found.disks or found.kind is LunKind.OTHER:
+        text += f"; it {found.describe()}"
+    snapshot = await caller.observer.poll_all()
+    if found.kind is LunKind.VOLUME and isinstance(operation, op.AddDisk):
+        return OperationResult(text, "use it as a volume again", f"hvc add volume {lun}")
+    if found.disks:
+        snapshot = await caller.observer.until(lambda now: _is_read(now, lun), f"the mount of LUN {lun}", REQUEST_S)
+    if problem := dict(snapshot.definition.catalog_problems).get(lun):
+        remedy = f"it stays in the cluster until you run `hvc remove disk {lun}`"
+        raise Failure(Exit.REFUSED, problem, remedy, code="failed")
+    vms = [vm.name for vm in snapshot.definition.unregistered_vms if lun in vm.luns]
+    if not vms:
+        return OperationResult(text)
+    text += f"; {listed(vms)} {'awaits' if len(vms) == 1 else 'await'} registration"
+    return OperationResult(text, f"register {vms[0]}", f"hvc register vm {shlex.quote(vms[0])}")
+
+
+def _is_read(snapshot: Snapshot, lun: LunId) -> bool:
+    """Return True if the cluster has found disks on a LUN, or a problem."""
+    cluster = snapshot.definition
+    return lun in dict(cluster.catalog_problems) or any(disk.lun == lun for _, disk in cluster.virtual_disks())
 
 
 @run.register

@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 
 from model import operations as op
+from model.cluster.vocabulary import LunId
 from model.errors import Failure, not_emulated
 from model.status import health
 from model.values import replace
@@ -26,16 +27,18 @@ async def _new_cluster(operation: op.NewCluster, caller: Caller) -> OperationRes
     if snapshot.definition.bare and not snapshot.is_wiped:
         with contextlib.suppress(Failure):  # the refusal of the hosts says more than a timeout
             snapshot = await observer.until(_knows_hosts, "the hosts to find each other", START_S)
-    text = await send(observer, with_luns(operation, snapshot))
+    text = await send(observer, await with_luns(observer, operation, snapshot))
     return await _settled(observer, text, f"{operation.name} to form")
 
 
-def with_luns(operation: op.NewCluster, snapshot: Snapshot) -> op.NewCluster:
+async def with_luns(observer: Observer, operation: op.NewCluster, snapshot: Snapshot) -> op.NewCluster:
     """Return the operation with the LUNs that the cluster may take. Raises Failure if the array did not reply."""
     if operation.no_storage:
         return operation
     sizes = luns.sizes(snapshot)
-    return replace(operation, lun_blocks={str(row.lun): sizes[row.lun] for row in snapshot.addable_luns()})
+    addable = [LunId(row.lun) for row in snapshot.addable_luns()]
+    with_data = [str(lun) for lun in addable if not (await luns.survey(observer, snapshot, lun)).may_become_witness]
+    return replace(operation, lun_blocks={str(lun): sizes[lun] for lun in addable}, luns_with_data=tuple(with_data))
 
 
 @run.register

@@ -1,4 +1,4 @@
-"""Create, grow and delete the LUNs that a running cluster needs for a new disk, volume or witness."""
+"""Survey, create, grow and delete the LUNs that a running cluster needs for a new disk, volume or witness."""
 
 from __future__ import annotations
 
@@ -9,11 +9,14 @@ from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import LunId
 from model.errors import Exit, Failure
+from model.operations import uses_lun
+from model.status.lun_survey import LunSurvey
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from runtime.rpc import channels
 
-from .vm_disk import TIMEOUT_S
+from .lun_blocks import ArrayLun
+from .vm_disk import TIMEOUT_S, session
 
 
 def sizes(snapshot: Snapshot) -> dict[int, int]:
@@ -53,10 +56,31 @@ async def ensure(observer: Observer, snapshot: Snapshot, lun: LunId | None, bloc
 
     The array is asked even for an existing LUN, so that the operator who has just created it cannot delete it again.
     """
-    row = snapshot.lun(lun) if lun in sizes(snapshot) and lun is not None else None
+    existing = sizes(snapshot)
+    if lun is not None:
+        require_presented(snapshot, lun)
+        blocks = existing.get(lun, blocks)
+    return await create(observer, blocks, lun)
+
+
+def require_presented(snapshot: Snapshot, lun: LunId) -> None:
+    """Raise Failure REFUSED if a LUN exists, and belongs to other hosts."""
+    row = snapshot.lun(lun)
     if row is not None and {initiator_name(node.name) for node in snapshot.definition.nodes}.isdisjoint(row.initiators):
         raise Failure(Exit.REFUSED, f"LUN {lun} is not presented to this cluster's nodes", "see `hvc get luns`")
-    return await create(observer, blocks if row is None else row.blocks, lun)
+
+
+async def survey(observer: Observer, snapshot: Snapshot, lun: LunId) -> LunSurvey:
+    """Return what an existing LUN holds. Raises Failure if it cannot be read, or belongs to other hosts."""
+    require_presented(snapshot, lun)
+    async with session(observer, lun) as path:
+        return await ArrayLun(path, lun).survey(sizes(snapshot)[lun])
+
+
+def needs_survey(snapshot: Snapshot, lun: LunId) -> bool:
+    """Return True if a LUN exists, and the cluster does not know what it holds."""
+    cluster = snapshot.definition
+    return lun in sizes(snapshot) and not uses_lun(cluster, lun) and lun not in cluster.former_witness_luns
 
 
 @contextlib.asynccontextmanager
@@ -76,5 +100,10 @@ async def undo(observer: Observer, lun: LunId, error: Failure) -> None:
     The code "failed" is no refusal: the LUN has a new VM, which did not start.
     """
     if error.status is not Exit.TIMEOUT and error.code not in ("", "failed"):
-        admin = observer.san_stub(await observer.san_address())
-        await channels.unary(admin.DeleteLun, san_pb2.LunDeleteRequest(lun=lun, undo=True), TIMEOUT_S)
+        await delete_new(observer, lun)
+
+
+async def delete_new(observer: Observer, lun: LunId) -> None:
+    """Delete a LUN that this command has created, unless another operator has asked for it."""
+    admin = observer.san_stub(await observer.san_address())
+    await channels.unary(admin.DeleteLun, san_pb2.LunDeleteRequest(lun=lun, undo=True), TIMEOUT_S)

@@ -57,7 +57,7 @@ async def provide_witness(
         return operation, None, ""
     if wanted is not None and wanted.kind is not None:
         return operation, wanted, await _provide_server(observer, wanted)
-    lun, created = await _provide_lun(observer, None if wanted is None else wanted.lun)
+    lun, created = await _provide_lun(observer, operation, None if wanted is None else wanted.lun)
     return op.SetQuorum(operation.witness, str(lun)), WitnessResource(lun), created
 
 
@@ -86,8 +86,10 @@ async def _provide_server(observer: Observer, resource: WitnessResource) -> str:
     return f"started {resource.server}" if await witness_servers.start(driver, resource) else ""
 
 
-async def _provide_lun(observer: Observer, lun: LunId | None) -> tuple[LunId, str]:
-    """Create a new or missing LUN. Return it, and what was created. An existing LUN is left as it is."""
+async def _provide_lun(observer: Observer, operation: op.SetQuorum, lun: LunId | None) -> tuple[LunId, str]:
+    """Create a new or missing LUN. Return it, and what was created. Raises Failure if the LUN holds data."""
     snapshot = await observer.poll_all()
+    if lun is not None and luns.needs_survey(snapshot, lun):
+        op.require_no_overwrite(operation, lun, await luns.survey(observer, snapshot, lun))
     lun = await luns.ensure(observer, snapshot, lun, LARGE_LUN_BYTES // BLOCK_BYTES)
     return lun, "" if lun in luns.sizes(snapshot) else f"created LUN {lun}"

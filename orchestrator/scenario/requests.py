@@ -77,7 +77,7 @@ class StepRequests:
         if isinstance(operation, op.SetQuorum):
             return (await provide_witness(observer, operation))[0]
         if isinstance(operation, op.NewCluster):
-            return with_luns(operation, await observer.poll_all())
+            return await with_luns(observer, operation, await observer.poll_all())
         if isinstance(operation, op.RemoveVm):
             await self._read_back_before_stop(operation.name)
         if isinstance(operation, op.Offline):
@@ -87,6 +87,8 @@ class StepRequests:
         snapshot = await layout.current(observer)
         operation = op.measured(operation, snapshot.definition, luns.sizes(snapshot))
         wanted = op.lun_wanted(operation, snapshot.definition)
+        if wanted is not None and wanted[0] is not None and luns.needs_survey(snapshot, wanted[0]):
+            return op.with_contents(operation, await luns.survey(observer, snapshot, wanted[0]))
         if wanted is None or wanted[0] in luns.sizes(snapshot):
             return operation
         return op.on_lun(operation, await luns.create(observer, max(wanted[1], LUN_BYTES // BLOCK_BYTES), wanted[0]))

@@ -25,9 +25,8 @@ from typing import Final
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.formats import canonical_json
 from runtime.process import durable_files, sqlite_files
+from runtime.process.lun_file import LOCK_FILE, LunFile, segments
 from san.core.interface import ArrayImage, LunImage
-
-from .lun_file import LunFile, segments
 
 FORMAT: Final = 2
 MAX_CACHED_BLOCKS: Final = 65_536  # 32 MiB, as on a small array; a full cache is flushed
@@ -99,7 +98,7 @@ class Media:
     # -- opening ---------------------------------------------------------------------------------------------------
 
     def _take_lock(self) -> int:
-        path = self._directory / "lock"
+        path = self._directory / LOCK_FILE
         lock = os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600)
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)

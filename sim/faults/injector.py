@@ -363,20 +363,27 @@ class FaultInjector:
         if isinstance(operation, op.SetQuorum) and operation.witness.startswith("disk"):
             operation.check()
             witness = operation.resource(cluster, world.initial)
-            return replace(
-                operation, disk=str(self._lun(None if witness is None else witness.lun, world.witness_blocks))
-            )
+            lun = self._lun(None if witness is None else witness.lun, world.witness_blocks)
+            if not op.uses_lun(cluster, lun) and lun not in cluster.former_witness_luns:
+                op.require_no_overwrite(operation, lun, world.array.media[lun].survey())
+            return replace(operation, disk=str(lun))
         if isinstance(operation, op.NewCluster):
             blocks = {str(lun): image.blocks for lun, image in world.array.images.items()}
-            return replace(operation, lun_blocks=blocks, known_epoch=world.layout.epoch)
+            with_data = (lun for lun, medium in world.array.media.items() if not medium.survey().may_become_witness)
+            return replace(
+                operation, lun_blocks=blocks, known_epoch=world.layout.epoch, luns_with_data=tuple(map(str, with_data))
+            )
         if not isinstance(operation, op.LunOperation):
             return operation
         operation.check()
         operation = op.measured(operation, cluster, {lun: image.blocks for lun, image in world.array.images.items()})
         wanted = op.lun_wanted(operation, cluster)
-        return (
-            operation if wanted is None or wanted[0] in world.array.images else op.on_lun(operation, self._lun(*wanted))
-        )
+        if wanted is None:
+            return operation
+        if wanted[0] is None or wanted[0] not in world.array.images:
+            return op.on_lun(operation, self._lun(*wanted))
+        # Unlike `hvc`, a scenario does not refuse a LUN with data, so that the nodes' own guard is tested.
+        return op.with_contents(operation, world.array.media[wanted[0]].survey())
 
     def _lun(self, lun: LunId | None, blocks: int) -> LunId:
         """Return a LUN, which is created if the array lacks it. None stands for a new one. Raises NoSuchTarget."""

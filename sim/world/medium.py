@@ -5,6 +5,7 @@ from __future__ import annotations
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES
+from model.status.lun_survey import LunSurvey, survey_lun
 
 ZEROS: Final = bytes(BLOCK_BYTES)
 
@@ -46,6 +47,10 @@ class SparseMedium:
         if len(blocks) < len(self._data):
             return {lba: self._data[lba] for lba in blocks if lba in self._data}
         return {lba: content for lba, content in self._data.items() if lba in blocks}
+
+    def survey(self) -> LunSurvey:
+        """Return what the LUN holds."""
+        return survey_lun(self.read, lambda: bool(self._data))
 
     def unmap(self, blocks: range) -> dict[int, bytes]:
         """Deallocate a range, which then reads as zeros. Return what it contained, by LBA."""

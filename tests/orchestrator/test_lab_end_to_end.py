@@ -325,7 +325,12 @@ def test_foreign_initiator_can_read_but_not_write_vm_disk(tmp_path: Path) -> Non
         (portal,) = [row for row in json.loads(lab.ok("get", "targets", "-o", "json")) if row["Transport"] == "iSCSI"]
         unit = f"iscsi://{portal['Portal']}/{portal['Target']}/2"
         address = {"portal": portal["Portal"], "target": portal["Target"], "lun": 2}
-        base = {"driver": "raw", "offset": 8192, "file": {"driver": "iscsi", "transport": "tcp", **address}}
+        base = {
+            "driver": "raw",
+            "offset": 65536,
+            "size": (16 << 20) - 65536 - 512,
+            "file": {"driver": "iscsi", "transport": "tcp", **address},
+        }
         read = [image, "-f", "vpc", "-r", "-c", "read 0 64k", "-c", "read 1M 64k", f"json:{json.dumps({'file': base})}"]
         assert subprocess.check_output(read, text=True, timeout=60).count("64 KiB") == 2
         command = [image, "-f", "raw", "-c", "write -P 1 1M 4k", unit]

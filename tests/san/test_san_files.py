@@ -9,11 +9,11 @@ import pytest
 from model.cluster.vocabulary import MAX_LUN_BLOCKS, Instant, LunId, PathName
 from model.storage.scsi import Nexus, ReservationType, Status
 from runtime.process import system
+from runtime.process.lun_file import SEGMENT_BYTES, LunFile
 from san.core.interface import JournalEntry, LunImage
 from san.target import command_journal as journal_module
 from san.target.backing_store import Media, MediaError
 from san.target.command_journal import CommandJournal
-from san.target.lun_file import SEGMENT_BYTES, LunFile
 
 LUN = LunId(2)
 A = Nexus("a", PathName("A"))

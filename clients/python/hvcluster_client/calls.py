@@ -1549,8 +1549,11 @@ class Calls(ABC):
     ) -> ActionResult:
         """Create a cluster from bare hosts.
 
-        Every unused LUN goes to Available Storage, except that the smallest of at least 512 MiB becomes the witness.
-        A lab has at most one cluster. `hvc up bare-hosts` starts a lab without one.
+        Every unused LUN goes to Available Storage, except that the smallest blank one of at least 512 MiB becomes
+        the witness. A lab has at most one cluster. `hvc up bare-hosts` starts a lab without one.
+
+        Hosts that were all wiped are bare too. All of them and the array must be up. The LUNs keep their virtual
+        disks, which `hvc add volume LUN` and `hvc add disk LUN` bring back.
 
         Args:
             name: The cluster's name.

@@ -140,8 +140,8 @@ def _add_host_routes(api: APIRouter, monitor: LabMonitor) -> None:
 
     @api.post("/windows/disks/{number}", tags=["windows"])
     async def windows_prepare_disk(number: int, steps: disk_steps.DiskSteps, as_node: AsNode = None) -> Object:
-        """Record that an unused LUN is online on a host, initialized, partitioned or formatted."""
-        disk_steps.prepare(await host_view(monitor.require_lab(), as_node), number, steps)
+        """Bring an unused LUN online on a host, or initialize or partition it. Clearing or formatting erases it."""
+        await disk_steps.prepare(await host_view(monitor.require_lab(), as_node), number, steps)
         return {}
 
     @api.post("/windows/entries/{kind}", tags=["windows"])

@@ -97,9 +97,13 @@ def export(source: str, file: Path, force: bool, as_json: bool, selector: LabSel
     qemu-img info -f vpc D1.vhd
     hvc vhd export data.vhdx copy.qcow2
     """
+    print_exported(export_files(selector, source, file, None, force=force), as_json=as_json)
+
+
+def print_exported(disks: list[ExportedDisk], *, as_json: bool) -> None:
+    """Print the name, format and size of each file."""
     from orchestrator.images import vhd_file
 
-    disks = export_files(selector, source, file, None, force=force)
     if as_json:
         click.echo(json.dumps([{"file": str(disk.file), "size": disk.size} for disk in disks]))
         return

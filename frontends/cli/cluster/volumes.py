@@ -1,6 +1,8 @@
-"""`hvc volume` and `hvc storage`: the state and space of Cluster Shared Volumes, and storage migration."""
+"""`hvc volume` and `hvc storage`: the state and space of Cluster Shared Volumes, storage migration, and whole LUNs."""
 
 from __future__ import annotations
+
+from pathlib import Path
 
 import click
 
@@ -8,16 +10,20 @@ from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.operations import add_commands
 from frontends.cli.terminal.options import LabSelector, lab_options, operate
+from model.operations import lun_number
+
+from . import lun_files
+from .vhd import FILE, FORCE, show_percent, until_stopped
 
 
 @click.group(cls=SuggestingGroup)
 def storage() -> None:
-    """Move a VM's disk to another LUN or volume."""
+    """Move a VM's disks, and export, import or erase a LUN."""
 
 
 @click.group(cls=SuggestingGroup)
 def volume() -> None:
-    """Control a shared volume and its space.
+    """Control a shared volume and its space, or read a LUN's file.
 
     `hvc get sharedvolume` shows whether a volume is online, and `hvc get csv -o wide` how each node reaches it.
 
@@ -42,3 +48,64 @@ def resume(vm: str, selector: LabSelector) -> None:
     from orchestrator.operate import volumes
 
     operate(selector, lambda observer: volumes.resume_vm(observer, vm))
+
+
+volume.add_command(lun_files.ls)
+volume.add_command(lun_files.check)
+volume.add_command(lun_files.extract)
+
+
+@storage.command("format")
+@click.argument("lun")
+@click.option("--force", is_flag=True, help="Erase the LUN although it holds something.")
+@lab_options
+def format_(lun: str, force: bool, selector: LabSelector) -> None:
+    """Erase a LUN that is outside the cluster or in Available Storage.
+
+    Without --force, this only says what the LUN holds, and exits with status 4 unless it is blank.
+
+    \b
+    hvc storage format 7
+    hvc storage format 7 --force
+    """
+    from orchestrator.disks.whole_luns import format_lun
+
+    operate(selector, lambda observer: until_stopped(format_lun(observer, lun, force=force)))
+
+
+@storage.command()
+@click.argument("lun", metavar="LUN|VOLUME")
+@click.argument("file", type=FILE)
+@FORCE
+@lab_options
+def export(lun: str, file: Path, force: bool, selector: LabSelector) -> None:
+    """Copy a whole LUN, with its disks, checkpoints and VMs, to a sparse file.
+
+    The VMs on the LUN must be off. A LUN of more than 8 TiB continues in FILE.1, FILE.2 and so on.
+
+    \b
+    hvc storage export Volume1 volume1.lun
+    """
+    from orchestrator.disks.whole_luns import export_lun
+
+    operate(selector, lambda observer: until_stopped(export_lun(observer, lun, file, show_percent, force=force)))
+
+
+@storage.command("import")
+@click.argument("file", type=FILE)
+@click.option("--lun", metavar="N", help="The number of the new LUN. Default: the first free one.")
+@lab_options
+def import_(file: Path, lun: str | None, selector: LabSelector) -> None:
+    """Copy a LUN's file to a new LUN.
+
+    FILE comes from `hvc storage export`, or is a LUN's file of a stopped lab. Afterwards, `hvc add volume` or
+    `hvc add disk` gives the cluster the disks on it.
+
+    \b
+    hvc storage import volume1.lun --lun 7
+    hvc add volume 7
+    """
+    from orchestrator.disks.whole_luns import import_lun
+
+    number = None if lun is None else lun_number(lun)
+    operate(selector, lambda observer: until_stopped(import_lun(observer, file, number, show_percent)))

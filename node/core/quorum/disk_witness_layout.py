@@ -10,14 +10,14 @@ import struct
 import zlib
 from functools import lru_cache
 
-from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, WITNESS_MAGIC, NodeId
 from model.formats.canonical_json import Malformed, dump, load, load_tagged
 from model.values import Value
 from node.core.interface.commands import COMMANDS, Command
 from node.core.interface.messages import Entry
 from node.core.interface.saved_state import RaftSnapshot
 
-MAGIC = b"HVWITN01"
+MAGIC = WITNESS_MAGIC
 RECORD_MAGIC = 0x4856_5245
 _HEADER = struct.Struct(">8sQQIIQQI")  # magic, epoch, term, vote, area, snapshot bytes, area blocks, snapshot checksum
 _RECORD = struct.Struct(">IQQQII")  # magic, epoch, index, term, payload bytes, payload checksum

@@ -46,7 +46,8 @@ def _new_cluster(operation: op.NewCluster, cluster: Cluster) -> Decision | Probe
     luns = [] if operation.no_storage else creation.unused_luns(definition, blocks)
     luns = [lun for lun in luns if database.disks.unavailable(lun) is None]
     wants_witness = creation.wants_witness(definition, len(nodes))
-    eligible = {lun: blocks[lun] for lun in luns if wants_witness and not database.disks.witness_problem(lun)}
+    blank = [lun for lun in luns if str(lun) not in operation.luns_with_data]
+    eligible = {lun: blocks[lun] for lun in blank if wants_witness and not database.disks.witness_problem(lun)}
     witness_lun = creation.automatic_witness(definition, eligible)
 
     ids = tuple(node.id for node in nodes)
@@ -63,7 +64,7 @@ def _new_cluster(operation: op.NewCluster, cluster: Cluster) -> Decision | Probe
         notes.append(f"the witness is {witness}")
         luns.remove(witness_lun)
     elif wants_witness:
-        why = "" if operation.no_storage else f", because no unused LUN has {creation.MIN_WITNESS_MIB} MiB"
+        why = "" if operation.no_storage else f", because no unused LUN has {creation.MIN_WITNESS_MIB} MiB and is blank"
         notes.append(f"it has no witness{why}")
     if luns:
         commands += map(PutDisk, luns)

@@ -1192,6 +1192,7 @@ class NewCluster(_message.Message):
     NO_STORAGE_FIELD_NUMBER: _builtins.int
     LUN_BLOCKS_FIELD_NUMBER: _builtins.int
     KNOWN_EPOCH_FIELD_NUMBER: _builtins.int
+    LUNS_WITH_DATA_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The cluster's name."""
     static_address: _builtins.str
@@ -1208,6 +1209,10 @@ class NewCluster(_message.Message):
     def lun_blocks(self) -> _containers.RepeatedCompositeFieldContainer[Global___Setting]:
         """The size of each LUN that the hosts can use."""
 
+    @_builtins.property
+    def luns_with_data(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
+        """Those of the LUNs that a witness must not overwrite."""
+
     def __init__(
         self,
         *,
@@ -1217,10 +1222,11 @@ class NewCluster(_message.Message):
         no_storage: _builtins.bool | None = ...,
         lun_blocks: _abc.Iterable[Global___Setting] | None = ...,
         known_epoch: _builtins.int | None = ...,
+        luns_with_data: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_known_epoch", b"_known_epoch", "_name", b"_name", "_no_storage", b"_no_storage", "_static_address", b"_static_address", "known_epoch", b"known_epoch", "name", b"name", "no_storage", b"no_storage", "static_address", b"static_address"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_known_epoch", b"_known_epoch", "_name", b"_name", "_no_storage", b"_no_storage", "_static_address", b"_static_address", "known_epoch", b"known_epoch", "lun_blocks", b"lun_blocks", "name", b"name", "no_storage", b"no_storage", "nodes", b"nodes", "static_address", b"static_address"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_known_epoch", b"_known_epoch", "_name", b"_name", "_no_storage", b"_no_storage", "_static_address", b"_static_address", "known_epoch", b"known_epoch", "lun_blocks", b"lun_blocks", "luns_with_data", b"luns_with_data", "name", b"name", "no_storage", b"no_storage", "nodes", b"nodes", "static_address", b"static_address"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__known_epoch: _TypeAlias = _typing.Literal["known_epoch"]  # noqa: Y015
     _WhichOneofArgType__known_epoch: _TypeAlias = _typing.Literal["_known_epoch", b"_known_epoch"]  # noqa: Y015

@@ -13,8 +13,12 @@ from pydantic import BaseModel, Field
 from frontends.api.script_session import report_difference
 from frontends.api.windows.disk_setup import DEFAULT_ALLOCATION_UNIT, RAW, DiskSetup, setup_of, store
 from frontends.api.windows.view import WindowsView
+from model.cluster.vocabulary import LunId
 from model.errors import Exit, Failure, not_emulated
+from model.status.lun_survey import LunKind
 from model.values import replace
+from orchestrator.disks.whole_luns import format_lun
+from orchestrator.operate import luns
 
 from . import storage
 
@@ -36,8 +40,8 @@ class DiskSteps(BaseModel):
     allocation_unit: int = DEFAULT_ALLOCATION_UNIT
 
 
-def prepare(view: WindowsView, number: int, steps: DiskSteps) -> None:
-    """Do the steps on one of the host's disks. Raises Failure."""
+async def prepare(view: WindowsView, number: int, steps: DiskSteps) -> None:
+    """Do the steps on one of the host's disks. Clearing or formatting a disk erases its LUN. Raises Failure."""
     disk = next((disk for disk in storage.disks(view) if disk["Number"] == number), None)
     if disk is None:
         raise Failure(Exit.NOT_FOUND, f"{view.host.name} has no disk {number}", "see Get-Disk")
@@ -45,7 +49,11 @@ def prepare(view: WindowsView, number: int, steps: DiskSteps) -> None:
         return
     if number not in [row.lun for row in view.snapshot.addable_luns()]:
         raise not_emulated(f"changing disk {number}, which is in use,", "prepare a disk before the cluster gets it")
+    found = await luns.survey(view.lab.observer, view.snapshot, LunId(number))
+    holds_data = found.kind not in (LunKind.BLANK, LunKind.VACATED, LunKind.WITNESS)
     setup = setup_of(view, number)
+    if holds_data:  # so that a script for new disks fails at Initialize-Disk or New-Partition
+        setup = setup.formatted()
     if steps.online is False:
         setup = replace(setup, online_on=tuple(host for host in setup.online_on if host != view.host.name))
     elif steps.online or steps.initialize:
@@ -59,6 +67,8 @@ def prepare(view: WindowsView, number: int, steps: DiskSteps) -> None:
         if steps.allocation_unit not in _ALLOCATION_UNITS:
             raise Failure(Exit.USAGE, "the allocation unit size is invalid", "use a power of 2 from 512 bytes to 2 MiB")
         setup = replace(setup, file_system=steps.file_system, label=steps.label, allocation_unit=steps.allocation_unit)
+    if holds_data and (steps.clear or steps.file_system):
+        await format_lun(view.lab.observer, str(number), force=True)
     store(view, number, setup)
     if steps.drive_letter is not None:
         report_difference("drive-letter-of-lun", f"Drive {setup.drive_letter}")

@@ -12,9 +12,11 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import Final
 
-from runtime.process import system
+from . import system
 
 SEGMENT_BYTES: Final = 8 << 40
+LOCK_FILE: Final = "lock"
+"""The file beside its LUNs that a running array keeps locked."""
 _FILL_BYTES: Final = 1 << 20
 
 
@@ -38,6 +40,21 @@ class LunFile:
                 self._files.append(os.open(path, os.O_RDWR | os.O_CREAT | os.O_CLOEXEC, 0o600))
             if os.fstat(self._files[index]).st_size < length:
                 os.ftruncate(self._files[index], length)
+
+    def open_read_only(self, max_size: int) -> int:
+        """Open the segments up to the first that is missing or short, and return their size in bytes."""
+        size = 0
+        for path, full_length in segments(self._path, max_size):
+            if not path.is_file():
+                break
+            self._files.append(os.open(path, os.O_RDONLY | os.O_CLOEXEC))
+            length = os.fstat(self._files[-1]).st_size
+            if length > full_length:
+                raise OSError(errno.EFBIG, "too large for one segment of a LUN", str(path))
+            size += length
+            if length < full_length:
+                break
+        return size
 
     def close(self) -> None:
         while self._files:
