@@ -45,7 +45,7 @@ SECTIONS: Final[dict[str, tuple[str, ...]]] = {
         "cluster.nodes:drain", "cluster.nodes:resume", "cluster.nodes:stop", "cluster.nodes:update",
         "cluster.settings:set_", "cluster.nodes:add", "cluster.nodes:remove", "cluster.checkpoints:checkpoint",
         "cluster.checkpoints:restore", "cluster.volumes:volume", "cluster.volumes:storage", "cluster.vhd:vhd",
-        "cluster.vm:vm", "lab.pwsh:pwsh",
+        "cluster.vm:vm", "cluster.vm:register", "lab.pwsh:pwsh",
     ),
     "Analyse": (
         "lab.assess:assess", "lab.scenarios:run", "sim:sim", "lab.explain:explain", "lab.importer:import_",

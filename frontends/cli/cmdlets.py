@@ -86,6 +86,7 @@ _COMMANDS: Final = {
     "vhd grow": "Resize-VHD",
     "vm export": "Export-VM",
     "vm import": "Import-VM",
+    "register vm": "Import-VM",
     "vm rename": "Rename-VM",
     "checkpoint rename": "Rename-VMSnapshot",
     "checkpoint export": "Export-VMSnapshot",

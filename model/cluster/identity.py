@@ -25,6 +25,7 @@ LUN_PATH: Final = re.compile(r"(\\\\\?\\Volume\{[^\\]+\})\\.+", re.IGNORECASE)
 UNC_PATH: Final = re.compile(r"\\\\[\w.-]+\\[^\\]+\\.+")
 ADMIN_SHARE_PATH: Final = re.compile(r"\\\\([\w.-]+)\\([A-Za-z])\$(\\.*)")
 """The groups are the host, its drive's letter, and the path on that drive."""
+GUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 SUBNET_MASK: Final = "255.255.255.0"
 CLIENT_BUS: Final = "A"
 """The network that has the cluster's own address."""

@@ -13,10 +13,10 @@ from typing import Annotated, Any, Final, TypeAlias
 
 from msgspec import field
 
-from model.cluster.definition import MAX_GUEST_PORTS, ClusterDefinition, Role, VirtualDisk
+from model.cluster.definition import ClusterDefinition, Role, VirtualDisk
 from model.cluster.guest_setup import GuestSetup
 from model.cluster.holds import Purpose
-from model.cluster.identity import find_vhd, lun_at, vhd_files, volume_at
+from model.cluster.identity import GUID, find_vhd, lun_at, vhd_files, volume_at
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, MAX_LUNS, LunId
 from model.errors import Exit, Failure, find
 from model.formats.sizes import parse_size
@@ -27,8 +27,6 @@ from .definition import MEASURED, SET, Cli, GroupName, Operation, Ref, Spec, VmN
 
 NEW_LUN: Final = "new"
 MIN_DISK_BYTES: Final = 1 << 20
-_PORT: Final = re.compile(r"[1-9][0-9]{0,4}")
-_GUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 _LUN: Final = re.compile(r"\s*(?:cluster disk|lun)?\s*([0-9]+)\s*", re.IGNORECASE)
 
 _NewDisk: TypeAlias = Annotated[
@@ -163,7 +161,7 @@ class AddVm(Operation):
         blocks_of(self.size)
         vm_settings.parsed({"Memory.Startup": self.memory})
         vm_settings.parsed(self.settings)
-        if self.vm_id and not _GUID.fullmatch(self.vm_id):
+        if self.vm_id and not GUID.fullmatch(self.vm_id):
             raise usage(f"the VM's id {self.vm_id[:80]!r} is not a GUID in lower case", "import it with a new id")
         if self.image and not self.disk:
             raise usage("a VM with an image needs its disk", "leave out --no-disk")
@@ -171,9 +169,43 @@ class AddVm(Operation):
             raise usage("only a VM with an image has an environment, user data or a choice of devices", "add --image")
         if self.ports and not self.image:
             raise usage("only a VM with an image has ports", "add --image")
-        valid = {port for port in self.ports if _PORT.fullmatch(port) and int(port) <= 65535}
-        if len(valid) != len(self.ports) or len(valid) > MAX_GUEST_PORTS:
-            raise usage(f"ports must be at most {MAX_GUEST_PORTS} different numbers from 1 to 65535")
+        real_settings.check_ports(self.ports)
+
+
+class RegisterVm(Operation):
+    """Register in place a VM that is on a LUN, but not in the cluster.
+
+    `hvc status` lists such VMs after forced quorum, and after a LUN with files was added. The VM has its settings,
+    disks and checkpoints, and in its own lab also its id. Its cluster role is new, and a saved state is discarded.
+
+    Raises:
+        NOT_FOUND: The lab has no such unregistered VM, node or virtual switch.
+        REFUSED: The name or id is taken, a disk or switch is missing, a setting is invalid, a VM with an image is not
+            trusted, the VM failed to start, or the cluster has no quorum or is a guest cluster.
+        USAGE: Several unregistered VMs have that name.
+    """
+
+    vm: Annotated[str, Ref.NEW, Cli(metavar="VM"), "The name of the unregistered VM, or the path of its first disk."]
+    name: Annotated[str | None, Ref.NEW, "Another name for the VM. Its files keep their paths."] = None
+    node: Annotated[str | None, Ref.NODE, "The first owner. Default: the node with the fewest VMs."] = None
+    clustered: Annotated[
+        bool,
+        Cli("--no-role", help="Give the VM no cluster role, so that it stays on its host."),
+        "Give the VM a cluster role, so that it fails over.",
+    ] = True
+    start: Annotated[bool, "Bring the VM online, and wait until it runs."] = False
+    switch: Annotated[str | None, 'The virtual switch in place of a missing one, or "" to disconnect.'] = None
+    skip_missing_disks: Annotated[bool, "Remove the drives whose disks are missing."] = False
+    new_id: Annotated[bool, "Give the VM a new id."] = False
+    trust: Annotated[bool, "Allow a VM with an image, which starts QEMU with its disks."] = False
+
+    SPEC = Spec(
+        "group",
+        "register vm",
+        {"vm": "Payroll"},
+        ("hvc register vm Payroll --start", "hvc register vm Web --name OldWeb --no-role"),
+        on_bare_hosts=True,
+    )
 
 
 class RemoveVm(Operation):

@@ -122,7 +122,7 @@ class LabNames:
             return self
         operation, definition = action.operation, self.definition
         names = replace(self, added_luns=(*self.added_luns, *_luns(action.names(op.Ref.DISK))))
-        if isinstance(operation, op.AddVm | op.RenameVm):
+        if isinstance(operation, op.AddVm | op.RegisterVm | op.RenameVm):
             return replace(names, vms=tuple(dict.fromkeys((*self.vms, *action.names(op.Ref.NEW)))))
         if isinstance(operation, op.AddVolume):
             free = (name for number in count(1) if (name := f"Volume{number}") not in self.of_ref(op.Ref.VOLUME))

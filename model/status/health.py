@@ -14,9 +14,11 @@ A lab is healthy when:
 - every group that should be online is Online, runs on its owner and nowhere else, and is served, as
   `model.status.served` defines it;
 - no Cluster Shared Volume is full, failed, paused or unavailable on a member, or offline while a VM needs it;
+- the catalog of every LUN can be used;
 - every guest cluster is healthy. Scenarios and chaos runs check each cluster separately instead.
 
-Evicted nodes, and groups that an operator took offline or paused, are ignored.
+Evicted nodes, and groups that an operator took offline or paused, are ignored. So are the VMs that await
+registration, which `model.status.unregistered` names next to the verdict.
 Bare hosts are healthy if they could form a cluster.
 """
 
@@ -107,6 +109,8 @@ def problems(lab: LabState) -> list[HealthProblem]:
     found += [HealthProblem(loss.subject, loss.text) for loss in redundancy.lost_links(lab.cluster, unreachable)]
     full = (volume for volume in view.volumes if volume.space.full)
     found += [_lasts(v.name, "full, and a failover does not help", space.remedy(v.name, v.space)) for v in full]
+    for lun, text in lab.cluster.definition.catalog_problems:
+        found.append(HealthProblem(f"LUN {lun}", text, needs_operator=True))
     for volume in view.volumes:
         found += _volume_problems(lab.cluster, volume)
     found += _group_problems(lab)

@@ -27,6 +27,11 @@ def label_of_copy(label: Label) -> Label:
     return replace(label, lab=lab_signature(f"a copy from {label.lab.hex()}"))
 
 
+def is_translated(disk_id: int) -> bool:
+    """Return True for the id of a disk that came on a foreign or copied LUN."""
+    return disk_id >= _FIRST_ID
+
+
 class NewSignature(Value):
     """The translation of what the lab with the signature `old_lab` wrote, for use as `lun`."""
 

@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+import re
+from collections.abc import Mapping, Sequence
 from typing import Any, Final
 
 import msgspec
 
-from model.cluster.definition import MAX_REAL_DISKS, Role, VirtualDisk
+from model.cluster.definition import MAX_GUEST_PORTS, MAX_REAL_DISKS, Role, VirtualDisk
 from model.cluster.guest_setup import SATA, GuestSetup
 from model.cluster.vm import Vm
 from model.errors import Exit, Failure, not_emulated
@@ -23,6 +24,7 @@ ISO_REMEDY: Final = (
     "use iso_image in the lab file or `hvc add vm --iso`, "
     "or copy the ISO into a virtual disk with `hvc vhd import` and give that disk's path"
 )
+_PORT: Final = re.compile(r"[1-9][0-9]{0,4}")
 _APPLIED: Final = {
     "": ("Generation",),
     "Firmware": ("BootOrder",),
@@ -52,6 +54,13 @@ def parsed_setup(values: Mapping[str, Any]) -> GuestSetup:
     return setup
 
 
+def check_ports(ports: Sequence[str]) -> None:
+    """Raise Failure (USAGE) unless these are valid TCP ports for a guest."""
+    valid = {port for port in ports if _PORT.fullmatch(port) and int(port) <= 65535}
+    if len(valid) != len(ports) or len(valid) > MAX_GUEST_PORTS:
+        raise Failure(Exit.USAGE, f"ports must be at most {MAX_GUEST_PORTS} different numbers from 1 to 65535")
+
+
 def treatment(key: str) -> str:
     """Return whether a value other than the default is "applied", "stored" or "refused"."""
     part, _, name = key.rpartition(".")
@@ -62,10 +71,16 @@ def treatment(key: str) -> str:
 
 
 def check(role: Role) -> None:
-    """Raise Failure (not emulated) if QEMU runs the VM, but cannot give its guest a setting or device."""
+    """Raise Failure (not emulated) if QEMU runs the VM, but cannot give its guest a setting or device.
+
+    The ports and the setup may have come with a disk on a foreign LUN. Invalid ones raise Failure (USAGE).
+    """
     vm = role.vm
+    check_ports([str(port) for port in vm.ports])
     if vm.setup is None:
         return
+    for _, text, remedy in vm.setup.problems():
+        raise Failure(Exit.USAGE, text, remedy)
     plain = replace(role, vm=Vm(image=vm.image, setup=vm.setup))
     for key in vm_settings.given_keys(role):
         default = vm_settings.value(plain, key)

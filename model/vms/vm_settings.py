@@ -14,7 +14,7 @@ Set-VMHardDiskDrive, Set-VMNetworkAdapter and Set-VMNetworkAdapterVlan; "Plan fo
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
+from collections.abc import Container, Mapping
 from typing import Any, Final
 
 from model.cluster import identity
@@ -28,6 +28,7 @@ from model.cluster.vm import (
     WINDOWS_PATH,
     Setting,
     SettingValue,
+    Vm,
 )
 from model.errors import Exit, Failure
 from model.formats.sizes import parse_size
@@ -232,6 +233,7 @@ def _all_settings() -> dict[str, dict[str, Setting]]:
 SETTINGS: Final[Mapping[str, Mapping[str, Setting]]] = _all_settings()
 """The settings by part, or by kind of device."""
 _KEY: Final = re.compile(r"(?:([a-z]+)(0|[1-9][0-9]{0,2})?\.)?([a-z]+)")
+_DEVICE: Final = re.compile(rf"(?:{'|'.join(MAX_DEVICES)})(?:0|[1-9][0-9]{{0,2}})")
 _BY_LOWER_CASE: Final = {(part.lower(), name.lower()): (part, name) for part in SETTINGS for name in SETTINGS[part]}
 KEYS: Final = tuple(
     f"{part}{'0' * (part in MAX_DEVICES)}.{name}".lstrip(".") for part, name in _BY_LOWER_CASE.values()
@@ -258,6 +260,36 @@ def parsed(settings: Mapping[str, Any]) -> dict[str, SettingValue]:
             raise Failure(Exit.USAGE, f"{str(raw)[:80]!r} is not valid for {key}", f"use {rule(setting_of(key))}")
         found[key] = new
     return found
+
+
+def is_valid(setting: Setting, stored: SettingValue) -> bool:
+    """Return True if a `Vm` may hold this value for a setting."""
+    given = stored * MB if setting.is_size and isinstance(stored, int) else stored
+    return type(stored) is type(setting.default) and _parse(setting, given) == given
+
+
+def invalid_stored_key(vm: Vm) -> str:
+    """Return a key of `vm.stored` that no operation could have stored with its value, or "".
+
+    The other functions here rely on there being none, so check this for a VM from outside.
+    """
+    for key, stored in vm.stored:
+        part, _, name = key.rpartition(".")
+        setting = SETTINGS.get(kind_of(part), {}).get(name)
+        if key == _DEVICES:
+            valid = isinstance(stored, tuple) and _are_devices(stored)
+        else:
+            is_part = _are_devices((part,)) if kind_of(part) in MAX_DEVICES else part in SETTINGS
+            valid = is_part and setting is not None and is_valid(setting, stored)
+        if not valid:
+            return key or "stored"
+    return ""
+
+
+def _are_devices(ids: tuple[str, ...]) -> bool:
+    kinds = [kind_of(device) for device in ids]
+    fit = all(kinds.count(kind) <= limit for kind, limit in MAX_DEVICES.items())
+    return fit and len(set(ids)) == len(ids) and all(map(_DEVICE.fullmatch, ids))
 
 
 def _remedy_for_unknown(key: str) -> str:
@@ -327,7 +359,8 @@ def values(cluster: ClusterDefinition, role: Role) -> dict[str, dict[str, Any]]:
         }
         for part in parts
     }
-    own, folder = found[""], f"{identity.disk_path(cluster, role.disk.lun)}\\{role.name}"
+    own = found[""]
+    folder = default_folder(cluster, role)
     own["Version"] = own["Version"] or VERSIONS.get(cluster.properties.profile, "")
     own["CheckpointType"] = own["CheckpointType"] or ("Production" if float(own["Version"] or 0) >= 6 else "Standard")
     for name in FOLDERS:
@@ -343,6 +376,11 @@ def values(cluster: ClusterDefinition, role: Role) -> dict[str, dict[str, Any]]:
     return {part: settings for part, settings in found.items() if settings}
 
 
+def default_folder(cluster: ClusterDefinition, role: Role) -> str:
+    """Return the folder of a VM whose Path is not set."""
+    return f"{identity.disk_path(cluster, role.disk.lun)}\\{role.name}"
+
+
 def stored_path(role: Role, drive: str) -> str | None:
     """Return the path that was set for a hard drive, or None. The path of an attached virtual disk is not stored."""
     path = dict(role.vm.stored).get(f"{drive}.Path")
@@ -351,7 +389,12 @@ def stored_path(role: Role, drive: str) -> str | None:
 
 def without_path(role: Role, drive: str) -> Role:
     """Return the VM without the stored path of a hard drive."""
-    return _with_stored(role, {key: old for key, old in role.vm.stored if key != f"{drive}.Path"})
+    return without_values(role, [f"{drive}.Path"])
+
+
+def without_values(role: Role, keys: Container[str]) -> Role:
+    """Return the VM with the defaults of some settings that are not fields of `Vm`."""
+    return _with_stored(role, {key: old for key, old in role.vm.stored if key not in keys})
 
 
 def with_data_disk(role: Role, disk: VirtualDisk) -> Role:

@@ -20,17 +20,15 @@ from model.lab.lab import Lab
 from model.storage import vhd
 from model.values import replace
 from model.vms import real_settings, vm_settings
-from model.vms.guest_network import ARRAY_NAMES, host_name
 from model.vms.real_machine import new_dvd_disk
 from model.vms.vm_settings import DISK, DVD, DVD_PATH
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import describe_address
-from orchestrator.driver.local import Local
 from orchestrator.images.bootable import iso_blocks, plan_boot
 from orchestrator.images.disk_sizes import disk_blocks
-from orchestrator.launch import real_vms
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.done import OperationResult, Progress, no_progress
+from orchestrator.operate.new_real_vm import prepare_machine, require_free_host_name
 from orchestrator.operate.operations import perform
 from orchestrator.operate.requests import send
 from orchestrator.operate.vm_disk import VmDisk, choose_disks, find_vm, locate_disks, session
@@ -84,7 +82,7 @@ async def add_vm(
     Raises Failure. If a file cannot be written, the VM is removed again.
     """
     name = operation.name
-    await _prepare_machine(observer, name, op.blocks_of(operation.memory) * BLOCK_BYTES >> 20)
+    await prepare_machine(observer, name, op.blocks_of(operation.memory) * BLOCK_BYTES >> 20)
     settings = vm_settings.parsed(operation.settings)
     generation = cast("int | None", settings.get("Generation"))
     plan = await asyncio.to_thread(plan_boot, file, real_settings.parsed_setup(operation.setup), generation, iso)
@@ -97,7 +95,7 @@ async def add_vm(
     )
     blocks = disk_blocks(file, plan.size, op.blocks_of(operation.size) * BLOCK_BYTES if sized else None)
     cluster = (await observer.poll()).definition
-    await _require_free_host_name(observer, name)
+    await require_free_host_name(observer, name)
     if find_vhd(cluster, operation.storage) is not None:
         raise Failure(Exit.REFUSED, f"the image would overwrite {operation.storage}", "choose another file name")
     wanted = op.lun_wanted(operation, cluster)
@@ -118,19 +116,6 @@ async def add_vm(
     address = describe_address(None, await _opened_ports(observer, name, len(set(operation.ports))))
     text = f"{created.text}; it is online at {address}" if address else f"{created.text}; it is online"
     return OperationResult(text, "see its console", f"hvc connect {shlex.quote(name)}")
-
-
-async def _require_free_host_name(observer: Observer, vm: str) -> None:
-    """Raise Failure (REFUSED) if the guests would find something else under a new VM's host name."""
-    users = dict.fromkeys(ARRAY_NAMES, "the array")
-    for other in observer.driver.definition.real_vms:
-        if other.lower() != vm.lower():  # the cluster refuses the same name, with its own error code
-            users[host_name(other)] = other
-    for floating in (await observer.driver.addresses()).floating:
-        users[host_name(floating.name)] = f"the floating address {floating.address}"
-    label = host_name(vm)
-    if label in users:
-        raise Failure(Exit.REFUSED, f"{users[label]} already has the host name {label!r}", "choose another name")
 
 
 async def _insert(observer: Observer, vm: Role, iso: Path, progress: Progress) -> None:
@@ -154,16 +139,6 @@ async def _opened_ports(observer: Observer, vm: str, count: int) -> dict[str, st
         if len(opened) >= count or time.monotonic() > deadline:
             return opened
         await asyncio.sleep(POLL_S)
-
-
-async def _prepare_machine(observer: Observer, vm: str, memory_mb: int) -> None:
-    """Check that this machine can run another real VM, and choose the accelerator. Raises Failure (REFUSED)."""
-    driver = observer.driver
-    if not isinstance(driver, Compose):  # its nodes use the QEMU in their containers
-        others = {group.name: group.vm.memory_mb for group in driver.definition.groups if group.vm.is_real}
-        real_vms.check({vm: memory_mb} | others)
-    if isinstance(driver, Local):
-        await real_vms.choose_accelerator(driver.directory)
 
 
 async def _is_written(observer: Observer, disk: VmDisk) -> bool:

@@ -173,6 +173,14 @@ class AttackStatus(TypedDict):
     changes: Annotated[list[str], Doc("Its faults and policy changes that it has not undone, also in guest clusters.")]
 
 
+class UnregisteredVmStatus(TypedDict):
+    """A VM that is on a LUN, but not in the cluster."""
+
+    name: Annotated[str, Doc("The VM's name, which another VM may have too.")]
+    path: Annotated[str, Doc("The path of its first disk.")]
+    command: Annotated[str, Doc("The `hvc` command that registers it.")]
+
+
 class Status(TypedDict):
     """A snapshot of a lab."""
 
@@ -182,6 +190,7 @@ class Status(TypedDict):
     healthy: Annotated[bool, Doc("Whether `problems` is empty.")]
     problems: Annotated[list[str], Doc("The reasons why the lab is not healthy.")]
     warnings: Annotated[list[str], Doc("The VMs that have nowhere to fail over even if every node works.")]
+    unregistered_vms: Annotated[list[UnregisteredVmStatus], Doc("The VMs that await registration.")]
     waiting: Annotated[list[Waiting], Doc("The groups and resources that should be online but are not.")]
     quorum: Annotated[Quorum | None, Doc("The votes and the witness; null without a cluster or if no node replied.")]
     leader: Annotated[str | None, Doc("The Raft leader, if one is known.")]

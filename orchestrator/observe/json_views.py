@@ -10,6 +10,7 @@ from model.cluster.force_epochs import format_tag
 from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState, NodeStatus, ResourceState, ServiceState
 from model.links.names import describe_effect, link_names
 from model.status import redundancy
+from model.status.unregistered import unregistered_vms
 from model.status.view import GroupView, NodeView, ResourceView
 from model.vms.guest_network import INITIATOR_PREFIX, guest_initiator
 from orchestrator.driver import attack_owner
@@ -56,6 +57,9 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
         "healthy": not problems,
         "problems": problems,
         "warnings": redundancy.warnings(snapshot),
+        "unregistered_vms": [
+            {"name": vm.name, "path": vm.path, "command": vm.command} for vm in unregistered_vms(snapshot.definition)
+        ],
         "waiting": [
             {"name": problem.name, "reason": problem.reason, "retry_in_s": problem.retry_s, "remedy": problem.remedy}
             for problem in snapshot.problems()

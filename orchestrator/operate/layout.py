@@ -11,6 +11,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.errors import NOT_EMULATED, Exit, Failure
 from model.formats.wording import format_size, listed
 from model.status.lun_survey import LunKind, LunSurvey
+from model.vms.registration import find_unregistered
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 
@@ -18,6 +19,7 @@ from . import luns
 from .done import OperationResult
 from .following import follow
 from .guest_lab import guest_lab_of
+from .new_real_vm import prepare_machine, require_free_host_name
 from .requests import OutgoingRequest, send
 from .steps import Caller, run
 
@@ -71,11 +73,32 @@ async def _add_vm(operation: op.AddVm, caller: Caller) -> OperationResult:
         text = started.text or await started.request.result()
     finally:
         await caller.observer.poll_all()  # so that the driver knows the new layout
-    if not operation.start:
-        return OperationResult(text, "start it", f"hvc online {shlex.quote(operation.name)}")
-    if operation.name in caller.observer.driver.definition.real_vms:  # it boots the disk that a real VM has left
-        return OperationResult(text, "see its console", f"hvc connect {shlex.quote(operation.name)}")
-    return OperationResult(f"{text}{await _address(caller.observer, operation.name)}")
+    return await _added(caller.observer, operation.name, text, started=operation.start)
+
+
+@run.register
+async def _register_vm(operation: op.RegisterVm, caller: Caller) -> OperationResult:
+    observer = caller.observer
+    await current(observer)
+    snapshot = await observer.until(lambda now: now.is_settled, "the leader's list of VMs", REQUEST_S)
+    role = find_unregistered(snapshot.definition, operation.vm).configuration
+    name = operation.name or role.name
+    if role.vm.is_real and operation.trust:
+        await prepare_machine(observer, name, role.vm.memory_mb)
+        await require_free_host_name(observer, name)
+    try:
+        text = await send(observer, operation)
+    finally:
+        await observer.poll_all()
+    return await _added(observer, name, text, started=operation.start)
+
+
+async def _added(observer: Observer, vm: str, text: str, *, started: bool) -> OperationResult:
+    if not started:
+        return OperationResult(text, "start it", f"hvc online {shlex.quote(vm)}")
+    if vm in observer.driver.definition.real_vms:
+        return OperationResult(text, "see its console", f"hvc connect {shlex.quote(vm)}")
+    return OperationResult(f"{text}{await _address(observer, vm)}")
 
 
 async def _address(observer: Observer, vm: str) -> str:

@@ -11,6 +11,7 @@ from model import operations as op
 from model.cluster.vocabulary import GroupState, NodeState, NodeStatus
 from model.errors import Exit, Failure, find
 from model.operations.cluster import require_cluster
+from model.status.unregistered import registration_note
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.inventory import witness_name
@@ -78,7 +79,8 @@ def _served_by(snapshot: Snapshot, name: str) -> str | None:
 
 def _healthy(snapshot: Snapshot) -> OperationResult:
     bare = "; the hosts are not in a cluster" if snapshot.definition.bare else ""
-    return OperationResult(f"{snapshot.definition.name} is healthy{bare}{unverified_note(snapshot.unverified(), '; ')}")
+    notes = unverified_note(snapshot.unverified(), "; ") + registration_note(snapshot.definition, "; ")
+    return OperationResult(f"{snapshot.definition.name} is healthy{bare}{notes}")
 
 
 def _check(timeout_s: float) -> None:

@@ -36,7 +36,7 @@ SUCCESSES: dict[str, tuple[str, dict[str, Any], ClusterView, ClusterView]] = {
 """An action, a cluster in which it meets the difference, and one in which it does not."""
 REFUSALS = {
     "disk-is-busy": " has not ended",
-    "storage-after-forced-quorum": " has not been opened since quorum was forced",
+    "storage-after-forced-quorum": "no node has reached the array since quorum was forced",
     "hosts-need-majority": " cannot be removed with so few nodes",
 }
 SHOWN = {*SUCCESSES, *REFUSALS}

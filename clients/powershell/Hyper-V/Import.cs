@@ -53,7 +53,7 @@ public abstract class ImportCmdlet : VMCmdlet
         if (configuration?["settings"] is not JsonObject || configuration["devices"] is not JsonObject devices || devices.Any(device => device.Value is not JsonObject))
             throw LabException.NotEmulated($"Importing '{request.File}', which is damaged or was not written by a lab,", "create a VM from its disk with New-VM");
         LabFiles.Update(request.Host);
-        var twin = LabFiles.Entries.FirstOrDefault(entry => entry.Kind == "configuration" && entry["Id"] == $"{configuration["id"]}");
+        var twin = LabFiles.Entries.FirstOrDefault(entry => entry.Kind == "configuration" && entry.InUse && entry["Id"] == $"{configuration["id"]}");
         if (twin == null || request.NewId) return configuration;
         string remedy = $"remove '{twin["VMName"]}' first, or use -Copy -GenerateNewId";
         if (!IsSame(twin["ComputerName"], request.Host)) throw LabException.NotEmulated("The same VM id on two hosts", remedy);
@@ -105,6 +105,7 @@ partial class ImportVM
     {
         string problems = string.Join(' ', Incompatibilities(request, configuration).Select(found => found.Message));
         if (problems != "") throw new LabException($"Unable to import virtual machine due to configuration errors. {problems}", "OperationFailed");
+        if (Unregistered(request, configuration) is { } stored) return RegisterInPlace(request, configuration, stored);
         if (!WindowsPath.IsRooted(request.Folder)) throw Invalid($"A VM cannot run from '{request.Folder}', which is outside the lab's drives. Use -Copy.");
         foreach (var (key, folder) in new[] { ("Path", request.Folder), ("SnapshotFileLocation", request.Snapshots), ("SmartPagingFilePath", request.SmartPaging) })
         {
@@ -126,6 +127,29 @@ partial class ImportVM
         LabFiles.Update(request.Host);
         return Named(name, request.Host);
     });
+
+    /// <summary>Returns the lab's entry if the request is for an unregistered VM itself, and not for a copy or an export of it.</summary>
+    LabFiles.Entry Unregistered(ImportRequest request, JsonNode configuration)
+    {
+        if (request.Copy) return null;
+        if (LabFiles.At(Local(request.File, request.Host)) is { Kind: "configuration", InUse: false } listed) return listed;
+        if (Devices(configuration, "HardDrive", "Path") is not [var first, ..]) return null;
+        string disk = LabFiles.At(Local(FindDisk(request, $"{first["Path"]}")[0], request.Host))?["Path"];
+        return LabFiles.Entries.FirstOrDefault(entry =>
+            entry is { Kind: "configuration", InUse: false } && entry["Id"] == $"{configuration["id"]}" && entry["first_disk"] == disk);
+    }
+
+    /// <summary>Registers a VM with the settings and checkpoints in its LUN's catalog, and returns it.</summary>
+    object RegisterInPlace(ImportRequest request, JsonNode configuration, LabFiles.Entry stored)
+    {
+        string name = stored["free_name"];
+        bool trust = Environment.GetEnvironmentVariable("HVC_TRUST") == "1";
+        Post("register-vm", "vm", stored["first_disk"], "name", name, "node", request.Host, "clustered", false, "trust", trust);
+        Gaps.Report("registered-vm-is-off", name);
+        if (name != $"{configuration["name"]}") Gaps.Report("imported-under-other-name", name);
+        LabFiles.Update(request.Host);
+        return Named(name, request.Host);
+    }
 
     /// <summary>Prepares the disks, noting the source of each copy in `copies`. Creates the VM, and returns its name.</summary>
     string Create(ImportRequest request, JsonNode configuration, Dictionary<string, string> copies)

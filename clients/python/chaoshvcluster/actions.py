@@ -51,6 +51,7 @@ __all__ = [
     "pause",
     "power_vm",
     "redirect_volume",
+    "register_vm",
     "release_disk",
     "remove_affinity_rule",
     "remove_checkpoint",
@@ -556,6 +557,58 @@ def add_vm(
             clustered=clustered,
             disk=disk,
             settings=settings,
+        )
+    )
+
+
+def register_vm(
+    vm: str,
+    *,
+    name: str | None = None,
+    node: str | None = None,
+    clustered: bool = True,
+    start: bool = False,
+    switch: str | None = None,
+    skip_missing_disks: bool = False,
+    new_id: bool = False,
+    trust: bool = False,
+    configuration: Configuration = None,
+) -> dict[str, Any]:
+    """Register in place a VM that is on a LUN, but not in the cluster.
+
+    Args:
+        vm: The name of the unregistered VM, or the path of its first disk.
+        name: Another name for the VM. Its files keep their paths.
+        node: The first owner. Default: the node with the fewest VMs.
+        clustered: Give the VM a cluster role, so that it fails over.
+        start: Bring the VM online, and wait until it runs.
+        switch: The virtual switch in place of a missing one, or "" to disconnect.
+        skip_missing_disks: Remove the drives whose disks are missing.
+        new_id: Give the VM a new id.
+        trust: Allow a VM with an image, which starts QEMU with its disks.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.register_vm`.
+
+    Example::
+
+        func: register_vm
+        arguments: {"vm": "Payroll", "start": true}
+    """
+    return asdict(
+        lab(configuration).register_vm(
+            vm=vm,
+            name=name,
+            node=node,
+            clustered=clustered,
+            start=start,
+            switch=switch,
+            skip_missing_disks=skip_missing_disks,
+            new_id=new_id,
+            trust=trust,
         )
     )
 

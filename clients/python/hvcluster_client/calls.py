@@ -1170,6 +1170,75 @@ class Calls(ABC):
             },
         )
 
+    def register_vm(
+        self,
+        vm: str,
+        *,
+        name: str | None = None,
+        node: str | None = None,
+        clustered: bool = True,
+        start: bool = False,
+        switch: str | None = None,
+        skip_missing_disks: bool = False,
+        new_id: bool = False,
+        trust: bool = False,
+    ) -> ActionResult:
+        """Register in place a VM that is on a LUN, but not in the cluster.
+
+        `hvc status` lists such VMs after forced quorum, and after a LUN with files was added. The VM has its
+        settings, disks and checkpoints, and in its own lab also its id. Its cluster role is new, and a saved state
+        is discarded.
+
+        Args:
+            vm: The name of the unregistered VM, or the path of its first disk.
+            name: Another name for the VM. Its files keep their paths.
+            node: The first owner. Default: the node with the fewest VMs.
+            clustered: Give the VM a cluster role, so that it fails over.
+            start: Bring the VM online, and wait until it runs.
+            switch: The virtual switch in place of a missing one, or "" to disconnect.
+            skip_missing_disks: Remove the drives whose disks are missing.
+            new_id: Give the VM a new id.
+            trust: Allow a VM with an image, which starts QEMU with its disks.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such unregistered VM, node or virtual switch.
+            RefusedError: The name or id is taken, a disk or switch is missing, a setting is invalid, a VM with an
+                image is not trusted, the VM failed to start, or the cluster has no quorum or is a guest cluster.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+            LabError: Several unregistered VMs have that name.
+
+        Example:
+            >>> result = cluster.add_volume(disk="30", name="Archive")
+            >>> result = cluster.add_vm("Payroll", storage="Archive", size="8 MiB", start=False)
+            >>> result = cluster.remove_volume("Archive")
+            >>> result = cluster.add_volume(disk="30")
+            >>> [vm.name for vm in cluster.status().unregistered_vms]
+            ['Payroll']
+            >>> result = cluster.register_vm("Payroll", start=True)
+            >>> result = cluster.remove_vm("Payroll", force=True)
+            >>> result = cluster.remove_disk("30")
+        """
+        return self._send(
+            ActionResult,
+            "POST",
+            "/register-vm",
+            body={
+                "vm": vm,
+                "name": name,
+                "node": node,
+                "clustered": clustered,
+                "start": start,
+                "switch": switch,
+                "skip_missing_disks": skip_missing_disks,
+                "new_id": new_id,
+                "trust": trust,
+            },
+        )
+
     def remove_vm(self, name: str, *, force: bool = False, keep_disks: bool = False) -> ActionResult:
         """Remove a VM or role. Its checkpoints are lost, and so are its disks unless they are kept.
 
@@ -3333,6 +3402,37 @@ class AsyncCalls(ABC):
                 "clustered": clustered,
                 "disk": disk,
                 "settings": settings,
+            },
+        )
+
+    async def register_vm(
+        self,
+        vm: str,
+        *,
+        name: str | None = None,
+        node: str | None = None,
+        clustered: bool = True,
+        start: bool = False,
+        switch: str | None = None,
+        skip_missing_disks: bool = False,
+        new_id: bool = False,
+        trust: bool = False,
+    ) -> ActionResult:
+        """See `Lab.register_vm`."""
+        return await self._send(
+            ActionResult,
+            "POST",
+            "/register-vm",
+            body={
+                "vm": vm,
+                "name": name,
+                "node": node,
+                "clustered": clustered,
+                "start": start,
+                "switch": switch,
+                "skip_missing_disks": skip_missing_disks,
+                "new_id": new_id,
+                "trust": trust,
             },
         )
 

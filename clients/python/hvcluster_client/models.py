@@ -7,6 +7,21 @@ from dataclasses import dataclass
 
 
 @dataclass(frozen=True, slots=True)
+class UnregisteredVmStatus:
+    """A VM that is on a LUN, but not in the cluster.
+
+    Attributes:
+        name: The VM's name, which another VM may have too.
+        path: The path of its first disk.
+        command: The `hvc` command that registers it.
+    """
+
+    name: str
+    path: str
+    command: str
+
+
+@dataclass(frozen=True, slots=True)
 class Waiting:
     """A group or resource that should be online but is not.
 
@@ -301,6 +316,7 @@ class ClusterStatus:
         healthy: Whether `problems` is empty.
         problems: The reasons why the lab is not healthy.
         warnings: The VMs that have nowhere to fail over even if every node works.
+        unregistered_vms: The VMs that await registration.
         waiting: The groups and resources that should be online but are not.
         quorum: The votes and the witness; None without a cluster or if no node replied.
         leader: The Raft leader, if one is known.
@@ -323,6 +339,7 @@ class ClusterStatus:
     healthy: bool
     problems: list[str]
     warnings: list[str]
+    unregistered_vms: list[UnregisteredVmStatus]
     waiting: list[Waiting]
     quorum: Quorum | None
     leader: str | None

@@ -17,9 +17,10 @@ from model.cluster.definition import Role
 from model.cluster.missing_files import missing_files
 from model.cluster.vocabulary import BLOCK_BYTES, GroupState
 from model.errors import Exit, Failure
+from model.status.unregistered import unregistered_vms
 from model.status.view import GroupView
 from model.values import replace
-from model.vms import configuration, vm_settings
+from model.vms import configuration, registration, vm_settings
 from orchestrator.disks import exports, imports
 from orchestrator.disks.holds import holding
 from orchestrator.disks.percent import no_percent
@@ -65,25 +66,46 @@ def _files(view: WindowsView) -> list[Object]:
                 "Checkpoints": len(row.checkpoints),
             }
             found += [owner | file for file in _files_of(view, vm, row, disks[vm.name])]
-    return found + [_DETACHED | _disk(view, listed) for listed in disks[""]]
+    for listed in disks[""]:
+        if listed.path.lower().endswith((".vhd", ".vhdx")):  # the others are the hidden disks of unregistered VMs
+            found.append(_DETACHED | _disk(view, listed))
+    return [*found, *_unregistered_configurations(view)]
+
+
+def _unregistered_configurations(view: WindowsView) -> Iterator[Object]:
+    """Yield a file on cluster storage for each unregistered VM, with the arguments for `register-vm`."""
+    cluster = view.definition
+    for found in unregistered_vms(cluster):
+        try:
+            vm = registration.checked(cluster, found)
+        except Failure:  # the status still names the VM, and `register-vm` says what is wrong
+            continue
+        if not identity.is_on_cluster_storage(vm_settings.value(vm, "Path")):  # a catalog does not name the host
+            vm = vm_settings.without_values(vm, ["Path"])
+        arguments = {"first_disk": found.path, "free_name": free_name(cluster, vm.name)}
+        yield _configuration(view, vm, (), saved=False) | _DETACHED | arguments
+
+
+def _configuration(view: WindowsView, vm: Role, checkpoints: tuple[str, ...], *, saved: bool) -> Object:
+    cluster = view.definition
+    folder = vm_settings.value(vm, "Path") or vm_settings.default_folder(cluster, vm)
+    # Viewers may read this collection.
+    contents = configuration.configuration_of(cluster, vm, checkpoints, saved=saved, with_secrets=False)
+    return {
+        "kind": "configuration",
+        "Path": ntpath.join(folder, configuration.CONFIGURATION_FOLDER, configuration.file_name(cluster, vm)),
+        "Id": contents.id,
+        "text": contents.encode().decode(),
+        "InUse": True,
+        "Volume": identity.disk_path(cluster, vm.disk.lun),
+    }
 
 
 def _files_of(view: WindowsView, vm: Role, row: GroupView, disks: list[ListedVhd]) -> Iterator[Object]:
     cluster = view.definition
     parts = vm_settings.values(cluster, vm)
     names = tuple(checkpoint.name for checkpoint in row.checkpoints if not checkpoint.holder)
-    # Viewers may read this collection.
-    contents = configuration.configuration_of(cluster, vm, names, saved=row.saved, with_secrets=False)
-    yield {
-        "kind": "configuration",
-        "Path": ntpath.join(
-            parts[""]["Path"], configuration.CONFIGURATION_FOLDER, configuration.file_name(cluster, vm)
-        ),
-        "Id": contents.id,
-        "text": contents.encode().decode(),
-        "InUse": True,
-        "Volume": identity.disk_path(view.definition, vm.disk.lun),
-    }
+    yield _configuration(view, vm, names, saved=row.saved)
     stored = {listed.disk.drive: listed for listed in disks}
     for device in vm_settings.devices(vm, vm_settings.HARD_DRIVE):
         drive = {name: parts[device][name] for name in ("Path", "ControllerType")}

@@ -20,6 +20,7 @@ from frontends.cli.terminal.options import (
 from model.errors import Exit, Failure
 from model.status.health import Health, summarize
 from model.status.redundancy import warning_line
+from model.status.unregistered import registration_note
 from orchestrator import safe_output
 from orchestrator.driver.driver import Addresses, Driver
 
@@ -68,6 +69,7 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
             line = f"{driver.definition.name} is {snapshot.verdict().value}{problems and f': {problems}'}"
             line += "; the hosts are not in a cluster" if snapshot.replies and snapshot.definition.bare else ""
             line += unverified_note(snapshot.unverified(), "; ")
+            line += selector.qualify(registration_note(snapshot.definition, "; "))
             warning = warning_line(snapshot)
             click.echo(f"{line}; {warning}" if warning else line)
         else:

@@ -86,3 +86,11 @@ def _show(result: OperationResult, selector: LabSelector, *, as_json: bool) -> N
 
 
 add_commands(vm)
+
+
+@click.group("register", cls=SuggestingGroup)
+def register() -> None:
+    """Register a VM that is on a LUN, but not in the cluster."""
+
+
+add_commands(register)

@@ -310,6 +310,7 @@ def _print_summary(
 ) -> None:
     """Print what runs now, which includes the VMs that were added since the lab was created."""
     from model.status.redundancy import warning_line
+    from model.status.unregistered import registration_note
     from orchestrator.driver.driver import describe_address
     from orchestrator.observe.snapshot import unverified_note
 
@@ -341,6 +342,8 @@ def _print_summary(
         if published := addresses.ports_of(floating.address):
             click.echo(f"  floating address {floating.name}, at {describe_address(None, published)}")
     if note := unverified_note(snapshot.unverified(), "  "):
+        click.echo(note)
+    if note := registration_note(cluster, "  "):
         click.echo(note)
     first = snapshot.group(vms[0]) if vms else None
     target = snapshot.node_name(first.owner) if first is not None else lab.nodes[0].name

@@ -19,6 +19,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, LunId, ResourceState
 from model.formats.wording import describe_size, format_seconds
 from model.status import health, redundancy
 from model.status.cluster_view import OnlineProblem
+from model.status.unregistered import unregistered_vms
 from model.status.view import GroupView, NodeView
 from orchestrator.driver.driver import Addresses, describe_address
 from orchestrator.driver.state import ProcessState
@@ -59,6 +60,7 @@ def status(
     limit = None if show_all else MAX_ROWS
     sections = (
         [_verdict(snapshot, noun), *_problems(snapshot, limit, qualify), *_unverified(snapshot)],
+        _unregistered(snapshot, limit, qualify),
         _attack(snapshot, qualify),
         _link_faults(snapshot, limit, qualify),
         _quorum(snapshot),
@@ -83,6 +85,8 @@ def _verdict(snapshot: Snapshot, noun: str) -> Text:
         up = sum(row.active and row.id in snapshot.replies for row in members)
         online = sum(_is_online(snapshot, row) for row in best.groups)
         text.append(f": {up} of {len(members)} nodes up, {online} of {len(best.groups)} {noun} online", "not bold")
+    if waiting := snapshot.definition.unregistered_vms:
+        text.append(f", {len(waiting)} awaiting registration", "yellow")
     return text
 
 
@@ -102,6 +106,13 @@ def _problems(snapshot: Snapshot, limit: int | None, qualify: Callable[[str], st
     for line in lines[:limit]:
         grid.add_row(Text("  !", "yellow"), Text(line))
     return [grid, *_more(len(lines) - grid.row_count, "hvc status --all")] if lines else []
+
+
+def _unregistered(snapshot: Snapshot, limit: int | None, qualify: Callable[[str], str]) -> list[RenderableType]:
+    vms = unregistered_vms(snapshot.definition)
+    lines = [Text(qualify(f"  {vm.name}: `{vm.command}`")) for vm in vms[:limit]]
+    title = Text("VMs that are on the storage, but await registration", "yellow")
+    return [title, *lines, *_more(len(vms) - len(lines), "hvc status --all")] if vms else []
 
 
 def _attack(snapshot: Snapshot, qualify: Callable[[str], str]) -> list[RenderableType]:

@@ -19,6 +19,7 @@ from model.formats.wording import name_list
 from model.history.brief import with_node_names
 from model.history.recorded import PROCESS
 from model.status import health, redundancy
+from model.status.unregistered import registration_note
 from model.status.view import VolumeView
 from model.storage.volume_resource import DOWN_STATES
 
@@ -67,6 +68,8 @@ def notices(lab: LiveLab) -> list[Notice]:
             headline = f"Guest cluster {guest.definition.name} is not healthy:"
             text = guest.retarget(health.summarize(problems, MAX_NAMES))
             found.append(Notice("wait", headline, f"{text}."))
+    if note := registration_note(state.cluster.definition):
+        found.append(Notice("wait", "Not every VM on the storage is in the cluster:", f"{note}."))
     if unprotected := redundancy.warnings(state.cluster):
         found.append(Notice("plain", "Not every VM can fail over:", f"{health.summarize(unprotected, MAX_NAMES)}."))
     return found

@@ -135,6 +135,7 @@ class DiskChanges:
         role = replace(vm, id=ObjectId(token), disk=replace(vm.disk, serial=vm.disk.serial or token))
         group = _new_group(role, vm.owner, token)
         self._database.add(replace(group, desired=command.online, power=PowerState(discards=exists)))
+        self._virtual.drop_unpinned_checkpoints(role)
         return True
 
     def _rename_group(self, group: Group, role: Role) -> bool:

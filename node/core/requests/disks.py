@@ -25,7 +25,7 @@ from model.cluster.identity import find_vhd, vm_guid
 from model.cluster.real_policy import with_real_defaults
 from model.cluster.resources import disk_name
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
-from model.cluster.vocabulary import NO_NODE, LunId
+from model.cluster.vocabulary import NO_NODE, LunId, NodeId
 from model.errors import Exit, Failure, not_emulated
 from model.formats.wording import name_list
 from model.operations.cluster import no_cluster
@@ -84,7 +84,8 @@ def _taken_names(database: Database) -> dict[str, str]:
     return {name.lower(): name for name in (*names, *disks, *_CORE_NAMES)}
 
 
-def _refuse_name(database: Database, name: str) -> Decision | None:
+def refuse_name(database: Database, name: str) -> Decision | None:
+    """Return a refusal unless a new object may have this name."""
     if not OBJECT_NAME.fullmatch(name):
         return refused("refused", f"{name[:80]!r} is not a valid name; use {OBJECT_NAME_RULE}")
     taken = _taken_names(database).get(name.lower())
@@ -108,23 +109,41 @@ def _first_disk(operation: op.AddVm, cluster: Cluster, allocation: Allocation) -
     return allocation.place(disk, op.blocks_of(operation.size), operation.name)
 
 
+def first_owner(cluster: Cluster, node: str | None) -> NodeId:
+    """Return the node for one more VM, by default that with the fewest. Raises Failure if there is no room for it."""
+    if len(cluster.database.groups) >= MAX_VMS:
+        raise Failure(Exit.REFUSED, f"the cluster has the maximum of {MAX_VMS} VMs and roles", "remove one first")
+    loads = cluster.candidates().groups
+    owner = cluster.node_id(node) or min(loads, key=lambda other: (loads[other], other), default=NO_NODE)
+    if owner == NO_NODE:
+        raise Failure(Exit.REFUSED, "no node can take a new VM", "see `hvc status`", code="no-candidate")
+    if cluster.database.members[owner].outside:
+        text = f"{node} is not in the cluster"
+        raise Failure(Exit.NOT_FOUND, text, "add it with `hvc add node`", code="unknown-node")
+    return owner
+
+
+def added_vm(cluster: Cluster, text: str, created: tuple[PutVhd, ...], command: AddGroup) -> Decision:
+    """Return the decision to add a VM with its `created` disks. The reply waits for a VM that starts."""
+    commands: tuple[PutVhd | AddGroup, ...] = (*created, command)
+    if not command.online:
+        return done(text, *commands)
+    name = command.definition.name
+    token = cluster.after(*commands).disks.created(name)
+    return Decision(GroupSettles(GroupRef(name, token, token), True, preface=text), commands)
+
+
 @decide.register
 def _add_vm(operation: op.AddVm, cluster: Cluster) -> Decision:
-    database, name, loads = cluster.database, operation.name, cluster.candidates().groups
+    database, name = cluster.database, operation.name
     if operation.clustered and not database.record.exists:
         raise no_cluster()
-    if (refusal := _refuse_name(database, name)) is not None:
+    if (refusal := refuse_name(database, name)) is not None:
         return refusal
     for other in database.definitions if operation.vm_id else ():
         if vm_guid(cluster.definition, other) == operation.vm_id:
             return refused("exists", f"{other.name} has the same id: {EXISTS}; remove it, or import with a new id")
-    if len(database.groups) >= MAX_VMS:
-        return refused("refused", f"the cluster has the maximum of {MAX_VMS} VMs and roles; remove one first")
-    owner = cluster.node_id(operation.node) or min(loads, key=lambda node: (loads[node], node), default=NO_NODE)
-    if owner == NO_NODE:
-        return refused("no-candidate", "no node can take a new VM; see `hvc status`")
-    if database.members[owner].outside:
-        return refused("unknown-node", f"{operation.node} is not in the cluster; add it with `hvc add node`")
+    owner = first_owner(cluster, operation.node)
     allocation = Allocation(cluster)
     disk = _first_disk(operation, cluster, allocation)
     role = with_system_of_disk(Role(name, disk, owner=owner, vm_id=operation.vm_id))
@@ -140,16 +159,12 @@ def _add_vm(operation: op.AddVm, cluster: Cluster) -> Decision:
         raise Failure(Exit.USAGE, f"{FIRST_DRIVE}.Path is not a setting of a new VM", "give the path as its storage")
     real_settings.check(role)
     role, created = with_firmware_disk(cluster, role, allocation)
-    commands: tuple[PutVhd | AddGroup, ...] = (*created, AddGroup(role, operation.start))
     where = "" if role.clustered else f" on {cluster.name_of(owner)} without a cluster role"
     which = "its disk"
     if file_named(operation.storage):  # a mistyped path must not look as if it had attached a disk
         which = "the existing disk" if role.disk.serial else "a new disk"
     text = f"{name} is created{where}, with {which} on {describe(database, role.disk.lun)}"
-    if not operation.start:
-        return done(text, *commands)
-    token = cluster.after(*commands).disks.created(name)
-    return Decision(GroupSettles(GroupRef(name, token, token), True, preface=text), commands)
+    return added_vm(cluster, text, created, AddGroup(role, operation.start))
 
 
 @decide.register
@@ -167,7 +182,7 @@ def _remove_vm(operation: op.RemoveVm, cluster: Cluster) -> Decision:
     return done(text, DropGroup(name, cluster.database.disks.created(name), keeps))
 
 
-def _renamed(cluster: ClusterDefinition, vm: Role, name: str) -> Role:
+def renamed_vm(cluster: ClusterDefinition, vm: Role, name: str) -> Role:
     """Return a VM with another name. The ids and the visible paths that followed from its name stay."""
     folder = vm_settings.values(cluster, vm)[""]["Path"]
     new = vm_settings.with_values(replace(vm, name=name, first_key=vm.key), {"Path": folder})
@@ -188,7 +203,7 @@ def _rename_vm(operation: op.RenameVm, cluster: Cluster) -> Decision:
     if name == group.name:
         return done(f"{name} has that name already")
     changes_case = name.isascii() and name.lower() == group.name.lower()
-    if not changes_case and (refusal := _refuse_name(cluster.database, name)) is not None:
+    if not changes_case and (refusal := refuse_name(cluster.database, name)) is not None:
         return refusal
     if not group.is_off:
         quoted = shlex.quote(group.name)
@@ -196,7 +211,7 @@ def _rename_vm(operation: op.RenameVm, cluster: Cluster) -> Decision:
         return refused("refused", f"{group.name} is not off or saved: {INVALID_STATE}; {remedy}")
     require_not_held(cluster, group.name)
     require_no_order(cluster, group.name)
-    renamed = _renamed(cluster.definition, group.definition, name)
+    renamed = renamed_vm(cluster.definition, group.definition, name)
     return done(f"{group.name} is now named {name}", RenameGroup(group.name, renamed))
 
 
@@ -223,7 +238,7 @@ def _add_volume(operation: op.AddVolume, cluster: Cluster) -> Decision:
     own_name = database.disks.definitions[lun].name if lun in database.disks.available else ""
     free_name = next(f"Volume{number}" for number in count(1) if f"volume{number}" not in taken)
     name = operation.name or own_name or free_name
-    if name.lower() != own_name.lower() and (refusal := _refuse_name(database, name)) is not None:
+    if name.lower() != own_name.lower() and (refusal := refuse_name(database, name)) is not None:
         return refusal
     if (problem := database.disks.lun_problem(lun, shared=True)) is not None:
         return refused("in-use", f"{problem}; use a new LUN")
@@ -269,7 +284,7 @@ def _describe_leaving(database: Database, lun: LunId) -> str:
 def _refuse_disk_name(database: Database, lun: LunId, name: str) -> Decision | None:
     if op.means_lun(name) and name != disk_name(lun):
         return refused("refused", f"LUN {lun} cannot be named {name!r}, because that means a LUN; choose another name")
-    return _refuse_name(database, name)
+    return refuse_name(database, name)
 
 
 def _refuse_folder(database: Database, lun: LunId, folder: str) -> Decision | None:

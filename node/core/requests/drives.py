@@ -51,12 +51,21 @@ def detached_disk(cluster: Cluster, path: str) -> VirtualDisk:
     if vm is not None:
         text = f"{path} is {disk.drive} of {vm.name}: {IN_USE}"
         raise Failure(Exit.REFUSED, text, "detach it first; shared virtual disks are not emulated", code="in-use")
+    require_attachable(cluster, disk)
+    return disk
+
+
+def require_attachable(cluster: Cluster, disk: VirtualDisk) -> None:
+    """Raise Failure unless a VM can take a detached disk now, with the checkpoints that its catalog has listed."""
     name = stand_in_name(disk)
+    for checkpoint in cluster.database.virtual.checkpoints(name).checkpoints:
+        if key := vm_settings.invalid_stored_key(checkpoint.vm):
+            text = f"checkpoint {checkpoint.name!r} of {disk.file} has an invalid value for {key[:80]!r}"
+            raise Failure(Exit.REFUSED, text, "copy the disk's data with `hvc vhd export`")
     require_not_held(cluster, name)
     order = cluster.database.virtual.open_order(name)
     if order is not None and order.kind is not OrderKind.MERGE:  # the VM continues a merge
         require_no_order(cluster, name)
-    return disk
 
 
 def with_system_of_disk(vm: Role) -> Role:

@@ -11,7 +11,7 @@ from node.core.interface.requests import MergeEnds
 
 from .catalogs import CATALOG_BUSY
 from .decision import Cluster, Decision, decide, done, refused, state_of
-from .orders import argument_for, disk_of, require_no_order, require_not_held, user_named
+from .orders import argument_for, checkpoint_remedy, disk_of, require_no_order, require_not_held, user_named
 
 
 def _require_single_layer(cluster: Cluster, user: Group) -> None:
@@ -19,8 +19,7 @@ def _require_single_layer(cluster: Cluster, user: Group) -> None:
     virtual = cluster.database.virtual
     disk = disk_of(cluster.database, user.name)
     if virtual.pins(user.name):
-        fix = f"export those that you need, then run `hvc checkpoint remove {argument_for(cluster, user.name)} --all`"
-        raise Failure(Exit.REFUSED, f"replacing {disk} would destroy its checkpoints", fix)
+        raise Failure(Exit.REFUSED, f"replacing {disk} would destroy its checkpoints", checkpoint_remedy(cluster, user))
     if virtual.needs_merge(user) or virtual.open_order(user.name) is not None:
         text = f"{cluster.name_of(user.owner)} still has to merge or inspect {disk}"
         raise Failure(Exit.REFUSED, text, "check that node with `hvc status`, and try again", code=CATALOG_BUSY)

@@ -14,6 +14,7 @@ from model.cluster.holds import DiskHold
 from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, GroupState, LunId
 from model.errors import Exit, Failure
 from model.formats.wording import describe_size
+from model.status.unregistered import UnregisteredVm, unregistered_vms
 from model.storage.catalog import is_valid_file
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.location import Location, OrderState
@@ -91,6 +92,25 @@ def require_not_held(cluster: Cluster, vm: str, conflicts: Callable[[DiskHold], 
 def disk_of(database: Database, name: str) -> str:
     """Return how a message refers to the storage of a VM or stand-in."""
     return f"the disk of {name}" if name in database.groups else database.virtual.describe(name)
+
+
+def unregistered_user(cluster: Cluster, disk: VirtualDisk) -> UnregisteredVm | None:
+    """Return the unregistered VM that has a disk, if there is one."""
+    for vm in unregistered_vms(cluster.definition):
+        if any(listed.id == disk.id for listed in vm.configuration.disks):
+            return vm
+    return None
+
+
+def checkpoint_remedy(cluster: Cluster, user: Group) -> str:
+    """Return how to free a user's disks of their checkpoints. Only a VM's checkpoints can be removed."""
+    first_step = ""
+    name = shlex.quote(user.name)
+    if user.name not in cluster.database.groups:
+        vm = unregistered_user(cluster, user.definition.disk)
+        first_step = "attach it to a VM, " if vm is None else f"run `{vm.command}`, "
+        name = "VM"
+    return f"{first_step}export those that you need, then run `hvc checkpoint remove {name} --all`"
 
 
 def argument_for(cluster: Cluster, name: str) -> str:
@@ -189,9 +209,13 @@ class Allocation:
         others = self._others(disk)
         if disk.is_external:  # its path does not depend on the LUN
             others = [("", other) for _, other in self._cluster.definition.virtual_disks() if other.id != disk.serial]
-        if any(other.file_of(user).lower() == disk.file_of(vm).lower() for user, other in others):
+        for user, other in others:
+            if other.file_of(user).lower() != disk.file_of(vm).lower():
+                continue
             text = f"{identity.vhd_path(self._cluster.definition, disk, vm)} exists: the file exists (0x80070050)"
-            raise Failure(Exit.REFUSED, text, "choose another name, or delete it with `hvc remove vhd`", code="exists")
+            owner = unregistered_user(self._cluster, other)
+            remedy = "delete it with `hvc remove vhd`" if owner is None else f"get its VM back with `{owner.command}`"
+            raise Failure(Exit.REFUSED, text, f"choose another name, or {remedy}", code="exists")
 
     def _others(self, disk: VirtualDisk) -> list[tuple[str, VirtualDisk]]:
         present = [(user.name, other) for user, other in self._database.virtual.disks_on(disk.lun)]

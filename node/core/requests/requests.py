@@ -43,6 +43,7 @@ from . import (  # noqa: F401  handlers
     moves,
     nodes,
     placement,
+    registration,
     settings,
     vhds,
     vms,

@@ -26,6 +26,7 @@ from .decision import Cluster, Decision, decide, done, failed, refused, result_o
 from .drives import offer_file, release_file
 from .orders import (
     Allocation,
+    checkpoint_remedy,
     describe,
     disk_of,
     file_named,
@@ -69,6 +70,11 @@ def _remove(operation: op.RemoveVhd, cluster: Cluster) -> Decision:
     released = release_file(cluster, user, disk)
     require_not_held(cluster, user.name)
     notice = f"; {disk.drive} of {user.name} keeps that path, and needs a disk there" if released else ""
+    use = cluster.database.virtual.of(stand_in_name(disk))
+    if use.checkpoints.ids:
+        notice += ", with its checkpoints"
+    if use.unregistered is not None:
+        notice += f"; the unregistered VM {use.unregistered.name} is gone too"
     return done(f"{path} is deleted{notice}", *released, DropVhd(stand_in_name(disk)))
 
 
@@ -108,7 +114,7 @@ def _grow(operation: op.GrowVhd, cluster: Cluster) -> Decision:
         size = describe_size((disk.blocks - 1) * BLOCK_BYTES)
         return refused("refused", f"{path} has {size}, and shrinking is not emulated; give a larger size")
     if len(cluster.database.virtual.tree(disk).layers) > 1:
-        return refused("refused", f"{path} has checkpoints; remove them first with `hvc checkpoint remove`")
+        return refused("refused", f"{path} has checkpoints; {checkpoint_remedy(cluster, user)}")
     if user.power.saved or (user.runs and vm_settings.value(user.definition, f"{disk.drive}.ControllerType") == "IDE"):
         return refused("refused", f"a disk cannot grow on IDE or in a saved VM; turn {user.name} off first (Stop-VM)")
     if user.runs:

@@ -75,6 +75,7 @@ class Operation(_message.Message):
     PAUSE_FIELD_NUMBER: _builtins.int
     POWER_VM_FIELD_NUMBER: _builtins.int
     REDIRECT_VOLUME_FIELD_NUMBER: _builtins.int
+    REGISTER_VM_FIELD_NUMBER: _builtins.int
     RELEASE_DISK_FIELD_NUMBER: _builtins.int
     REMOVE_AFFINITY_RULE_FIELD_NUMBER: _builtins.int
     REMOVE_CHECKPOINT_FIELD_NUMBER: _builtins.int
@@ -168,6 +169,8 @@ class Operation(_message.Message):
     def power_vm(self) -> Global___PowerVm: ...
     @_builtins.property
     def redirect_volume(self) -> Global___RedirectVolume: ...
+    @_builtins.property
+    def register_vm(self) -> Global___RegisterVm: ...
     @_builtins.property
     def release_disk(self) -> Global___ReleaseDisk: ...
     @_builtins.property
@@ -264,6 +267,7 @@ class Operation(_message.Message):
         pause: Global___Pause | None = ...,
         power_vm: Global___PowerVm | None = ...,
         redirect_volume: Global___RedirectVolume | None = ...,
+        register_vm: Global___RegisterVm | None = ...,
         release_disk: Global___ReleaseDisk | None = ...,
         remove_affinity_rule: Global___RemoveAffinityRule | None = ...,
         remove_checkpoint: Global___RemoveCheckpoint | None = ...,
@@ -296,11 +300,11 @@ class Operation(_message.Message):
         stop: Global___Stop | None = ...,
         take_checkpoint: Global___TakeCheckpoint | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "rename_disk", b"rename_disk", "rename_vm", b"rename_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_parameter", b"set_parameter", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "register_vm", b"register_vm", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "rename_disk", b"rename_disk", "rename_vm", b"rename_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_parameter", b"set_parameter", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "rename_disk", b"rename_disk", "rename_vm", b"rename_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_parameter", b"set_parameter", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["add_device", b"add_device", "add_disk", b"add_disk", "add_node", b"add_node", "add_role", b"add_role", "add_switch", b"add_switch", "add_vhd", b"add_vhd", "add_vm", b"add_vm", "add_volume", b"add_volume", "cancel_move", b"cancel_move", "cancel_move_storage", b"cancel_move_storage", "clean_volume", b"clean_volume", "clear_disk_reservation", b"clear_disk_reservation", "clear_quarantine", b"clear_quarantine", "fail_resource", b"fail_resource", "fail_volume", b"fail_volume", "fill_volume", b"fill_volume", "grow_vhd", b"grow_vhd", "grow_volume", b"grow_volume", "hold_disk", b"hold_disk", "move", b"move", "move_csv", b"move_csv", "move_storage", b"move_storage", "move_vhd", b"move_vhd", "new_cluster", b"new_cluster", "offline", b"offline", "offline_volume", b"offline_volume", "online", b"online", "online_volume", b"online_volume", "operation", b"operation", "pause", b"pause", "power_vm", b"power_vm", "redirect_volume", b"redirect_volume", "register_vm", b"register_vm", "release_disk", b"release_disk", "remove_affinity_rule", b"remove_affinity_rule", "remove_checkpoint", b"remove_checkpoint", "remove_cluster", b"remove_cluster", "remove_device", b"remove_device", "remove_disk", b"remove_disk", "remove_group_set", b"remove_group_set", "remove_node", b"remove_node", "remove_role", b"remove_role", "remove_vhd", b"remove_vhd", "remove_vm", b"remove_vm", "remove_volume", b"remove_volume", "rename_checkpoint", b"rename_checkpoint", "rename_disk", b"rename_disk", "rename_vm", b"rename_vm", "restore_checkpoint", b"restore_checkpoint", "resume", b"resume", "set_affinity_rule", b"set_affinity_rule", "set_cluster", b"set_cluster", "set_description", b"set_description", "set_group", b"set_group", "set_group_set", b"set_group_set", "set_network", b"set_network", "set_node", b"set_node", "set_parameter", b"set_parameter", "set_quorum", b"set_quorum", "set_switch", b"set_switch", "set_vm", b"set_vm", "shutdown", b"shutdown", "stop", b"stop", "take_checkpoint", b"take_checkpoint"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_device", "add_disk", "add_node", "add_role", "add_switch", "add_vhd", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fail_volume", "fill_volume", "grow_vhd", "grow_volume", "hold_disk", "move", "move_csv", "move_storage", "move_vhd", "new_cluster", "offline", "offline_volume", "online", "online_volume", "pause", "power_vm", "redirect_volume", "release_disk", "remove_affinity_rule", "remove_checkpoint", "remove_cluster", "remove_device", "remove_disk", "remove_group_set", "remove_node", "remove_role", "remove_vhd", "remove_vm", "remove_volume", "rename_checkpoint", "rename_disk", "rename_vm", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_network", "set_node", "set_parameter", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
+    _WhichOneofReturnType_operation: _TypeAlias = _typing.Literal["add_device", "add_disk", "add_node", "add_role", "add_switch", "add_vhd", "add_vm", "add_volume", "cancel_move", "cancel_move_storage", "clean_volume", "clear_disk_reservation", "clear_quarantine", "fail_resource", "fail_volume", "fill_volume", "grow_vhd", "grow_volume", "hold_disk", "move", "move_csv", "move_storage", "move_vhd", "new_cluster", "offline", "offline_volume", "online", "online_volume", "pause", "power_vm", "redirect_volume", "register_vm", "release_disk", "remove_affinity_rule", "remove_checkpoint", "remove_cluster", "remove_device", "remove_disk", "remove_group_set", "remove_node", "remove_role", "remove_vhd", "remove_vm", "remove_volume", "rename_checkpoint", "rename_disk", "rename_vm", "restore_checkpoint", "resume", "set_affinity_rule", "set_cluster", "set_description", "set_group", "set_group_set", "set_network", "set_node", "set_parameter", "set_quorum", "set_switch", "set_vm", "shutdown", "stop", "take_checkpoint"]  # noqa: Y015
     _WhichOneofArgType_operation: _TypeAlias = _typing.Literal["operation", b"operation"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_operation) -> _WhichOneofReturnType_operation | None: ...
 
@@ -1487,6 +1491,95 @@ class RedirectVolume(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__volume) -> _WhichOneofReturnType__volume | None: ...
 
 Global___RedirectVolume: _TypeAlias = RedirectVolume  # noqa: Y015
+
+@_typing.final
+class RegisterVm(_message.Message):
+    """Register in place a VM that is on a LUN, but not in the cluster."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    VM_FIELD_NUMBER: _builtins.int
+    NAME_FIELD_NUMBER: _builtins.int
+    NODE_FIELD_NUMBER: _builtins.int
+    CLUSTERED_FIELD_NUMBER: _builtins.int
+    START_FIELD_NUMBER: _builtins.int
+    SWITCH_FIELD_NUMBER: _builtins.int
+    SKIP_MISSING_DISKS_FIELD_NUMBER: _builtins.int
+    NEW_ID_FIELD_NUMBER: _builtins.int
+    TRUST_FIELD_NUMBER: _builtins.int
+    vm: _builtins.str
+    """The name of the unregistered VM, or the path of its first disk."""
+    name: _builtins.str
+    """Another name for the VM. Its files keep their paths."""
+    node: _builtins.str
+    """The first owner. Default: the node with the fewest VMs."""
+    clustered: _builtins.bool
+    """Give the VM a cluster role, so that it fails over."""
+    start: _builtins.bool
+    """Bring the VM online, and wait until it runs."""
+    switch: _builtins.str
+    """The virtual switch in place of a missing one, or "" to disconnect."""
+    skip_missing_disks: _builtins.bool
+    """Remove the drives whose disks are missing."""
+    new_id: _builtins.bool
+    """Give the VM a new id."""
+    trust: _builtins.bool
+    """Allow a VM with an image, which starts QEMU with its disks."""
+    def __init__(
+        self,
+        *,
+        vm: _builtins.str | None = ...,
+        name: _builtins.str | None = ...,
+        node: _builtins.str | None = ...,
+        clustered: _builtins.bool | None = ...,
+        start: _builtins.bool | None = ...,
+        switch: _builtins.str | None = ...,
+        skip_missing_disks: _builtins.bool | None = ...,
+        new_id: _builtins.bool | None = ...,
+        trust: _builtins.bool | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_clustered", b"_clustered", "_name", b"_name", "_new_id", b"_new_id", "_node", b"_node", "_skip_missing_disks", b"_skip_missing_disks", "_start", b"_start", "_switch", b"_switch", "_trust", b"_trust", "_vm", b"_vm", "clustered", b"clustered", "name", b"name", "new_id", b"new_id", "node", b"node", "skip_missing_disks", b"skip_missing_disks", "start", b"start", "switch", b"switch", "trust", b"trust", "vm", b"vm"]  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_clustered", b"_clustered", "_name", b"_name", "_new_id", b"_new_id", "_node", b"_node", "_skip_missing_disks", b"_skip_missing_disks", "_start", b"_start", "_switch", b"_switch", "_trust", b"_trust", "_vm", b"_vm", "clustered", b"clustered", "name", b"name", "new_id", b"new_id", "node", b"node", "skip_missing_disks", b"skip_missing_disks", "start", b"start", "switch", b"switch", "trust", b"trust", "vm", b"vm"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__clustered: _TypeAlias = _typing.Literal["clustered"]  # noqa: Y015
+    _WhichOneofArgType__clustered: _TypeAlias = _typing.Literal["_clustered", b"_clustered"]  # noqa: Y015
+    _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
+    _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
+    _WhichOneofReturnType__new_id: _TypeAlias = _typing.Literal["new_id"]  # noqa: Y015
+    _WhichOneofArgType__new_id: _TypeAlias = _typing.Literal["_new_id", b"_new_id"]  # noqa: Y015
+    _WhichOneofReturnType__node: _TypeAlias = _typing.Literal["node"]  # noqa: Y015
+    _WhichOneofArgType__node: _TypeAlias = _typing.Literal["_node", b"_node"]  # noqa: Y015
+    _WhichOneofReturnType__skip_missing_disks: _TypeAlias = _typing.Literal["skip_missing_disks"]  # noqa: Y015
+    _WhichOneofArgType__skip_missing_disks: _TypeAlias = _typing.Literal["_skip_missing_disks", b"_skip_missing_disks"]  # noqa: Y015
+    _WhichOneofReturnType__start: _TypeAlias = _typing.Literal["start"]  # noqa: Y015
+    _WhichOneofArgType__start: _TypeAlias = _typing.Literal["_start", b"_start"]  # noqa: Y015
+    _WhichOneofReturnType__switch: _TypeAlias = _typing.Literal["switch"]  # noqa: Y015
+    _WhichOneofArgType__switch: _TypeAlias = _typing.Literal["_switch", b"_switch"]  # noqa: Y015
+    _WhichOneofReturnType__trust: _TypeAlias = _typing.Literal["trust"]  # noqa: Y015
+    _WhichOneofArgType__trust: _TypeAlias = _typing.Literal["_trust", b"_trust"]  # noqa: Y015
+    _WhichOneofReturnType__vm: _TypeAlias = _typing.Literal["vm"]  # noqa: Y015
+    _WhichOneofArgType__vm: _TypeAlias = _typing.Literal["_vm", b"_vm"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__clustered) -> _WhichOneofReturnType__clustered | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__new_id) -> _WhichOneofReturnType__new_id | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__node) -> _WhichOneofReturnType__node | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__skip_missing_disks) -> _WhichOneofReturnType__skip_missing_disks | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__start) -> _WhichOneofReturnType__start | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__switch) -> _WhichOneofReturnType__switch | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__trust) -> _WhichOneofReturnType__trust | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__vm) -> _WhichOneofReturnType__vm | None: ...
+
+Global___RegisterVm: _TypeAlias = RegisterVm  # noqa: Y015
 
 @_typing.final
 class ReleaseDisk(_message.Message):

@@ -9,7 +9,7 @@ function Get-Data([string] $Path) {
     [Convert]::ToHexString([Security.Cryptography.SHA256]::HashData([IO.MemoryStream]::new($bytes, 0, 3MB)))
 }
 
-# A data disk does not outlive its volume.
+# A volume cannot leave with the data disk of a running VM.
 $volume = Get-ClusterAvailableDisk | Add-ClusterDisk | Add-ClusterSharedVolume
 $data = (New-VHD C:\ClusterStorage\Volume2\data.vhdx -SizeBytes 10GB -BlockSizeBytes 1MB).Path
 Add-VMHardDiskDrive Web -ControllerType SCSI -Path $data
@@ -17,7 +17,6 @@ Assert-Error '*in use*' { $volume | Remove-ClusterSharedVolume }
 Assert-Error '*Web*' { Add-VMHardDiskDrive Solo -ControllerType SCSI -Path $data }
 Assert-Equal "$(20GB),$(1MB),True" (Resize-VHD $data 20GB -Passthru | ForEach-Object { $_.Size, $_.BlockSize, $_.Attached })
 Get-VMHardDiskDrive Web -ControllerType SCSI | Remove-VMHardDiskDrive
-Assert-Error '*in use*' { $volume | Remove-ClusterSharedVolume }
 Remove-Item $data -WhatIf
 Assert-Equal 'True' (Test-Path $data)
 Remove-Item $data

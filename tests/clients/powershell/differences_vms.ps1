@@ -75,9 +75,6 @@ Assert-Reported role-removed-with-vm { $wide | Remove-VM -Force }
 $null = [HvCluster.Lab]::Post('fill-volume', @{ volume = 'Volume1' })
 Assert-Reported full-volume { Wait-Until { (Get-VM Web).State -eq 'PausedCritical' } }
 $null = [HvCluster.Lab]::Post('clean-volume', @{ volume = 'Volume1' })
-$null = New-VHD C:\ClusterStorage\Volume2\left.vhdx 16MB
-Assert-Reported volume-must-be-empty { Remove-ClusterSharedVolume Volume2 }
-Remove-Item C:\ClusterStorage\Volume2\left.vhdx
 Assert-Reported lun-keeps-its-use { Set-ClusterQuorum -DiskWitness (Remove-ClusterSharedVolume Volume2).Name }
 Assert-Reported volume-offline-under-vms { Stop-ClusterResource Volume1 }
 $null = Start-ClusterResource Volume1

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import re
 import shlex
 import shutil
 from pathlib import Path
@@ -15,6 +14,7 @@ from tests.clients.powershell.reference_gaps import gaps
 from tests.clients.powershell.scripts import PWSH
 from tests.repo.tree import ROOT
 from tests.support.hvc import Hvc
+from tests.support.transcripts import assert_output, commands
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 TUTORIAL = (ROOT / "docs" / "tutorial.md").read_text(encoding="utf-8")
@@ -27,25 +27,6 @@ SMALL_EXPORT = {
     "Nodes": [{"Name": name, "StoragePaths": [2]} for name in ("HV1", "HV2")],
     "Groups": [{"Name": name, "GroupType": "VirtualMachine"} for name in ("VM1", "VM2")],
 }
-
-
-def commands(page: str, language: str = "console", prompt: str = "$") -> list[tuple[str, list[str]]]:
-    """Return each command of a page with the lines of output shown below it."""
-    blocks = "".join(re.findall(rf"^```{language}\n(.*?)^```", page, re.MULTILINE | re.DOTALL))
-    entries = [entry.splitlines() for entry in re.split(f"^{re.escape(prompt)} ", blocks, flags=re.MULTILINE)[1:]]
-    assert entries
-    return [(command, lines) for command, *lines in entries]
-
-
-def assert_output(command: str, expected: list[str], output: str) -> None:
-    """Assert that each expected line was printed. Numbers and spacing may differ, and `...` matches anything."""
-
-    def normalise(text: str) -> str:
-        return " ".join(re.sub(r"\d+", "0", text).split())
-
-    for line in expected:
-        pattern = ".*".join(re.escape(part) for part in normalise(line).split("..."))
-        assert re.search(pattern, normalise(output)), f"`{command}` did not print {line!r}:\n{output}"
 
 
 @pytest.mark.system

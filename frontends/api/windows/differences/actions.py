@@ -78,7 +78,7 @@ _REFUSALS: Final = {
     "disk-fills-lun": r"fills LUN|a LUN holds one disk",
     "first-disk-is-needed": r"without its first disk|this disk cannot be replaced or removed while",
     "checkpoint-name-is-unique": r"already has a checkpoint",
-    "storage-after-forced-quorum": r"has not been opened since quorum was forced",
+    "storage-after-forced-quorum": r"no node has reached the array since quorum was forced",
     "lun-keeps-its-use": r"was (the disk witness|the disk of a VM|a shared volume)",
     "one-cluster": r"outside the cluster runs no VM",
     "hosts-need-majority": r"cannot be removed with so few nodes|bare hosts need a majority",
@@ -137,7 +137,7 @@ def of_refusal(action: ScriptAction, failure: Failure) -> Iterator[str]:
     if action.name == "add-vm" and failure.code == "exists" and any(action.groups()):
         yield "vm-name-is-unique"
     if action.name == "remove-volume" and failure.code == "in-use" and not any(_running_on_volume(action)):
-        yield "volume-must-be-empty"
+        yield "vms-leave-with-volume"
     is_named_disk = any(action.names(disk.name) for disk in action.before.definition.disks)
     if action.name == "set-quorum" and is_named_disk and failure.text.startswith("invalid disk"):
         yield "lun-keeps-its-use"  # a former volume keeps its name
@@ -302,3 +302,10 @@ def _with_unchecked_devices(action: ScriptAction) -> Iterator[str]:
         lacks_switch = any(vm_settings.value(role, f"{adapter}.SwitchName") in missing for adapter in adapters)
         if lacks_switch or any(is_local(vm_settings.value(role, f"{drive}.Path")) for drive in drives):
             yield role.name
+
+
+@_after("vms-leave-with-volume", "remove-volume")
+def _on_removed_volume(action: ScriptAction) -> Iterator[str]:
+    for volume in action.before.definition.volumes:
+        if action.names(volume.name):
+            yield from (role.name for role, _ in action.all_groups() if volume.lun in role.luns)
