@@ -7,7 +7,7 @@ from typing import Final
 
 COMMANDS: Final = {
     "add cluster {}": "New-Cluster {}",
-    "add disk": "Add-ClusterDisk",
+    "add disk {}": "Add-ClusterDisk",
     "add node {}": "Add-ClusterNode {}",
     "add role {}": "Add-ClusterVirtualMachineRole {}",
     "add switch {} --node {}": "New-VMSwitch {} -ComputerName {}",
@@ -39,6 +39,7 @@ COMMANDS: Final = {
     "power {} turn-off": "Stop-VM {} -TurnOff",
     "register vm {}": "Import-VM",
     "remove cluster": "Remove-Cluster",
+    "remove disk {}": "Remove-ClusterResource",
     "remove node {}": "Remove-ClusterNode {}",
     "remove reservation {}": "Clear-ClusterDiskReservation -Disk {}",
     "remove vhd {}": "Remove-Item {}",
@@ -51,6 +52,7 @@ COMMANDS: Final = {
     **{f"start {name}": f"Start-HvcProcess {name}" for name in ("san", "witness", "switch", "bus-A", "bus-B")},
     "start {}": "Start-ClusterNode {}",
     "status": "Get-ClusterNode",
+    "storage format {}": "Clear-Disk {} -RemoveData",
     "thaw {}": "Resume-HvcProcess {}",
     "vhd grow {} {}MiB": "Resize-VHD {} -SizeBytes {}MB",
     "vhd import": "Copy-Item",

@@ -57,7 +57,7 @@ async def format_lun(observer: Observer, disk: str, *, force: bool) -> Operation
     if found.kind is LunKind.BLANK:
         return OperationResult(f"LUN {lun} is blank already")
     if not force:
-        remedy = f"to erase it for good, run `hvc storage format {lun} --force`"
+        remedy = f"to erase it for good, run `hvc storage format {lun}` with --force"
         raise Failure(Exit.REFUSED, f"LUN {lun} {found.describe()}", remedy, code="in-use")
     # The last user's reservation stays, because it keeps out the users before that one.
     unregister = PersistentReserveOut(ReserveOut.REGISTER_AND_IGNORE_EXISTING_KEY, aptpl=snapshot.definition.aptpl)
@@ -165,7 +165,7 @@ async def import_lun(
         found = await source.survey(source.blocks)
         first_block, warnings = await _checked_first_block(source, found.kind)
         if lun in luns.sizes(await current(observer)):
-            raise Failure(Exit.REFUSED, f"LUN {lun} exists", "choose another number, or leave out --lun", code="exists")
+            raise Failure(Exit.REFUSED, f"LUN {lun} exists", "choose another number, or none", code="exists")
         lun = await luns.create(observer, source.blocks, lun)
         try:
             await _load(observer, source, lun, first_block, percent)

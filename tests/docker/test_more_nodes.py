@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import filecmp
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -84,3 +85,22 @@ def test_four_node_project_keeps_data_after_compose_down(project: None) -> None:
     up()
     after, _ = asyncio.run(written())
     assert after > before > 0
+
+
+def test_exported_volume_is_imported_beside_its_original(project: None, tmp_path: Path) -> None:
+    """The copy has this lab's id, like one from any other project whose lab has the same name."""
+    up()
+    asyncio.run(written())
+    file = str(tmp_path / "volume1.lun")
+    for command in (
+        ("offline", "D2"),
+        ("storage", "export", "Volume1", file),
+        ("storage", "import", file, "--lun", "7"),
+        ("add", "volume", "7"),
+        ("vhd", "export", "D2", str(tmp_path / "original.raw")),
+        ("vhd", "export", "C:/ClusterStorage/Volume2/D2/D2.vhd", str(tmp_path / "copy.raw")),
+        ("remove", "volume", "Volume2"),
+        ("storage", "format", "7", "--force"),
+    ):
+        assert hvc([*command, "--compose", "--project", PROJECT]) == 0
+    assert filecmp.cmp(tmp_path / "original.raw", tmp_path / "copy.raw", shallow=False)

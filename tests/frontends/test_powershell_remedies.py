@@ -17,10 +17,11 @@ PACKAGES = ("model", "node/core", "frontends/api", "orchestrator/disks", "orches
 NOT_FOR_SESSIONS = (
     "model/formats/", "model/lab/", "model/links/impairment", "frontends/api/guard", "frontends/api/live/monitor",
     "frontends/api/metrics/", "frontends/api/service", "frontends/api/remedies", "orchestrator/operate/lab_health",
+    "orchestrator/disks/saved_lun",
 )  # fmt: skip
 WITHOUT_CMDLET = (
     "add vm --", "checkpoint settings", "down", "security", "set network --help", "storage cancel", "storage release",
-    "heal --all", "pwsh", "up", "volume clean", "volume grow",
+    "heal --all", "pwsh", "up", "volume clean", "volume grow", "storage export", "get reservations",
 )  # fmt: skip
 """The commands that are left out of a remedy."""
 UNREACHABLE = {"use either --name or --all", "add --image"}
