@@ -54,6 +54,7 @@ COMMANDS: Final = {
     "status": "Get-ClusterNode",
     "storage format {}": "Clear-Disk {} -RemoveData",
     "thaw {}": "Resume-HvcProcess {}",
+    "vhd export": "Copy-Item",
     "vhd grow {} {}MiB": "Resize-VHD {} -SizeBytes {}MB",
     "vhd import": "Copy-Item",
     "vhd move": "Move-VMStorage",

@@ -48,7 +48,7 @@ def checked(cluster: ClusterDefinition, found: UnregisteredVm) -> Role:
     listed = found.configuration
     if part := _invalid_part(listed):
         text = f"the configuration of {listed.name} has an invalid value for {part[:80]!r}"
-        raise Failure(Exit.REFUSED, text, f"create a new VM from {found.path} with `hvc add vm`")
+        raise Failure(Exit.REFUSED, text, f"create a new VM from {found.path} with `hvc add vm --storage`")
     detached = {disk.id: disk for disk in cluster.detached_disks}
     disks = [replace(detached.get(disk.id, disk), drive=disk.drive) for disk in listed.disks]
     vm = Role(listed.name, disks[0], vm=listed.vm, first_key=listed.key, vm_id=listed.vm_id).with_disks(disks)

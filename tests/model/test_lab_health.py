@@ -93,3 +93,11 @@ def test_a_quarantined_node_is_reported_with_the_remedy() -> None:
     assert texts(with_views(lab, *(replace(view, nodes=nodes) for view in lab.cluster.replies.values()))) == [
         "HyperV-3 is in quarantine after repeated failures (end it with `hvc start HyperV-3 --clear-quarantine`)"
     ]
+
+
+def test_unusable_catalog_degrades_the_lab_until_an_operator_acts() -> None:
+    lab = lab_with((1, 1, 1))
+    definition = replace(lab.cluster.definition, catalog_problems=((LunId(7), "LUN 7 has a damaged catalog"),))
+    lab = LabState(ClusterView(definition, lab.cluster.replies))
+    assert verdict(lab) is Health.DEGRADED
+    assert [(problem.subject, problem.needs_operator) for problem in problems(lab)] == [("LUN 7", True)]
