@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
+from runtime.process import python_child
+
 from .build import COMMAND_INDEX, QUIET, built
 
 _NAMESPACES: Final = (("--mount", "--uts"), ("--mount", "--uts", "--map-current-user", "--keep-caps"))
@@ -68,6 +70,7 @@ def session(api: str, node: str, drives: Path, *, domain: str = "", token: str |
         "HVC_NODE": node,
         "HVC_DRIVE": str(drive),
         "HVC_BIN": str(build / "bin"),
+        "HVC_DISK_READER": "\n".join(python_child.command("frontends.powershell.disk_reader")),
         "HVC_WRAPPER": "\n".join(wrapper),
         "DOTNET_STARTUP_HOOKS": str(build / "Modules/HvCluster/HvCluster.dll"),
         "PATH": _prepend(build / "bin", "PATH"),

@@ -76,7 +76,7 @@ async def load(observer: Observer, target: str, file: Path, report: Percent = no
 async def converted(file: Path) -> AsyncIterator[OpenVhd]:
     """Open a disk image as `opened` does. A conversion can take minutes, so it runs in a thread."""
     with contextlib.ExitStack() as stack:
-        with waiting_for(f"qemu-img to convert {file}"):
+        with waiting_for(f"the conversion of {file}"):
             image = await asyncio.to_thread(stack.enter_context, opened(file))
         yield image
 

@@ -163,8 +163,13 @@ class _ImageReader:
         self._file = file
         self._part = part
         self._format = found
-        self._tool = None if found.name == "VHD" else vhd_file.converter(file, found)
-        if self._tool is None:
+        self._tool = None if found.name in ("VHD", "VHDX") else vhd_file.converter(file, found)
+        if found.name == "VHDX":
+            with vhd_file.opened_vhdx(file) as vhdx:
+                if vhdx.logical_sector != BLOCK_BYTES:
+                    raise vhd_file.sector_size_refusal(file)
+                self.size = vhdx.size
+        elif self._tool is None:
             with vhd_file.opened(file) as image:
                 self.size = image.blocks * BLOCK_BYTES
         elif found.size is None:
@@ -181,6 +186,12 @@ class _ImageReader:
         end = min(first + blocks, self.size // BLOCK_BYTES)
         if end <= first:
             self._part.write_bytes(b"")
+        elif self._format.name == "VHDX":
+            with vhd_file.opened_vhdx(self._file) as vhdx, self._part.open("wb") as part:
+                part.truncate((end - first) * BLOCK_BYTES)
+                for offset, data in vhdx.extents(first * BLOCK_BYTES, end * BLOCK_BYTES):
+                    part.seek(offset - first * BLOCK_BYTES)
+                    part.write(data)
         elif self._tool is None:
             with vhd_file.opened(self._file) as image, self._part.open("wb") as part:
                 for block in range(first, end, _CHUNK_BLOCKS):

@@ -9,16 +9,17 @@ from __future__ import annotations
 import re
 import shlex
 import struct
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import BinaryIO, Final
-from uuid import UUID
 
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit, Failure
 from model.storage import vhd
 from model.values import replace
+
+from .vhdx_file import OpenVhdx
 
 TO_FIXED: Final = ("-O", "vpc", "-o", "subformat=fixed,force_size=on")
 """The `qemu-img convert` options that produce a fixed VHD of exactly the source disk's size."""
@@ -104,45 +105,13 @@ def _vhd(file: BinaryIO, length: int) -> Format | None:
     return replace(found, parent=name.decode("utf-16-be", "replace").partition("\0")[0])
 
 
-_METADATA: Final = UUID("8b7ca206-4790-4b9a-b8fe-575f050f886e").bytes_le
-_PARAMETERS: Final = UUID("caa16737-fa36-4d43-b3b6-33f0aa44e76b").bytes_le
-_SIZE: Final = UUID("2fa54224-cd1b-4876-b211-5dbed83bf4b8").bytes_le
-_PARENT: Final = UUID("a8d35f2d-b30b-454d-abf7-d3d84834ab0c").bytes_le
-_REGIONS_AT: Final = 192 << 10
-_MAX_ENTRIES: Final = 2_047
-
-
 def _vhdx(file: BinaryIO, head: bytes) -> Format:
     if not head:
         return Format("VHDX", "vhdx")
-    regions = {guid: at for guid, at, _ in _table(file, _REGIONS_AT, "<8xI4x", "<16sQI4x")}
-    start = regions.get(_METADATA, 0)
-    items = {guid: start + at for guid, at, _ in _table(file, start, "<10xH20x", "<16sII8x")}
-    (flags,) = struct.unpack("<4xI", _at(file, items[_PARAMETERS], 8)) if _PARAMETERS in items else (0,)
-    (size,) = struct.unpack("<Q", _at(file, items[_SIZE], 8)) if _SIZE in items else (None,)
-    kind = DIFFERENCING if flags & 2 else FIXED if flags & 1 else DYNAMIC
-    return Format("VHDX", "vhdx", kind, size, _vhdx_parent(file, items.get(_PARENT)))
-
-
-def _table(file: BinaryIO, at: int, head: str, entry: str) -> Iterator[tuple[bytes, int, int]]:
-    """Yield the entries of a table whose header holds the entry count. `head` and `entry` are struct formats."""
-    (count,) = struct.unpack(head, _at(file, at, struct.calcsize(head)))
-    entry_bytes = struct.calcsize(entry)
-    for number in range(min(count, _MAX_ENTRIES)):
-        yield struct.unpack(entry, _at(file, at + struct.calcsize(head) + number * entry_bytes, entry_bytes))
-
-
-def _vhdx_parent(file: BinaryIO, at: int | None) -> str:
-    """Return the parent path of a differencing VHDX, preferring the relative path."""
-    if at is None:
-        return ""
-    (count,) = struct.unpack("<18xH", _at(file, at, 20))
-    found = {}
-    for number in range(min(count, _MAX_ENTRIES)):
-        key, value, key_bytes, value_bytes = struct.unpack("<IIHH", _at(file, at + 20 + number * 12, 12))
-        name = _at(file, at + key, key_bytes).decode("utf-16-le", "replace")
-        found[name] = _at(file, at + value, value_bytes).decode("utf-16-le", "replace")
-    return next((found[key] for key in ("relative_path", "absolute_win32_path", "volume_path") if key in found), "")
+    disk = OpenVhdx(file)
+    kind = DIFFERENCING if disk.has_parent else FIXED if disk.is_fixed else DYNAMIC
+    paths = (disk.locator.get(key) for key in ("relative_path", "absolute_win32_path", "volume_path"))
+    return Format("VHDX", "vhdx", kind, disk.size, next(filter(None, paths), ""))
 
 
 def _vmdk(file: BinaryIO, head: bytes) -> Format:

@@ -1,4 +1,4 @@
-"""Read fixed and dynamic VHD files, and create fixed ones. Other formats are converted with `qemu-img`.
+"""Read VHD files, and create fixed ones. A VHDX is read by `vhdx_file`, and other formats by `qemu-img`.
 
 Files are read block by block, and every size and offset in their metadata is checked against the file's length. Source:
 Microsoft, Virtual Hard Disk Image Format Specification 1.0.
@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import errno
 import os
+import re
 import shutil
 import struct
 import subprocess
@@ -21,12 +22,13 @@ from typing import Any, Final
 from uuid import UUID
 
 from model.cluster.vocabulary import BLOCK_BYTES
-from model.errors import Exit, Failure
+from model.errors import Exit, Failure, not_emulated
 from model.storage import vhd
 from model.values import replace
 
 from .formats import DIFFERENCING, TO_FIXED, Format, detect
 from .linked_files import require_inside_folder
+from .vhdx_file import OpenVhdx
 
 KINDS: Final = {vhd.FIXED: "Fixed", vhd.DYNAMIC: "Dynamic", vhd.DIFFERENCING: "Differencing"}
 EPOCH: Final = datetime(2000, 1, 1, tzinfo=UTC)
@@ -34,6 +36,7 @@ MIN_BLOCK_BYTES: Final = 64 << 10
 MAX_BLOCK_BYTES: Final = 256 << 20
 """The largest block size accepted. Known tools use 512 KiB or 2 MiB, so a much larger size indicates damage."""
 UNUSED: Final = 0xFFFF_FFFF
+EXTENT_BLOCKS: Final = (1 << 20) // BLOCK_BYTES
 MAX_PROBLEMS: Final = 20
 """The maximum number of problems reported for a block table. A damaged table can have thousands."""
 COPY_BYTES: Final = 4 << 20
@@ -95,6 +98,33 @@ class OpenVhd:
             if first < end:
                 yield first, min(end, stop)
 
+    def extents(self) -> Iterator[tuple[int, bytes]]:
+        """Yield (offset in bytes, up to 1 MiB of data), in order. Raises OSError.
+
+        The rest is the parent's data, or zeros if there is no parent.
+        """
+        has_parent = self.footer.kind == vhd.DIFFERENCING
+        end = self.footer.size // BLOCK_BYTES
+        for first, stop in self._written(end) if has_parent else self.allocated(end):
+            for block in range(first, stop, EXTENT_BLOCKS):
+                data = self.read(block, min(EXTENT_BLOCKS, stop - block))
+                if has_parent or data != bytes(len(data)):
+                    yield block * BLOCK_BYTES, data
+
+    def _written(self, end: int) -> Iterator[tuple[int, int]]:
+        """Yield the parts of the `allocated` ranges whose bits are set in the bitmaps."""
+        sectors_per_block = self.block_bytes // BLOCK_BYTES
+        for first, stop in self.allocated(end):
+            bitmap = self._pread(self.table[first // sectors_per_block] * BLOCK_BYTES, sectors_per_block // 8)
+            bits = f"{int.from_bytes(bitmap):0{sectors_per_block}b}"
+            for run in re.finditer("1+", bits[: stop - first]):
+                yield first + run.start(), first + run.end()
+
+    @property
+    def parent_id(self) -> bytes:
+        """The unique id of a differencing disk's parent, or zeros. Raises OSError."""
+        return self._pread(self.footer.header_at + 40, 16) if self.footer.kind == vhd.DIFFERENCING else bytes(16)
+
     def _piece(self, sector: int, at: int, count: int) -> bytes:
         """Read sectors within one dynamic block. A sector whose bitmap bit is clear reads as zeros."""
         if sector == UNUSED:
@@ -120,26 +150,67 @@ class OpenVhd:
 
 @contextlib.contextmanager
 def opened(file: Path) -> Iterator[OpenVhd]:
-    """Open a disk image for reading. Formats other than VHD are converted with `qemu-img`.
+    """Open a disk image for reading. Formats other than VHD are converted to a temporary file.
 
     Raises Failure if the file is missing or damaged, cannot be converted, or needs a parent that cannot be read.
     """
     found = format_of(file)
-    if found.name != "VHD":
-        with tempfile.TemporaryDirectory(prefix="hvcluster-") as folder:
-            whole = Path(folder) / "disk.vhd"
-            _convert(file, found, whole)
-            with opened(whole) as image:
-                yield image
+    if found.kind == DIFFERENCING and found.name in ("VHD", "VHDX"):
+        text = f"{file} is a differencing disk and cannot be read without its parent {found.parent}"
+        raise Failure(Exit.REFUSED, text.strip(), found.remedy(file))
+    if found.name == "VHD":
+        with opened_vhd(file) as image:
+            yield image
         return
+    with tempfile.TemporaryDirectory(prefix="hvcluster-") as folder:
+        whole = Path(folder) / "disk.vhd"
+        if found.name == "VHDX":
+            _convert_vhdx(file, whole)
+        else:
+            _convert(file, found, whole)
+        with opened_vhd(whole) as image:
+            yield image
+
+
+@contextlib.contextmanager
+def opened_vhd(file: Path) -> Iterator[OpenVhd]:
+    """Open a VHD of any type, without its parent. Raises Failure if the file is missing or damaged."""
     with _descriptor(file) as descriptor:
-        read, problems = _parse(descriptor)
-        if read is None or problems:
+        image, problems = _parse(descriptor)
+        if image is None or problems:
             raise Failure(Exit.REFUSED, f"{file} is not a valid VHD: {problems[0]}", _DAMAGED)
-        if found.kind == DIFFERENCING:
-            text = f"{file} is a differencing disk and cannot be read without its parent {found.parent}"
-            raise Failure(Exit.REFUSED, text.strip(), found.remedy(file))
-        yield read
+        yield image
+
+
+@contextlib.contextmanager
+def opened_vhdx(file: Path) -> Iterator[OpenVhdx]:
+    """Open a VHDX of any type, without its parent. Raises Failure if the file is missing or damaged."""
+    with _descriptor(file) as descriptor, open(descriptor, "rb", buffering=0, closefd=False) as stream:
+        try:
+            yield OpenVhdx(stream)
+        except ValueError as error:
+            remedy = "copy the file again from its source"
+            raise Failure(Exit.REFUSED, f"{file} is not a valid VHDX: {error}", remedy) from None
+
+
+def _convert_vhdx(file: Path, whole: Path) -> None:
+    """Write the disk in a VHDX to the sparse, fixed VHD `whole`. Raises Failure."""
+    with opened_vhdx(file) as source, whole.open("wb") as target:
+        if source.size > vhd.MAX_VHD_BYTES:
+            text = f"the disk in {file} is larger than {vhd.MAX_VHD_BYTES >> 30} GiB"
+            raise Failure(Exit.REFUSED, text, "shrink it on a Hyper-V host with Resize-VHD")
+        if source.logical_sector != BLOCK_BYTES:
+            raise sector_size_refusal(file)
+        for offset, data in source.extents():
+            target.seek(offset)
+            target.write(data)
+        target.seek(source.size)
+        target.write(vhd.make_footer(source.size // BLOCK_BYTES, source.unique_id))
+
+
+def sector_size_refusal(file: Path) -> Failure:
+    """Return the error for a disk whose partitions a guest would look for in the wrong places."""
+    return not_emulated(f"the logical sector size of {file}", f"use a disk with sectors of {BLOCK_BYTES} bytes")
 
 
 def as_fixed_vhd(descriptor: int, blocks: int, unique_id: bytes) -> OpenVhd:
@@ -166,7 +237,7 @@ def converter(file: Path, found: Format) -> str:
         )
         raise Failure(Exit.REFUSED, text, "use a VHD, VHDX, VMDK, VDI, QCOW2 or raw disk")
     tool = shutil.which("qemu-img")
-    if tool is None or (found.kind == DIFFERENCING and found.name in ("VHDX", "VDI")):
+    if tool is None or (found.kind == DIFFERENCING and found.name == "VDI"):
         parent = f" and depends on its parent {found.parent or 'disk'}" if found.kind == DIFFERENCING else ""
         raise Failure(Exit.REFUSED, f"{file} is in {found.name} format{parent}", found.remedy(file))
     require_inside_folder(tool, file, found.driver)

@@ -13,8 +13,8 @@ namespace HvCluster;
 /// Keeps the folders of the shared volumes and the files of the VMs in the drives, as the API's `files` lists them.
 ///
 /// The array stores the data of each virtual disk. Its file here has the same format and size, and gets the data when a
-/// script copies or reads it. Each file that this class creates is noted in a folder, so that any session can remove it
-/// once the lab no longer has it.
+/// script copies or reads it. Each listed file is noted in a folder. Once the lab no longer lists it, any session removes it
+/// if it only stood for something on the array. No other file is deleted for that reason, because forced quorum makes a cluster forget.
 ///
 /// A disk file on a host's drive or a share is an ordinary file until a VM boots from it. It is then *external*: the array keeps its
 /// data, so that the guest can use it, and gives it back when the VM lets go of it.
@@ -28,6 +28,8 @@ public static class LabFiles
         public string Kind => this["kind"];
         public bool InUse => Row.GetProperty("InUse").GetBoolean();
         public bool IsExternal => Kind == "disk" && Row.GetProperty("external").GetBoolean();
+        /// <summary>Whether a drive has this path, and its VM cannot start until the array stores a disk there.</summary>
+        public bool IsMissing => Kind == "attached" && Row.GetProperty("missing").GetBoolean();
     }
 
     static readonly object Updating = new();
@@ -53,6 +55,14 @@ public static class LabFiles
 
     static string NoteOf(string local) => Path.Join(Notes, Convert.ToHexString(SHA256.HashData(Encoding.UTF8.GetBytes(local))));
 
+    /// <summary>Returns the file whose existence says that this class has created a configuration file, and not a user.</summary>
+    static string GeneratedMark(string local) => NoteOf(local) + ".generated";
+
+    /// <summary>Returns the file that has the `Stamp` of an external disk's file from when the lab stopped listing that disk.</summary>
+    static string OutdatedMark(string local) => NoteOf(local) + ".outdated";
+
+    static string Stamp(string local) => $"{File.GetLastWriteTimeUtc(local).Ticks}";
+
     /// <summary>Brings the files up to date. Throws IOException if `node` cannot reach the shared volumes.</summary>
     public static void Update(string node)
     {
@@ -71,7 +81,8 @@ public static class LabFiles
                 if (entry.Kind != "attached") Create(entry);
                 if (entry.Kind == "disk" && entry["IsFixed"] == "False" && long.TryParse(entry["FileSize"], out long length)) VirtualDisk.Extend(entry.Local, length);
             }
-            foreach (string note in Directory.GetFiles(Notes).Except(found.Keys.Select(NoteOf))) Remove(note);
+            var current = found.Values.Where(entry => entry.Kind != "attached").Select(entry => NoteOf(entry.Local));
+            foreach (string note in Directory.GetFiles(Notes).Where(file => !Path.HasExtension(file)).Except(current)) Remove(note);
             (applied, entries, listed) = (listing, found, all);
         }
     }
@@ -100,6 +111,7 @@ public static class LabFiles
         if (Path.Exists(entry.Local) && File.Exists(note) && File.ReadAllText(note) == identity) return;
         if (entry.Kind == "volume" && !Directory.Exists(entry.Local)) FollowRename(entry);
         Directory.CreateDirectory(entry.Kind == "volume" ? entry.Local : Path.GetDirectoryName(entry.Local));
+        if (entry.Kind == "configuration" && !File.Exists(entry.Local)) File.WriteAllText(GeneratedMark(entry.Local), "");
         if (entry.Kind == "configuration") File.WriteAllText(entry.Local, entry["text"]);
         if (entry.Kind == "disk" && !(entry.IsExternal && File.Exists(entry.Local))) DiskOf(entry).Write(entry.Local);
         File.WriteAllText(note, identity);
@@ -121,13 +133,44 @@ public static class LabFiles
     {
         try
         {
-            string local = Path.Join(WindowsPath.Root, File.ReadAllText(note).Split('\n')[0]);
-            if (File.Exists(local)) File.Delete(local);
+            string[] identity = File.ReadAllText(note).Split('\n', 3);
+            string local = Path.Join(WindowsPath.Root, identity[0]);
+            if (File.Exists(local) && identity is [_, var id, var text])
+            {
+                if (IsPlaceholder(local, id, text)) File.Delete(local);
+                else if (VolumeOf(local) == null && VirtualDisk.HasExtension(local)) File.WriteAllText(OutdatedMark(local), Stamp(local));
+            }
             else if (local != WindowsPath.Root && Directory.Exists(local) && !Directory.EnumerateFiles(local, "*", SearchOption.AllDirectories).Any())
                 Directory.Delete(local, true);
+            File.Delete(GeneratedMark(local));
             File.Delete(note);
         }
         catch (Exception error) when (error is FileNotFoundException or DirectoryNotFoundException) { } // another session was faster
+    }
+
+    /// <summary>Returns whether a file is on the array's storage, and still is what this class wrote for a disk or a configuration.</summary>
+    static bool IsPlaceholder(string local, string id, string text)
+    {
+        if (VolumeOf(local) == null) return false;
+        if (VirtualDisk.HasExtension(local)) return $"{VirtualDisk.TryRead(local)?.Id}" == id;
+        return File.Exists(GeneratedMark(local)) && File.ReadAllText(local) == text;
+    }
+
+    /// <summary>Deletes a file that a cmdlet has just moved or removed, unless the lab still has it. Throws as `Update` does.</summary>
+    public static void DeleteIfUnlisted(Entry file, string node)
+    {
+        Update(node);
+        if (!File.Exists(file.Local) || At(file.Local)?.Kind == file.Kind) return;
+        File.Delete(file.Local);
+        File.Delete(OutdatedMark(file.Local));
+    }
+
+    /// <summary>Returns the Windows path of the shared volume or LUN that has a real path, or null for a host's drive or a share.</summary>
+    static string VolumeOf(string local)
+    {
+        string path = WindowsPath.FromLocal(WindowsPath.Canonical(local));
+        int parts = WindowsPath.IsShared(path) ? 3 : path.StartsWith(@"\\?\") ? 4 : 0;
+        return parts == 0 ? null : string.Join('\\', path.Split('\\').Take(parts));
     }
 
     /// <summary>Describes a disk on the array. Only its file has the block and sector sizes that a script chose.</summary>
@@ -137,31 +180,29 @@ public static class LabFiles
         var id = Guid.Parse(disk["Id"]);
         var earlier = listed.Find(entry => entry.Kind == "disk" && entry["Id"] == disk["Id"]) ?? disk;
         var format = VirtualDisk.For(disk.Local, 0);
-        if (VirtualDisk.TryRead(earlier.Local) is { } file && file.Id == id && file.IsVhdx == format.IsVhdx) format = file;
+        if ((VirtualDisk.TryRead(earlier.Local) ?? VirtualDisk.TryRead(disk.Local)) is { } file && file.Id == id && file.IsVhdx == format.IsVhdx) format = file;
         return format with { Size = long.Parse(disk["Size"]), IsFixed = disk.Row.GetProperty("IsFixed").GetBoolean(), Id = id };
     }
 
     /// <summary>Returns what the lab knew about a real path at the last update, or null.</summary>
     public static Entry At(string local) => entries.GetValueOrDefault(WindowsPath.Canonical(local));
 
-    /// <summary>Returns the current entries at or below a real path. Throws IOException if it has files of a cluster that is down.</summary>
+    /// <summary>Returns the current entries at or below a real path. Throws IOException if it has disks of a cluster that is down.</summary>
     static List<Entry> Below(string local, string node = null)
     {
         if (local == null || !WindowsPath.IsOnDrives(local)) return [];
         string prefix = WindowsPath.Canonical(local);
-        bool hasLabFiles = File.Exists(NoteOf(prefix));
-        bool hasDisks = VirtualDisk.HasExtension(local);
-        if (Directory.Exists(local))
-            foreach (string file in Directory.EnumerateFiles(prefix, "*", SearchOption.AllDirectories))
-            {
-                hasLabFiles |= File.Exists(NoteOf(file));
-                hasDisks |= VirtualDisk.HasExtension(file);
-            }
+        string[] files = Directory.Exists(local) ? [prefix, .. Directory.EnumerateFiles(prefix, "*", SearchOption.AllDirectories)] : [prefix];
+        string[] noted = Array.FindAll(files, file => File.Exists(NoteOf(file)));
+        if (noted.Length == 0 && !files.Any(VirtualDisk.HasExtension)) return [];
         node ??= WindowsPath.Locate(local).Host ?? Lab.Node;
-        if (hasLabFiles) Update(node);
-        else if (!hasDisks || !TryUpdate(node)) return [];
-        return entries.Values.Where(entry => (entry.Local + "/").StartsWith(prefix + "/", StringComparison.OrdinalIgnoreCase)).ToList();
+        bool needsArray = noted.Any(file => VirtualDisk.HasExtension(file) || VolumeOf(file) != null);
+        if (needsArray) Update(node);
+        else if (!TryUpdate(node)) return [];
+        return entries.Values.Where(entry => IsBelow(entry, prefix)).ToList();
     }
+
+    static bool IsBelow(Entry entry, string local) => (entry.Local + "/").StartsWith(WindowsPath.Canonical(local) + "/", StringComparison.OrdinalIgnoreCase);
 
     /// <summary>Returns what the lab knows now about the file at a real path, or null. Throws as `Below` does.</summary>
     public static Entry Current(string local, string node = null) => Directory.Exists(local) ? null : Below(local, node).FirstOrDefault();
@@ -201,18 +242,72 @@ public static class LabFiles
     /// <summary>Runs `change`, which may delete an item or move it to `target`, and makes the array's disks follow their files.</summary>
     public static void Relocate(string local, string target, Action change)
     {
-        if (target != null && !WindowsPath.IsRooted(Path.GetFileName(target))) WindowsPath.RequireValidNames(target); // Rename-Item accepts a full path
-        if (target != null && At(local) is { Kind: "volume" } volume)
+        if (target == null)
         {
-            RenameVolume(volume, target, change);
+            var disks = UnusedDisks(local);
+            change();
+            Release([.. disks.Where(disk => !File.Exists(disk.Local))]);
             return;
         }
+        WindowsPath.RequireValidNames(target);
+        if (At(local) is { Kind: "volume" } volume) RenameVolume(volume, target, change);
+        else if (File.Exists(target) && UnusedDisks(target) is [var replaced] && File.Exists(local)) MoveOver(replaced, local, change);
+        else Move(local, target, change);
+    }
+
+    /// <summary>Moves a file or folder. A disk that stays on its volume is renamed, and any other passes through its file.</summary>
+    static void Move(string local, string target, Action change)
+    {
+        string NewPlace(Entry disk) => WindowsPath.Canonical(target) + disk.Local[WindowsPath.Canonical(local).Length..];
+        bool IsRename(Entry disk) => !disk.IsExternal && VolumeOf(disk.Local) == VolumeOf(target)
+            && Path.GetExtension(disk.Local).Equals(Path.GetExtension(NewPlace(disk)), StringComparison.OrdinalIgnoreCase);
         var disks = UnusedDisks(local);
-        if (File.Exists(target)) ForWriting(target);
-        if (target != null) disks.ForEach(disk => Fill(disk.Local));
+        foreach (var disk in disks.Where(disk => !IsRename(disk))) Fill(disk.Local);
+        if (File.Exists(local) && disks.Count == 0) ReportIfOutdated(local);
         change();
-        Release([.. disks.Where(disk => !File.Exists(disk.Local))]);
-        if (target != null && !Path.Exists(local)) StoreAll(target);
+        bool hasMoved = !Path.Exists(local);
+        var pending = new Queue<Entry>(disks.Where(disk => !File.Exists(disk.Local) && File.Exists(NewPlace(disk))));
+        try
+        {
+            while (pending.TryPeek(out var disk))
+            {
+                if (IsRename(disk)) Lab.Post("move-vhd", Lab.Body("path", disk["Path"], "to", WindowsPath.ForAllHosts(NewPlace(disk)), "file_only", true));
+                else Lab.Post("remove-vhd", Lab.Body("path", disk["Path"]));
+                pending.Dequeue();
+            }
+        }
+        catch (LabException error)
+        {
+            // Without a clear refusal, the disk may be gone from the array, and its moved file has the only copy of the data.
+            bool isRefused = error.Status is >= 400 and < 500;
+            foreach (var disk in pending.Where(disk => isRefused || IsRename(disk)))
+            {
+                Directory.CreateDirectory(Path.GetDirectoryName(disk.Local));
+                File.Move(NewPlace(disk), disk.Local, overwrite: true);
+            }
+            throw;
+        }
+        if (disks.Count > 0) Update(Lab.Node);
+        if (hasMoved) StoreAll(target);
+    }
+
+    /// <summary>Moves a file to the place of one of the array's disks.</summary>
+    static void MoveOver(Entry replaced, string local, Action change)
+    {
+        UnusedDisks(local);
+        change();
+        if (File.Exists(local)) return;
+        // Only `change` knows about -Force and -WhatIf. It is undone, because the old disk must go first, which the cluster may refuse.
+        File.Move(replaced.Local, local);
+        DiskOf(replaced).Write(replaced.Local);
+        if (replaced["fills_lun"] == "True")
+        {
+            Copy(local, replaced.Local, overwrite: true);
+            Delete(local);
+            return;
+        }
+        Release(replaced);
+        Move(local, replaced.Local, () => File.Move(local, replaced.Local, overwrite: true));
     }
 
     /// <summary>Deletes the file at a real path, if there is one, and its disk on the array.</summary>
@@ -234,6 +329,13 @@ public static class LabFiles
     public static void Fill(string local)
     {
         if (Current(local) is { Kind: "disk" } disk) Download([(disk, disk.Local)]);
+        else ReportIfOutdated(local);
+    }
+
+    static void ReportIfOutdated(string local)
+    {
+        if (File.Exists(OutdatedMark(local)) && File.ReadAllText(OutdatedMark(local)) == Stamp(local))
+            Gaps.Report("file-lacks-guest-writes", WindowsPath.FromLocal(local));
     }
 
     /// <summary>Copies a file with its current data. Unlike File.Copy, this keeps a large empty disk from taking real space.</summary>
@@ -247,7 +349,11 @@ public static class LabFiles
         }
         WindowsPath.RequireValidNames(target);
         Fill(source);
-        Release([.. UnusedDisks(target)]);
+        if (UnusedDisks(target) is [var replaced])
+        {
+            if (!TryOverwrite(replaced, source)) Release(replaced);
+            else if (!replaced.IsExternal) return;
+        }
         using var copy = System.Diagnostics.Process.Start(
             new System.Diagnostics.ProcessStartInfo("cp", new[] { "-p", source, target }) { RedirectStandardError = true });
         string error = copy.StandardError.ReadToEnd();
@@ -256,15 +362,37 @@ public static class LabFiles
         StoreNew(target);
     }
 
+    /// <summary>Gives a disk that has its own LUN the data of a file, so that its VM keeps that LUN. Returns false for any other disk, or if it is too small.</summary>
+    static bool TryOverwrite(Entry disk, string source)
+    {
+        if (disk["fills_lun"] != "True" || VirtualDisk.TryRead(source) is not { } file || file.Size > long.Parse(disk["Size"])) return false;
+        using var data = Lab.TemporaryFile();
+        WriteExtents(source, new BinaryWriter(data));
+        data.Position = 0;
+        Lab.PostStream(DataRoute(disk), data);
+        if (file.LogicalSector != 512) Gaps.Report("sector-size", Path.GetFileName(disk.Local));
+        if (file.Parent != "" && !disk.IsExternal) Gaps.Report("differencing-disk-merged", Path.GetFileName(disk.Local));
+        return true;
+    }
+
     static string DataRoute(params Entry[] disks) => Lab.Query(
         $"windows/files/{string.Join(',', disks.Select(disk => disk["Id"]))}/data", "as_node", disks[0]["ComputerName"] is "" ? Lab.Node : disks[0]["ComputerName"]);
 
-    /// <summary>Stores each ordinary disk file at or below a real path, as `Store` does. A differencing disk stays a file.</summary>
+    /// <summary>Stores each ordinary disk file at or below a real path, as `Store` does. A differencing disk stays a file, unless a VM lacks it.</summary>
     public static void StoreAll(string local)
     {
+        StoreMissing(entry => IsBelow(entry, local));
         if (SharedPath(local) == null) return;
         foreach (string file in Directory.Exists(local) ? Directory.GetFiles(local, "*", SearchOption.AllDirectories) : [local])
             if (Path.GetExtension(file).ToLowerInvariant() is ".vhd" or ".vhdx" && VirtualDisk.TryRead(file) is { Parent: "" }) Store(file);
+    }
+
+    /// <summary>Stores those of the chosen missing files that exist again, so that their VMs get them. Throws LabException.</summary>
+    public static void StoreMissing(Func<Entry, bool> isChosen)
+    {
+        foreach (var entry in listed.FindAll(entry => entry.IsMissing && File.Exists(entry.Local) && isChosen(entry)))
+            if (TryUpdate(Lab.Node) && At(entry.Local) is { IsMissing: true } && VirtualDisk.TryRead(entry.Local) != null)
+                Store(entry.Local, VolumeOf(entry.Local) != null ? entry["Path"] : FileSystems.AvailableVolume() ?? "new");
     }
 
     /// <summary>Stores a file that was just written, and deletes it if the cluster refuses it.</summary>
@@ -301,11 +429,8 @@ public static class LabFiles
     public static void Reclaim(string local)
     {
         if (Current(local) is not { IsExternal: true } disk || disk["VMName"] != "") return;
-        // Any session deletes the file as soon as the lab no longer lists the disk.
-        string part = Path.Join(WindowsPath.Root, $".{Guid.NewGuid()}.part");
-        Download([(disk, part)]);
-        try { Release(disk); }
-        finally { File.Move(part, local, overwrite: true); }
+        Download([(disk, local)]);
+        Release(disk);
     }
 
     /// <summary>Turns an ordinary disk file on a shared volume into a disk on the array. Throws LabException, and then keeps the file.</summary>
@@ -346,7 +471,7 @@ public static class LabFiles
 
     static void Upload(string path, string local, VirtualDisk disk, Stream data)
     {
-        string external = SharedPath(local) == null ? WindowsPath.ForAllHosts(local) : null;
+        string external = VolumeOf(local) == null ? WindowsPath.ForAllHosts(local) : null;
         Lab.Post("add-vhd", Lab.Body("path", path, "size", $"{disk.Size} B", "dynamic", !disk.IsFixed || external != null, "external_path", external));
         Update(Lab.Node);
         if (data.Length == 0) return;
@@ -359,12 +484,14 @@ public static class LabFiles
         }
     }
 
-    static void WriteExtents(string local, BinaryWriter writer)
+    /// <summary>Writes the extents of a disk file, after those of its parents.</summary>
+    static void WriteExtents(string local, BinaryWriter writer, int depth = 0)
     {
+        if (depth > 50) throw new IOException($"The chain of parents of '{WindowsPath.FromLocal(local)}' is too long.");
         Fill(local);
         var disk = VirtualDisk.Read(local);
-        if (disk.Parent != "") WriteExtents(WindowsPath.ToLocal(disk.Parent, WindowsPath.IsOnDrives(local) ? WindowsPath.Locate(local).Host : null), writer);
-        foreach (var (offset, data) in disk.Extents(local))
+        if (disk.Parent != "") WriteExtents(WindowsPath.ToLocal(disk.Parent, WindowsPath.IsOnDrives(local) ? WindowsPath.Locate(local).Host : null), writer, depth + 1);
+        foreach (var (offset, data) in VirtualDisk.Extents(local))
         {
             writer.Write(offset);
             writer.Write(data.Length);
@@ -398,18 +525,11 @@ public static class LabFiles
         }
     }
 
-    /// <summary>Removes disks from the array, and their files if those still exist. Throws LabException.</summary>
-    public static void Release(params Entry[] disks)
+    /// <summary>Removes disks from the array. A VM's drive keeps its path, and an external disk keeps its file. Throws LabException.</summary>
+    static void Release(params Entry[] disks)
     {
-        foreach (var disk in disks)
-        {
-            if (disk["VMName"] != "")
-            {
-                Lab.Post("remove-device", Lab.Body("vm", disk["VMName"], "device", disk["device"]));
-                Gaps.Report("drive-removed-with-file", disk["VMName"]);
-            }
-            Lab.Post("remove-vhd", Lab.Body("path", disk["Path"]));
-        }
+        foreach (var disk in disks) Lab.Post("remove-vhd", Lab.Body("path", disk["Path"]));
         if (disks.Length > 0) Update(Lab.Node); // any earlier, it would create the files of the other disks again
+        foreach (var disk in disks) File.Delete(OutdatedMark(disk.Local));
     }
 }

@@ -5,12 +5,11 @@ using System.Collections.Generic;
 using System.IO;
 using System.Linq;
 using System.Numerics;
-using System.Runtime.InteropServices;
 using System.Text;
 
 namespace HvCluster;
 
-/// <summary>The description of a VHD or VHDX file, with which such a file is read and written. Files are sparse.</summary>
+/// <summary>The description of a VHD or VHDX file, with which such a file is written. Files are sparse. `DiskReader` reads them.</summary>
 public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int LogicalSector, int PhysicalSector)
 {
     public bool IsFixed { get; init; }
@@ -18,11 +17,9 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
     /// <summary>The Windows path of the parent of a differencing disk, or "".</summary>
     public string Parent { get; init; } = "";
     public Guid ParentId { get; init; }
-    /// <summary>The offset of the block allocation table in the file that was read.</summary>
-    long Table { get; init; }
 
     const int KiB = 1 << 10, MiB = 1 << 20, Sector = 512;
-    const long VhdxMetadataAt = 2 * MiB, VhdxTableAt = 3 * MiB, FullyPresent = 6, PartlyPresent = 7;
+    const long VhdxMetadataAt = 2 * MiB, VhdxTableAt = 3 * MiB, FullyPresent = 6;
     static readonly Guid TableRegion = new("2DC27766-F623-4200-9D64-115E9BFD4A08"), MetadataRegion = new("8B7CA206-4790-4B9A-B8FE-575F050F886E"),
         Parameters = new("CAA16737-FA36-4D43-B3B6-33F0AA44E76B"), DiskSize = new("2FA54224-CD1B-4876-B211-5DBED83BF4B8"),
         DiskId = new("BECA12AB-B2E6-4523-93EF-C309E000C746"), LogicalSize = new("8141BF1D-A96F-4709-BA47-F233A8FAAB5F"),
@@ -41,17 +38,7 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
     public static bool HasExtension(string path) => Path.GetExtension(path).ToLowerInvariant() is ".vhd" or ".vhdx" or ".avhd" or ".avhdx";
 
     /// <summary>Describes a file. Throws IOException, which is a FileNotFoundException if there is none.</summary>
-    public static VirtualDisk Read(string path)
-    {
-        using var file = File.OpenRead(path);
-        try
-        {
-            var disk = Get(file, 0, 8).AsSpan().SequenceEqual("vhdxfile"u8) ? ReadVhdx(file) : ReadVhd(file);
-            if (disk is { Size: > 0, BlockSize: >= 512 * KiB and <= 256 * MiB, LogicalSector: Sector or 4 * KiB } && disk.Size <= disk.MaxSize) return disk;
-        }
-        catch (Exception error) when (error is EndOfStreamException or ArgumentException or KeyNotFoundException or IndexOutOfRangeException) { }
-        throw new IOException("The file or directory is corrupted and unreadable. (0x80070570)");
-    }
+    public static VirtualDisk Read(string path) => DiskReader.Describe(path);
 
     /// <summary>Describes a file, or returns null if it is missing or not a virtual disk.</summary>
     public static VirtualDisk TryRead(string path)
@@ -60,80 +47,32 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
         catch (IOException) { return null; }
     }
 
-    static VirtualDisk ReadVhd(FileStream file)
-    {
-        byte[] footer = Get(file, file.Length - Sector, Sector);
-        if (!footer.AsSpan().StartsWith("conectix"u8)) return null;
-        var disk = For(".vhd", Big(footer, 48, 8)) with { IsFixed = footer[63] == 2, Id = new Guid(footer[68..84]) };
-        if (disk.IsFixed) return disk;
-        byte[] header = Get(file, Big(footer, 16, 8), KiB);
-        string parent = Encoding.BigEndianUnicode.GetString(header, 64, 512).TrimEnd('\0');
-        return disk with { Table = Big(header, 16, 8), BlockSize = (int)Big(header, 32, 4), ParentId = new Guid(header[40..56]), Parent = parent };
-    }
+    /// <summary>Yields the parts of a file that are not zero or hide its parent, in order, each with its offset on the disk. Throws as `Read` does.</summary>
+    public static IEnumerable<(long Offset, byte[] Data)> Extents(string path) => DiskReader.Extents(path);
 
-    static VirtualDisk ReadVhdx(FileStream file)
-    {
-        static Dictionary<Guid, byte[]> Entries(byte[] table, int first, int count) =>
-            Enumerable.Range(0, count).Select(i => table[(first + 32 * i)..(first + 32 * i + 32)]).ToDictionary(each => new Guid(each[..16]));
-        byte[] regionTable = Get(file, 192 * KiB, 64 * KiB);
-        var regions = Entries(regionTable, 16, BitConverter.ToUInt16(regionTable, 8));
-        byte[] metadata = Get(file, BitConverter.ToInt64(regions[MetadataRegion], 16), MiB);
-        var items = Entries(metadata, 32, BitConverter.ToUInt16(metadata, 10));
-        byte[] Item(Guid id) => metadata.AsSpan(BitConverter.ToInt32(items[id], 16), BitConverter.ToInt32(items[id], 20)).ToArray();
-        var disk = new VirtualDisk(true, BitConverter.ToInt64(Item(DiskSize)), BitConverter.ToInt32(Item(Parameters)),
-            BitConverter.ToInt32(Item(LogicalSize)), BitConverter.ToInt32(Item(PhysicalSize)))
-        {
-            IsFixed = (Item(Parameters)[4] & 1) != 0, Id = new Guid(Item(DiskId)), Table = BitConverter.ToInt64(regions[TableRegion], 16),
-        };
-        if (!items.ContainsKey(Locator)) return disk;
-        byte[] locator = Item(Locator);
-        string Text(int entry, int part) => Encoding.Unicode.GetString(
-            locator, BitConverter.ToInt32(locator, 20 + 12 * entry + 4 * part), BitConverter.ToUInt16(locator, 28 + 12 * entry + 2 * part));
-        var pairs = Enumerable.Range(0, BitConverter.ToUInt16(locator, 18)).ToDictionary(i => Text(i, 0), i => Text(i, 1));
-        return disk with
-        {
-            Parent = pairs.GetValueOrDefault("absolute_win32_path") ?? pairs["relative_path"],
-            ParentId = Guid.TryParse(pairs["parent_linkage"], out var linkage) ? linkage : Guid.Empty,
-        };
-    }
+    /// <summary>Replaces the file that this describes by one with the same data and the description `changed`. After an error, it is unchanged.</summary>
+    public void Rewrite(string path, VirtualDisk changed) => changed.Write(path, Parent == "" ? Extents(path) : WholeBlocks(path));
 
-    /// <summary>Yields the parts of the file that `Read` described which are not zero or hide its parent, each with its offset on the disk.</summary>
-    public IEnumerable<(long Offset, byte[] Data)> Extents(string path)
+    /// <summary>Yields the extents, and throws unless they fill their blocks. `Write` would hide the parent's data in the rest of a block.</summary>
+    IEnumerable<(long Offset, byte[] Data)> WholeBlocks(string path)
     {
-        using var file = File.OpenRead(path);
-        for (long block = 0; block < Blocks; block++)
+        void RequireBoundary(long offset)
         {
-            long at = BlockAt(file, block), start = block * BlockSize, length = Math.Min(BlockSize, Size - start);
-            if (at < 0 || (Parent == "" && IsHole(file, at, length))) continue;
-            for (long done = 0; done < length; done += MiB)
-            {
-                byte[] data = Get(file, at + done, (int)Math.Min(MiB, length - done));
-                if (Parent != "" || data.AsSpan().ContainsAnyExcept((byte)0)) yield return (start + done, data);
-            }
+            if (offset % BlockSize != 0 && offset != Size)
+                throw LabException.NotEmulated("Rewriting a differencing disk with partly written blocks", "merge it on a Hyper-V host with Convert-VHD");
         }
-    }
-
-    /// <summary>Returns true if the file system says that a range has no data, so that an empty fixed disk need not be read.</summary>
-    static bool IsHole(FileStream file, long at, long length)
-    {
-        const int SeekData = 3, NoMoreData = 6;
-        if (!OperatingSystem.IsLinux()) return false;
-        long data = lseek((int)file.SafeFileHandle.DangerousGetHandle(), at, SeekData);
-        return data < 0 ? Marshal.GetLastPInvokeError() == NoMoreData && at + length <= file.Length : data >= at + length;
-    }
-
-    [DllImport("libc", SetLastError = true)]
-    static extern long lseek(int descriptor, long offset, int whence);
-
-    /// <summary>Returns the offset of a block in the file, or -1 if the block is not allocated.</summary>
-    long BlockAt(FileStream file, long block)
-    {
-        if (!IsVhdx && IsFixed) return block * BlockSize;
-        long entry = IsVhdx ? BitConverter.ToInt64(Get(file, Table + 8 * (block + block / ChunkRatio), 8)) : Big(Get(file, Table + 4 * block, 4), 0, 4);
-        if (IsVhdx ? (entry & 7) is not (FullyPresent or PartlyPresent) : entry == uint.MaxValue) return -1;
-        if (Parent != "" && (IsVhdx ? (entry & 7) == PartlyPresent : Get(file, entry * Sector, BlockSize / Sector / 8).AsSpan().ContainsAnyExcept((byte)0xFF)))
-            throw LabException.NotEmulated("Reading a differencing disk with partly written blocks", "merge it with qemu-img first");
-        return IsVhdx ? entry & -MiB : entry * Sector + BitmapSize;
+        long end = 0;
+        foreach (var (offset, data) in Extents(path))
+        {
+            if (offset != end)
+            {
+                RequireBoundary(end);
+                RequireBoundary(offset);
+            }
+            end = offset + data.Length;
+            yield return (offset, data);
+        }
+        RequireBoundary(end);
     }
 
     /// <summary>Makes the file of a dynamic disk at least `length` bytes long, without changing its data.</summary>
@@ -144,7 +83,7 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
         if (file.Length < length) Put(file, length - Sector, disk.IsVhdx ? new byte[Sector] : Get(file, 0, Sector)); // a VHD ends with its footer
     }
 
-    /// <summary>Creates or atomically replaces a file. `extents` may be read from the file that is replaced.</summary>
+    /// <summary>Creates or atomically replaces a file. `extents` must not overlap, and may be read from the file that is replaced.</summary>
     public void Write(string path, IEnumerable<(long Offset, byte[] Data)> extents = null)
     {
         string part = Path.Join(Path.GetDirectoryName(path), $".{Guid.NewGuid()}.part");
@@ -184,7 +123,8 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
                 var (block, within) = Math.DivRem(offset + done, BlockSize);
                 count = (int)Math.Min(data.Length - done, BlockSize - within);
                 if (offset + done + count > Size) throw new IOException("The disk holds data beyond the new size.");
-                Put(file, Allocate(block) + within, data.AsSpan(done, count));
+                long at = Allocate(block) + within;
+                if (data.AsSpan(done, count).ContainsAnyExcept((byte)0)) Put(file, at, data.AsSpan(done, count));
             }
         Put(file, tableAt, table);
         file.SetLength(end);
@@ -257,8 +197,6 @@ public sealed record VirtualDisk(bool IsVhdx, long Size, int BlockSize, int Logi
     }).ToArray();
 
     static long RoundUp(long value, long unit) => (value + unit - 1) / unit * unit;
-
-    static long Big(byte[] block, int at, int length) => block[at..(at + length)].Aggregate(0L, (value, next) => value << 8 | next);
 
     static byte[] PutBig(byte[] block, int at, int length, long value)
     {

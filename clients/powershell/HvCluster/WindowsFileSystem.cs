@@ -111,7 +111,8 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
         }
         (path, copyPath) = (Local(path), Local(copyPath));
         bool hasDisks = (WindowsPath.IsOnDrives(path) || WindowsPath.IsOnDrives(copyPath)) && (Directory.Exists(path)
-            ? recurse && Directory.EnumerateFiles(path, "*", SearchOption.AllDirectories).Any(VirtualDisk.HasExtension) : VirtualDisk.HasExtension(path));
+            ? recurse && Directory.EnumerateFiles(path, "*", SearchOption.AllDirectories).Any(VirtualDisk.HasExtension)
+            : VirtualDisk.HasExtension(path) || VirtualDisk.HasExtension(copyPath));
         if (hasDisks) CopyTree(path, Inside(copyPath, path), recurse);
         else Pass([path, Writable(copyPath), recurse]);
     }
@@ -210,7 +211,7 @@ sealed class WindowsFileSystem : NavigationCmdletProvider, IContentCmdletProvide
     protected override void NewItem(string path, string type, object value) => Pass([Writable(path), type, value]);
     protected override void RemoveItem(string path, bool recurse) => LabFiles.Relocate(path = Local(path), null, () => Pass([path, recurse]));
     protected override void RenameItem(string path, string newName) =>
-        LabFiles.Relocate(path = Local(path), Path.Combine(Path.GetDirectoryName(path), newName), () => Pass([path, newName]));
+        LabFiles.Relocate(path = Local(path), Path.Join(Path.GetDirectoryName(path), newName.Split('\\', '/')[^1]), () => Pass([path, newName]));
     protected override void MoveItem(string path, string destination)
     {
         destination = Local(destination);

@@ -110,7 +110,7 @@ partial class ResizeVHD
         var grown = Checked(disk with { Size = (long)SizeBytes });
         if (use is { IsExternal: true } && use["fills_lun"] == "True") Gaps.Report("guest-sees-old-size", path);
         else if (use?.Kind == "disk") Post("grow-vhd", "path", use["Path"], "size", $"{grown.Size} B");
-        if (use?.Kind != "disk" || use.IsExternal) grown.Write(Local(path, host), disk.Extents(Local(path, host)));
+        if (use?.Kind != "disk" || use.IsExternal) disk.Rewrite(Local(path, host), grown);
         FileSystems.ReportIfTooLarge(Local(path, host));
         return path;
     });
@@ -124,7 +124,7 @@ partial class OptimizeVHD
         if (use is { InUse: true }) throw InUse(path);
         if (disk.IsFixed) throw Invalid($"'{path}' is a fixed disk, which cannot be compacted.");
         if (Like(Bound("Mode"), "Retrim")) throw Invalid($"-Mode Retrim needs '{path}' to be mounted read-only. Use another mode.");
-        if (use?.Kind != "disk") disk.Write(Local(path, host), disk.Extents(Local(path, host))); // the array stores no empty block
+        if (use?.Kind != "disk") disk.Rewrite(Local(path, host), disk); // the array stores no empty block
         return path;
     });
 }
@@ -139,10 +139,9 @@ partial class ConvertVHD
         string target = Full(DestinationPath), file = NewDiskFile(target, host), local = Local(path, host);
         var disk = Checked(VirtualDisk.For(target, source.Size) with { IsFixed = Has("VHDType") ? VHDType == VhdType.Fixed : source.IsFixed });
         LabFiles.Fill(local);
-        disk.Write(file, source.Extents(local));
+        disk.Write(file, VirtualDisk.Extents(local));
         LabFiles.StoreNew(file);
-        if (DeleteSource && use?.Kind == "disk") LabFiles.Release(use);
-        if (DeleteSource) File.Delete(local);
+        if (DeleteSource) LabFiles.Delete(local);
         return target;
     });
 }

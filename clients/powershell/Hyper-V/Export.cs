@@ -60,7 +60,7 @@ partial class VMCmdlet
         foreach (var omitted in configuration["omitted"] as JsonArray ?? []) Gaps.Report("export-incomplete", $"{configuration["name"]}, {omitted}");
     }
 
-    static LabFiles.Entry ConfigurationOf(VirtualMachine machine)
+    protected static LabFiles.Entry ConfigurationOf(VirtualMachine machine)
     {
         LabFiles.Update(machine.ComputerName);
         return LabFiles.Entries.First(each => each.Kind == "configuration" && each["VMId"] == machine.Id.ToString());
@@ -93,10 +93,11 @@ partial class VMCmdlet
         // The array has data of every VM. Without a first disk, that data follows the configuration.
         string volume = VolumeOf((string)settings.GetValueOrDefault("Path", ""));
         bool movesAll = all != null || !machine.HardDrives.Any(drive => drive.Path != null && (WindowsPath.IsShared(drive.Path) || UseOf(drive.Path, host) is { IsExternal: true }));
+        var configuration = ConfigurationOf(machine);
         MoveDisks(machine, moves);
         if (movesAll && volume != "" && !IsSame(volume, ConfigurationOf(machine)["Volume"])) Post("move-storage", "vm", machine.Name, "to", volume);
         if (settings.Count > 0) Post("set-vm", "name", machine.Name, "settings", settings);
-        LabFiles.Update(host);
+        LabFiles.DeleteIfUnlisted(configuration, host);
     }
 
     /// <summary>Moves the disks one by one. After a failure, a warning names those that have moved.</summary>
@@ -122,11 +123,11 @@ partial class VMCmdlet
     void MoveDisk(VirtualMachine machine, HardDiskDrive drive, string to)
     {
         string host = machine.ComputerName, from = drive.Path;
-        if (UseOf(from, host)?.Kind == "disk")
+        if (UseOf(from, host) is { Kind: "disk" } disk)
         {
             var before = OpenDisk(from, host);
-            Post("move-vhd", "path", UseOf(from, host)["Path"], "to", WindowsPath.ForAllHosts(Local(to, host)));
-            LabFiles.Update(host);
+            Post("move-vhd", "path", disk["Path"], "to", WindowsPath.ForAllHosts(Local(to, host)));
+            LabFiles.DeleteIfUnlisted(disk, host);
             if (!IsOnCluster(to)) before.Write(Local(to, host)); // the file of an external disk has its type and its parent
             if (!IsOnCluster(to) && IsOnCluster(from)) Gaps.Report("moved-disk-keeps-space", to);
             if (IsOnCluster(to) && !IsOnCluster(from) && (before.IsFixed || before.Parent != "")) Gaps.Report("moved-disk-dynamic", to);

@@ -153,7 +153,7 @@ partial class ImportVM
             LabFiles.Copy(Local(source, request.Host), local);
         }
         var disk = VirtualDisk.Read(local);
-        if (!IsSame(disk.Parent, parent)) (disk with { Parent = parent }).Write(local, disk.Extents(local));
+        if (!IsSame(disk.Parent, parent)) disk.Rewrite(local, disk with { Parent = parent });
         return path;
     }
 }

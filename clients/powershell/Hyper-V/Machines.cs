@@ -79,8 +79,9 @@ partial class RemoveVM
         if (!Force && !ShouldContinue($"Are you sure you want to remove virtual machine \"{machine.Name}\"?", "")) return;
         bool isClustered = machine.IsClustered;
         if (machine.State is not (VMState.Off or VMState.Saved)) throw WrongState(machine);
+        var configuration = ConfigurationOf(machine);
         ChangeDisks(machine.Name, () => Post("remove-vm", "name", machine.Name, "keep_disks", true));
-        LabFiles.Update(machine.ComputerName);
+        LabFiles.DeleteIfUnlisted(configuration, machine.ComputerName);
         if (isClustered) Gaps.Report("role-removed-with-vm", machine.Name);
     });
 }
@@ -146,9 +147,12 @@ public abstract class PowerCmdlet : VMCmdlet
     protected void Power(VirtualMachine machine)
     {
         string action = (string)Changes()["action"];
+        if (action == "start" && LabFiles.TryUpdate(machine.ComputerName)) LabFiles.StoreMissing(entry => entry["VMName"] == machine.Name);
         if (action == "start" && machine.State is (VMState.Off or VMState.Saved))
             foreach (var drive in machine.HardDrives.Where(drive => drive.Path != null && !IsOnCluster(drive.Path)))
             {
+                if (!File.Exists(Local(drive.Path, machine.ComputerName)))
+                    throw NotFound($"'{machine.Name}' failed to start. Attachment '{drive.Path}' could not be found: The system cannot find the file specified. (0x80070002)");
                 OpenDisk(drive.Path, machine.ComputerName);
                 if (IsOnShare(drive.Path)) Gaps.Report("vm-outlives-share", machine.Name);
                 string file = UseOf(drive.Path, machine.ComputerName)?.Local;

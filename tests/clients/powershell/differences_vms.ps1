@@ -31,7 +31,8 @@ Assert-Reported vm-name-is-unique { New-VM App -ComputerName HV2 }
 Add-VMDvdDrive App
 Assert-Reported devices-are-not-restored { Restore-VMSnapshot -VMName App -Name Two -Confirm:$false }
 Remove-VMSnapshot App
-Assert-Reported drive-removed-with-file { Remove-Item $root\data.vhdx }
+Get-VMHardDiskDrive App -ControllerType SCSI | Remove-VMHardDiskDrive
+Remove-Item $root\data.vhdx
 Assert-Reported sector-size { Add-VMHardDiskDrive App SCSI -Path (New-VHD $root\wide.vhdx 16MB -LogicalSectorSizeBytes 4096).Path }
 $null = New-VHD $root\parent.vhdx 16MB
 Assert-Reported differencing-disk-merged { Add-VMHardDiskDrive App SCSI -Path (New-VHD $root\child.vhdx -ParentPath $root\parent.vhdx).Path }

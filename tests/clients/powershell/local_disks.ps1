@@ -13,4 +13,12 @@ Remove-Machine Twin
 $null = New-VM Large 64MB -NewVHDPath large.vhdx -NewVHDSizeBytes 127GB
 Start-VM Large
 Remove-Machine Large
+
+# A backup replaces the data of a disk that has its own LUN.
+$disk = (Get-VM D1).HardDrives.Path
+Copy-Item -LiteralPath $disk C:\backup.vhd
+Add-Record D1 later
+Stop-VM D1 -TurnOff
+Copy-Item C:\backup.vhd $disk
+Assert-Equal one (Get-Record D1)
 'done'

@@ -14,6 +14,7 @@ from tests.clients.powershell.scripts import (
     assert_passes,
     powershell,  # noqa: F401  a fixture
 )
+from tests.orchestrator.images.vhdx_files import MIB, ZERO, crashed_vhdx, vhdx
 from tests.support.client_lab import client_lab
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
@@ -32,6 +33,30 @@ def test_script_on_drives_volumes_and_shares_passes(script: str) -> None:
     with client_lab(HERE / "file_systems.toml") as lab:
         assert_passes(lab.run_powershell(HERE / script, node="HV1", timeout=280))
         assert not [disk.path for disk in lab.status().vhds if disk.path.startswith("\\\\")]
+
+
+def test_drive_keeps_its_path_and_forgotten_files_stay() -> None:
+    """See replaced_disks.ps1."""
+    with client_lab(HERE / "small.toml") as lab:
+        assert_passes(lab.run_powershell(HERE / "replaced_disks.ps1", node="HV1", timeout=280))
+
+
+def test_foreign_vhdx_keeps_the_data_of_its_log_its_zero_blocks_and_its_parent(tmp_path: Path) -> None:
+    """See foreign_disks.ps1."""
+    parent = r"C:\crashed.vhdx"
+    (tmp_path / "crashed.vhdx").write_bytes(crashed_vhdx())
+    (tmp_path / "zeroed.vhdx").write_bytes(vhdx({0: ZERO}, parent=parent))
+    (tmp_path / "partial.vhdx").write_bytes(vhdx({0: b"C"}, parent=parent, bitmap=b"\x01"))
+    (tmp_path / "truncated.vhdx").write_bytes(crashed_vhdx()[:-1])
+    first = b"A" * MIB
+    first_blocks = dict.fromkeys(("crashed.vhdx", "converted.vhd", "optimized.vhdx"), first)
+    first_blocks |= {"zeroed.vhdx": bytes(MIB), "partial.vhdx": b"C" * 512 + first[512:]}
+    with client_lab(HERE / "small.toml") as lab:
+        assert_passes(lab.run_powershell(HERE / "foreign_disks.ps1", str(tmp_path), node="HV1", timeout=280))
+        for name, block in first_blocks.items():
+            raw = tmp_path / f"{name}.raw"
+            assert run(["vhd", "export", name, str(raw), "--state", str(lab.state_dir)]) == 0
+            assert raw.read_bytes().rstrip(b"\0") == block + b"B" * MIB, name
 
 
 def test_hvc_and_powershell_import_the_exports_of_each_other(tmp_path: Path) -> None:

@@ -8,7 +8,6 @@ import random
 import struct
 import subprocess
 from pathlib import Path
-from uuid import UUID
 
 import pytest
 from click.testing import CliRunner
@@ -20,8 +19,8 @@ from model.storage import vhd
 from orchestrator.images import vhd_file
 from orchestrator.images.formats import DIFFERENCING, DYNAMIC, FIXED, detect
 from tests.orchestrator.images.disk_files import MIB, changed, contents, dynamic, qemu_img, scattered, tool
+from tests.orchestrator.images.vhdx_files import METADATA_AT, SIZE, vhdx
 
-SIZE = 5 * MIB
 FORMATS = {
     "vhdx": ("VHDX", DYNAMIC),
     "vmdk": ("VMDK", DYNAMIC),
@@ -91,30 +90,25 @@ def test_a_differencing_vhd_names_its_parent_and_how_to_merge(tmp_path: Path) ->
     assert "an intact differencing VHD; its parent parent.vhd was not checked" in checked.output
 
 
-def vhdx(parent: str) -> bytes:
-    """Return the metadata of a differencing VHDX ([MS-VHDX] 2.2.3 and 2.6)."""
-    guids = ("caa16737-fa36-4d43-b3b6-33f0aa44e76b", "2fa54224-cd1b-4876-b211-5dbed83bf4b8",
-             "a8d35f2d-b30b-454d-abf7-d3d84834ab0c")  # fmt: skip
-    key, value = "relative_path".encode("utf-16-le"), parent.encode("utf-16-le")
-    locator = bytes(18) + struct.pack("<HIIHH", 1, 32, 32 + len(key), len(key), len(value)) + key + value
-    items = (struct.pack("<II", MIB, 2), struct.pack("<Q", SIZE), locator)
-    table, data = b"", b""
-    for guid, item in zip(guids, items, strict=True):
-        table += UUID(guid).bytes_le + struct.pack("<III4x", 65536 + len(data), len(item), 0)
-        data += item
-    metadata = (struct.pack("<8s2xH20x", b"metadata", len(items)) + table).ljust(65536, b"\0") + data
-    region = UUID("8b7ca206-4790-4b9a-b8fe-575f050f886e").bytes_le + struct.pack("<QII", MIB, MIB, 1)
-    regions = struct.pack("<4sIII", b"regi", 0, 1, 0) + region
-    return (b"vhdxfile".ljust(192 << 10, b"\0") + regions).ljust(MIB, b"\0") + metadata
+def test_differencing_vhd_has_only_the_sectors_of_its_bitmaps(tmp_path: Path) -> None:
+    file = tmp_path / "child.vhd"
+    table = dynamic(file, size=MIB)
+    for at in (0, -BLOCK_BYTES):
+        changed(file, at, 60, struct.pack(">I", vhd.DIFFERENCING))
+    with file.open("r+b") as opened:
+        opened.seek(table[0] * BLOCK_BYTES)
+        opened.write(b"\x60".ljust(BLOCK_BYTES, b"\0"))
+    with vhd_file.opened_vhd(file) as image:
+        assert list(image.extents()) == [(512, b"\1" * 1024)]
 
 
 def test_differencing_vhdx_is_refused_with_convert_vhd_remedy(tmp_path: Path) -> None:
     """qemu-img cannot read it."""
     file = tmp_path / "child.avhdx"
-    file.write_bytes(vhdx("..\\disks\\parent.vhdx"))
+    file.write_bytes(vhdx({}, parent="..\\disks\\parent.vhdx"))
     found = vhd_file.format_of(file)
     assert (found.name, found.kind, found.size, found.parent) == ("VHDX", DIFFERENCING, SIZE, "..\\disks\\parent.vhdx")
-    with pytest.raises(Failure, match="depends on its parent") as refused:
+    with pytest.raises(Failure, match="without its parent") as refused:
         contents(file)
     assert "Convert-VHD" in refused.value.remedy
 
@@ -165,13 +159,13 @@ def test_text_file_is_refused(tmp_path: Path) -> None:
 def test_format_is_detected_despite_damaged_headers() -> None:
     rng = random.Random(1)
     heads = (b"vhdxfile", b"KDMV", b"# Disk DescriptorFile", bytes(64) + b"\x7f\x10\xda\xbe", b"QFI\xfb\0\0\0\3")
-    whole = vhdx("p.vhdx")
+    whole = vhdx({}, parent="p.vhdx")
     for head in heads:
         name = detect(io.BytesIO(head)).name
         assert name != "raw"
         for _ in range(50):
             assert detect(io.BytesIO(head + rng.randbytes(rng.randrange(2_000)))).name == name
     for _ in range(100):
-        at = rng.choice((192 << 10, MIB, MIB + 65536)) + rng.randrange(120)
+        at = rng.choice((192 << 10, METADATA_AT, METADATA_AT + 65536)) + rng.randrange(120)
         damaged = whole[:at] + rng.randbytes(4) + whole[at + 4 :]
         assert detect(io.BytesIO(damaged)).name == "VHDX"
