@@ -33,16 +33,15 @@ x-environment: &environment
   HVC_CONTAINER_NETWORK: "1" # the bridge networks do not leave this machine, so TLS is optional
   HVC_LOG_FORMAT: ${HVC_LOG_FORMAT:-text} # or json, which has every entry of the cluster log
 
-x-published: &published >- # the switches' ports, for commands that cannot ask Docker
-  switch:18081:${HVC_ADDED_VM_PORTS-18081-18088}
-  switch:8081:${HVC_VM_PORT-8081}
+# The switches' ports, for commands that cannot ask Docker.
+x-published: &published "switch:18081:${HVC_ADDED_VM_PORTS-18081-18088} switch:8081:${HVC_VM_PORT-8081}"
 
 x-image: &image
   environment: *environment
   depends_on: &issued
     definition: {condition: service_completed_successfully}
   logging: *logging
-  image: ${HVC_IMAGE:-hvcluster:latest}
+  image: "${HVC_IMAGE:-hvcluster:latest}"
   pull_policy: never # built by the `definition` service
   restart: "no"
   stop_grace_period: 2s
@@ -53,7 +52,7 @@ x-image: &image
 
 x-bus: &bus
   logging: *logging
-  image: eclipse-mosquitto:2
+  image: "eclipse-mosquitto:2"
   restart: "no"
   stop_grace_period: 2s
   cap_drop: [NET_RAW] # forged packets could reach the console's address in another network
@@ -98,14 +97,14 @@ services:
     network_mode: none
     volumes:
       - credentials:/credentials
-      - bus-a-credentials:/credentials/bus-a
-      - bus-b-credentials:/credentials/bus-b
-      - array-credentials:/credentials/array
-      - witness-credentials:/credentials/witness
-      - switch-credentials:/credentials/switch
-      - hyperv-1-credentials:/credentials/node-hyperv-1
-      - hyperv-2-credentials:/credentials/node-hyperv-2
-      - hyperv-3-credentials:/credentials/node-hyperv-3
+      - "bus-a-credentials:/credentials/bus-a"
+      - "bus-b-credentials:/credentials/bus-b"
+      - "array-credentials:/credentials/array"
+      - "witness-credentials:/credentials/witness"
+      - "switch-credentials:/credentials/switch"
+      - "hyperv-1-credentials:/credentials/node-hyperv-1"
+      - "hyperv-2-credentials:/credentials/node-hyperv-2"
+      - "hyperv-3-credentials:/credentials/node-hyperv-3"
 
   # Derives the cluster definition and each service's configuration and credentials from the lab file, then exits.
   # It fails if the lab file needs other services or mounts than HVC_PARTS lists.
@@ -123,13 +122,14 @@ services:
       HVC_SECURE: ${HVC_SECURE:-}
       HVC_PROJECT: ${COMPOSE_PROJECT_NAME}
       HVC_PARTS: "node HyperV-1,node HyperV-2,node HyperV-3"
+      HVC_TRUSTED_LAB: "${HVC_TRUSTED_LAB:-}" # the SHA-256 of the lab file, if it needs --trust
       HVC_REGENERATE: "hvc new compose compose/lab.toml -o compose.yaml --monitoring --port-offset=0 --force"
     command: [hvc, compose, definition, /lab.toml, /definition/cluster.json, --credentials=/credentials]
     network_mode: none
     volumes_from: [permissions]
     volumes:
-      - "./compose/lab.toml:/lab.toml:ro"
-      - definition:/definition
+      - {type: bind, source: "./compose/lab.toml", target: "/lab.toml", read_only: true}
+      - "definition:/definition"
 
   # Copies the images of new VMs to their disks, and exits once the VMs are served. Every `up` runs it again.
   ready:
@@ -163,52 +163,52 @@ services:
     networks: {storage: {aliases: [witness.storage]}}
     volumes: ["definition:/definition:ro", "witness-data:/data", "witness-credentials:/credentials:ro"]
 
-  hyperv-1:
+  "hyperv-1":
     <<: *node
-    command: [hvc, --module, node, --config=/definition/processes/hyperv-1.json]
+    command: [hvc, --module, node, "--config=/definition/processes/hyperv-1.json"]
     networks:
       heartbeat-a: {}
       heartbeat-b: {}
       storage: {}
-      cluster: {aliases: [hyperv-1.cluster]}
+      cluster: {aliases: ["hyperv-1.cluster"]}
     volumes:
-      - definition:/definition:ro
-      - hyperv-1-data:/data
-      - hyperv-1-genesis:/genesis
-      - hyperv-1-credentials:/credentials:ro
+      - "definition:/definition:ro"
+      - "hyperv-1-data:/data"
+      - "hyperv-1-genesis:/genesis"
+      - "hyperv-1-credentials:/credentials:ro"
 
-  hyperv-2:
+  "hyperv-2":
     <<: *node
-    command: [hvc, --module, node, --config=/definition/processes/hyperv-2.json]
+    command: [hvc, --module, node, "--config=/definition/processes/hyperv-2.json"]
     networks:
       heartbeat-a: {}
       heartbeat-b: {}
       storage: {}
-      cluster: {aliases: [hyperv-2.cluster]}
+      cluster: {aliases: ["hyperv-2.cluster"]}
     volumes:
-      - definition:/definition:ro
-      - hyperv-2-data:/data
-      - hyperv-2-genesis:/genesis
-      - hyperv-2-credentials:/credentials:ro
+      - "definition:/definition:ro"
+      - "hyperv-2-data:/data"
+      - "hyperv-2-genesis:/genesis"
+      - "hyperv-2-credentials:/credentials:ro"
 
-  hyperv-3:
+  "hyperv-3":
     <<: *node
-    command: [hvc, --module, node, --config=/definition/processes/hyperv-3.json]
+    command: [hvc, --module, node, "--config=/definition/processes/hyperv-3.json"]
     networks:
       heartbeat-a: {}
       heartbeat-b: {}
       storage: {}
-      cluster: {aliases: [hyperv-3.cluster]}
+      cluster: {aliases: ["hyperv-3.cluster"]}
     volumes:
-      - definition:/definition:ro
-      - hyperv-3-data:/data
-      - hyperv-3-genesis:/genesis
-      - hyperv-3-credentials:/credentials:ro
+      - "definition:/definition:ro"
+      - "hyperv-3-data:/data"
+      - "hyperv-3-genesis:/genesis"
+      - "hyperv-3-credentials:/credentials:ro"
 
   # The virtual switch: one port per VM, forwarded to the VM's current owner. An empty variable selects a free port.
-  switch:
+  "switch":
     <<: *image
-    command: [hvc, --module, orchestrator.switch, --config=/definition/processes/switch.json]
+    command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch.json"]
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8081}:8081" # D1
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18081-18088}:18081-18088" # added VMs, and the guests of VMs with an image
@@ -308,7 +308,7 @@ services:
       storage: {}
       cluster: {}
     volumes:
-      - definition:/definition:ro
+      - "definition:/definition:ro"
       - engine-proxy:/run/engine-proxy:ro
       - winrm-data:/data
       - type: bind
@@ -327,7 +327,8 @@ services:
     ports: ["127.0.0.1:${HVC_PROMETHEUS_PORT:-9090}:9090"]
     command: ["--config.file=/watch/prometheus.yaml", "--storage.tsdb.path=/prometheus"]
     networks: {watch: {}}
-    volumes: ["./compose/watch:/watch:ro"]
+    volumes:
+      - {type: bind, source: "./compose/watch", target: "/watch", read_only: true}
 
   grafana:
     logging: *logging
@@ -344,8 +345,8 @@ services:
       GF_DASHBOARDS_DEFAULT_HOME_DASHBOARD_PATH: /dashboards/dashboard.json
     networks: {watch: {}}
     volumes:
-      - "./compose/watch/grafana:/etc/grafana/provisioning:ro"
-      - "./compose/watch/dashboard.json:/dashboards/dashboard.json:ro"
+      - {type: bind, source: "./compose/watch/grafana", target: "/etc/grafana/provisioning", read_only: true}
+      - {type: bind, source: "./compose/watch/dashboard.json", target: "/dashboards/dashboard.json", read_only: true}
 
 networks:
   access: {}
@@ -359,23 +360,23 @@ networks:
 volumes:
   definition: {}
   credentials: {}
-  bus-a-credentials: {}
-  bus-b-credentials: {}
-  array-credentials: {}
-  witness-credentials: {}
-  switch-credentials: {}
-  hyperv-1-credentials: {}
-  hyperv-2-credentials: {}
-  hyperv-3-credentials: {}
+  "bus-a-credentials": {}
+  "bus-b-credentials": {}
+  "array-credentials": {}
+  "witness-credentials": {}
+  "switch-credentials": {}
+  "hyperv-1-credentials": {}
+  "hyperv-2-credentials": {}
+  "hyperv-3-credentials": {}
   engine-proxy: {}
   files: {}
   winrm-data: {}
   array-data: {}
   witness-data: {}
-  switch-data: {}
-  hyperv-1-data: {}
-  hyperv-1-genesis: {}
-  hyperv-2-data: {}
-  hyperv-2-genesis: {}
-  hyperv-3-data: {}
-  hyperv-3-genesis: {}
+  "switch-data": {}
+  "hyperv-1-data": {}
+  "hyperv-1-genesis": {}
+  "hyperv-2-data": {}
+  "hyperv-2-genesis": {}
+  "hyperv-3-data": {}
+  "hyperv-3-genesis": {}

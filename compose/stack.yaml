@@ -22,7 +22,7 @@ x-ours: &ours
     HVC_PARTS: "node HyperV-1,node HyperV-2,node HyperV-3"
     HVC_REGENERATE: "hvc new compose lab.toml -o stack.yaml --swarm --port-offset=0 --force"
   logging: &logging {driver: json-file, options: {max-size: 16m, max-file: "2"}}
-  image: ${HVC_IMAGE:-hvcluster:latest}
+  image: "${HVC_IMAGE:-hvcluster:latest}"
   stop_grace_period: 2s
   read_only: true
   cap_drop: [ALL]
@@ -49,7 +49,7 @@ x-on-array: &on-array
 
 x-bus: &bus
   logging: *logging
-  image: eclipse-mosquitto:2
+  image: "eclipse-mosquitto:2"
   stop_grace_period: 2s
   user: "10001:10001"
   command: [mosquitto, -c, /credentials/mosquitto.conf]
@@ -78,157 +78,157 @@ services:
   array:
     <<: *ours
     secrets:
-      - {<<: *secret, source: ca, target: /credentials/ca.pem}
-      - {<<: *secret, source: array-identity, target: /credentials/identity.json}
-      - {<<: *secret, source: array-certificate, target: /credentials/certificate.pem}
+      - {<<: *secret, source: ca, target: "/credentials/ca.pem"}
+      - {<<: *secret, source: "array-identity", target: "/credentials/identity.json"}
+      - {<<: *secret, source: "array-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, --module, san, --config=/tmp/processes/array.json]
     networks: {storage: {aliases: [array.storage]}}
     deploy: *on-array
     volumes:
-      - array-data:/data
+      - "array-data:/data"
       - {type: tmpfs, target: /tmp}
 
-  hyperv-1:
+  "hyperv-1":
     <<: *ours
     secrets:
-      - {<<: *secret, source: ca, target: /credentials/ca.pem}
-      - {<<: *secret, source: node-hyperv-1-identity, target: /credentials/identity.json}
-      - {<<: *secret, source: node-hyperv-1-certificate, target: /credentials/certificate.pem}
-    command: [hvc, --module, node, --config=/tmp/processes/hyperv-1.json]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {aliases: [hyperv-1.cluster]}}
+      - {<<: *secret, source: ca, target: "/credentials/ca.pem"}
+      - {<<: *secret, source: "node-hyperv-1-identity", target: "/credentials/identity.json"}
+      - {<<: *secret, source: "node-hyperv-1-certificate", target: "/credentials/certificate.pem"}
+    command: [hvc, --module, node, "--config=/tmp/processes/hyperv-1.json"]
+    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {aliases: ["hyperv-1.cluster"]}}
     deploy: *on-1
     volumes:
-      - hyperv-1-data:/data
-      - hyperv-1-genesis:/genesis
+      - "hyperv-1-data:/data"
+      - "hyperv-1-genesis:/genesis"
       - {type: tmpfs, target: /tmp}
 
-  hyperv-2:
+  "hyperv-2":
     <<: *ours
     secrets:
-      - {<<: *secret, source: ca, target: /credentials/ca.pem}
-      - {<<: *secret, source: node-hyperv-2-identity, target: /credentials/identity.json}
-      - {<<: *secret, source: node-hyperv-2-certificate, target: /credentials/certificate.pem}
-    command: [hvc, --module, node, --config=/tmp/processes/hyperv-2.json]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {aliases: [hyperv-2.cluster]}}
+      - {<<: *secret, source: ca, target: "/credentials/ca.pem"}
+      - {<<: *secret, source: "node-hyperv-2-identity", target: "/credentials/identity.json"}
+      - {<<: *secret, source: "node-hyperv-2-certificate", target: "/credentials/certificate.pem"}
+    command: [hvc, --module, node, "--config=/tmp/processes/hyperv-2.json"]
+    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {aliases: ["hyperv-2.cluster"]}}
     deploy: *on-2
     volumes:
-      - hyperv-2-data:/data
-      - hyperv-2-genesis:/genesis
+      - "hyperv-2-data:/data"
+      - "hyperv-2-genesis:/genesis"
       - {type: tmpfs, target: /tmp}
 
-  hyperv-3:
+  "hyperv-3":
     <<: *ours
     secrets:
-      - {<<: *secret, source: ca, target: /credentials/ca.pem}
-      - {<<: *secret, source: node-hyperv-3-identity, target: /credentials/identity.json}
-      - {<<: *secret, source: node-hyperv-3-certificate, target: /credentials/certificate.pem}
-    command: [hvc, --module, node, --config=/tmp/processes/hyperv-3.json]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {aliases: [hyperv-3.cluster]}}
+      - {<<: *secret, source: ca, target: "/credentials/ca.pem"}
+      - {<<: *secret, source: "node-hyperv-3-identity", target: "/credentials/identity.json"}
+      - {<<: *secret, source: "node-hyperv-3-certificate", target: "/credentials/certificate.pem"}
+    command: [hvc, --module, node, "--config=/tmp/processes/hyperv-3.json"]
+    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {aliases: ["hyperv-3.cluster"]}}
     deploy: *on-3
     volumes:
-      - hyperv-3-data:/data
-      - hyperv-3-genesis:/genesis
+      - "hyperv-3-data:/data"
+      - "hyperv-3-genesis:/genesis"
       - {type: tmpfs, target: /tmp}
 
   # The virtual switch of HVCLUSTER. Its ports are on the array's machine, whichever host owns a VM.
-  switch:
+  "switch":
     <<: *ours
     secrets:
-      - {<<: *secret, source: ca, target: /credentials/ca.pem}
-      - {<<: *secret, source: switch-identity, target: /credentials/identity.json}
-      - {<<: *secret, source: switch-certificate, target: /credentials/certificate.pem}
-    command: [hvc, --module, orchestrator.switch, --config=/tmp/processes/switch.json]
+      - {<<: *secret, source: ca, target: "/credentials/ca.pem"}
+      - {<<: *secret, source: "switch-identity", target: "/credentials/identity.json"}
+      - {<<: *secret, source: "switch-certificate", target: "/credentials/certificate.pem"}
+    command: [hvc, --module, orchestrator.switch, "--config=/tmp/processes/switch.json"]
     networks: {heartbeat-a: {}, heartbeat-b: {}, cluster: {}}
     ports:
       - {target: 8081, published: "${HVC_VM_PORT:-8081}", mode: host} # D1
     deploy: *on-array
     volumes:
-      - switch-data:/data
+      - "switch-data:/data"
       - {type: tmpfs, target: /tmp}
 
   # Prints the cluster log. You can also run `hvc` commands in it.
   orchestrator:
     <<: *ours
     secrets:
-      - {<<: *secret, source: ca, target: /credentials/ca.pem}
-      - {<<: *secret, source: owner-identity, target: /credentials/identity.json}
-      - {<<: *secret, source: owner-certificate, target: /credentials/certificate.pem}
+      - {<<: *secret, source: ca, target: "/credentials/ca.pem"}
+      - {<<: *secret, source: "owner-identity", target: "/credentials/identity.json"}
+      - {<<: *secret, source: "owner-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, log, --follow]
     environment: {<<: *environment, HVC_INSIDE: /tmp/cluster.json}
     networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {}}
     working_dir: /files # where commands write reports and exported disks
     deploy: *on-array
     volumes:
-      - files:/files
+      - "files:/files"
       - {type: tmpfs, target: /tmp}
 
 configs:
   lab: {file: "./lab.toml"}
 
 secrets: # a swarm cannot change a secret, so each issue of the credentials needs its own HVC_SERIAL
-  ca:
-    name: ${HVC_SERIAL:-hvcluster-1}-ca
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/owner/ca.pem
-  bus-a-certificate:
-    name: ${HVC_SERIAL:-hvcluster-1}-bus-a-certificate
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/bus-a/certificate.pem
-  bus-a-acl:
-    name: ${HVC_SERIAL:-hvcluster-1}-bus-a-acl
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/bus-a/mosquitto.acl
-  bus-a-config:
-    name: ${HVC_SERIAL:-hvcluster-1}-bus-a-config
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/bus-a/mosquitto.conf
-  bus-b-certificate:
-    name: ${HVC_SERIAL:-hvcluster-1}-bus-b-certificate
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/bus-b/certificate.pem
-  bus-b-acl:
-    name: ${HVC_SERIAL:-hvcluster-1}-bus-b-acl
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/bus-b/mosquitto.acl
-  bus-b-config:
-    name: ${HVC_SERIAL:-hvcluster-1}-bus-b-config
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/bus-b/mosquitto.conf
-  array-certificate:
-    name: ${HVC_SERIAL:-hvcluster-1}-array-certificate
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/array/certificate.pem
-  array-identity:
-    name: ${HVC_SERIAL:-hvcluster-1}-array-identity
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/array/identity.json
-  witness-certificate:
-    name: ${HVC_SERIAL:-hvcluster-1}-witness-certificate
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/witness/certificate.pem
-  witness-identity:
-    name: ${HVC_SERIAL:-hvcluster-1}-witness-identity
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/witness/identity.json
-  switch-certificate:
-    name: ${HVC_SERIAL:-hvcluster-1}-switch-certificate
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/switch/certificate.pem
-  switch-identity:
-    name: ${HVC_SERIAL:-hvcluster-1}-switch-identity
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/switch/identity.json
-  node-hyperv-1-certificate:
-    name: ${HVC_SERIAL:-hvcluster-1}-node-hyperv-1-certificate
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-1/certificate.pem
-  node-hyperv-1-identity:
-    name: ${HVC_SERIAL:-hvcluster-1}-node-hyperv-1-identity
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-1/identity.json
-  node-hyperv-2-certificate:
-    name: ${HVC_SERIAL:-hvcluster-1}-node-hyperv-2-certificate
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-2/certificate.pem
-  node-hyperv-2-identity:
-    name: ${HVC_SERIAL:-hvcluster-1}-node-hyperv-2-identity
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-2/identity.json
-  node-hyperv-3-certificate:
-    name: ${HVC_SERIAL:-hvcluster-1}-node-hyperv-3-certificate
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-3/certificate.pem
-  node-hyperv-3-identity:
-    name: ${HVC_SERIAL:-hvcluster-1}-node-hyperv-3-identity
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-3/identity.json
-  owner-certificate:
-    name: ${HVC_SERIAL:-hvcluster-1}-owner-certificate
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/owner/certificate.pem
-  owner-identity:
-    name: ${HVC_SERIAL:-hvcluster-1}-owner-identity
-    file: ${HVC_STACK_CREDENTIALS:-./credentials}/owner/identity.json
+  "ca":
+    name: "${HVC_SERIAL:-hvcluster-1}-ca"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/owner/ca.pem"
+  "bus-a-certificate":
+    name: "${HVC_SERIAL:-hvcluster-1}-bus-a-certificate"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/bus-a/certificate.pem"
+  "bus-a-acl":
+    name: "${HVC_SERIAL:-hvcluster-1}-bus-a-acl"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/bus-a/mosquitto.acl"
+  "bus-a-config":
+    name: "${HVC_SERIAL:-hvcluster-1}-bus-a-config"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/bus-a/mosquitto.conf"
+  "bus-b-certificate":
+    name: "${HVC_SERIAL:-hvcluster-1}-bus-b-certificate"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/bus-b/certificate.pem"
+  "bus-b-acl":
+    name: "${HVC_SERIAL:-hvcluster-1}-bus-b-acl"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/bus-b/mosquitto.acl"
+  "bus-b-config":
+    name: "${HVC_SERIAL:-hvcluster-1}-bus-b-config"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/bus-b/mosquitto.conf"
+  "array-certificate":
+    name: "${HVC_SERIAL:-hvcluster-1}-array-certificate"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/array/certificate.pem"
+  "array-identity":
+    name: "${HVC_SERIAL:-hvcluster-1}-array-identity"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/array/identity.json"
+  "witness-certificate":
+    name: "${HVC_SERIAL:-hvcluster-1}-witness-certificate"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/witness/certificate.pem"
+  "witness-identity":
+    name: "${HVC_SERIAL:-hvcluster-1}-witness-identity"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/witness/identity.json"
+  "switch-certificate":
+    name: "${HVC_SERIAL:-hvcluster-1}-switch-certificate"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/switch/certificate.pem"
+  "switch-identity":
+    name: "${HVC_SERIAL:-hvcluster-1}-switch-identity"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/switch/identity.json"
+  "node-hyperv-1-certificate":
+    name: "${HVC_SERIAL:-hvcluster-1}-node-hyperv-1-certificate"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-1/certificate.pem"
+  "node-hyperv-1-identity":
+    name: "${HVC_SERIAL:-hvcluster-1}-node-hyperv-1-identity"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-1/identity.json"
+  "node-hyperv-2-certificate":
+    name: "${HVC_SERIAL:-hvcluster-1}-node-hyperv-2-certificate"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-2/certificate.pem"
+  "node-hyperv-2-identity":
+    name: "${HVC_SERIAL:-hvcluster-1}-node-hyperv-2-identity"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-2/identity.json"
+  "node-hyperv-3-certificate":
+    name: "${HVC_SERIAL:-hvcluster-1}-node-hyperv-3-certificate"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-3/certificate.pem"
+  "node-hyperv-3-identity":
+    name: "${HVC_SERIAL:-hvcluster-1}-node-hyperv-3-identity"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/node-hyperv-3/identity.json"
+  "owner-certificate":
+    name: "${HVC_SERIAL:-hvcluster-1}-owner-certificate"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/owner/certificate.pem"
+  "owner-identity":
+    name: "${HVC_SERIAL:-hvcluster-1}-owner-identity"
+    file: "${HVC_STACK_CREDENTIALS:-./credentials}/owner/identity.json"
 
 networks:
   heartbeat-a: {}
@@ -238,11 +238,11 @@ networks:
 
 volumes:
   array-data: {}
-  switch-data: {}
+  "switch-data": {}
   files: {}
-  hyperv-1-data: {}
-  hyperv-1-genesis: {}
-  hyperv-2-data: {}
-  hyperv-2-genesis: {}
-  hyperv-3-data: {}
-  hyperv-3-genesis: {}
+  "hyperv-1-data": {}
+  "hyperv-1-genesis": {}
+  "hyperv-2-data": {}
+  "hyperv-2-genesis": {}
+  "hyperv-3-data": {}
+  "hyperv-3-genesis": {}

@@ -17,7 +17,7 @@ from hvcluster.v1 import chaos_pb2_grpc, console_pb2_grpc, node_pb2_grpc
 from model.errors import Failure
 from model.operations import Shutdown
 from model.status.membership import why_no_member
-from runtime.process import container_health, logs, loop, parent, ready, termination
+from runtime.process import container_health, logs, loop, parent, qemu, ready, termination
 from runtime.process.config import BadConfig
 from runtime.process.link_store import LinkStore
 from runtime.process.logs import Logger
@@ -106,6 +106,8 @@ async def _run(setup: NodeSetup, initial: InitialState, log: Logger) -> int:
         return EXIT_DISK
     qemu_files = QemuFiles(setup.config.data, setup.config.accelerator_file)
     shutil.rmtree(qemu_files.sockets, ignore_errors=True)
+    if setup.definition.real_vms:
+        qemu.has_sandbox()  # the answer is cached, so that no failover waits for it
     adapters = Adapters(
         setup.definition,
         setup.config.node,

@@ -32,7 +32,7 @@ ROOT: Final = Path(__file__).resolve().parents[1]
 OWN: Final = (
     "analysis", "examples", "model", "sim", "node/core", "san/core", "frontends/cli",
     "orchestrator/driver/state_home.py", "orchestrator/safe_output.py", "orchestrator/waiting.py",
-    "runtime/process/python_child.py",
+    "orchestrator/trust.py", "runtime/process/python_child.py",
 )  # fmt: skip
 """The folders and files of hvcluster that the zip contains, besides the entry point."""
 LIBRARIES: Final = (

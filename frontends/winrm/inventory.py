@@ -34,7 +34,7 @@ def of_lab(lab: LabDir, connection: str) -> Json:
 
 async def of_project(project: str, connection: str) -> Json:
     """Return the inventory of a compose project. Raises Failure if its WinRM service is not running."""
-    files, command = WinrmFiles(Path(compose.WINRM_FOLDER)), ("compose", "-p", project)
+    files, command = WinrmFiles(Path(compose.WINRM_FOLDER)), compose.command_for(project)
     ports = []
     for port, node in enumerate(compose.Compose(project).definition.nodes, compose.FIRST_WINRM_PORT):
         try:

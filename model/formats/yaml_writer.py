@@ -26,3 +26,8 @@ def to_yaml(document: object) -> str:
     # Through JSON, enums become plain values, and an object that occurs twice gets no YAML alias.
     plain = json.loads(json.dumps(document))
     return yaml.dump(plain, Dumper=_PortableDumper, sort_keys=False, width=math.inf).removesuffix("\n")
+
+
+def quoted(text: str) -> str:
+    """Format a string as a double-quoted YAML scalar on one line."""
+    return yaml.safe_dump(text, default_style='"', width=math.inf, allow_unicode=True).removesuffix("\n")

@@ -69,10 +69,18 @@ class VmConfiguration(Value):
 def decode(data: bytes, source: str) -> VmConfiguration:
     """Parse a configuration file, which the error calls `source`. Raises Failure USAGE."""
     try:
-        return msgspec.json.decode(data, type=VmConfiguration)
+        vm = msgspec.json.decode(data, type=VmConfiguration)
     except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
         text = f"{source} is not a VM configuration of hvcluster: {error}"
         raise Failure(Exit.USAGE, text, "for a VM from Hyper-V, create a new VM from its disk") from None
+    # The keys of settings ignore case and can name a device, so these would attach a disk that no import has checked.
+    misplaced = [key for key in vm.settings if key.lower().endswith(".path")]
+    for settings in vm.devices.values():
+        misplaced += [key for key in settings if key.lower() == "path" and key != "Path"]
+    if misplaced:
+        remedy = "write a drive's path as `Path` in its entry of `devices`"
+        raise Failure(Exit.USAGE, f"{source} has the key {misplaced[0]!r}", remedy)
+    return vm
 
 
 def file_name(cluster: ClusterDefinition, vm: Role) -> str:

@@ -20,9 +20,11 @@ from orchestrator.observe.observer import Observer
 from orchestrator.operate import layout
 from orchestrator.operate.done import OperationResult
 from orchestrator.operate.operations import perform
-from orchestrator.operate.register_vm import free_name, register
+from orchestrator.operate.register_vm import access_of_vm, free_name, register
 from orchestrator.operate.vm import state
 from orchestrator.operate.vm_disk import DiskChoice, choose_disks, find_vm
+from orchestrator.trust import HostAccess, TrustRequest, remember, request_of, require
+from runtime.process import durable_files
 
 from . import exports, imports
 from .holds import holding
@@ -53,7 +55,9 @@ async def export_vm(observer: Observer, name: str, parent: Path, percent: Percen
             if files:
                 await exports.export_drives(observer, DiskChoice(role.name, role), files, percent)
             # The configuration comes last, so that an incomplete export cannot be imported.
-            (folder / CONFIGURATION_FOLDER / configuration.file_name(cluster, role)).write_bytes(vm.encode())
+            written = folder / CONFIGURATION_FOLDER / configuration.file_name(cluster, role)
+            durable_files.write(written, vm.encode(), mode=0o600)
+            remember(_trust_request(folder, written, vm, files))
             undo.pop_all()
     except OSError as error:
         raise Failure(Exit.REFUSED, f"cannot create {folder}: {error.strerror}", "use another folder") from None
@@ -65,25 +69,46 @@ def _losses(vm: VmConfiguration) -> tuple[str, ...]:
     return tuple(f"the export of {vm.name} does not have {lost}" for lost in (*checkpoints, *vm.omitted))
 
 
-def read_export(path: Path) -> tuple[VmConfiguration, dict[str, Path]]:
-    """Return the configuration in an exported folder or file, and the file for each drive. Raises Failure."""
+def read_export(path: Path, *, trust: bool) -> tuple[VmConfiguration, dict[str, Path]]:
+    """Return the configuration in an exported folder or file, and the file for each drive.
+
+    Raises Failure if the export is incomplete, or needs trust that it does not have.
+    """
     files = [path]
     if path.is_dir():
         files = [file for file in path.glob(f"{CONFIGURATION_FOLDER}/*") if file.suffix.lower() in (".vmcx", ".xml")]
     if len(files) != 1:
         text = f"{path / CONFIGURATION_FOLDER} has {len(files) or 'no'} configuration files"
         raise Failure(Exit.NOT_FOUND, text, "give the folder of one exported VM, or its .vmcx or .xml file")
+    if not files[0].is_file():  # opening a FIFO would block
+        raise Failure(Exit.NOT_FOUND, f"{files[0]} is not a file", "give the folder of one exported VM")
     try:
         with files[0].open("rb") as opened:
             vm = configuration.decode(opened.read(configuration.MAX_BYTES), str(files[0]))
     except OSError as error:
         raise Failure(Exit.NOT_FOUND, f"cannot read {files[0]}: {error.strerror}") from None
-    folder = files[0].resolve().parent.parent / DISK_FOLDER
-    disks = {drive: folder / ntpath.basename(source) for drive, source in vm.disks.items()}
+    folder = files[0].absolute().parent
+    if folder.name.lower() == CONFIGURATION_FOLDER.lower():
+        folder = folder.parent
+    disks = {drive: folder / DISK_FOLDER / ntpath.basename(source) for drive, source in vm.disks.items()}
     for drive, file in disks.items():
         if not file.is_file():
             raise Failure(Exit.NOT_FOUND, f"{file}, the disk in {drive}, is missing", "copy the whole exported folder")
+    require(_trust_request(folder, files[0], vm, disks), consent=trust)
     return vm, disks
+
+
+def _trust_request(folder: Path, file: Path, vm: VmConfiguration, disks: dict[str, Path]) -> TrustRequest:
+    """Return what the export in `folder` asks for. Its configuration `file` and its disks may be links."""
+    source = f"VM {vm.name!r}"
+    found = access_of_vm(vm)
+    for used in (file, *disks.values()):
+        target = used.resolve()
+        if not target.is_relative_to(folder.resolve()):
+            found.append(HostAccess(source, "reads, outside its folder, the file", str(target)))
+        if vm.image and used != file:
+            found.append(HostAccess(source, "runs the programs on the disk", str(target), is_program=True))
+    return request_of(file, found)
 
 
 async def import_vm(
@@ -96,12 +121,13 @@ async def import_vm(
     volume: str | None = None,
     node: str | None = None,
     switch: str | None = None,
+    trust: bool = False,
 ) -> OperationResult:
     """Create a VM that is off and has no role, with copies of its exported disks. See `hvc vm import`.
 
     Raises Failure, after removing the copies.
     """
-    exported, files = read_export(path)
+    exported, files = read_export(path, trust=trust)
     vm = replace(exported, name=name or exported.name, id="" if new_id else exported.id)
     if switch is not None:
         adapters = [device for device, settings in vm.devices.items() if settings.get("SwitchName")]

@@ -298,6 +298,11 @@ class Compose:
         return changed
 
 
+def command_for(project: str) -> tuple[str, ...]:
+    """Return the start of a Compose command that ignores the working folder, whose .env may be anyone's."""
+    return "compose", "--env-file", os.devnull, "-p", project
+
+
 async def docker(
     *arguments: str, limit_s: float = COMMAND_TIMEOUT_S, variables: Mapping[str, str] | None = None
 ) -> str:
@@ -339,7 +344,7 @@ async def remove(project: str, *options: str) -> list[str]:
         with contextlib.suppress(Failure):  # already being removed; `down` removes the rest
             await docker("rm", "--force", "--volumes", left)
     try:
-        await docker("compose", "--parallel", "1", "-p", project, *options, "down", "-v", "--timeout", "0")
+        await docker(*command_for(project), "--parallel", "1", *options, "down", "-v", "--timeout", "0")
     except Failure as error:
         if "has active endpoints" not in error.text:
             raise

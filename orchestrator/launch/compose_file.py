@@ -6,7 +6,6 @@ the lab file when they start (`container_configs`).
 
 from __future__ import annotations
 
-import json
 import os
 import shlex
 from collections.abc import Iterator
@@ -14,9 +13,6 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
-
-import jinja2
-import yaml
 
 from model.errors import Exit, Failure
 from model.formats.addresses import is_loopback
@@ -30,6 +26,7 @@ from runtime.process import ports
 from runtime.security import authority
 
 from . import container_image
+from .compose_template import render_template
 from .container_mounts import mounts_of
 
 BROKER_IMAGE: Final = "eclipse-mosquitto:2"
@@ -38,15 +35,18 @@ MAX_PUBLISHED: Final = 64
 """Docker starts a process for each published port, so further VMs are published only if they have a `port`."""
 ADDED_PORTS: Final = 8
 OFFSETS: Final = range(0, 5000, 100)
+MAX_OFFSET: Final = 40_000
 _OTHER_SERVICES: Final = frozenset(
     {"permissions", "definition", "ready", "renewal", "orchestrator", "engine-proxy", "winrm", "prometheus", "grafana"}
 )
-_YAML_WORDS: Final = frozenset({"true", "false", "null"})
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
 class ComposeOptions:
-    """The options of `hvc new compose`. A `temporary` project has no console or ports, and reads ./definition."""
+    """The options of `hvc new compose`. A `temporary` project has no console or ports, and reads ./definition.
+
+    `trusted_lab` is the fingerprint of a lab file that needs trust. The containers allow only that version of it.
+    """
 
     lab_file: Path
     output: Path
@@ -54,7 +54,7 @@ class ComposeOptions:
     port_offset: int = 0
     swarm: bool = False
     monitoring: bool = False
-    trust: bool = False
+    trusted_lab: str = ""
     temporary: bool = False
 
     @property
@@ -70,7 +70,7 @@ class ComposeOptions:
         """Return the command that writes the file again, when run in its folder."""
         words = ["hvc", "new", "compose", self.relative(self.lab_file).removeprefix("./"), "-o", self.output.name]
         words += ["--project", self.project] if self.project else []
-        flags = {"--swarm": self.swarm, "--monitoring": self.monitoring, "--trust": self.trust}
+        flags = {"--swarm": self.swarm, "--monitoring": self.monitoring}
         words += [flag for flag, is_set in flags.items() if is_set]
         return shlex.join([*words, f"--port-offset={self.port_offset}", "--force"])
 
@@ -84,6 +84,11 @@ class PublishedPort:
     published: int
     target: int
 
+    @property
+    def choice(self) -> str:
+        """Compose's expression for the published port."""
+        return f"${{{self.variable}-{self.published}}}"
+
 
 @dataclass(frozen=True, slots=True)
 class SwitchService:
@@ -95,18 +100,11 @@ class SwitchService:
 def render(lab: Lab, options: ComposeOptions) -> str:
     """Return the text of the file. Raises Failure if the lab cannot run in containers."""
     _require_supported(lab)
-    if not options.command().isprintable():  # a line break would end the comment that quotes it
-        raise Failure(Exit.USAGE, "a file name contains a control character", "rename the file")
     mounts = [] if options.temporary else mounts_of(options.lab_file)
     if not options.swarm:  # a swarm mounts the same absolute path on every machine
         mounts = [replace(mount, source=Path(options.relative(mount.source))) for mount in mounts]
-    environment = jinja2.Environment(
-        loader=jinja2.FileSystemLoader(Path(__file__).with_name("templates")),
-        undefined=jinja2.StrictUndefined,
-        trim_blocks=True,
-    )
-    environment.filters["quote"] = _quote
-    return environment.get_template("stack.yaml.j2" if options.swarm else "compose.yaml.j2").render(
+    return render_template(
+        "stack.yaml.j2" if options.swarm else "compose.yaml.j2",
         lab=lab,
         options=options,
         project=options.project or lab.name.lower(),
@@ -116,7 +114,8 @@ def render(lab: Lab, options: ComposeOptions) -> str:
         lab_file=options.relative(options.lab_file),
         watch=options.relative(options.lab_file.with_name("watch")),
         regenerate=options.command(),
-        trust=", --trust" if options.trust else "",
+        published=_published(lab, options.port_offset),
+        added_choice=_added_choice(lab, options.port_offset),
         parts=[] if options.temporary else parts_of(lab, options.lab_file, swarm=options.swarm),
         hosts=[{"name": node.name, "service": node.name.lower(), "site": node.site} for node in lab.nodes],
         guest_nodes=sorted(name.lower() for name in record_of(lab).guest_nodes),
@@ -130,22 +129,18 @@ def render(lab: Lab, options: ComposeOptions) -> str:
     )
 
 
-def _quote(text: str) -> str:
-    """Return a YAML string in which Compose substitutes no variable."""
-    return json.dumps(text.replace("$", "$$"), ensure_ascii=not text.isprintable())
+def _published(lab: Lab, offset: int) -> str:
+    """Return the switches' ports as words of the form SERVICE:TARGET:PUBLISHED, with Compose's variables."""
+    words = [f"{compose.SWITCH_SERVICE}:{_added_ports(lab)[0]}:{_added_choice(lab, offset)}"]
+    for switch in switches_of(lab, offset):
+        words += [f"{switch.service}:{port.target}:{port.choice}" for port in switch.ports]
+    return " ".join(words)
 
 
-def origin_of(file: Path) -> tuple[str, Path] | None:
-    """Return the project name and the lab file of a generated compose file, or None for any other or no file."""
-    try:
-        document = yaml.safe_load(file.read_bytes())
-    except (OSError, yaml.YAMLError):
-        return None
-    match document:
-        case {"name": str(project), "x-lab-file": str(lab_file)}:
-            return project, (file.parent / lab_file.replace("$$", "$")).resolve()
-        case _:
-            return None
+def _added_choice(lab: Lab, offset: int) -> str:
+    """Return Compose's expression for the published ports of added VMs."""
+    added = _added_ports(lab)
+    return f"${{HVC_ADDED_VM_PORTS-{added[0] + offset}-{added[-1] + offset}}}"
 
 
 def parts_of(lab: Lab, lab_file: Path, *, swarm: bool) -> list[str]:
@@ -234,7 +229,7 @@ def _principals(lab: Lab) -> dict[str, str]:
 
 
 def _require_supported(lab: Lab) -> None:
-    reserved = _OTHER_SERVICES | _YAML_WORDS | {switch.service for switch in switches_of(lab, 0)}
+    reserved = _OTHER_SERVICES | {switch.service for switch in switches_of(lab, 0)}
     for node in lab.nodes:
         if node.name.lower() in reserved:
             raise Failure(Exit.LAB_INVALID, f"the name {node.name} is reserved in a compose file", "rename the node")

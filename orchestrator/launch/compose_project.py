@@ -15,7 +15,7 @@ from model.errors import Exit, Failure
 from model.lab.lab import Lab
 from model.values import replace
 from orchestrator.driver import project_record
-from orchestrator.driver.compose import Compose, docker, remove
+from orchestrator.driver.compose import Compose, command_for, docker, remove
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessState
 
@@ -67,7 +67,7 @@ async def up(lab: Lab, name: str, image: str, progress: Progress = silent) -> As
         file = str(folder / "compose.yaml")
         try:
             progress(f"starting project {project_name}")
-            command = ("compose", "--parallel", "1", "-p", project_name, "-f", file, "up", "-d", "--quiet-pull")
+            command = (*command_for(project_name), "--parallel", "1", "-f", file, "up", "-d", "--quiet-pull")
             await docker(*command, limit_s=UP_S, variables={container_image.VARIABLE: image})
             await _wait_until_running(driver, {node.id for node in lab.nodes})
             yield driver

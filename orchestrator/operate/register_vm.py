@@ -15,6 +15,7 @@ from model.errors import Failure
 from model.vms import vm_settings
 from model.vms.configuration import VmConfiguration
 from orchestrator.observe.observer import Observer
+from orchestrator.trust import HostAccess
 
 from .operations import perform
 
@@ -30,6 +31,18 @@ def free_name(cluster: ClusterDefinition, name: str) -> str:
         return name
     numbered = (f"{name[:_MAX_STEM]} ({number})" for number in count(2))
     return next(candidate for candidate in numbered if candidate.lower() not in taken)
+
+
+def access_of_vm(vm: VmConfiguration) -> list[HostAccess]:
+    """Return what a configuration needs trust for. Only a real VM runs its disks, or reads a DVD."""
+    if not vm.image:
+        return []
+    source = f"VM {vm.name!r}"
+    found = [HostAccess(source, "starts QEMU with a disk made from", vm.image)]
+    for device, settings in vm.devices.items():
+        if device not in vm.disks and settings.get("Path"):
+            found.append(HostAccess(source, "reads the lab's disk", str(settings["Path"])))
+    return found
 
 
 def operations_for(cluster: ClusterDefinition, vm: VmConfiguration, node: str | None) -> list[op.Operation]:

@@ -115,6 +115,7 @@ class _HubProcess:
             environment |= self._tunnel.environment
         command = [
             *(qemu.PROGRAM, "-machine", "none", "-nodefaults", "-no-user-config", "-display", "none"),
+            *qemu.sandbox(with_helpers=self._tunnel is not None),
             *("-netdev", ",".join(options), *self.ethernet.netdev("guest")),
             *("-netdev", "hubport,id=a,hubid=0,netdev=clients", "-netdev", "hubport,id=b,hubid=0,netdev=guest"),
         ]

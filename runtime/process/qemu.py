@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import os
 import shutil
 import subprocess
@@ -19,6 +20,8 @@ INSTALL: Final = "install it with `apt install qemu-system-x86 qemu-utils` or `c
 EMULATE_VARIABLE: Final = "HVC_EMULATE"
 KVM_TIMEOUT_S: Final = 3.0
 """Time for the test guest. With a working KVM it needs a tenth of a second."""
+SANDBOX_TIMEOUT_S: Final = 1.0
+"""Time for QEMU to print its version, which takes about 30 ms. The caller may be an event loop."""
 UEFI_VARIABLES_BYTES: Final = 528 << 10
 """The variables of OVMF's 4 MiB build. Stored variables fit no other build."""
 
@@ -51,7 +54,38 @@ def uefi_files() -> tuple[Path, Path]:
 def machine(accelerator: str) -> list[str]:
     """Return the start of the command line for a PC without display or devices. An emulated CPU is x86-64-v2."""
     cpu = "host" if accelerator == "kvm" else "qemu64,+ssse3,+sse4.1,+sse4.2,+popcnt"
-    return [PROGRAM, "-machine", "pc", "-accel", accelerator, "-cpu", cpu, "-nodefaults", "-display", "none"]
+    return [
+        PROGRAM,
+        *sandbox(),
+        *("-machine", "pc", "-accel", accelerator, "-cpu", cpu),
+        *("-nodefaults", "-display", "none"),
+    ]
+
+
+def sandbox(*, with_helpers: bool = False) -> list[str]:
+    """Return the arguments for QEMU's seccomp filter, or none if it has no such filter here.
+
+    A QEMU `with_helpers` may start programs. It calls setsid for them, which counts as elevating privileges.
+    """
+    if not has_sandbox():
+        return []
+    denied = ["obsolete", "resourcecontrol"]
+    if not with_helpers:
+        denied += ["elevateprivileges", "spawn"]
+    return ["-sandbox", ",".join(["on", *(f"{group}=deny" for group in denied)])]
+
+
+@functools.cache
+def has_sandbox() -> bool:
+    """Return False if QEMU rejects `-sandbox`, because it or the kernel lacks seccomp. The first call runs QEMU."""
+    command = [PROGRAM, "-sandbox", "on", "-version"]
+    try:
+        done = subprocess.run(
+            command, stdin=subprocess.DEVNULL, capture_output=True, timeout=SANDBOX_TIMEOUT_S, check=False
+        )
+    except (OSError, subprocess.TimeoutExpired):
+        return True  # a busy machine must not switch the filter off
+    return done.returncode == 0 or b"sandbox" not in done.stderr
 
 
 def read_accelerator(file: Path | None) -> str:

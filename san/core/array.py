@@ -44,6 +44,7 @@ from model.storage.scsi import (
     Write,
     WriteSame,
 )
+from model.vms.guest_network import INITIATOR_PREFIX
 
 from . import sense
 from .administration import Administration
@@ -247,7 +248,9 @@ class Array:
             case ReadCapacity():
                 result = Result(Status.GOOD, None, Capacity(lun.blocks))
             case SetCapacity():
-                if not lun.blocks <= command.blocks <= MAX_LUN_BLOCKS:
+                # Nodes grow the LUNs of volumes. A guest could otherwise fill the disk of this machine.
+                is_guest = session.nexus.initiator.startswith(INITIATOR_PREFIX)
+                if is_guest or not lun.blocks <= command.blocks <= MAX_LUN_BLOCKS:
                     return refuse(now, session, event, key, sense.INVALID_PARAMETER)
                 return *self._administration.grow(lun, command.blocks), Respond(event.session, event.tag, GOOD)
             case PersistentReserveIn():

@@ -6,19 +6,19 @@ from pathlib import Path
 
 import pytest
 
-from frontends.cli.lab.host_access import require_trust
+from frontends.cli.lab.host_access import lab_request
 from model.errors import Exit, Failure
 from model.lab import lab_file
 from orchestrator.launch import real_vms
+from orchestrator.trust import require
 from runtime.process import qemu
 from tests.model.lab.real_vm_samples import REAL
 
 
 def test_image_needs_trust() -> None:
-    lab = lab_file.parse(REAL)
-    require_trust("lab.toml", lab, trusted=True)
+    request = lab_request(Path("lab.toml"), lab_file.parse(REAL))
     with pytest.raises(Failure) as raised:
-        require_trust("lab.toml", lab, trusted=False)
+        require(request, consent=False)
     assert raised.value.status is Exit.REFUSED
     assert "--trust" in raised.value.remedy
 

@@ -31,6 +31,9 @@ partial class VMCmdlet
         if (checkpoint != null) configuration["checkpoints"] = new JsonArray();
         foreach (var drive in machine.HardDrives.Where(drive => !IsNewer(drive)))
             for (string source = drive.Path ?? ""; source != ""; source = OpenDisk(source, host).Parent) sources.Add(source);
+        // A new folder keeps other users from the disks and the configuration, also while these are written.
+        WindowsPath.RequireValidNames(local);
+        Directory.CreateDirectory(local, UnixFileMode.UserRead | UnixFileMode.UserWrite | UnixFileMode.UserExecute);
         var copies = sources.Distinct().Select(source => (source, target: NewDiskFile(Join(folder, DiskFolder, Leaf(source)), host))).ToList();
         if (copies.DistinctBy(each => each.target).Count() < copies.Count) throw Invalid($"Two disks of '{machine.Name}' have the same file name.");
         var stored = copies.FindAll(copy => UseOf(copy.source, host)?.Kind == "disk");

@@ -74,9 +74,30 @@ public abstract class ImportCmdlet : VMCmdlet
             if (chain.Count > MaxParents) throw Invalid($"The chain of parents of '{chain[0]}' is too long.");
             string[] places = [Join(request.DiskSource ?? Join(folder, DiskFolder), Leaf(oldPath)), Join(folder, Leaf(oldPath)), oldPath];
             chain.Add(places.FirstOrDefault(path => path != Leaf(path) && FileSystems.IsAvailable(path, request.Host) && File.Exists(Local(path, request.Host))));
+            if (chain[^1] != null) RequireReachable(request, chain[^1]);
             oldPath = chain[^1] == null ? "" : VirtualDisk.Read(Local(chain[^1], request.Host)).Parent;
         }
         return chain;
+    }
+
+    /// <summary>Throws unless a disk is in a folder that the caller has named or, as in Hyper-V, on the lab's drives with its configuration.</summary>
+    void RequireReachable(ImportRequest request, string disk)
+    {
+        string local = Local(disk, request.Host);
+        if (IsInside(local, Local(FolderOf(request.File), request.Host))) return;
+        if (request.DiskSource != null && IsInside(local, Local(request.DiskSource, request.Host))) return;
+        if (WindowsPath.IsRooted(request.File) && IsInside(local, WindowsPath.Root)) return;
+        throw Invalid($"The disk '{disk}' is outside the VM's folder, or is reached through a link. To use it, name its real folder with -VhdSourcePath.");
+    }
+
+    /// <summary>Returns true if a real path is below `folder`, with no symbolic link on the way but a host's C:\ClusterStorage.</summary>
+    static bool IsInside(string local, string folder)
+    {
+        static bool IsClusterStorage(string path) => WindowsPath.IsOnDrives(path) && IsSame(WindowsPath.Locate(path).Path, @"C:\ClusterStorage");
+        folder = System.IO.Path.TrimEndingDirectorySeparator(System.IO.Path.GetFullPath(folder));
+        for (string path = System.IO.Path.GetFullPath(local); path != folder; path = System.IO.Path.GetDirectoryName(path))
+            if (path == null || (new FileInfo(path).LinkTarget != null && !IsClusterStorage(path))) return false;
+        return true;
     }
 
     protected IEnumerable<(int Id, string Message)> Incompatibilities(ImportRequest request, JsonNode configuration)
@@ -139,7 +160,8 @@ partial class ImportVM
             bool isUsedByGuest = drive == drives[0] || $"{configuration["image"]}" != "";
             drive["Path"] = (isUsedByGuest ? BootDisk(path, request.Host) : null) ?? path;
         }
-        return Lab.Post(Lab.Query("windows/import-vm", "as_node", request.Host), configuration, Cancel).GetProperty("Name").GetString();
+        bool trust = Environment.GetEnvironmentVariable("HVC_TRUST") == "1";
+        return Lab.Post(Lab.Query("windows/import-vm", "as_node", request.Host, "source", request.File, "trust", trust), configuration, Cancel).GetProperty("Name").GetString();
     }
 
     /// <summary>Copies a disk if the request says so, connects it to its parent, and returns its path.</summary>

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import hashlib
 import ntpath
 import os
 import struct
@@ -13,7 +14,7 @@ from typing import IO, Final
 from uuid import UUID
 
 from model.cluster import identity
-from model.cluster.definition import Role
+from model.cluster.definition import FIRST_DRIVE, Role
 from model.cluster.missing_files import missing_files
 from model.cluster.vocabulary import BLOCK_BYTES, GroupState
 from model.errors import Exit, Failure
@@ -26,8 +27,9 @@ from orchestrator.disks.percent import no_percent
 from orchestrator.images.vhd_file import as_fixed_vhd
 from orchestrator.observe import inventory
 from orchestrator.observe.disk_tables import ListedVhd, listed_vhds
-from orchestrator.operate.register_vm import free_name, register
+from orchestrator.operate.register_vm import access_of_vm, free_name, register
 from orchestrator.operate.vm_disk import choose_disks
+from orchestrator.trust import TrustRequest, require
 
 from .file_systems import file_systems
 from .view import Object, WindowsView
@@ -160,12 +162,22 @@ async def write_disk(view: WindowsView, guid: str, extents: AsyncIterator[bytes]
             await imports.overwrite(observer, disk, held.hold, image, no_percent)
 
 
-async def import_vm(view: WindowsView, contents: bytes) -> str:
+async def import_vm(view: WindowsView, contents: bytes, source: str, *, trust: bool) -> str:
     """Register a VM on the host from a configuration whose disks exist, and return its name. Raises Failure."""
-    vm = configuration.decode(contents, "the file")
+    vm = configuration.decode(contents, source)
+    if not _boots_known_image(view, vm):
+        request = TrustRequest(source, hashlib.sha256(contents).hexdigest(), tuple(access_of_vm(vm)))
+        require(request, consent=trust, how="set $env:HVC_TRUST = 1 (in the API: trust=true)")
     name = free_name(view.definition, vm.name)
     await register(view.lab.observer, replace(vm, name=name), view.host.name)
     return name
+
+
+def _boots_known_image(view: WindowsView, vm: configuration.VmConfiguration) -> bool:
+    """Return True if the first disk is one that a real VM of this lab has left. Any new VM on it starts QEMU."""
+    path = vm.disks.get(FIRST_DRIVE)
+    found = identity.find_vhd(view.definition, path) if path else None
+    return found is not None and bool(found[1].image)
 
 
 async def _unpack(extents: AsyncIterator[bytes], descriptor: int, max_blocks: int) -> int:

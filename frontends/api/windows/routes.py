@@ -106,13 +106,19 @@ def _add_disk_routes(api: APIRouter, monitor: LabMonitor) -> None:
         return {}
 
     @api.post("/windows/import-vm", tags=["windows"])
-    async def windows_import_vm(configuration: Annotated[dict[str, Any], Body()], as_node: AsNode = None) -> Object:
+    async def windows_import_vm(
+        configuration: Annotated[dict[str, Any], Body()],
+        as_node: AsNode = None,
+        source: str = "the file",
+        trust: bool = False,
+    ) -> Object:
         """Create a VM from the contents of a configuration file, whose disks must exist, and return its `Name`.
 
-        An empty `id` gives the VM a new one. A name that is taken gets a number.
+        An empty `id` gives the VM a new one. A name that is taken gets a number. A VM with an image needs `trust`,
+        which is remembered for these contents and for `source`, the path of their file.
         """
         view = await host_view(monitor.require_lab(), as_node)
-        return {"Name": await files.import_vm(view, json.dumps(configuration).encode())}
+        return {"Name": await files.import_vm(view, json.dumps(configuration).encode(), source, trust=trust)}
 
 
 def _add_host_routes(api: APIRouter, monitor: LabMonitor) -> None:

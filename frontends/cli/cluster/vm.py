@@ -12,7 +12,7 @@ import click
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.operations import add_commands
-from frontends.cli.terminal.options import LabSelector, json_option, lab_options, print_result
+from frontends.cli.terminal.options import LabSelector, json_option, lab_options, print_result, trust_option
 from orchestrator.operate.done import OperationResult
 
 from .vhd import show_percent, until_stopped
@@ -55,6 +55,7 @@ def export(name: str, folder: Path, as_json: bool, selector: LabSelector) -> Non
 @click.option("--volume", help="The shared volume for the disks. Default: the emptiest, or else new LUNs.")
 @click.option("--node", help="The VM's host. Default: the node with the fewest VMs.")
 @click.option("--switch", help='The virtual switch for its connected adapters, or "" to disconnect them.')
+@trust_option
 @json_option
 @lab_options
 def load(path: Path, as_json: bool, selector: LabSelector, **choices: Any) -> None:
@@ -62,6 +63,8 @@ def load(path: Path, as_json: bool, selector: LabSelector, **choices: Any) -> No
 
     PATH is the VM's folder from `hvc vm export` or Export-VM in any lab, or the configuration file in it. The disks are
     copied. The VM is off and has no cluster role.
+
+    A VM with an image needs --trust unless `hvc vm export` wrote it here. So does a link that leaves the folder.
 
     \b
     hvc vm import backup/D1                         after D1 was lost

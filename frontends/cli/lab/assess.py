@@ -117,7 +117,7 @@ def assess(
         raise Failure(Exit.REFUSED, f"{html} is the lab file", "choose another name for --html")
     rates = _read_rates(rates_file, only)
     required = [] if require is None else [requirements.kind_named(name) for name in require.split(",")]
-    lab, start = (read_lab(file, trusted=True), None) if file is not None else _running_lab(selector)  # nothing is run
+    lab, start = (read_lab(file), None) if file is not None else _running_lab(selector)  # nothing is run
     if lab.bare:
         remedy = "start the lab, create its cluster with `hvc add cluster NAME`, and run `hvc assess` without a file"
         raise Failure(Exit.REFUSED, f"{file} has bare hosts, and no cluster to assess", remedy)

@@ -13,9 +13,10 @@ from frontends.cli.terminal.options import SECONDS, trust_option
 from model.cluster.vocabulary import NodeStatus
 from model.errors import Exit, Failure
 from model.formats.counts import count
+from orchestrator.trust import require
 from runtime.process import container_health, loop
 
-from .host_access import host_access
+from .host_access import lab_request
 from .lab_files import print_not_emulated, read_lab
 from .setup import until_served
 
@@ -32,9 +33,17 @@ def compose() -> None:
 @click.option("--swarm", is_flag=True, help="For several machines: flush every write.")
 @click.option("--parts", envvar="HVC_PARTS", help="What the compose file has services and mounts for.")
 @click.option("--regenerate", envvar="HVC_REGENERATE", default="hvc new compose", help="The command that wrote it.")
+@click.option("--trusted-lab", envvar="HVC_TRUSTED_LAB", help="The SHA-256 of the lab file that the user has trusted.")
 @trust_option
 def definition(
-    lab: Path, output: Path, root: Path | None, swarm: bool, parts: str | None, regenerate: str, trust: bool
+    lab: Path,
+    output: Path,
+    root: Path | None,
+    swarm: bool,
+    parts: str | None,
+    regenerate: str,
+    trusted_lab: str | None,
+    trust: bool,
 ) -> None:
     """Write a lab's cluster definition to OUTPUT, and each service's configuration to processes/ next to it."""
     from orchestrator.driver import project_record, stored
@@ -44,12 +53,11 @@ def definition(
     if output.resolve() == lab.resolve():
         raise Failure(Exit.USAGE, f"{output} is the lab file and would be overwritten", "choose another file name")
     try:
-        parsed = launcher.secured(read_lab(lab, trusted=True, edit=container_mounts.relocate))
+        parsed = launcher.secured(read_lab(lab, edit=container_mounts.relocate))
     except Failure as error:  # such as a witness's folder that is not mounted
         raise Failure(error.status, error.text, error.remedy or f"if it names a new path, run `{regenerate}`") from None
-    if not trust and (found := host_access(parsed)):
-        text = "\n".join(["the lab file reaches outside its lab; nothing was started", *map(str, found)])
-        raise Failure(Exit.REFUSED, text, f"if you accept all of this, run `{regenerate} --trust`")
+    request = lab_request(lab, parsed)
+    require(request, consent=trust or trusted_lab == request.fingerprint, how=f"run `{regenerate} --trust`")
     if parts is not None:
         compose_file.require_parts(compose_file.parts_of(parsed, lab, swarm=swarm), parts.split(","), regenerate)
     print_not_emulated(parsed)
@@ -95,7 +103,7 @@ def ready(lab: Path, definition_file: Path, timeout: float | None) -> None:
     from orchestrator.driver.in_container import InContainer
     from orchestrator.launch import container_mounts
 
-    parsed = read_lab(lab, trusted=True, edit=container_mounts.relocate)  # `definition` has checked it
+    parsed = read_lab(lab, edit=container_mounts.relocate)  # `definition` has checked it
     snapshot = asyncio.run(until_served(parsed, InContainer(definition_file), timeout))
     has_run_before = container_health.exemptions_file(definition_file).exists()
     excluded = [node.id for node in snapshot.nodes if node.outside or node.status is NodeStatus.QUARANTINED]

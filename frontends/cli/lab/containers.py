@@ -23,12 +23,15 @@ from orchestrator.driver import compose, compose_projects
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.compose_projects import run_docker
 from orchestrator.driver.driver import Addresses
-from orchestrator.launch import compose_file, container_image, container_mounts
+from orchestrator.launch import compose_file, compose_folder, container_image, container_mounts
 from orchestrator.launch.compose_file import ComposeOptions
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.guest_lab import guest_labs
 from orchestrator.operate.guest_power import power_cuts_at_stop, shut_down_guests
+from orchestrator.trust import remember, require
+
+from .host_access import lab_request
 
 
 def own_copy(lab_file: Path, folder: Path) -> Path:
@@ -39,7 +42,7 @@ def own_copy(lab_file: Path, folder: Path) -> Path:
     if copy.exists():
         progress(f"using {copy} instead of the example")
     else:
-        shutil.copyfile(lab_file, copy)
+        write_new(copy, lab_file.read_text(encoding="utf-8"), force=False)  # follows no dangling link
         copy.chmod(0o644)
         progress(f"copied the example to {copy}")
     return copy
@@ -54,6 +57,7 @@ def write_file(lab: Lab, options: ComposeOptions, *, force: bool) -> None:
     for mount in container_mounts.mounts_of(options.lab_file):
         container_mounts.require_access(mount.source, writable=mount.writable)
     write_new(options.output, compose_file.render(lab, options), force=force)
+    remember(compose_folder.services_request(options.output))  # it stays usable after an edit of the lab file
     watch = options.lab_file.with_name("watch")
     if options.monitoring and not watch.exists():
         shutil.copytree(container_image.SOURCES / "compose" / "watch", watch)
@@ -64,25 +68,31 @@ def print_differences(lab: Lab) -> None:
         click.echo(f"  note: {text}", err=True)
 
 
+def trusted_version(lab: Lab, lab_file: Path) -> str:
+    """Return the fingerprint that passes the user's consent to the containers, or "" if the lab needs none."""
+    request = lab_request(lab_file, lab)
+    return request.fingerprint if request.accesses else ""
+
+
 def _file_for(lab: Lab, lab_file: Path, project: str, *, trust: bool) -> tuple[Path, str]:
-    """Return the lab's compose file in the working folder and its project. A missing file is written."""
-    name = project or lab.name.lower()
-    candidates = (Path("compose.yaml"), Path(f"compose.{name}.yaml"))
-    for file in candidates:
-        origin = compose_file.origin_of(file)
-        if origin is not None and origin[1] == lab_file.resolve() and project in ("", origin[0]):
-            _require_own(origin[0], file)
-            return file, origin[0]
-    # Compose prefers compose.yaml, which would hide a project of the user's that has one of the other default names.
-    defaults = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
-    file = candidates[1] if any(map(os.path.exists, defaults)) else candidates[0]
-    if file.exists():
+    """Return the lab's trusted compose file in the working folder and its project. A missing file is written."""
+    file, found_project = compose_folder.choose(Path(), lab, lab_file, project)
+    if found_project is None and file.exists():
         raise Failure(Exit.REFUSED, f"{file} is not for {lab_file}", "name another project with --project NAME")
+    require(lab_request(lab_file, lab), *compose_folder.trust_requests(file, lab, lab_file), consent=trust)
+    run_docker("compose", "version", remedy="install Docker's Compose plugin")
+    name = found_project or project or lab.name.lower()
     _require_own(name, file)
-    offset = compose_file.free_offset(lab)
-    options = ComposeOptions(lab_file=lab_file, output=file, project=project, port_offset=offset, trust=trust)
-    write_file(lab, options, force=False)
-    progress(f"wrote {file}")
+    if found_project is None:
+        options = ComposeOptions(
+            lab_file=lab_file,
+            output=file,
+            project=project,
+            port_offset=compose_file.free_offset(lab),
+            trusted_lab=trusted_version(lab, lab_file),
+        )
+        write_file(lab, options, force=False)
+        progress(f"wrote {file}")
     return file, name
 
 
@@ -96,11 +106,11 @@ def _require_own(project: str, file: Path) -> None:
 
 def start(lab: Lab, lab_file: Path, project: str, variables: Mapping[str, str], *, fresh: bool, trust: bool) -> str:
     """Start a lab with `docker compose up`, which waits for `ready`, and return its project. Raises Failure."""
-    run_docker("compose", "version", remedy="install Docker's Compose plugin")
     file, project = _file_for(lab, lab_file, project, trust=trust)
+    variables = {**variables, "HVC_TRUSTED_LAB": trusted_version(lab, lab_file)}
     container_image.ensure(progress, qemu=bool(lab.real_vms))
     files = ["-f", str(file)]
-    if (override := file.with_suffix(".override.yaml")).exists():
+    if (override := compose_folder.override_of(file)).exists():
         files += ["-f", str(override)]
     if fresh:
         asyncio.run(compose.remove(project))
@@ -167,4 +177,4 @@ async def _stop(project: str, *, turn_off: bool, running: bool) -> None:
                     progress(f"Warning: {warning}")
     except Failure as error:  # a lab must stop even if its nodes cannot be queried
         progress(f"Warning: running guests may have been turned off, not shut down: {error.text}")
-    await compose.docker("compose", "-p", project, "down", limit_s=compose.DOWN_TIMEOUT_S)
+    await compose.docker(*compose.command_for(project), "down", limit_s=compose.DOWN_TIMEOUT_S)

@@ -5,20 +5,21 @@ A lab or scenario file may come from an untrusted source, so running it requires
 
 from __future__ import annotations
 
-import json
 import shlex
-from collections.abc import Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Final
+from typing import TYPE_CHECKING, Final
 
 from model.cluster.resources import ResourceDefinition
-from model.errors import Exit, Failure
 from model.formats.addresses import is_loopback
 from model.formats.toml_resources import SCRIPT
 from model.lab import blob_account
 from model.lab.lab import Lab
 from model.scenario.criteria import Criteria
+from orchestrator.trust import HostAccess, TrustRequest, request_of
+
+if TYPE_CHECKING:
+    from model.lab.scenario_file import Scenario
 
 _HARMLESS_PROPERTIES: Final = frozenset({"name", "port"})
 """Resource properties that are safe without `--trust`. Any other property, including a new one, requires it."""
@@ -30,16 +31,14 @@ _ACTIONS: Final = {
 }
 
 
-@dataclass(frozen=True, slots=True)
-class HostAccess:
-    """One command, path or address. `source` is the part of the file that asks for it."""
+def lab_request(file: Path, lab: Lab) -> TrustRequest:
+    """Return what a lab file asks for."""
+    return request_of(file, host_access(lab))
 
-    source: str
-    action: str
-    target: str
 
-    def __str__(self) -> str:
-        return f"{self.source} {self.action} {json.dumps(self.target, ensure_ascii=False)}"
+def scenario_request(file: Path, scenario: Scenario) -> TrustRequest:
+    """Return what a scenario asks for, together with its lab."""
+    return request_of(file, [*host_access(scenario.lab, scenario.outside_file), *commands_of(scenario.criteria)])
 
 
 def host_access(lab: Lab, lab_file: Path | None = None) -> list[HostAccess]:
@@ -49,10 +48,10 @@ def host_access(lab: Lab, lab_file: Path | None = None) -> list[HostAccess]:
     """
     found = [] if lab_file is None else [HostAccess("`lab`", "reads the file", str(lab_file))]
     found += [] if is_loopback(lab.bind) else [HostAccess("[network]", "listens at the address", lab.bind)]
-    found += [HostAccess(f"VM {vm.name}", "boots the image", str(vm.image)) for vm in lab.real_vms]
+    found += [HostAccess(f"VM {vm.name}", "boots the image", str(vm.image), is_program=True) for vm in lab.real_vms]
     for vm in lab.real_vms:
         if vm.iso_image is not None:
-            found.append(HostAccess(f"VM {vm.name}", "reads the ISO", str(vm.iso_image)))
+            found.append(HostAccess(f"VM {vm.name}", "reads the ISO", str(vm.iso_image), is_program=True))
         if vm.readiness is not None and vm.readiness.command:
             command = shlex.join(vm.readiness.command)
             found.append(HostAccess(f"the readiness probe of {vm.name}", "runs the command", command))
@@ -68,19 +67,6 @@ def commands_of(criteria: Criteria | None) -> list[HostAccess]:
     """Return the commands in a scenario's `[verdict]`."""
     commands = {} if criteria is None else {"workload": criteria.workload, "verify": criteria.verify}
     return [HostAccess(f"`{key}`", "runs the command", command) for key, command in commands.items() if command]
-
-
-def require_trust(file: object, lab: Lab, lab_file: Path | None = None, *, trusted: bool) -> None:
-    """Raise Failure (REFUSED) listing the results of `host_access`, unless there are none or `file` is trusted."""
-    if not trusted:
-        refuse_access(file, host_access(lab, lab_file))
-
-
-def refuse_access(file: object, found: Sequence[HostAccess]) -> None:
-    """Raise Failure (REFUSED) if an untrusted file asks for any access."""
-    if found:
-        text = "\n".join([f"{file} reaches outside its lab; nothing was started", *map(str, found)])
-        raise Failure(Exit.REFUSED, text, "if you accept all of this, add --trust")
 
 
 def _of_storage(lab: Lab) -> Iterator[HostAccess]:
@@ -99,4 +85,4 @@ def _of_resource(group: str, resource: ResourceDefinition) -> Iterator[HostAcces
         if resource.type == SCRIPT and key != "script_file":
             yield HostAccess(source, "passes its script", f"{key}={value}")
         elif key not in _HARMLESS_PROPERTIES and not (key == "address" and is_loopback(value)):
-            yield HostAccess(source, _ACTIONS.get(key, f"sets {key} to"), value)
+            yield HostAccess(source, _ACTIONS.get(key, f"sets {key} to"), value, is_program=key == "script_file")

@@ -25,8 +25,9 @@ from model.lab.lab import Lab, votes_at_start
 from model.lab.names import unportable_names
 from model.lab.schema import SCHEMA_FILE, render_json_schema
 from model.lab.template import render, render_sized
+from orchestrator.trust import TrustRequest, is_allowed, require
 
-from .host_access import host_access, require_trust
+from .host_access import lab_request, scenario_request
 
 if TYPE_CHECKING:
     from model.lab.scenario_file import Scenario
@@ -130,7 +131,7 @@ def new_compose(
         raise Failure(Exit.USAGE, "a stack has no console for Prometheus to read", "omit --monitoring")
     output = output or Path("stack.yaml" if swarm else "compose.yaml")
     file = containers.own_copy(file, output.parent)
-    lab = read_lab(file, trusted=trust)
+    lab = read_trusted_lab(file, consent=trust)
     if port_offset is None:
         port_offset = 0 if swarm else compose_file.free_offset(lab)
     options = compose_file.ComposeOptions(
@@ -140,7 +141,7 @@ def new_compose(
         port_offset=port_offset,
         swarm=swarm,
         monitoring=monitoring,
-        trust=trust,
+        trusted_lab=containers.trusted_version(lab, file),
     )
     containers.write_file(lab, options, force=force)
     click.echo(f"wrote {output}; build the image once with: hvc new image{' --qemu' if lab.real_vms else ''}")
@@ -234,10 +235,11 @@ def check(file: Path) -> None:
     """Check a lab or scenario file without starting it.
 
     Each problem is reported with its line number and a remedy. The output also lists any commands, external paths and
-    external addresses in the file; `hvc up` and `hvc run` allow these only if you pass --trust.
+    external addresses in the file, and the compose file, override and .env that `hvc up --compose` would take from this
+    folder or the file's. These are allowed only once you pass --trust.
     """
     scenario = _read_if_scenario(file)
-    lab = scenario.lab if scenario else read_lab(file, trusted=True)
+    lab = scenario.lab if scenario else read_lab(file)
     votes, witness = votes_at_start(lab)
     file_witness_kind = lab.file_witness
     witness_mode = "" if lab.witness_lun is None else "AndDisk"
@@ -259,10 +261,33 @@ def check(file: Path) -> None:
         click.echo(f"  note: it can be assessed and simulated, but not started, because of the name {names[0]}")
     _print_real_vm_notes(lab)
     print_guest_clusters(lab)
-    if found := host_access(lab, scenario.outside_file if scenario else None):
-        click.echo("  needs --trust, because it uses commands, paths or addresses outside the lab:")
-        for access in found:
+    if scenario:
+        _print_request(scenario_request(file, scenario))
+    else:
+        for request in (lab_request(file, lab), *_compose_requests(file, lab)):
+            _print_request(request)
+
+
+def _print_request(request: TrustRequest) -> None:
+    if request.accesses:
+        verdict = "is trusted until it changes;" if is_allowed(request) else "needs --trust, because"
+        click.echo(f"  {Path(request.file).name} {verdict} it uses commands, paths or addresses outside the lab:")
+        for access in request.accesses:
             click.echo(f"    {access}")
+
+
+def _compose_requests(file: Path, lab: Lab) -> list[TrustRequest]:
+    """Return what `hvc up --compose` would still ask for in the working folder and in that of the lab file."""
+    if windows.IS_WINDOWS:
+        return []
+    requests = []
+    for folder in sorted({Path.cwd(), file.parent.resolve()}):
+        if any(folder.glob("compose*.yaml")) or (folder / ".env").exists():
+            from orchestrator.launch import compose_folder  # slow to import
+
+            compose_file, _ = compose_folder.choose(folder, lab, file, os.environ.get("HVC_PROJECT", ""))
+            requests += compose_folder.trust_requests(compose_file, lab, file)
+    return [request for request in requests if not is_allowed(request)]
 
 
 def _print_real_vm_notes(lab: Lab) -> None:
@@ -322,22 +347,27 @@ def read_scenario(file: Path, lab: Lab | None = None) -> Scenario:
         raise Failure(Exit.LAB_INVALID, str(error), "for valid scenarios, run `hvc new examples`") from None
 
 
-def read_lab(file: Path, *, trusted: bool, edit: Callable[[dict[str, Any]], None] | None = None) -> Lab:
-    """Read a lab file. Raises Failure if it is invalid, or if it needs external access and is not `trusted`."""
+def read_trusted_lab(file: Path, *, consent: bool) -> Lab:
+    """Read a lab file in order to run it. Raises Failure if it is invalid, or needs trust that it does not have."""
+    lab = read_lab(file)
+    require(lab_request(file, lab), consent=consent)
+    return lab
+
+
+def read_lab(file: Path, *, edit: Callable[[dict[str, Any]], None] | None = None) -> Lab:
+    """Read a lab file, without the trust check. Raises Failure if it is missing or invalid."""
     from model.lab import lab_file
 
     if file.is_dir():
         remedy = f"specify a file in it, such as {file / DEFAULT_LAB}"
         raise Failure(Exit.NOT_FOUND, f"{file} is a directory, not a lab file", remedy)
     try:
-        lab = lab_file.load(file, edit)
+        return lab_file.load(file, edit)
     except FileNotFoundError:
         raise Failure(Exit.NOT_FOUND, f"there is no lab file {file}", f"write one with `hvc new lab {file}`") from None
     except lab_file.LabInvalid as error:
         head = f"{file} has {count(len(error.problems), 'problem')}; nothing was started"
         raise Failure(Exit.LAB_INVALID, "\n".join([head, *map(str, error.problems)])) from None
-    require_trust(file, lab, trusted=trusted)
-    return lab
 
 
 def format_contents(lab: Lab) -> str:

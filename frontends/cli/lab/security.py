@@ -12,7 +12,7 @@ from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.options import LabSelector, lab_options, operate, trust_option
 from model.errors import Exit, Failure
 
-from .lab_files import read_lab
+from .lab_files import read_trusted_lab
 
 _MODES = {
     "none": "An older version started this lab, so it accepts any caller. Run `hvc down` and `hvc up` to protect it.",
@@ -85,7 +85,7 @@ def issue(
     from orchestrator.launch import container_credentials
     from orchestrator.operate.access import AccessChange, apply
 
-    record = record_of(read_lab(lab, trusted=trust))
+    record = record_of(read_trusted_lab(lab, consent=trust))
     cluster = record.cluster
     names = [node.name.lower() for node in cluster.nodes]
     for name in (*revoke, *restore):

@@ -27,7 +27,7 @@ from orchestrator.driver.state import LabDir, remove_tree
 from orchestrator.waiting import reporting
 from runtime.process import logs, loop, ports
 
-from .lab_files import DEFAULT_LAB, print_not_emulated, read_lab
+from .lab_files import DEFAULT_LAB, print_not_emulated, read_trusted_lab
 from .setup import print_progress
 
 if TYPE_CHECKING:
@@ -66,7 +66,7 @@ def serve(file: Path, port: int, reuse: bool, timeout: float | None, trust: bool
     ):
         requested: Path | None = file
         while True:
-            work = _idle() if requested is None else server.run(read_lab(requested, trusted=trust))
+            work = _idle() if requested is None else server.run(read_trusted_lab(requested, consent=trust))
             # Each lab gets its own event loop, so that none of its tasks, timers and threads can act on the next lab.
             line = asyncio.run(_until_input(work, reuse=reuse))
             if not line:

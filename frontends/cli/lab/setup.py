@@ -33,7 +33,7 @@ from orchestrator.driver.state_home import state_home
 from orchestrator.waiting import reporting
 from runtime.process import loop
 
-from .lab_files import DEFAULT_LAB, print_guest_clusters, print_not_emulated, read_lab
+from .lab_files import DEFAULT_LAB, print_guest_clusters, print_not_emulated, read_lab, read_trusted_lab
 
 if TYPE_CHECKING:
     from orchestrator.driver.driver import Addresses, Driver
@@ -93,7 +93,8 @@ def up(
     A restarted lab keeps --secure and --no-chaos. If a problem needs an operator, the command names it once the other
     VMs run, and exits with status 4, or with 0 for a paused node. The lab keeps running.
 
-    --compose writes the lab's compose file to this folder unless it is there, and builds the image if needed.
+    --compose writes the lab's compose file to this folder unless it is there, and builds the image if needed. A
+    compose file that hvc did not write, an override file and .env need --trust.
 
     \b
     hvc up
@@ -109,7 +110,7 @@ def up(
                 Exit.USAGE, "--foreground, --no-chaos and --winrm are for local labs", "omit them or --compose"
             )
         return _up_in_containers(file, project, timeout, secure=secure, fresh=fresh, trust=trust)
-    lab = read_lab(file, trusted=trust)
+    lab = read_trusted_lab(file, consent=trust)
     directory = LabDir(LabSelector(lab.name, state, False, "").home() / lab.name)
     last = stored.last_options(directory)
     lab = secured(lab, requested="--secure" in last if secure is None else secure)
@@ -140,7 +141,7 @@ def _up_in_containers(
     from . import containers
 
     file = containers.own_copy(file, Path())
-    lab = read_lab(file, trusted=trust)
+    lab = read_lab(file)
     variables = {} if secure is None else {SECURE_VARIABLE: str(int(secure))}
     if timeout_s is not None:
         variables["HVC_TIMEOUT"] = str(timeout_s)
@@ -410,7 +411,7 @@ def _require_intended(directory: LabDir) -> None:
     that has stored data.
     """
     try:
-        local_name = read_lab(Path(DEFAULT_LAB), trusted=True).name
+        local_name = read_lab(Path(DEFAULT_LAB)).name
     except Failure:
         local_name = None
     if local_name == directory.name:

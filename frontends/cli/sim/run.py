@@ -75,7 +75,7 @@ def command(
     files = scenario_files(paths)
     if console and (len(files) != 1 or count != 1 or as_json):
         raise click.UsageError("--console takes one file and one seed, and cannot be combined with --json")
-    lab = read_lab(lab_file, trusted=True) if lab_file else None  # the simulator runs none of its commands
+    lab = read_lab(lab_file) if lab_file else None  # the simulator runs none of its commands
     scenarios = [read_scenario(file, lab) for file in files]
     if console and scenarios[0].guests is not None:
         raise click.UsageError("--console does not support guest clusters; use --facts instead")

@@ -309,7 +309,7 @@ secure_option = click.option(
     "--secure", is_flag=True, help="Give each process a certificate and use mutual TLS. HVC_SECURE=1 does the same."
 )
 trust_option = click.option(
-    "--trust", is_flag=True, help="Allow the commands, external paths and external addresses that `hvc check` lists."
+    "--trust", is_flag=True, help="Allow the files to reach outside the lab, now and until they change."
 )
 
 

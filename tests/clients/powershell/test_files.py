@@ -59,6 +59,13 @@ def test_foreign_vhdx_keeps_the_data_of_its_log_its_zero_blocks_and_its_parent(t
             assert raw.read_bytes().rstrip(b"\0") == block + b"B" * MIB, name
 
 
+def test_foreign_export_is_confined_and_an_own_one_is_private(tmp_path: Path) -> None:
+    """See foreign_import.ps1."""
+    with client_lab(HERE / "file_systems.toml") as lab:
+        assert_passes(lab.run_powershell(HERE / "foreign_import.ps1", str(tmp_path), node="HV1", timeout=240))
+    assert (tmp_path / "Sent").stat().st_mode & 0o077 == 0
+
+
 def test_hvc_and_powershell_import_the_exports_of_each_other(tmp_path: Path) -> None:
     """See local_disks.ps1."""
     file = tmp_path / "lab.toml"
@@ -70,6 +77,7 @@ def test_hvc_and_powershell_import_the_exports_of_each_other(tmp_path: Path) -> 
 
         client.post(f"http://{lab.vm('D1').address}/append", content="one").raise_for_status()
         assert hvc("vm", "export", "D1", tmp_path) == 0
+        assert [file.stat().st_mode & 0o077 for file in tmp_path.glob("D1/*/*")] == [0, 0]
         assert hvc("vm", "export", "D1", tmp_path) == Exit.REFUSED
         assert hvc("vm", "import", tmp_path / "D1", "--name", "Other") == Exit.REFUSED
         assert_passes(lab.run_powershell(HERE / "local_disks.ps1", str(tmp_path), timeout=240))

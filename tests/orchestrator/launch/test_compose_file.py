@@ -38,7 +38,20 @@ def test_each_process_has_a_service_and_only_a_swarm_flushes(tmp_path: Path, nam
         if isinstance(process, NodeConfig | ArrayConfig | WitnessConfig):
             assert process.power_loss_safe == swarm
     assert set(re.findall(r'(?:- |")([a-z0-9-]+):/(?!/)', text)) == set(document["volumes"])
-    assert set(re.findall(r"\*secret, source: ([^,]+)", text)) <= set(document.get("secrets", ()))
+    assert set(re.findall(r'\*secret, source: "?([^,"]+)', text)) <= set(document.get("secrets", ()))
+
+
+@pytest.mark.parametrize("swarm", [False, True])
+@pytest.mark.parametrize("text", ["a: b #c", "${HOME}$x", "a\nextra: 1", "a\u2028extra: 1", "\"'\\", "\x85\U0001f600"])
+def test_names_become_neither_syntax_nor_variables(tmp_path: Path, text: str, swarm: bool) -> None:
+    file = tmp_path / text
+    file.write_text('cluster = { name = "NO" }\nnode = [{ name = "null" }, { name = "ON" }]')
+    wanted = compose_file.ComposeOptions(lab_file=file, output=tmp_path / f"{text}.yaml", swarm=swarm)
+    document = yaml.safe_load(compose_file.render(lab_file.load(file), wanted))
+    source = document["configs"]["lab"]["file"] if swarm else document["services"]["definition"]["volumes"][0]["source"]
+    assert source == "./" + text.replace("$", "$$")
+    assert document["services"].keys() >= {"null", "on"}
+    assert "extra" not in document
 
 
 def test_guest_node_advertises_the_container_that_runs_it(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -62,6 +75,7 @@ def test_published_ports_avoid_the_console() -> None:
 def lab(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
     """The lab file of a generated project in the working folder."""
     monkeypatch.chdir(tmp_path)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
     assert run(["new", "compose", "two-nodes", "--port-offset=300"]) == Exit.OK
     return tmp_path / "two-nodes.toml"
 

@@ -25,6 +25,7 @@ from model.storage.scsi import (
     Write,
 )
 from model.storage.scsi import TestUnitReady as UnitReady
+from model.vms.guest_network import guest_initiator
 from san.core import sense
 from san.core.command_checks import MAX_NEXUSES
 from san.core.interface import (
@@ -291,6 +292,12 @@ class TestAdministration:
             assert bench.execute(A, SetCapacity(blocks)) == sense.INVALID_PARAMETER
         assert bench.execute(A, SetCapacity(BLOCKS + 1)).status is Status.GOOD
         assert bench.images[LUN].blocks == BLOCKS + 1
+
+    def test_guest_cannot_grow_its_lun(self) -> None:
+        guest = nexus(guest_initiator("DB"))
+        bench = Bench([guest.initiator])
+        assert bench.execute(guest, SetCapacity(BLOCKS + 1)) == sense.INVALID_PARAMETER
+        assert bench.execute(guest, ReadCapacity()).payload == Capacity(BLOCKS)
 
     def test_deleting_a_lun_with_registrations_requires_force(self) -> None:
         bench = Bench()

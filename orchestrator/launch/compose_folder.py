@@ -1,0 +1,91 @@
+"""Find the files in a folder that `docker compose up` would read for a lab, and say which of them need trust.
+
+Docker runs what they describe as root. Their contents are not judged: a compose file is harmless only if it is, byte
+for byte, what hvcluster writes for the lab.
+"""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import yaml
+
+from model.errors import Failure
+from model.lab.lab import Lab
+from orchestrator import trust
+from orchestrator.trust import HostAccess, TrustRequest
+
+from .compose_file import MAX_OFFSET, ComposeOptions, render
+
+
+def override_of(file: Path) -> Path:
+    """Return the path for the user's changes to a compose file."""
+    return file.with_suffix(".override.yaml")
+
+
+def choose(folder: Path, lab: Lab, lab_file: Path, project: str) -> tuple[Path, str | None]:
+    """Return the compose file that names `lab_file` and its project, or else the path for a new file and None."""
+    preferred = folder / "compose.yaml"
+    other = folder / f"compose.{project or lab.name.lower()}.yaml"
+    for file in (preferred, other):
+        origin = _origin_of(file)
+        if origin is not None and origin[1] == lab_file.resolve() and project in ("", origin[0]):
+            return file, origin[0]
+    # Compose prefers compose.yaml, which would hide a project of the user's that has one of the other default names.
+    defaults = ("compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml")
+    is_taken = any((folder / name).exists() for name in defaults)
+    return other if is_taken else preferred, None
+
+
+def trust_requests(file: Path, lab: Lab, lab_file: Path) -> list[TrustRequest]:
+    """Return the requests of a compose file, which need not exist yet, of its override and of `.env`."""
+    requests = []
+    if file.exists() and not _is_generated(file, lab, lab_file):
+        requests.append(services_request(file))
+    if override_of(file).exists():
+        requests.append(services_request(override_of(file)))
+    variables = file.with_name(".env")
+    if variables.exists() and not variables.is_dir():  # a folder of that name is a virtual environment
+        access = HostAccess("Docker", "lets images and mounts be chosen by the variables in", variables.name)
+        requests.append(trust.request_of(variables, [access]))
+    return requests
+
+
+def services_request(file: Path) -> TrustRequest:
+    """Return the request of a compose file with unknown contents."""
+    return trust.request_of(file, [HostAccess("Docker", "runs, with the rights of root, the services in", file.name)])
+
+
+def _origin_of(file: Path) -> tuple[str, Path] | None:
+    """Return the project and the lab file that a compose file names, or None for any other or no file."""
+    try:
+        document = yaml.safe_load(file.read_bytes()) if file.is_file() else None
+        match document:
+            case {"name": str(project), "x-lab-file": str(lab_file)}:
+                return project, (file.parent / lab_file.replace("$$", "$")).resolve()
+            case _:
+                return None
+    except (OSError, ValueError, RuntimeError, yaml.YAMLError):
+        return None
+
+
+def _is_generated(file: Path, lab: Lab, lab_file: Path) -> bool:
+    """Return True if the options in the file's first line give the same file again."""
+    if file.is_symlink() or not file.is_file():  # the relative paths in a link's target would name other files
+        return False
+    content = file.read_bytes()
+    command = content.partition(b"\n")[0].decode(errors="replace")
+    given = re.search(r"(?: --project ([a-z0-9_-]+))?( --monitoring)? --port-offset=([0-9]{1,5}) --force`\.$", command)
+    if given is None:
+        return False
+    project, monitoring, offset = given.groups("")
+    if int(offset) > MAX_OFFSET:
+        return False
+    options = ComposeOptions(
+        lab_file=lab_file, output=file, project=project, monitoring=bool(monitoring), port_offset=int(offset)
+    )
+    try:
+        return render(lab, options).encode() == content
+    except Failure:  # the lab cannot run in containers
+        return False

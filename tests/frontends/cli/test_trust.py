@@ -1,0 +1,180 @@
+"""The trust check: remembered consent, the files that Compose reads, and exported VMs."""
+
+from __future__ import annotations
+
+import shutil
+from pathlib import Path
+from typing import Any, NoReturn
+
+import pytest
+import yaml
+
+from frontends.cli import run
+from frontends.cli.lab import containers
+from frontends.cli.lab.lab_files import read_lab, read_trusted_lab
+from model.errors import Exit, Failure
+from model.values import replace
+from model.vms.configuration import CONFIGURATION_FOLDER, DISK_FOLDER, VmConfiguration
+from orchestrator import trust
+from orchestrator.disks.vm_folders import read_export
+from orchestrator.launch import compose_folder
+from tests.repo.tree import ROOT
+
+LAB_FILE = Path("lab.toml")
+LAB = 'cluster = { name = "CASE" }\nnode = [{ name = "HV1" }]\nlun = [{ id = 1, size = "16 MiB" }]\n'
+VM = '[[vm]]\nname = "Web"\nlun = 1\n'
+ROLE = '[[group]]\nname = "G"\nlun = 1\n[[group.resource]]\nname = "R"\ntype = "Generic {}"\nproperties = {{ {} }}\n'
+COMMAND = ROLE.format("Application", 'command_line = "true"')
+SERVICES = 'services: {extra: {image: none, command: ["true"]}}\n'
+NEW_COMPOSE = ["new", "compose", "--port-offset=100"]
+REACHED_DOCKER = Exit.TIMEOUT
+"""The status of a command that has passed the check, because Docker never answers in these tests."""
+
+
+@pytest.fixture(autouse=True)
+def _received_folder(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def silent_docker(*_arguments: str, **_options: str) -> NoReturn:
+        raise Failure(REACHED_DOCKER, "Docker was called")
+
+    monkeypatch.setattr(containers, "run_docker", silent_docker)
+    monkeypatch.setenv("XDG_STATE_HOME", str(tmp_path / "state"))
+    (tmp_path / "received").mkdir()
+    monkeypatch.chdir(tmp_path / "received")
+    LAB_FILE.write_text(LAB)
+    LAB_FILE.chmod(0o644)
+
+
+def up(*options: str) -> int:
+    return run(["up", "--compose", *options])
+
+
+def append(file: Path, text: str) -> None:
+    file.write_text(file.read_text() + text)
+
+
+@pytest.mark.parametrize(
+    ("name", "text"),
+    [
+        ("lab.toml", LAB + COMMAND),
+        ("compose.yaml", f"name: case\nx-lab-file: ./lab.toml\n{SERVICES}"),
+        ("compose.case.yaml", f"name: case\nx-lab-file: ./lab.toml\n{SERVICES}"),
+        ("compose.override.yaml", SERVICES),
+        (".env", "HVC_IMAGE=none\n"),
+    ],
+    ids=["lab", "compose", "second-compose", "override", "env"],
+)
+def test_file_is_listed_and_needs_trust_once_per_version(
+    name: str, text: str, capsys: pytest.CaptureFixture[str]
+) -> None:
+    Path(name).write_text(text)
+    assert run(["check"]) == Exit.OK
+    assert f"{name} needs --trust" in capsys.readouterr().out
+    assert up() == Exit.REFUSED
+    assert name in capsys.readouterr().err
+    assert up("--trust") == REACHED_DOCKER
+    assert up() == REACHED_DOCKER
+    append(Path(name), "# edited\n")
+    assert up() == Exit.REFUSED
+    assert "has changed" in capsys.readouterr().err
+
+
+def test_compose_file_generated_elsewhere_needs_trust_only_if_edited(tmp_path: Path) -> None:
+    assert run([*NEW_COMPOSE, "--project=other", "--monitoring"]) == Exit.OK
+    shutil.rmtree(tmp_path / "state")
+    assert up() == REACHED_DOCKER
+    append(Path("compose.yaml"), "  extra: {}\n")
+    assert up() == Exit.REFUSED
+
+
+def test_own_compose_file_outlasts_an_edit_of_the_lab() -> None:
+    assert run(NEW_COMPOSE) == Exit.OK
+    append(LAB_FILE, VM)
+    assert up() == REACHED_DOCKER
+
+
+def test_shipped_compose_file_needs_no_trust() -> None:
+    file, lab_file = ROOT / "compose.yaml", ROOT / "compose" / "lab.toml"
+    requests = compose_folder.trust_requests(file, read_lab(lab_file), lab_file)
+    assert str(file) not in [request.file for request in requests]
+
+
+def test_containers_allow_only_the_trusted_version_of_the_lab(tmp_path: Path) -> None:
+    append(LAB_FILE, COMMAND)
+    assert run([*NEW_COMPOSE, "--swarm", "--trust"]) == Exit.OK
+    shutil.rmtree(tmp_path / "state")  # a container does not have the user's records
+    version = yaml.safe_load(Path("stack.yaml").read_text())["x-ours"]["environment"]["HVC_TRUSTED_LAB"]
+    command = ["compose", "definition", "lab.toml", "cluster.json", f"--trusted-lab={version}"]
+    assert run(command) == Exit.OK
+    append(LAB_FILE, "# edited\n")
+    assert run(command) == Exit.REFUSED
+
+
+def test_example_is_not_copied_through_a_link(tmp_path: Path) -> None:
+    Path("two-nodes.toml").symlink_to(tmp_path / "outside")
+    assert up("two-nodes") == Exit.REFUSED
+    assert not (tmp_path / "outside").exists()
+
+
+def test_consent_covers_neither_a_link_nor_a_changed_script() -> None:
+    script = Path("script.py").absolute()
+    script.touch()
+    append(LAB_FILE, ROLE.format("Script", f'script_file = "{script}"'))
+    assert up("--trust") == up() == REACHED_DOCKER
+    Path("link.toml").symlink_to(LAB_FILE)
+    assert up("link.toml") == Exit.REFUSED
+    append(script, "pass\n")
+    assert up() == Exit.REFUSED
+
+
+def test_number_of_records_is_bounded(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(trust, "MAX_RECORDS", 2)
+    for file in map(Path, "abc"):
+        file.write_text(LAB + COMMAND)
+        read_trusted_lab(file, consent=True)
+    assert len(list(tmp_path.glob("state/*/*"))) == 2
+
+
+def test_check_lists_the_commands_of_a_verdict(capsys: pytest.CaptureFixture[str]) -> None:
+    LAB_FILE.write_text('why = "x"\n[verdict]\nverify = "true"\n[[step]]\nwait_s = 1\n')
+    assert run(["check"]) == Exit.OK
+    assert '`verify` runs the command "true"' in capsys.readouterr().out
+
+
+def exported(**changes: Any) -> Path:
+    """Write a VM's folder, and return it."""
+    folder = Path("Web")
+    vm = VmConfiguration("hvcluster-vm-1", "Web", "", {}, {"HardDrive0": {"Path": "a.vhd"}})
+    for name in (CONFIGURATION_FOLDER, DISK_FOLDER):
+        (folder / name).mkdir(parents=True)
+    (folder / CONFIGURATION_FOLDER / "a.vmcx").write_bytes(replace(vm, **changes).encode())
+    (folder / DISK_FOLDER / "a.vhd").touch()
+    return folder
+
+
+def test_real_vm_needs_trust_again_when_its_disk_changes() -> None:
+    folder = exported(image="db.vhdx")
+    with pytest.raises(Failure, match="starts QEMU"):
+        read_export(folder, trust=False)
+    assert read_export(folder, trust=True) == read_export(folder / CONFIGURATION_FOLDER / "a.vmcx", trust=False)
+    append(folder / DISK_FOLDER / "a.vhd", "other")
+    with pytest.raises(Failure, match="has changed"):
+        read_export(folder, trust=False)
+
+
+@pytest.mark.parametrize("part", [DISK_FOLDER, f"{DISK_FOLDER}/a.vhd", CONFIGURATION_FOLDER])
+def test_link_out_of_an_export_needs_trust(tmp_path: Path, part: str) -> None:
+    folder = exported()
+    plain = read_export(folder, trust=False)
+    outside = (folder / part).rename(tmp_path / "outside")
+    (folder / part).symlink_to(outside)
+    with pytest.raises(Failure, match="outside its folder"):
+        read_export(folder, trust=False)
+    assert read_export(folder, trust=True) == plain
+
+
+@pytest.mark.parametrize(
+    "changes", [{"settings": {"harddrive0.PATH": r"C:\a.vhd"}}, {"devices": {"HardDrive0": {"path": r"C:\a.vhd"}}}]
+)
+def test_path_that_an_import_would_not_see_is_refused(changes: dict[str, Any]) -> None:
+    with pytest.raises(Failure, match="has the key"):
+        read_export(exported(**changes), trust=True)
