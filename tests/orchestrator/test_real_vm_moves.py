@@ -7,6 +7,7 @@ import os
 import shutil
 import signal
 from collections.abc import Iterator
+from pathlib import Path
 
 import pytest
 
@@ -34,6 +35,17 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[EchoLab]:
     finally:
         made.run("down", "--purge")
     until(lambda: not marked(made.folder))
+
+
+def test_guest_runs_under_a_seccomp_filter_of_its_own(lab: EchoLab) -> None:
+    def filters(pid: int) -> int:
+        status = Path(f"/proc/{pid}/status").read_text()
+        return int(status.partition("Seccomp_filters:")[2].split()[0])
+
+    if not qemu.has_sandbox():
+        pytest.skip("this QEMU was built without seccomp")
+    (guest,) = lab.copies()
+    assert filters(guest) > filters(os.getpid())
 
 
 def test_live_move_drain_and_update_keep_the_guest_and_its_connection(lab: EchoLab) -> None:

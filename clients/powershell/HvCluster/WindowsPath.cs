@@ -59,7 +59,7 @@ public static class WindowsPath
     /// <summary>
     /// Returns the Windows path of a real path on the lab's drives, and the host that writes it so, or null if every host does.
     /// </summary>
-    internal static (string Host, string Path) Locate(string local)
+    public static (string Host, string Path) Locate(string local)
     {
         static string Joined(string[] parts) => string.Join('\\', parts);
         return local[(Root.Length + 1)..].Split('/') switch
