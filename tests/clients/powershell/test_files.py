@@ -14,6 +14,7 @@ from tests.clients.powershell.scripts import (
     assert_passes,
     powershell,  # noqa: F401  a fixture
 )
+from tests.orchestrator.images.vhdx_files import MIB, ZERO, crashed_vhdx, vhdx
 from tests.support.client_lab import client_lab
 
 pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
@@ -34,6 +35,37 @@ def test_script_on_drives_volumes_and_shares_passes(script: str) -> None:
         assert not [disk.path for disk in lab.status().vhds if disk.path.startswith("\\\\")]
 
 
+def test_drive_keeps_its_path_and_forgotten_files_stay() -> None:
+    """See replaced_disks.ps1."""
+    with client_lab(HERE / "small.toml") as lab:
+        assert_passes(lab.run_powershell(HERE / "replaced_disks.ps1", node="HV1", timeout=280))
+
+
+def test_foreign_vhdx_keeps_the_data_of_its_log_its_zero_blocks_and_its_parent(tmp_path: Path) -> None:
+    """See foreign_disks.ps1."""
+    parent = r"C:\crashed.vhdx"
+    (tmp_path / "crashed.vhdx").write_bytes(crashed_vhdx())
+    (tmp_path / "zeroed.vhdx").write_bytes(vhdx({0: ZERO}, parent=parent))
+    (tmp_path / "partial.vhdx").write_bytes(vhdx({0: b"C"}, parent=parent, bitmap=b"\x01"))
+    (tmp_path / "truncated.vhdx").write_bytes(crashed_vhdx()[:-1])
+    first = b"A" * MIB
+    first_blocks = dict.fromkeys(("crashed.vhdx", "converted.vhd", "optimized.vhdx"), first)
+    first_blocks |= {"zeroed.vhdx": bytes(MIB), "partial.vhdx": b"C" * 512 + first[512:]}
+    with client_lab(HERE / "small.toml") as lab:
+        assert_passes(lab.run_powershell(HERE / "foreign_disks.ps1", str(tmp_path), node="HV1", timeout=280))
+        for name, block in first_blocks.items():
+            raw = tmp_path / f"{name}.raw"
+            assert run(["vhd", "export", name, str(raw), "--state", str(lab.state_dir)]) == 0
+            assert raw.read_bytes().rstrip(b"\0") == block + b"B" * MIB, name
+
+
+def test_foreign_export_is_confined_and_an_own_one_is_private(tmp_path: Path) -> None:
+    """See foreign_import.ps1."""
+    with client_lab(HERE / "file_systems.toml") as lab:
+        assert_passes(lab.run_powershell(HERE / "foreign_import.ps1", str(tmp_path), node="HV1", timeout=240))
+    assert (tmp_path / "Sent").stat().st_mode & 0o077 == 0
+
+
 def test_hvc_and_powershell_import_the_exports_of_each_other(tmp_path: Path) -> None:
     """See local_disks.ps1."""
     file = tmp_path / "lab.toml"
@@ -45,6 +77,7 @@ def test_hvc_and_powershell_import_the_exports_of_each_other(tmp_path: Path) -> 
 
         client.post(f"http://{lab.vm('D1').address}/append", content="one").raise_for_status()
         assert hvc("vm", "export", "D1", tmp_path) == 0
+        assert [file.stat().st_mode & 0o077 for file in tmp_path.glob("D1/*/*")] == [0, 0]
         assert hvc("vm", "export", "D1", tmp_path) == Exit.REFUSED
         assert hvc("vm", "import", tmp_path / "D1", "--name", "Other") == Exit.REFUSED
         assert_passes(lab.run_powershell(HERE / "local_disks.ps1", str(tmp_path), timeout=240))
