@@ -41,7 +41,7 @@ RUN [ -z "$WITH_QEMU" ] || { apt-get update \
 # Fixed ids keep volume ownership stable across builds. A new volume inherits the owner of its mount point.
 RUN groupadd --gid 10001 hvcluster \
  && useradd --uid 10001 --gid 10001 --home-dir /var/lib/hvcluster --create-home hvcluster \
- && install -d -o hvcluster -g hvcluster /data /definition /files /genesis /guests \
+ && install -d -o hvcluster -g hvcluster /array /data /definition /files /genesis /guests \
  && install -d -o hvcluster -g hvcluster -m 700 /credentials
 COPY --from=lean /opt/hvcluster /opt/hvcluster
 COPY --from=build /own /

@@ -72,6 +72,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             args.rejoin_empty,
             setup.system_disk,
             setup.config.power_loss_safe,
+            lab_has_data=setup.config.lab_has_data,
         )
     except CorruptState as error:
         termination.report(str(error))

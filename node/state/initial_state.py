@@ -53,12 +53,17 @@ def load_initial_state(
     rejoin_empty: bool = False,
     system_disk: str = "",
     power_loss_safe: bool = True,
+    *,
+    lab_has_data: bool = False,
 ) -> InitialState:
     """Open or create the saved state in `folder`, or on the VM's disk for a guest node.
 
+    With `lab_has_data`, a node never starts from the lab file, whose database would contradict the LUNs.
     Raises CorruptState if the existing state is damaged, and CannotSave or OSError if the disk cannot be written.
     """
     durable_files.make_directory(folder)
+    if lab_has_data:
+        _mark(marker, definition, node)
     if system_disk:
         durable_files.make_directory(marker.parent)
         seen = marker.with_name(f"{marker.name}.seen")

@@ -9,8 +9,11 @@ from typing import Final
 import msgspec
 
 from model.cluster.definition import FileWitnessKind
+from model.cluster.vocabulary import BLOCK_BYTES
 from model.formats import canonical_json
 from model.lab.lab import BUS_NAMES, Lab
+from model.storage.catalog import CatalogError
+from model.storage.catalog_format import Label
 from model.values import replace
 from orchestrator.driver import compose, project_record
 from orchestrator.driver.project_record import ProjectRecord, definition_of, switch_of
@@ -27,11 +30,13 @@ ARRAY_HOST: Final = "array.storage"
 WITNESS_HOST: Final = "witness.storage"
 _ALL_NETWORKS: Final = "0.0.0.0"
 _DATA: Final = Path("/data")
+_ARRAY: Final = Path("/array")
+"""The array's volume, as the `definition` service sees it."""
 _GUESTS: Final = Path("/guests")
 """The volume with the guest nodes' logs and markers, which the hosts share. Their state is on their VMs' disks."""
 
 
-def configs_of(lab: Lab, definition: Path, *, swarm: bool = False) -> dict[str, ProcessConfig]:
+def configs_of(lab: Lab, definition: Path, *, swarm: bool = False, has_data: bool = False) -> dict[str, ProcessConfig]:
     """Return each service's configuration. `definition` is the cluster definition's path in the containers.
 
     A guest node has one for each host, named NODE@HOST. A swarm has a witness service only for the lab file's witness.
@@ -67,7 +72,7 @@ def configs_of(lab: Lab, definition: Path, *, swarm: bool = False) -> dict[str, 
         programs = {vm: _program_file(definition, _on_host(vm, node.name)) for vm in guest_nodes}
         host = replace(deployment, programs=programs).node_config(lab, node)
         health_file = None if swarm else container_health.FILE  # a swarm kills an unhealthy container
-        configs[node.name.lower()] = msgspec.structs.replace(host, health_file=health_file)
+        configs[node.name.lower()] = msgspec.structs.replace(host, health_file=health_file, lab_has_data=has_data)
     configs[compose.SAN_SERVICE] = deployment.array_config(lab, _DATA)
     configs[compose.SWITCH_SERVICE] = deployment.switch_config(lab, cluster.id)
     if has_witness_server:
@@ -141,10 +146,22 @@ def make_guest_folders(record: ProjectRecord) -> None:
             (_GUESTS / vm / "data").mkdir(parents=True, exist_ok=True)
 
 
-def save(lab: Lab, folder: Path, definition: Path, *, swarm: bool = False) -> None:
+def array_has_catalogs(folder: Path = _ARRAY) -> bool:
+    """Return True if a cluster has labelled one of the LUNs in the array's folder. Raises OSError."""
+    for file in folder.glob("lun-*.blocks"):
+        with file.open("rb") as blocks:
+            try:
+                if Label.decode(blocks.read(BLOCK_BYTES)) is not None:
+                    return True
+            except CatalogError:
+                return True
+    return False
+
+
+def save(lab: Lab, folder: Path, definition: Path, *, swarm: bool = False, has_data: bool = False) -> None:
     """Write all that the services read to `folder`, which they see as the parent of `definition`. Raises OSError."""
     record = project_record.record_of(lab)
-    configs = configs_of(lab, definition, swarm=swarm)
+    configs = configs_of(lab, definition, swarm=swarm, has_data=has_data)
     files = {file_of(definition, name): config.encode(process) for name, process in configs.items()}
     for guest in record.guests:
         files[_guest_definition(definition, guest.name)] = canonical_json.dump(guest)

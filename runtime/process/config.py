@@ -84,6 +84,8 @@ class NodeConfig(ProcessConfig, frozen=True, kw_only=True):
     data: Path
     genesis_marker: Path
     """A file outside `data`. If it exists, an empty `data` is a wiped disk, not a new one."""
+    lab_has_data: bool = False
+    """The array has data of this lab, so an empty `data` is a wiped disk even if the marker was lost with it."""
     port: PortNumber = 0
     advertise: str = LOOPBACK
     """The host at which clients reach this node and its VMs."""

@@ -62,6 +62,9 @@ class FaultPlayer:
         self._due = [(scheduled.at_us, order, scheduled) for order, scheduled in enumerate(schedule)]
         self._order = len(self._due)
         heapify(self._due)
+        wipes = Counter(at for at, _, scheduled in self._due if isinstance(scheduled.action, WipeNode))
+        self._total_losses = {at for at, count in wipes.items() if count >= max(2, len(world.machines))}
+        self.has_lost_all_hosts = False
         self.performed: list[ScheduledAction] = []
 
     def until(self, end_us: int) -> None:
@@ -90,7 +93,8 @@ class FaultPlayer:
         limit = world.now + timeout_us
         while (injector.requests.unfinished or world.checker.problems()) and world.now < limit:
             world.run_for(US_PER_S)
-        if injector.leader() is None and not world.checker.problems():
+        has_database = any(machine.saved.snapshot for machine in world.machines.values())
+        if has_database and injector.leader() is None and not world.checker.problems():
             return  # too many stores were wiped
         injector.inject(Submit(op.NewCluster("Repeated"), retry=True))
         while (injector.last_reply() is None or world.checker.problems()) and world.now < limit:
@@ -125,9 +129,11 @@ class FaultPlayer:
             raise
 
     def _prepare_wipe(self, at: int, fault: WipeNode) -> bool:
-        """Kill the node so that it can be wiped. Return False if the cluster could not survive the wipe."""
+        """Kill the node so that it can be wiped. Return False for a single wipe that the cluster could not survive."""
         machine = self._injector.machine(fault.target)
-        if not self._injector.wipe_is_survivable(machine.node):
+        if at in self._total_losses:
+            self.has_lost_all_hosts = True
+        elif not self._injector.wipe_is_survivable(machine.node):
             return False
         if machine.alive:
             self._perform(at, KillProcess(fault.target))
@@ -200,7 +206,7 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, k
         healed = (world.now - repaired_at) / US_PER_S
         if problems:
             broken = f"seed {seed}: not healthy {timeout_us // US_PER_S} s after the last fault: {'; '.join(problems)}"
-        elif plan.creation:
+        elif plan.creation or play.has_lost_all_hosts:
             play.repeat_creation(timeout_us)
     except InvariantViolation as error:
         broken = str(error)

@@ -73,6 +73,7 @@ from .impairments import bad_link, bad_network, slow_array, with_amounts
 from .labs import Plan
 from .layout_changes import layout_changes
 from .operations import operations
+from .recoveries import Recoveries
 from .storage import storage_faults
 from .witness_changes import witness_changes
 
@@ -312,6 +313,7 @@ class _Draw:
             changes += hardware_changes(self._seed, self._cluster, self._moments(end), end)
         if self._plan.disk_work:
             changes += DiskWork(self._seed, self._cluster, end).actions()
+            changes += Recoveries(self._seed, self._cluster).actions([at for at, _, _ in changes], end)
         self._schedule.extend(ScheduledAction(*change) for change in changes)
         if self._plan.layout_changes and self._paths:
             for at, fault, lasts in layout_changes(self._seed, self._cluster, self._moments(end), end):

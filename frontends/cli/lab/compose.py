@@ -75,7 +75,8 @@ def definition(
     if parsed.witness_directory is not None:
         launcher.make_share(parsed.witness_directory, cluster.id)
     container_configs.make_guest_folders(record)
-    container_configs.save(parsed, output.parent, output.absolute(), swarm=swarm)
+    has_data = container_configs.array_has_catalogs()
+    container_configs.save(parsed, output.parent, output.absolute(), swarm=swarm, has_data=has_data)
     sizes = f"{count(len(cluster.nodes), 'node')}, {count(len(cluster.groups), 'VM')}"
     click.echo(f"{output}: cluster {cluster.name} ({cluster.id}), {sizes}")
 

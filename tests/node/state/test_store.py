@@ -226,3 +226,9 @@ def test_create_ignores_leftover_temporary_file(tmp_path: Path) -> None:
     store = Store.create(tmp_path, WIPED)
     store.save([Save(append=(Entry(1, 1, Noop()),))])
     assert len(reopened(store, tmp_path).entries) == 1
+
+
+def test_node_that_lost_its_marker_too_starts_empty_if_the_lab_has_data(tmp_path: Path) -> None:
+    initial = load_initial_state(tmp_path / "hv1", tmp_path / "marker", DEFINITION, NodeId(1), lab_has_data=True)
+    initial.store.close()
+    assert (initial.origin, initial.state.snapshot) == (StateOrigin.WIPED, None)

@@ -16,6 +16,7 @@ from model.status.view import (
     NodeView,
 )
 from model.storage import vhd
+from model.storage.catalog_format import LABEL_LBA, Label, lab_signature
 from model.storage.layers import HEADER_BLOCKS, LayerTree
 from model.storage.scsi import (
     Capabilities,
@@ -27,7 +28,6 @@ from model.storage.scsi import (
     Status,
     Write,
 )
-from model.storage.catalog_format import LABEL_LBA, Label, lab_signature
 from model.values import replace
 from orchestrator.disks import imports
 from orchestrator.driver.driver import Address

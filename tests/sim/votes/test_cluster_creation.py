@@ -11,15 +11,11 @@ from model.cluster.definition import ClusterRecord
 from model.cluster.vocabulary import NodeId
 from model.history.facts import MEMBERSHIP_FACTS, FactKind
 from model.lab.lab_file import LabInvalid, parse
-from model.scenario.actions import Submit
 from model.scenario.faults import HealLinks, PartitionNodes, StartAll
-from model.scenario.replies import PollReply, RequestReply
-from model.status import health
 from node.core.database.database import Database
 from node.core.database.disks import Disks
 from node.core.quorum.force_quorum import refusal
 from sim.checkers.lab import CheckedWorld
-from sim.checkers.lab_state import lab_state
 from sim.faults.creation import MAX_EFFECT
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan, creation_plan
@@ -27,6 +23,8 @@ from sim.faults.run_seed import run_seed
 from sim.world.interface import InvariantViolation
 from tests.conftest import amount
 from tests.sim.lab import group_of, leader, owners, running, since, votes, wait
+
+from .creation import assert_healthy, awaited, code_of, submit
 
 
 def lab_text(hosts: int, profile: str = "ws2016") -> str:
@@ -46,34 +44,6 @@ def bare(hosts: int, profile: str = "ws2016") -> CheckedWorld:
     world.start()
     wait(world, 15)
     return world
-
-
-def submit(world: CheckedWorld, operation: op.Operation, via: str = "", *, retry: bool = False) -> PollReply:
-    injector = FaultInjector(world)
-    injector.inject(Submit(operation, via, retry))
-    return injector.last_reply
-
-
-def awaited(world: CheckedWorld, poll: PollReply) -> RequestReply:
-    for _ in range(60):
-        wait(world, 3)
-        if (reply := poll()) is not None:
-            return reply
-    pytest.fail("there is no reply")
-
-
-def code_of(world: CheckedWorld, operation: op.Operation, via: str = "") -> str:
-    return awaited(world, submit(world, operation, via)).code
-
-
-def assert_healthy(world: CheckedWorld, name: str) -> None:
-    """Check that the lab becomes healthy, and that every host knows the same cluster."""
-    for _ in range(20):
-        wait(world, 5)
-        if not health.problems(lab_state(world, {})):
-            break
-    assert health.problems(lab_state(world, {})) == []
-    assert {machine.core.definition.name for machine in world.machines.values()} == {name}
 
 
 @pytest.mark.parametrize(
