@@ -295,6 +295,8 @@ class RaftChecker:
             )
         newer = (log.entry(at).command for at in range(max(done, log.snapshot_index) + 1, log.last_index + 1))
         possible = [*before, *(command.configuration for command in newer if isinstance(command, Configure))]
+        if not done and term in self._founded_terms:  # the event has founded the log
+            possible += self._histories.of(term).quorums_at(FIRST - 1)[1]
         for configuration in possible:
             copies = 0
             for voter in configuration.voters:

@@ -135,3 +135,19 @@ def test_cluster_that_is_built_from_bare_hosts_survives_a_restart_and_can_be_rep
     folder.hvc("remove", "cluster", *project)
     folder.hvc("add", "cluster", "Second", *project)
     assert folder.hvc("status", "--check", *project).startswith("Second is healthy")
+
+
+@pytest.mark.nightly
+def test_hosts_whose_volumes_were_deleted_recover_the_checkpoints_from_the_array(folder: UserFolder) -> None:
+    folder.up("two-nodes")
+    (name,) = folder.projects
+    project = ("--compose", "--project", name)
+    folder.hvc("checkpoint", "vm", "Web", "--name", "monday", *project)
+    folder.hvc("down", *project)
+    volumes = asyncio.run(docker("volume", "ls", "--quiet", f"--filter=name=^{name}_")).split()
+    volumes.remove(f"{name}_array-data")
+    asyncio.run(docker("volume", "rm", *volumes))
+    assert "without a cluster" in folder.hvc("up", "two-nodes", *project)
+    for line in ("add cluster Again", "add disk 2", "register vm Web --start"):
+        folder.hvc(*line.split(), *project)
+    assert "monday" in folder.hvc("get", "checkpoint", *project)

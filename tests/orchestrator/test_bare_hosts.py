@@ -40,3 +40,17 @@ def test_vm_and_evicted_host_of_a_secure_lab_join_the_next_cluster(hvc: Hvc) -> 
     for line in ("add cluster Second", "add role D1", "online D1", "down"):
         output_of(hvc, line)
     assert "cluster Second with 2 nodes, 1 VM online" in output_of(hvc, "up bare-hosts")
+
+
+def test_hosts_that_were_all_wiped_start_bare_and_their_next_cluster_recovers_the_vm(hvc: Hvc) -> None:
+    for line in ("up bare-hosts", "add cluster First", "add volume 2", "add vm D1", "checkpoint vm D1 --name monday"):
+        output_of(hvc, line)
+    for line in ("kill HyperV-1", "kill HyperV-2", "wipe HyperV-1", "wipe HyperV-2", "down"):
+        output_of(hvc, line)
+    assert "without a cluster" in output_of(hvc, "up bare-hosts")
+    assert "every host was wiped" in output_of(hvc, "status")
+    assert "hvc add cluster" in output_of(hvc, "add volume 2", Exit.REFUSED)
+    assert "the witness is Cluster Disk 1" in output_of(hvc, "add cluster Again")
+    for line in ("add volume 2", "register vm D1 --start"):
+        output_of(hvc, line)
+    assert "monday" in output_of(hvc, "get checkpoint")
