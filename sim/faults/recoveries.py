@@ -20,8 +20,8 @@ from .layout_changes import SPARE_LUNS, Timed
 
 WIPING: Final = 0.2
 """Fraction of histories in which every host is wiped."""
-REMOVING: Final = 0.2
-"""Fraction of histories in which a volume is removed."""
+REMOVING: Final = 0.25
+"""Fraction of histories in which an operator tries to remove a volume."""
 CRASHING: Final = 0.4
 """Fraction of the steps of a recovery during which a node crashes."""
 MAX_EFFECT: Final = 400
@@ -67,24 +67,25 @@ class Recoveries:
         for fault in loss_of_all_hosts(self._cluster):
             yield at, fault, None
         yield from self._crash(at)
-        for name, within_s in (("Again", 2), ("Rival", 2), ("Late", 30)):
+        for name in ("Again", "Rival"):
             creation = op.NewCluster(name, no_storage=chance.random() < 0.3)
-            yield self._request(at + 1 + chance.randrange(within_s * US_PER_S), creation)
+            yield self._request(at + 1 + chance.randrange(2 * US_PER_S), creation)
         own_luns = [disk.lun for _, disk in self._cluster.virtual_disks() if disk.extent is None]
         additions: list[op.Operation] = [op.AddDisk(str(lun)) for lun in (*own_luns, *SPARE_LUNS)]
         additions += [op.AddVolume(str(volume.lun), name=volume.name) for volume in self._cluster.volumes]
         chance.shuffle(additions)
-        yield from self._add(at + 10 * US_PER_S, additions)
+        yield from self._add(at + 10 * US_PER_S, [op.NewCluster("Late"), *additions])
 
     def _remove_volume(self, at: int) -> Iterator[Timed]:
         chance = self._chance
         volume = chance.choice(self._cluster.volumes)
         for vm in self._vms:  # a VM with a disk elsewhere would keep the volume in the cluster
-            yield self._request(at, op.MoveStorage(vm, volume.name))
-            yield self._request(at + US_PER_S, op.PowerVm(vm, chance.choice(("turn-off", "save"))))
+            yield self._request(at, op.PowerVm(vm, chance.choice(("turn-off", "save"))))
+            yield self._request(at + US_PER_S, op.MoveStorage(vm, volume.name))
         removal = chance.choice((op.RemoveVolume(volume.name), op.RemoveDisk(str(volume.lun))))
-        yield self._request(at + 2 * US_PER_S, removal)
-        back_at = at + 2 * US_PER_S + chance.randrange(chance.choice((ORDER_US, 5 * US_PER_S)))
+        yield self._request(at + US_PER_S + 3 * ORDER_US, removal)
+        yield self._request(at + 4 * US_PER_S, removal)
+        back_at = at + 4 * US_PER_S + chance.randrange(chance.choice((ORDER_US, 5 * US_PER_S)))
         yield from self._add(back_at, [op.AddVolume(str(volume.lun), name=volume.name)])
 
     def _add(self, first_at: int, additions: Sequence[op.Operation]) -> Iterator[Timed]:

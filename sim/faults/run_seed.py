@@ -20,6 +20,7 @@ from model.history.facts import Fact
 from model.scenario.actions import Action, Submit, name_of
 from model.scenario.faults import KillProcess, RepairAll, WipeNode
 from model.scenario.scenario import OK
+from model.storage.survey import LunKind
 from sim.checkers.health import HealthChecker
 from sim.checkers.lab import CheckedWorld, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
@@ -102,6 +103,26 @@ class FaultPlayer:
         reply = injector.last_reply()
         if reply is None or reply.code not in (OK, "exists") or world.checker.problems():
             raise world.violation(f"a repaired lab has no working cluster: {reply}; {world.checker.problems()}")
+
+    def add_remaining_luns(self, timeout_us: int) -> None:
+        """Check that a repaired cluster can mount every LUN that holds virtual disks. Raises InvariantViolation."""
+        world = self.world
+        injector = self._injector
+        limit = world.now + timeout_us
+        for lun, medium in world.array.media.items():
+            survey = medium.survey()
+            leader = injector.leader()
+            if not survey.disks or leader is None or lun in leader.core.replica.database.catalogs.states:
+                continue
+            addition = op.AddVolume if survey.kind is LunKind.VOLUME else op.AddDisk
+            injector.inject(Submit(addition(str(lun)), retry=True))
+            while (injector.last_reply() is None or world.checker.problems()) and world.now < limit:
+                world.run_for(US_PER_S)
+            missing = {disk.entry.disk.id for disk in survey.disks}
+            missing -= {disk.id for _, disk in world.definition.virtual_disks()}
+            if missing or world.checker.problems():
+                found = f"{injector.last_reply()}; {world.definition.catalog_problems}; {world.checker.problems()}"
+                raise world.violation(f"a new cluster does not get the disks on LUN {lun}: {found}")
 
     def _inject(self, at: int, scheduled: ScheduledAction) -> None:
         try:
@@ -208,6 +229,8 @@ def run_history(plan: Plan, seed: int, schedule: Iterable[ScheduledAction], *, k
             broken = f"seed {seed}: not healthy {timeout_us // US_PER_S} s after the last fault: {'; '.join(problems)}"
         elif plan.creation or play.has_lost_all_hosts:
             play.repeat_creation(timeout_us)
+            if play.has_lost_all_hosts:
+                play.add_remaining_luns(timeout_us)
     except InvariantViolation as error:
         broken = str(error)
     except Exception as error:  # noqa: BLE001  report a crashing core like any other failure
