@@ -20,7 +20,7 @@ from model.history.facts import Fact
 from model.scenario.actions import Action, Submit, name_of
 from model.scenario.faults import KillProcess, RepairAll, WipeNode
 from model.scenario.scenario import OK
-from model.storage.survey import LunKind
+from model.status.lun_survey import LunKind
 from sim.checkers.health import HealthChecker
 from sim.checkers.lab import CheckedWorld, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker

@@ -186,13 +186,12 @@ class Mounts:
             role = replace(role, vm=replace(vm.vm, network=old.vm.network))  # the switch was lost with the database
         unchanged = {as_listed(disk, old.name): disk for disk in old.disks}
         memory = unused[vm.disk.id].entry.memory
-        checkpoints = CheckpointTree()
+        checkpoints = _common_checkpoints([unused[disk.id] for disk in vm.disks if disk.id in unused])
         disks = []
         for wanted in vm.disks:
             if (listed := unused.pop(wanted.id, None)) is not None:
                 disk = replace(_measured(listed), drive=wanted.drive)
                 disks.append(unchanged.get(disk, disk))
-                checkpoints = checkpoints.joined(listed.entry.checkpoints)
             elif wanted.drive:  # it was detached, but only its own LUN has recorded that
                 role = vm_settings.without_device(role, wanted.drive)
         role = role.with_disks(disks)
@@ -223,6 +222,17 @@ class Mounts:
 
 def _uses_any(role: Role, luns: Container[LunId], disks: Container[int]) -> bool:
     return not role.resources and any(disk.lun in luns or disk.id in disks for disk in role.disks)
+
+
+def _common_checkpoints(disks: Sequence[ListedDisk]) -> CheckpointTree:
+    """Return the checkpoints of a VM's disks, without those whose removal one of their catalogs has recorded."""
+    tree = CheckpointTree()
+    for listed in disks:
+        tree = tree.joined(listed.entry.checkpoints)
+    for listed in disks:
+        expected = {checkpoint.id for checkpoint in tree.checkpoints if listed.entry.disk.id in checkpoint.disks}
+        tree = tree.without(expected.difference(listed.entry.checkpoints.ids))
+    return tree
 
 
 def _measured(listed: ListedDisk) -> VirtualDisk:
