@@ -20,6 +20,7 @@ from model.history.facts import STARTED_BARE, STARTED_OUTSIDE, FactKind
 from model.status.view import View
 from model.storage.scsi import TestUnitReady
 
+from .founding import Founding
 from .interface import events as ev
 from .interface import messages as msg
 from .interface.commands import Command, Noop
@@ -40,7 +41,6 @@ from .owner.workloads import TIMER as RESOURCES_TIMER
 from .parts import Hooks, Parts
 from .quorum.disk_witness import DiskWitness
 from .quorum.force_quorum import Start, force, refusal
-from .quorum.founding import Founding
 from .quorum.lease import TIMER as QUORUM_TIMER
 from .quorum.witness import TIMER as WITNESS_TIMER
 from .quorum.witness import HoldState

@@ -27,7 +27,7 @@ class RaftSnapshot(Value):
 class SavedState:
     """The contents of a node's store. `entries` follow `snapshot.index` without gaps.
 
-    A wiped store has no snapshot. Such a node can join a cluster, but forms none by itself (see `quorum.founding`).
+    A wiped store has no snapshot. Such a node can join a cluster, but forms none by itself (see `founding`).
     """
 
     store: StoreId

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
+from model.cluster.identity import vhd_path
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT
 from model.scenario.faults import CutArray, KillAll, KillProcess, RepairAll, StartForced
 from model.storage.catalog_format import LABEL_LBA, read_lun
@@ -97,3 +98,20 @@ def test_new_vm_writes_nothing_until_its_volume_lists_it() -> None:
     wait(lab.world, 5)
     lab.do(RepairAll(), seconds=30)
     assert lab.world.checker.records("Web")
+
+
+def test_checkpoint_whose_removal_only_one_of_its_luns_has_recorded_stays_removed() -> None:
+    lab = Operator(volumes=1)
+    lab.perform(op.AddVhd(str(SPARE), "4 MiB"))
+    (disk,) = lab.world.definition.detached_disks
+    drive = {"ControllerType": "SCSI", "Path": vhd_path(lab.world.definition, disk)}
+    lab.perform(op.AddDevice("D1", "HardDrive", drive), op.TakeCheckpoint("D1"))
+    lab.world.array.mask(SPARE)
+    lab.submit(op.RemoveCheckpoint("D1"))
+    lab.run_until(lambda: [state.lun for state in database_of(lab).catalogs.lagging("D1")] == [SPARE])
+    lab.do(KillAll(), seconds=1)
+    lab.world.array.mask(SPARE, masked=False)
+    lab.do(StartForced("HyperV-1"), seconds=20)
+    assert not database_of(lab).virtual.checkpoints("D1").checkpoints
+    lab.do(RepairAll(), seconds=20)
+    assert_serves(lab)

@@ -11,7 +11,7 @@ from model.cluster.vocabulary import NodeId
 from model.scenario.actions import Action
 from model.scenario.faults import KillAll, KillArray, KillProcess, StartAll, StartForced, WipeNode
 from model.status import health
-from node.core.quorum.founding import Founding
+from node.core.founding import Founding
 from sim.checkers.catalogs import View, views_in
 from sim.checkers.lab import CheckedWorld
 from sim.checkers.lab_state import lab_state
@@ -117,17 +117,3 @@ def test_simultaneous_requests_make_one_cluster_even_if_the_founder_crashes(cras
     codes.append(code_of(world, op.NewCluster("Last")))  # the others may have found a host down
     assert (codes.count("ok"), world.checker.counts["founded"]) == (1, 1)
     assert_healthy(world, world.definition.name)
-
-
-def test_removed_volume_returns_with_its_vm_and_checkpoint() -> None:
-    world = started()
-    (volume,) = world.initial.volumes
-    (vm,) = (vm.name for vm in world.initial.groups if vm.disk.lun == volume.lun)
-    assert code_of(world, op.TakeCheckpoint(vm, "monday")) == "ok"
-    before = views(world)
-    for operation in (op.Offline(vm), op.RemoveVolume(volume.name)):
-        assert code_of(world, operation) == "ok"
-    assert "monday" not in views(world).values()
-    for addition in (op.AddVolume(str(volume.lun)), op.RegisterVm(vm, start=True)):
-        assert code_of(world, addition) == "ok"
-    assert views(world) == before

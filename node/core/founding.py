@@ -24,22 +24,22 @@ from model.history.facts import FactKind
 from model.storage.catalog import CatalogError
 from model.storage.catalog_format import Label
 from model.storage.scsi import Keys
-from node.core.catalog.lun_io import CommandFailed, LunIo
-from node.core.database.bootstrap import snapshot_of_wiped_hosts
-from node.core.fencing.reservation import READ_KEYS
-from node.core.interface.procedure import Steps, Wait
-from node.core.interface.requests import Request
-from node.core.membership.heartbeats import Peer
-from node.core.owner.mounting import read_label
-from node.core.requests.decision import failed
-from node.core.requests.requests import NO_LEADER
 
-from .disk_witness_layout import Header
-from .file_arbitration import VersionedRecord, read_record
-from .witness import ArbitrationResult
+from .catalog.lun_io import CommandFailed, LunIo
+from .database.bootstrap import snapshot_of_wiped_hosts
+from .fencing.reservation import READ_KEYS
+from .interface.procedure import Steps, Wait
+from .interface.requests import Request
+from .membership.heartbeats import Peer
+from .owner.mounting import read_label
+from .quorum.disk_witness_layout import Header
+from .quorum.file_arbitration import VersionedRecord, read_record
+from .quorum.witness import ArbitrationResult
+from .requests.decision import failed
+from .requests.requests import NO_LEADER
 
 if TYPE_CHECKING:
-    from node.core.parts import Parts
+    from .parts import Parts
 
 PATIENCE_DELAYS: Final = 15
 """The heartbeat intervals for which a request waits for hosts that have just started, and then for them to join."""
