@@ -129,6 +129,7 @@ services:
     volumes_from: [permissions]
     volumes:
       - {type: bind, source: "./compose/lab.toml", target: "/lab.toml", read_only: true}
+      - array-data:/array:ro # shows whether a node without volumes is new, or has lost them
       - "definition:/definition"
 
   # Copies the images of new VMs to their disks, and exits once the VMs are served. Every `up` runs it again.

@@ -10,8 +10,10 @@ import pytest
 import yaml
 
 from frontends.cli import run
+from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.errors import Exit, Failure
 from model.lab import lab_file
+from model.storage.catalog_format import Label, lab_signature
 from node import options
 from orchestrator.driver.compose_projects import ListedProject, choose
 from orchestrator.launch import compose_file, container_configs, container_mounts
@@ -136,3 +138,12 @@ def test_project_is_chosen_by_cluster_or_folder_and_never_guessed() -> None:
     for name in (None, "ONE/APP"):
         with pytest.raises(Failure):
             choose(projects, name, Path("/c"))
+
+
+def test_definition_service_sees_whether_a_cluster_has_used_the_array(tmp_path: Path) -> None:
+    services = yaml.safe_load((ROOT / "compose.yaml").read_text("utf-8"))["services"]
+    assert "array-data:/array:ro" in services["definition"]["volumes"]
+    (tmp_path / "lun-1.blocks").write_bytes(bytes(BLOCK_BYTES))
+    assert not container_configs.array_has_catalogs(tmp_path)
+    (tmp_path / "lun-2.blocks").write_bytes(Label(lab_signature("lab"), LunId(2), shared=True).encode())
+    assert container_configs.array_has_catalogs(tmp_path)
