@@ -18,7 +18,7 @@ from itertools import count, product
 from typing import Final, NamedTuple
 
 from model.cluster.definition import Extent, Role, VirtualDisk, VolumeDefinition
-from model.cluster.vocabulary import BLOCK_BYTES, LunId, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, LunId, NodeId
 from model.cluster.votes import Configuration, is_tie
 from model.lab.lab import MIN_LUN_BYTES, Lab, LabLun, LabNode, LabVm
 from model.scenario.actions import Action
@@ -220,7 +220,7 @@ def skeleton_of(lab: Lab) -> Lab:
     for at, (node, exposure) in enumerate(product(members, exposures)):
         if exposure.on_volume:
             lun = volumes[exposure].lun
-            extent = Extent((at + 1) * _PROBE_BLOCKS, _PROBE_BLOCKS)
+            extent = Extent(FIRST_EXTENT + at * _PROBE_BLOCKS, _PROBE_BLOCKS)
         else:
             lun = next(free_luns)
             extent = None

@@ -46,6 +46,8 @@ FIRST_DRIVE: Final = "HardDrive0"
 _ADDRESS_BITS: Final = 38
 """More bits than any block number or token has."""
 
+_NOT_IN_FILE_NAMES: Final = re.compile(r'[<>:"|?*/\\]')
+
 MAX_REAL_DISKS: Final = 24
 """The maximum number of disks of a real VM. Each takes one of QEMU's PCI slots."""
 
@@ -231,7 +233,10 @@ class VirtualDisk(Value):
 
     def file_of(self, vm: str) -> str:
         """Return the disk's path below the root of its volume or LUN, while the VM of this name has it."""
-        return self.file or f"{vm}\\{vm}.vhd"
+        if self.file:
+            return self.file
+        name = _NOT_IN_FILE_NAMES.sub("_", vm)  # the VMs of an imported cluster may have any name
+        return f"{name}\\{name}.vhd"
 
 
 class Role(Value):

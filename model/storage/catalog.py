@@ -11,7 +11,7 @@ from collections.abc import Iterable, Sequence
 from itertools import pairwise
 from typing import Final
 
-from model.cluster.definition import OBJECT_NAME, Extent, Role, VirtualDisk
+from model.cluster.definition import Extent, Role, VirtualDisk
 from model.cluster.vocabulary import FIRST_EXTENT, MAX_LUN_BLOCKS, OWN_LUN_ANCHOR
 from model.values import Value
 
@@ -112,9 +112,12 @@ def after_moves(listed: Sequence[ListedDisk]) -> list[ListedDisk]:
 
 
 def check_catalog(catalog: Catalog, lun: int, *, shared: bool) -> None:
-    """Raise CatalogError unless a catalog is consistent. A LUN may come from anybody."""
+    """Raise CatalogError unless a catalog is consistent. A LUN may come from anybody.
+
+    A simulated cluster may have names that a lab does not allow, so a mount checks those that it takes over.
+    """
     _require(0 <= catalog.blocks <= MAX_LUN_BLOCKS and 0 <= catalog.token < 1 << 32, "an invalid size or token")
-    _require(all(OBJECT_NAME.fullmatch(name) for name in (catalog.name, catalog.folder) if name), "an invalid name")
+    _require((catalog.name + catalog.folder).isprintable(), "an invalid name")
     _require_disjoint((range(extent.first, extent.end) for extent in catalog.extents), FIRST_EXTENT)
     for entry in catalog.entries:
         disk = entry.disk
@@ -126,7 +129,7 @@ def check_catalog(catalog: Catalog, lun: int, *, shared: bool) -> None:
         if entry.vm is not None:
             _require(all(is_valid_file(other.file) for other in entry.vm.disks), "an invalid path")
             is_vm = not entry.vm.resources and entry.vm.disk.id == disk.id
-            _require(is_vm and OBJECT_NAME.fullmatch(entry.vm.name) is not None, f"an invalid VM for {disk.file}")
+            _require(is_vm and entry.vm.name.isprintable(), f"an invalid VM for {disk.file}")
 
 
 def check_disks(catalog: Catalog, listed: Sequence[ListedDisk], *, shared: bool) -> None:

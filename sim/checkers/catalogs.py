@@ -27,7 +27,7 @@ if TYPE_CHECKING:
     from sim.world.world import World
 
 
-class View(NamedTuple):
+class DiskVersion(NamedTuple):
     """A disk as it is now (CURRENT), or in one checkpoint."""
 
     disk: int
@@ -35,24 +35,24 @@ class View(NamedTuple):
 
 
 class _Fate(NamedTuple):
-    """The latest word on a view: that of the entry with this term and index."""
+    """The latest word on a version: that of the entry with this term and index."""
 
     term: int
     position: int
     exists: bool
 
 
-def views_in(database: Database) -> dict[View, str]:
+def versions_in(database: Database) -> dict[DiskVersion, str]:
     """Return the path of each disk that a database shows to operators, and the name of each lasting checkpoint."""
-    views = {}
+    versions = {}
     for user in database.virtual.users():
         use = database.virtual.of(user.name)
         for disk in () if use.deleted or user.definition.resources else user.definition.disks:
-            views[View(disk.id)] = disk.file_of(user.name)
+            versions[DiskVersion(disk.id)] = disk.file_of(user.name)
             for checkpoint in use.checkpoints.checkpoints:
                 if disk.id in checkpoint.disks and not checkpoint.holder:
-                    views[View(disk.id, checkpoint.id)] = checkpoint.name
-    return views
+                    versions[DiskVersion(disk.id, checkpoint.id)] = checkpoint.name
+    return versions
 
 
 def _is_untouched(before: Label | None, label: Label, change: MediumChange) -> bool:
@@ -68,7 +68,7 @@ class CatalogChecker:
         self._world = world
         self._counts = counts
         self._disks = disks
-        self._fates: dict[View, _Fate] = {}
+        self._fates: dict[DiskVersion, _Fate] = {}
         self._labels: dict[LunId, Label] = {}
         self._entries: dict[int, list[CatalogEntry]] = {}  # by disk, from all LUNs
         self._created: dict[str, set[int]] = {}  # the disks of each request
@@ -76,11 +76,11 @@ class CatalogChecker:
 
     def is_deleted(self, disk: int) -> bool:
         """Return True if an operator has deleted a disk, and no later mount has found it."""
-        fate = self._fates.get(View(disk))
+        fate = self._fates.get(DiskVersion(disk))
         return fate is not None and not fate.exists
 
     def committed(
-        self, entry: Entry, before: Mapping[View, str], after: Mapping[View, str], database: Database
+        self, entry: Entry, before: Mapping[DiskVersion, str], after: Mapping[DiskVersion, str], database: Database
     ) -> None:
         """Note what an entry of any force epoch's log has created, deleted or found."""
         commands = parts(entry.command)
@@ -91,15 +91,15 @@ class CatalogChecker:
             fates = dict.fromkeys(after, True)  # including those whose deletion no LUN had recorded
         if any(isinstance(command, DropGroup | DropVhd | DropCheckpoints | ChangeVm) for command in commands):
             fates |= dict.fromkeys(before.keys() - after.keys(), False)
-        for view, exists in fates.items():
+        for version, exists in fates.items():
             fate = _Fate(entry.term, entry.index, exists)
-            self._fates[view] = max(fate, self._fates.get(view, fate))
-        for disk in sorted({view.disk for view in fates}):
+            self._fates[version] = max(fate, self._fates.get(version, fate))
+        for disk in sorted({version.disk for version in fates}):
             if disk in self._disks:
                 self._disks[disk].removed = self.is_deleted(disk)
             self.check(disk)
         if isinstance(commands[-1], RecordRequest) and added:
-            self._created[commands[-1].id] = {view.disk for view in added}
+            self._created[commands[-1].id] = {version.disk for version in added}
 
     def acknowledged(self, request: str) -> None:
         """Check the disks of a request that has succeeded without reservation, although they may still be blank."""
@@ -146,9 +146,9 @@ class CatalogChecker:
         found = self._find(disk)
         if len(found) != 1 or (stored is not None and found[0].tree != stored.tree):
             raise self._world.violation(f"the LUNs alone do not give a disk: {name} is in {len(found)} catalogs")
-        for view, fate in self._fates.items():
-            if view.disk == disk and fate.exists and view.checkpoint not in (CURRENT, *found[0].checkpoints.ids):
-                raise self._world.violation(f"the LUNs alone do not give checkpoint {view.checkpoint} of {name}")
+        for version, fate in self._fates.items():
+            if version.disk == disk and fate.exists and version.checkpoint not in (CURRENT, *found[0].checkpoints.ids):
+                raise self._world.violation(f"the LUNs alone do not give checkpoint {version.checkpoint} of {name}")
 
     def problems(self, database: Database) -> Iterator[str]:
         """Yield what a repaired cluster has not mounted, or not recorded under its present name."""
@@ -160,9 +160,9 @@ class CatalogChecker:
             if not state.problem and (not state.mounted or (state.shared and state.stored < state.revision)):
                 yield f"the catalog of LUN {state.lun} is not in step with the database"
         settled = {lun for lun, state in database.catalogs.states.items() if state.stored == state.revision}
-        for view, name in views_in(database).items():
-            for found in self._find(view.disk):
-                checkpoint = found.checkpoints.get(view.checkpoint)
+        for version, name in versions_in(database).items():
+            for found in self._find(version.disk):
+                checkpoint = found.checkpoints.get(version.checkpoint)
                 listed = found.entry.disk.file if checkpoint is None else checkpoint.name
                 if found.entry.disk.lun in settled and listed != name:
                     yield f"LUN {found.entry.disk.lun} lists {name!r} as {listed!r}"

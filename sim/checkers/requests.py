@@ -25,7 +25,7 @@ from node.core.interface.saved_state import SavedState
 from node.core.requests.catalogs import NOT_RECORDED
 from node.core.requests.requests import BUSY, EXPIRED, NO_LEADER
 
-from .catalogs import CatalogChecker, View, views_in
+from .catalogs import CatalogChecker, DiskVersion, versions_in
 from .committed_log import CommittedLog
 from .database import problems
 from .one_cluster import OneClusterChecker
@@ -46,11 +46,11 @@ class _Replay:
     database: Database
     records: dict[str, RecordRequest] = field(default_factory=dict)
     clusters: OneClusterChecker = field(init=False)
-    views: dict[View, str] = field(init=False)
+    versions: dict[DiskVersion, str] = field(init=False)
 
     def __post_init__(self) -> None:
         self.clusters = OneClusterChecker(self.database)
-        self.views = views_in(self.database)
+        self.versions = versions_in(self.database)
 
 
 class RequestChecker:
@@ -111,9 +111,9 @@ class RequestChecker:
         if isinstance(record := commands[-1], RecordRequest):
             self._recorded(replay, entry.index, record, commands[:-1], idle)
         if database.layout is not layout or database.virtual.uses != uses:
-            before = replay.views
-            replay.views = views_in(database)
-            self._catalogs.committed(entry, before, replay.views, database)
+            before = replay.versions
+            replay.versions = versions_in(database)
+            self._catalogs.committed(entry, before, replay.versions, database)
         has_changed = database.layout is not layout or database.rules is not rules
         for problem in problems(database, layout=has_changed or database.virtual.open_orders() != orders):
             if problem not in self._accepted:

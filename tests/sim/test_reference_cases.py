@@ -276,7 +276,7 @@ def test_group_that_fails_on_every_node_is_retried_after_an_hour(profile: str) -
     world = running(plan, 1, 2)
     began = world.now
     medium = world.array.media[LunId(2)]
-    footer = medium.blocks - 1
+    footer = medium.blocks - 2
     whole = medium.read(footer)
     medium.write(footer, b"?" * BLOCK_BYTES)  # makes the disk unbootable
     mask_lun(world, 2, 1)

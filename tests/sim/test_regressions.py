@@ -38,6 +38,7 @@ from node.core.isolation import Isolation
 from node.core.leader.planner import Planner
 from node.core.node import NodeCore
 from node.core.owner.groups import Phase
+from node.core.owner.mounting import Mounter
 from node.core.owner.volumes import Volumes
 from node.core.parts import Parts
 from node.core.quorum.disk_witness import DiskWitness
@@ -49,7 +50,6 @@ from node.core.raft.replication import Replication
 from sim.checkers.lab import CheckedWorld, Disturbances, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker
 from sim.checkers.raft import RaftChecker
-from sim.checkers.reservations import ReservationChecker
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.scenario.run import run as run_scenario
@@ -465,12 +465,12 @@ def test_checker_expects_no_join_under_a_leader_that_lost_the_witness() -> None:
     assert checker._leader() is None
 
 
-@fails_with(ReservationChecker, "wrote", "(unwritten and ", "(False and ")
-def test_checker_allows_a_write_when_the_forced_owner_never_wrote() -> None:
-    """The array has lost the forced side's reservation, and that side wrote nothing to the disk."""
+@fails_with(Mounter, "_finish", "() if shared else disks", "()")
+def test_mount_keeps_the_other_side_off_a_disk_that_the_forced_owner_never_wrote() -> None:
+    """The array has lost the forced side's reservation, so only the mount's claim is left."""
     world = forget_forced_owner(FactKind.DISK_ONLINE)
     wait(world, 30)
-    assert "D1" in owners(world)
+    assert "D1" not in owners(world)
 
 
 @fails_with(PartitionChecker, "__init__", "lab.disturbances.watch(self._update_partitions)", "")

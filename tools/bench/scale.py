@@ -13,7 +13,7 @@ from collections.abc import Collection
 
 from model.cluster.definition import EXTENT_BLOCKS, Extent, Role, VirtualDisk, make_volumes
 from model.cluster.vm import Vm
-from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState, LunId, NodeId
+from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, US_PER_S, GroupState, LunId, NodeId
 from model.history.recorded import RecordedFact
 from model.lab.lab import Lab, LabLun, LabVm
 from model.values import replace
@@ -34,7 +34,7 @@ def _lab(nodes: int, vms: int, time_scale: float) -> Lab:
     lab, volumes = make_lab(nodes, 0, time_scale), make_volumes(-(-vms // VMS_OF_A_VOLUME), LunId(2))
 
     def vm(at: int) -> LabVm:
-        extent = Extent(1 + at % VMS_OF_A_VOLUME * EXTENT_BLOCKS, EXTENT_BLOCKS)
+        extent = Extent(FIRST_EXTENT + at % VMS_OF_A_VOLUME * EXTENT_BLOCKS, EXTENT_BLOCKS)
         owner = NodeId(at % nodes + 1)
         return LabVm(
             Role(

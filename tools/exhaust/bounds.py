@@ -13,7 +13,7 @@ from heapq import heappop
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, VirtualDisk
 from model.cluster.properties import defaults, with_values
 from model.cluster.vm import Vm
-from model.cluster.vocabulary import US_PER_S, Instant, LunId, NodeId, PathName
+from model.cluster.vocabulary import OWN_LUN_ANCHOR, US_PER_S, Instant, LunId, NodeId, PathName
 from model.history.facts import FactKind
 from sim.checkers.lab import CheckedWorld
 
@@ -93,7 +93,7 @@ def start(bound: Bound) -> tuple[CheckedWorld, int]:
 
 def _healthy(bound: Bound, seed: int) -> CheckedWorld:
     world = CheckedWorld(_definition(bound), seed, buses=("A",), append_every_us=4 * US_PER_S)
-    world.lun_blocks, world.witness_blocks = LUN_BLOCKS, WITNESS_BLOCKS
+    world.lun_blocks, world.witness_blocks = OWN_LUN_ANCHOR + LUN_BLOCKS, WITNESS_BLOCKS
     world.start()
     world.run_until(HEALTHY_S * US_PER_S)
     return world

@@ -16,7 +16,7 @@ from collections.abc import Callable, Sequence
 from itertools import count, pairwise
 from typing import Final
 
-from model.cluster.definition import DiskDefinition, Extent, Role, free_folder
+from model.cluster.definition import OBJECT_NAME, DiskDefinition, Extent, Role, free_folder
 from model.cluster.force_epochs import first_fencing_token
 from model.cluster.holds import DiskHold
 from model.cluster.vocabulary import (
@@ -50,6 +50,10 @@ from .virtual_disks import VirtualDisks
 
 _CATALOG: Final = Extent(0, FIRST_EXTENT)
 """The label and the catalog of a volume. As a released extent, it marks a LUN that was a volume."""
+
+
+def _is_free_name(name: str, taken: set[str]) -> bool:
+    return OBJECT_NAME.fullmatch(name) is not None and name.lower() not in taken
 
 
 class Disks:
@@ -230,9 +234,9 @@ class Disks:
 
     def add_found_volume(self, lun: LunId, catalog: Catalog) -> None:
         """Add a volume that the database had missed, with its old name if that is free."""
-        taken = {name.lower() for name in (*self._database.volumes, *self._database.groups, "")}
+        taken = {name.lower() for name in (*self._database.volumes, *self._database.groups)}
         numbered = (f"Volume{number}" for number in count(1) if f"volume{number}" not in taken)
-        name = next(numbered) if catalog.name.lower() in taken else catalog.name
+        name = catalog.name if _is_free_name(catalog.name, taken) else next(numbered)
         self._put_disk(PutDisk(lun, name, catalog.blocks))
 
     def mounted(self, found: MountedLun) -> None:
@@ -247,7 +251,7 @@ class Disks:
             elsewhere = (released for released in self._released if released.lun != lun)
             self._released = (*elsewhere, *(Location(lun, extent) for extent in catalog.extents))
             folders = {other.folder.lower() for other in self._database.volumes.values()}
-            folder = volume.folder if catalog.folder.lower() in {"", *folders} else catalog.folder
+            folder = catalog.folder if _is_free_name(catalog.folder, folders) else volume.folder
             self._database.volumes[volume.name] = replace(volume, folder=folder, blocks=catalog.blocks or volume.blocks)
 
     def _free_lun(self, lun: LunId) -> None:

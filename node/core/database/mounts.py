@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Container, Sequence
 from typing import Protocol
 
-from model.cluster.definition import Role, VirtualDisk
+from model.cluster.definition import OBJECT_NAME, Role, VirtualDisk
 from model.cluster.force_epochs import epoch_of_fencing_token
 from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import NO_NODE, FencingToken, LunId
@@ -209,14 +209,17 @@ class Mounts:
     def _add_detached(self, listed: ListedDisk) -> None:
         entry = listed.entry
         disk = _measured(listed)
-        if entry.vm is not None:
-            disk = disk.with_system_of(entry.vm.vm)
+        vm = entry.vm
+        if vm is not None:
+            disk = disk.with_system_of(vm.vm)
+            if not OBJECT_NAME.fullmatch(vm.name):
+                vm = replace(vm, name=f"Recovered-{disk.id}")
         self._changes.add_stand_in(disk, min(self._database.members), self._disks.next_token())
         self._virtual.uses[stand_in_name(disk)] = DiskUse(
             checkpoints=listed.checkpoints,
             memory=entry.memory,
             uncounted=self._virtual.grows(disk),
-            unregistered=entry.vm,
+            unregistered=vm,
         )
 
 

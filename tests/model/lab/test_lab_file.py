@@ -11,7 +11,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from model.cluster.definition import ClusterDefinition, Extent, FileWitnessKind
-from model.cluster.vocabulary import LunId
+from model.cluster.vocabulary import FIRST_EXTENT, LunId
 from model.formats import canonical_json
 from model.formats.sizes import parse_size
 from model.formats.toml_lines import Lines
@@ -156,8 +156,8 @@ def test_vms_are_allocated_consecutively_on_a_volume() -> None:
     assert [(v.name, v.lun) for v in definition.volumes] == [("Volume1", 5)]
     assert {g.name: (g.disk.lun, g.disk.extent) for g in definition.groups} == {
         "D1": (2, None),
-        "S1": (5, Extent(1, 528)),
-        "S2": (5, Extent(529, 2064)),
+        "S1": (5, Extent(FIRST_EXTENT, 528)),
+        "S2": (5, Extent(FIRST_EXTENT + 528, 2064)),
     }
     assert canonical_json.load(ClusterDefinition, canonical_json.dump(definition)) == definition
 
