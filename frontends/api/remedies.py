@@ -49,6 +49,7 @@ COMMANDS: Final = {
     "set vm --help": "Get-Help Set-VM",
     "set vm": "Set-VM",
     "start {} --clear-quarantine": "Start-ClusterNode {} -ClearQuarantine",
+    "start {} --force-quorum": "Start-ClusterNode {} -ForceQuorum",
     **{f"start {name}": f"Start-HvcProcess {name}" for name in ("san", "witness", "switch", "bus-A", "bus-B")},
     "start {}": "Start-ClusterNode {}",
     "status": "Get-ClusterNode",

@@ -12,7 +12,7 @@ from model.scenario.actions import Action
 from model.scenario.faults import KillAll, KillArray, KillProcess, StartAll, StartForced, WipeNode
 from model.status import health
 from node.core.founding import Founding
-from sim.checkers.catalogs import View, views_in
+from sim.checkers.catalogs import DiskVersion, versions_in
 from sim.checkers.lab import CheckedWorld
 from sim.checkers.lab_state import lab_state
 from sim.faults.injector import FaultInjector
@@ -41,8 +41,8 @@ def inject(world: CheckedWorld, *faults: Action) -> None:
     wait(world, 15)
 
 
-def views(world: CheckedWorld) -> dict[View, str]:
-    return views_in(leader(world).core.replica.database)
+def views(world: CheckedWorld) -> dict[DiskVersion, str]:
+    return versions_in(leader(world).core.replica.database)
 
 
 def recover(world: CheckedWorld) -> None:
