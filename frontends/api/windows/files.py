@@ -20,6 +20,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, GroupState
 from model.errors import Exit, Failure
 from model.status.unregistered import unregistered_vms
 from model.status.view import GroupView
+from model.storage.signatures import is_translated
 from model.values import replace
 from model.vms import configuration, registration, vm_settings
 from orchestrator.disks import exports, imports
@@ -199,7 +200,7 @@ def _boots_known_image(view: WindowsView, vm: configuration.VmConfiguration) -> 
     """Return True if the first disk is one that a real VM of this lab has left. Any new VM on it starts QEMU."""
     path = vm.disks.get(FIRST_DRIVE)
     found = identity.find_vhd(view.definition, path) if path else None
-    return found is not None and bool(found[1].image)
+    return found is not None and bool(found[1].image) and not is_translated(found[1].id)
 
 
 async def _unpack(extents: AsyncIterator[bytes], descriptor: int, max_blocks: int) -> int:
