@@ -37,6 +37,7 @@ COMMANDS: Final = {
     "power {} resume": "Resume-VM {}",
     "power {} save": "Save-VM {}",
     "power {} turn-off": "Stop-VM {} -TurnOff",
+    "register vm {} --trust": "Import-VM",
     "register vm {}": "Import-VM",
     "remove cluster": "Remove-Cluster",
     "remove disk {}": "Remove-ClusterResource",

@@ -9,7 +9,8 @@ from __future__ import annotations
 import hashlib
 from typing import Final
 
-from model.cluster.definition import Role, VirtualDisk
+from model.cluster.definition import FIRST_DRIVE, Role, VirtualDisk
+from model.cluster.vm import Vm
 from model.cluster.vocabulary import LunId
 from model.values import Value, replace
 
@@ -41,11 +42,15 @@ class NewSignature(Value):
     def translate(self, listed: ListedDisk) -> ListedDisk:
         """Return a disk that `is_here` with its new ids."""
         old = listed.entry
+        vm = old.vm
+        if vm is None and old.disk.image:  # booting it needs the consent that a registration asks for
+            system = Vm(image=old.disk.image, ports=old.disk.ports, setup=old.disk.setup)
+            vm = Role("Recovered", replace(old.disk, drive=FIRST_DRIVE), vm=system)
         entry = replace(
             old,
             disk=self._disk(old.disk),
             checkpoints=self._checkpoints(old.checkpoints),
-            vm=None if old.vm is None else self._vm(old.vm),
+            vm=None if vm is None else self._vm(vm),
         )
         return ListedDisk(entry, None if listed.tree is None else self._tree(listed.tree))
 

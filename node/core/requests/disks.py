@@ -146,7 +146,7 @@ def _add_vm(operation: op.AddVm, cluster: Cluster) -> Decision:
     owner = first_owner(cluster, operation.node)
     allocation = Allocation(cluster)
     disk = _first_disk(operation, cluster, allocation)
-    role = with_system_of_disk(Role(name, disk, owner=owner, vm_id=operation.vm_id))
+    role = with_system_of_disk(cluster, Role(name, disk, owner=owner, vm_id=operation.vm_id))
     if operation.image:
         ports = tuple(map(int, operation.ports))
         vm = replace(role.vm, image=operation.image, ports=ports, setup=real_settings.parsed_setup(operation.setup))

@@ -9,6 +9,7 @@ at that path as soon as that is possible, and at the latest when an operator sta
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping
 from contextlib import suppress
 from typing import Final
@@ -68,10 +69,16 @@ def require_attachable(cluster: Cluster, disk: VirtualDisk) -> None:
         require_no_order(cluster, name)
 
 
-def with_system_of_disk(vm: Role) -> Role:
-    """Return the VM as a real one if its first disk has an operating system, into which a journal must not write."""
+def with_system_of_disk(cluster: Cluster, vm: Role) -> Role:
+    """Return the VM as a real one if its first disk has an operating system, into which a journal must not write.
+
+    Raises Failure if only a catalog says so, because a LUN may come from anybody.
+    """
     if vm.vm.is_real or not vm.disk.image:
         return vm
+    if (found := cluster.database.virtual.of(stand_in_name(vm.disk)).unregistered) is not None:
+        remedy = f"if you accept this, run `hvc register vm {shlex.quote(found.name)} --trust`"
+        raise Failure(Exit.REFUSED, f"{vm.disk.file} is the disk of {found.name}, which starts QEMU", remedy)
     real = replace(vm.vm, image=vm.disk.image, ports=vm.disk.ports, setup=vm.disk.setup)
     return replace(vm, policy=with_real_defaults(vm.policy), vm=real)
 
@@ -179,7 +186,7 @@ def _change_vm(cluster: Cluster, group: Group, new: Role, text: str, missing: Ma
     first = disks.pop(FIRST_DRIVE, None if old.disk.drive else old.disk)
     created: tuple[PutVhd, ...] = () if first is not None else (_hidden_disk(cluster, old),)
     new = new.with_disks((first or cluster.after(*created).virtual.detached[-1], *disks.values()))
-    new = with_system_of_disk(new)
+    new = with_system_of_disk(cluster, new)
     real_settings.check(new)
     if not created:  # only a first disk with a system can make the VM a real one
         new, created = with_firmware_disk(cluster, new, Allocation(cluster))

@@ -47,6 +47,15 @@ def test_volume_leaves_and_returns_with_its_vm() -> None:
     assert_serves(lab)
 
 
+def test_disk_of_a_found_vm_does_not_start_qemu_without_consent() -> None:
+    lab = Operator(volumes=1, real=True)
+    lun = database_of(lab).volumes["Volume1"].lun
+    lab.perform(op.PowerVm("D1", "turn-off"), op.RemoveVolume("Volume1"), op.AddVolume(str(lun)))
+    reply = lab.send(op.AddVm("Other", "C:/ClusterStorage/Volume1/D1/D1.vhd"))
+    assert not reply.ok
+    assert "--trust" in reply.text
+
+
 @pytest.mark.parametrize(
     "operation",
     [op.AddVolume(str(SPARE)), op.AddVm("Web", str(SPARE)), op.AddVhd(str(SPARE)), op.MoveStorage("D1", str(SPARE))],
