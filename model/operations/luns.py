@@ -92,6 +92,8 @@ def with_contents(operation: LunOperation, found: LunSurvey) -> LunOperation:
     """Return the operation with what the leader must know about the contents of its LUN."""
     if isinstance(operation, AddDisk):
         return replace(operation, holds_disk=found.kind is LunKind.DISK)
+    if isinstance(operation, AddVolume):
+        return replace(operation, former_name=found.volume_name)
     return operation
 
 

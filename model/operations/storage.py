@@ -263,6 +263,7 @@ class AddVolume(Operation):
     disk: _NewDisk = NEW_LUN
     size: _LunSize = "1 GiB"
     name: Annotated[str, Ref.NEW, "The volume's name. If empty, that of the disk, or one such as Volume2."] = ""
+    former_name: Annotated[str, MEASURED, "The name in the LUN's catalog, which the volume keeps if it is free."] = ""
 
     SPEC = Spec(
         "volume", "add volume", {"size": "64GiB"}, ("hvc add volume --size 64GiB", "hvc add volume 7 --name Archive")

@@ -31,6 +31,7 @@ class LunSurvey(Value):
     kind: LunKind
     disks: tuple[ListedDisk, ...] = ()
     problem: str = ""
+    volume_name: str = ""
 
     @property
     def may_become_witness(self) -> bool:
@@ -58,5 +59,5 @@ def survey_lun(read: Callable[[int, int], bytes], holds_data: Callable[[], bool]
         return LunSurvey(LunKind.OTHER if holds_data() else LunKind.BLANK)
     disks = tuple(disk for disk in contents.disks if disk.is_here)
     if contents.label.shared:
-        return LunSurvey(LunKind.VOLUME, disks)
+        return LunSurvey(LunKind.VOLUME, disks, volume_name=contents.catalog.name)
     return LunSurvey(LunKind.DISK if disks else LunKind.VACATED, disks)

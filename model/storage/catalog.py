@@ -16,7 +16,7 @@ from model.cluster.vocabulary import FIRST_EXTENT, MAX_LUN_BLOCKS, OWN_LUN_ANCHO
 from model.values import Value
 
 from .checkpoints import CheckpointTree
-from .disk_format import newest_slot
+from .disk_format import has_lost_commit, newest_slot
 from .layers import LayerTree, extent_blocks
 
 FILE_NAME: Final = re.compile(r'[^\x00-\x1f<>:"|?*]+')
@@ -38,6 +38,7 @@ class CatalogEntry(Value):
         checkpoints: Those of the disk's VM, including one that is being taken. Only those that are pinned exist.
         vm: The configuration of the VM that boots from the disk. It has no owners and no cluster policy.
         memory: The extent for that VM's saved state.
+        order: The latest order that the disk is known to have committed. An older tree is not the disk's.
     """
 
     disk: VirtualDisk
@@ -46,6 +47,7 @@ class CatalogEntry(Value):
     checkpoints: CheckpointTree = CheckpointTree()
     vm: Role | None = None
     memory: Extent | None = None
+    order: int = 0
 
 
 class Catalog(Value):
@@ -74,7 +76,9 @@ class ListedDisk(Value):
     @staticmethod
     def at(entry: CatalogEntry, anchor: bytes) -> ListedDisk:
         """Return what the HEADER_BLOCKS at an entry's place say about its disk."""
-        return ListedDisk(entry, newest_slot(anchor, entry.disk.id)[0])
+        listed = ListedDisk(entry, newest_slot(anchor, entry.disk.id)[0])
+        is_outdated = listed.is_here and has_lost_commit(anchor, entry.order)
+        return ListedDisk(entry, None) if is_outdated else listed
 
     @property
     def place(self) -> tuple[int, int]:

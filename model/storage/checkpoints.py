@@ -62,12 +62,20 @@ class CheckpointTree(Value):
 
     def joined(self, other: CheckpointTree) -> CheckpointTree:
         """Return the tree with the checkpoints that another of the VM's disks has brought along."""
-        tree = replace(self, current=self.current or other.current)
+        by_id = {checkpoint.id: checkpoint for checkpoint in self.checkpoints}
         for new in other.checkpoints:
-            if new.id not in tree.ids:
-                name = new.name if tree.find(new.name) is None else f"{new.name} ({new.id})"
-                tree = replace(tree, checkpoints=(*tree.checkpoints, replace(new, name=name)))
-        return tree
+            if (known := by_id.get(new.id)) is not None:
+                by_id[new.id] = replace(known, disks=tuple(dict.fromkeys((*known.disks, *new.disks))))
+            elif any(old.name.lower() == new.name.lower() for old in by_id.values()):
+                by_id[new.id] = replace(new, name=f"{new.name} ({new.id})")
+            else:
+                by_id[new.id] = new
+        return CheckpointTree(tuple(by_id.values()), self.current or other.current)
+
+    def of_disk(self, disk: int) -> CheckpointTree:
+        """Return one disk's part of the checkpoints, which stays valid whatever becomes of the other disks."""
+        tree = self.without([old.id for old in self.checkpoints if disk not in old.disks])
+        return replace(tree, checkpoints=tuple(replace(old, disks=(disk,)) for old in tree.checkpoints))
 
     def get(self, checkpoint_id: int) -> Checkpoint | None:
         """Return the checkpoint with this id, if there is one."""

@@ -102,6 +102,14 @@ def newest_slot(anchor: bytes, disk: int | None = None) -> tuple[LayerTree | Non
     return newest, spare
 
 
+def has_lost_commit(anchor: bytes, order: int) -> bool:
+    """Return True if the slot that has committed `order` is damaged. The other one would give stale sectors."""
+    tree, spare = newest_slot(anchor)
+    if tree is None or tree.order >= order or tree.restored:  # an import replaces a damaged anchor
+        return False
+    return decode_slot(anchor[SLOTS[spare] * BLOCK_BYTES :]) is None
+
+
 def fresh_slots(tree: LayerTree) -> bytes:
     """Return both slots of a new anchor, to be written at SLOTS[0]. The first holds `tree`, and the second is blank."""
     return encode_slot(tree).ljust(2 * SLOT_BLOCKS * BLOCK_BYTES, b"\0")

@@ -48,6 +48,7 @@ class NewSignature(Value):
             vm = Role("Recovered", replace(old.disk, drive=FIRST_DRIVE), vm=system)
         entry = replace(
             old,
+            order=old.order if listed.tree is None else 0,
             disk=self._disk(old.disk),
             checkpoints=self._checkpoints(old.checkpoints),
             vm=None if vm is None else self._vm(vm),

@@ -36,7 +36,7 @@ def find_unregistered(cluster: ClusterDefinition, name: str) -> UnregisteredVm:
         raise Failure(Exit.REFUSED, f"{name} is registered already", "see `hvc status`", code="exists")
     remedy = "add its LUN with `hvc add volume` or `hvc add disk`"
     if vms:
-        remedy += f", or choose from {name_list([vm.name for vm in vms])}"
+        remedy += f", or choose from {name_list(sorted({vm.name for vm in vms}))}"
     raise Failure(Exit.NOT_FOUND, f"there is no unregistered VM {name!r}", remedy, code="unknown-group")
 
 

@@ -32,6 +32,7 @@ from orchestrator.operate.requests import send
 from orchestrator.operate.vm import is_off, state
 from orchestrator.operate.vm_disk import DiskChoice, VmDisk, choose_disks
 from orchestrator.waiting import waiting_for
+from runtime.process.lun_file import LOCK_FILE
 
 from .holds import confirm, holding
 from .percent import Percent, PercentMeter, no_percent
@@ -175,8 +176,10 @@ def _require_vhd_size(title: str, size: int) -> None:
 
 
 def require_free(files: list[Path], *, force: bool) -> None:
-    """Raise Failure REFUSED if one of the files exists, unless `force` is set."""
+    """Raise Failure REFUSED if one of the files exists, unless `force` is set and it is not an array's."""
     for file in files:
+        if file.match("lun-*.blocks*") and file.with_name(LOCK_FILE).exists():
+            raise Failure(Exit.REFUSED, f"{file} is the name of a LUN of a lab's array", "choose another folder")
         if file.exists() and not force:
             raise Failure(Exit.REFUSED, f"{file} already exists", "choose another name, or overwrite it with --force")
 

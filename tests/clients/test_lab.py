@@ -124,7 +124,10 @@ def test_attach_to_a_closed_port_suggests_the_console() -> None:
 
 
 def test_killed_client_leaves_no_processes_or_files() -> None:
-    program = "from hvcluster_client import Lab; print((lab := Lab.up(nodes=1, vms=0)).state_dir, flush=True); input()"
+    program = (
+        "import os; from hvcluster_client import Lab; print((lab := Lab.up(nodes=1, vms=0)).state_dir, flush=True)\n"
+        "os.fork() or print(flush=True); input()"  # a forked child outlives the client
+    )
     started = subprocess.Popen(
         [sys.executable, "-c", program], stdin=subprocess.PIPE, stdout=subprocess.PIPE, text=True,
         env={**os.environ, "PYTHONPATH": str(client.CLIENT)},
@@ -132,12 +135,14 @@ def test_killed_client_leaves_no_processes_or_files() -> None:
     assert started.stdout is not None
     state = Path(started.stdout.readline().strip())
     assert state.is_dir()
+    started.stdout.readline()
     started.send_signal(signal.SIGKILL)
-    started.communicate()
     deadline = time.monotonic() + 30
     while state.exists() and time.monotonic() < deadline:
         time.sleep(0.05)
-    assert not state.exists()
+    is_left = state.exists()
+    started.communicate()  # ends the child
+    assert not is_left
     assert not [process for process in Path("/proc").glob("[0-9]*/cmdline") if str(state).encode() in _read(process)]
 
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 from model.cluster.force_epochs import epoch_of, first_term, next_epoch
 from model.cluster.vocabulary import FencingToken, NodeId
 from node.core import node
+from node.core.database.disks import Disks
 from node.core.database.records import Group
 from node.core.interface.commands import Configure, ForceQuorum
 from node.core.interface.messages import Entry
@@ -64,6 +65,7 @@ def forced_side_does_not_raise_tokens(patch: Patch) -> None:
         return self
 
     patch.set(Group, "outranking", outranking)
+    patch.edit(Disks, "next_token", ", first_fencing_token(self._database.epoch)", "")
 
 
 @breaks("while quorum is forced, only the forced node has a vote")

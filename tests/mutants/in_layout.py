@@ -44,7 +44,8 @@ def new_disk_is_not_erased(patch: Patch) -> None:
 
 @breaks("fencing tokens keep rising when a name or a location is reused")
 def removed_vm_leaves_no_token(patch: Patch) -> None:
-    """The database forgets the fencing token of a removed VM, so its successor may get a lower one."""
+    """The database forgets a removed VM at once, with its fencing token, so its successor may get a lower one."""
+    patch.edit(DiskChanges, "_delete", "user.definition.resources or", "True or")
     patch.edit(Disks, "release", "self._retired = max(self._retired, user.fencing_token)", "pass")
 
 

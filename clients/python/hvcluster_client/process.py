@@ -61,6 +61,8 @@ class _ServeProcess:
         assert self._process.stdout is not None
         self._requests = self._process.stdin
         self._replies = self._process.stdout
+        # The lab ends when this pipe closes, so a forked child must not keep it open.
+        os.register_at_fork(after_in_child=self._requests.close)
 
     def request(self, file: str | None) -> None:
         """Ask for the lab of `file`, or for no lab, in place of the current one."""

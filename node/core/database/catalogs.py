@@ -72,10 +72,11 @@ class Catalogs:
         checkpoints = use.checkpoints
         if order is not None and order.taking is not None:
             checkpoints = checkpoints.with_checkpoint(order.taking)
-        entries = {
-            disk.id: CatalogEntry(as_listed(disk, role.name), disk.id in self._virtual.known, checkpoints=checkpoints)
-            for disk in role.disks
-        }
+        entries = {}
+        for disk in role.disks:
+            found = self._virtual.found(disk)
+            entry = CatalogEntry(as_listed(disk, role.name), checkpoints=checkpoints)
+            entries[disk.id] = entry if found is None else replace(entry, opened=True, order=found.tree.order)
         vm = use.unregistered if user.name in self._virtual.stand_ins else _configuration(role)
         entries[role.disk.id] = replace(entries[role.disk.id], vm=vm, memory=use.memory)
         other_ends = []

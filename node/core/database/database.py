@@ -395,7 +395,7 @@ class Database:
 
     def _change_disks(self, command: DiskCommand) -> bool:
         if isinstance(command, DropDisk | UnshareVolume):
-            self.disk_changes.forget_volume_users(command.lun)
+            self.disk_changes.forget_users_on(command.lun)
         if isinstance(command, LunCommand):
             return self.disks.apply(command)
         if isinstance(command, ReportDisks):

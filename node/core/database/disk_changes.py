@@ -135,7 +135,6 @@ class DiskChanges:
         role = replace(vm, id=ObjectId(token), disk=replace(vm.disk, serial=vm.disk.serial or token))
         group = _new_group(role, vm.owner, token)
         self._database.add(replace(group, desired=command.online, power=PowerState(discards=exists)))
-        self._virtual.drop_unpinned_checkpoints(role)
         return True
 
     def _rename_group(self, group: Group, role: Role) -> bool:
@@ -176,8 +175,7 @@ class DiskChanges:
         if disk == user.definition.disk:
             detached = detached.with_system_of(user.definition.vm)
         self.add_stand_in(detached, user.owner, self._disks.next_token(user.fencing_token))
-        others = [old.id for old in use.checkpoints.checkpoints if disk.id not in old.disks]
-        self._virtual.put_checkpoints(stand_in_name(disk), use.checkpoints.without(others))
+        self._virtual.put_checkpoints(stand_in_name(disk), use.checkpoints.of_disk(disk.id))
 
     def _delete(self, user: Group, disk: VirtualDisk, use: DiskUse) -> None:
         """Give a disk to a stand-in that no catalog lists, and whose last order erases it."""
@@ -224,13 +222,12 @@ class DiskChanges:
                 self._virtual.forget(disk)
         self._database.layout_changed()
 
-    def forget_volume_users(self, lun: LunId) -> None:
-        """Forget the disks and VMs of a volume that leaves the cluster. Its catalog keeps them."""
-        if self._disks.volume_on(lun) is not None:
-            users = [self._virtual.user(name) for name in self._disks.users(lun)]
-            if not any(user.runs or user.definition.luns != (lun,) for user in users):
-                for user in users:
-                    self._forget(user)
+    def forget_users_on(self, lun: LunId) -> None:
+        """Forget the disks and VMs of a LUN that leaves the cluster. Its catalog keeps them."""
+        users = [self._virtual.user(name) for name in self._disks.users(lun)]
+        if all(self._disks.can_leave_with(user, lun) and not user.runs for user in users):
+            for user in users:
+                self._forget(user)
 
     def _drop(self, user: Group, *, keep_disks: bool) -> bool:
         use = replace(self._virtual.of(user.name), checkpoints=CheckpointTree())  # they are removed with their VM

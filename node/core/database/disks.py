@@ -122,6 +122,11 @@ class Disks:
             tuple(entries), tuple(longest.values()), self._retired, volume.name, volume.folder, volume.blocks
         )
 
+    def can_leave_with(self, user: Group, lun: LunId) -> bool:
+        """Return True if a LUN can take a user out of the cluster: one that is wholly on a volume, or a found VM."""
+        is_found = self._virtual.of(user.name).unregistered is not None
+        return user.definition.luns == (lun,) and (is_found or self.volume_on(lun) is not None)
+
     def was_volume(self, lun: LunId) -> bool:
         """Return True if an operator has removed a volume on this LUN."""
         return Location(lun, _CATALOG) in self._released

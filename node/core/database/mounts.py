@@ -161,8 +161,9 @@ class Mounts:
         for user in users:
             self._disks.next_token(user.fencing_token)
             vm = vms.get(user.definition.key)
-            # A VM with a disk on an unknown LUN must not start without it, so it awaits registration.
-            if vm is not None and vm.disk.id in disks and all(d.id in present or d.lun in luns for d in vm.disks):
+            # A VM awaits registration if it was renamed, or if it would start without a disk on an unknown LUN.
+            is_whole = vm is not None and all(disk.id in present or disk.lun in luns for disk in vm.disks)
+            if vm is not None and is_whole and vm.name == user.name and vm.disk.id in disks:
                 self._keep_vm(user, vm, disks)
             else:
                 self._changes.unlist(user)
@@ -176,7 +177,7 @@ class Mounts:
         elif not listed.is_damaged:
             self._virtual.forget(disk)
         else:  # a generation keeps the disk from being formatted
-            self._virtual.remember_tree(disk, replace(initial_tree(disk), generation=1))
+            self._virtual.remember_tree(disk, replace(initial_tree(disk), generation=1, order=listed.entry.order))
 
     def _keep_vm(self, group: Group, vm: Role, unused: dict[int, ListedDisk]) -> None:
         """Give a group the configuration `vm`, and take that VM's disks out of `unused`."""
@@ -216,7 +217,7 @@ class Mounts:
                 vm = replace(vm, name=f"Recovered-{disk.id}")
         self._changes.add_stand_in(disk, min(self._database.members), self._disks.next_token())
         self._virtual.uses[stand_in_name(disk)] = DiskUse(
-            checkpoints=listed.checkpoints,
+            checkpoints=listed.checkpoints.of_disk(disk.id),
             memory=entry.memory,
             uncounted=self._virtual.grows(disk),
             unregistered=vm,

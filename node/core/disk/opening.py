@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BLOCKS
-from model.storage.disk_format import SLOTS, Claim, base_footer, current_tree, encode_slot, newest_slot
+from model.storage.disk_format import SLOTS, Claim, base_footer, current_tree, encode_slot, has_lost_commit, newest_slot
 from model.storage.layers import HEADER_BLOCKS, LayerTree, sectors_on_own_lun
 from model.storage.scsi import Read, Write
 from model.storage.vhd import footer_problem
@@ -30,6 +30,8 @@ def read_anchor(disk: FencedDisk, claim: Claim) -> DiskSteps[tuple[LayerTree, in
         if known.generation or not (is_blank or disk.erases):
             raise DiskError(_describe_missing(known, found, is_blank=is_blank))
         return (yield from _format(disk)), 1
+    if tree == found and tree.anchor == known.anchor and has_lost_commit(anchor, known.order):
+        raise DiskError(_describe_missing(known, None, is_blank=False))
     if before is not None and outranks(before, claim) and not tree.restored:
         reason = f"node {before.node} has already written to the disk with fencing token {before.fencing_token}"
         raise DiskError(reason, "fenced")

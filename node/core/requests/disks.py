@@ -237,6 +237,8 @@ def _add_volume(operation: op.AddVolume, cluster: Cluster) -> Decision:
         return _refuse_busy(cluster, lun) or done(f"the catalog of LUN {lun} is read again", RemountLun(lun))
     own_name = database.disks.definitions[lun].name if lun in database.disks.available else ""
     free_name = next(f"Volume{number}" for number in count(1) if f"volume{number}" not in taken)
+    if _refuse_disk_name(database, lun, operation.former_name) is None:
+        free_name = operation.former_name
     name = operation.name or own_name or free_name
     if name.lower() != own_name.lower() and (refusal := refuse_name(database, name)) is not None:
         return refusal
@@ -259,10 +261,10 @@ def _refuse_busy(cluster: Cluster, lun: LunId) -> Decision | None:
 
 
 def _refuse_used(cluster: Cluster, lun: LunId) -> Decision | None:
-    """Return a refusal unless a LUN is unused, or is a volume that can take all its users along. Raises Failure."""
+    """Return a refusal unless a LUN is unused, or can take all its users along. Raises Failure."""
     database = cluster.database
     for user in map(database.virtual.user, database.disks.users(lun)):
-        if database.disks.volume_on(lun) is None or user.definition.luns != (lun,):
+        if not database.disks.can_leave_with(user, lun):
             text = f"{describe(database, lun)} holds {disk_of(database, user.name)}: {IN_USE}"
             return refused("in-use", f"{text}; move its storage or remove it first")
     if (refusal := _refuse_busy(cluster, lun)) is not None:
@@ -336,6 +338,6 @@ def _remove_disk(operation: op.RemoveDisk, cluster: Cluster) -> Decision:
         return refused("in-use", f"{name} is the disk witness: {IN_USE}; change the witness with `hvc set quorum`")
     if (refusal := _refuse_used(cluster, lun)) is not None:
         return refusal
-    if lun not in database.disks.available and database.disks.volume_on(lun) is None:
+    if lun not in database.disks.available and not (database.disks.volume_on(lun) or database.disks.users(lun)):
         return refused("unknown-disk", f"{name} is not a disk of the cluster; see `hvc get luns`")
     return done(f"{name} is removed from the cluster{_describe_leaving(database, lun)}", DropDisk(lun))

@@ -654,31 +654,39 @@ class AddVolume(_message.Message):
     DISK_FIELD_NUMBER: _builtins.int
     SIZE_FIELD_NUMBER: _builtins.int
     NAME_FIELD_NUMBER: _builtins.int
+    FORMER_NAME_FIELD_NUMBER: _builtins.int
     disk: _builtins.str
     """A LUN as `4`, `LUN4` or `Cluster Disk 4`, or `new`. A missing LUN is created."""
     size: _builtins.str
     """The size of a LUN that is created, such as "64 MiB"."""
     name: _builtins.str
     """The volume's name. If empty, that of the disk, or one such as Volume2."""
+    former_name: _builtins.str
+    """The name in the LUN's catalog, which the volume keeps if it is free."""
     def __init__(
         self,
         *,
         disk: _builtins.str | None = ...,
         size: _builtins.str | None = ...,
         name: _builtins.str | None = ...,
+        former_name: _builtins.str | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_disk", b"_disk", "_name", b"_name", "_size", b"_size", "disk", b"disk", "name", b"name", "size", b"size"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_disk", b"_disk", "_former_name", b"_former_name", "_name", b"_name", "_size", b"_size", "disk", b"disk", "former_name", b"former_name", "name", b"name", "size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disk", b"_disk", "_name", b"_name", "_size", b"_size", "disk", b"disk", "name", b"name", "size", b"size"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_disk", b"_disk", "_former_name", b"_former_name", "_name", b"_name", "_size", b"_size", "disk", b"disk", "former_name", b"former_name", "name", b"name", "size", b"size"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__disk: _TypeAlias = _typing.Literal["disk"]  # noqa: Y015
     _WhichOneofArgType__disk: _TypeAlias = _typing.Literal["_disk", b"_disk"]  # noqa: Y015
+    _WhichOneofReturnType__former_name: _TypeAlias = _typing.Literal["former_name"]  # noqa: Y015
+    _WhichOneofArgType__former_name: _TypeAlias = _typing.Literal["_former_name", b"_former_name"]  # noqa: Y015
     _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
     _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
     _WhichOneofReturnType__size: _TypeAlias = _typing.Literal["size"]  # noqa: Y015
     _WhichOneofArgType__size: _TypeAlias = _typing.Literal["_size", b"_size"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__disk) -> _WhichOneofReturnType__disk | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__former_name) -> _WhichOneofReturnType__former_name | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
     @_typing.overload

@@ -9,6 +9,7 @@ from model.cluster.identity import vhd_path
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT
 from model.scenario.faults import CutArray, KillAll, KillProcess, RepairAll, StartForced
 from model.storage.catalog_format import LABEL_LBA, read_lun
+from model.storage.disk_format import SLOTS
 from node.core.owner.groups import Groups
 from node.core.requests.catalogs import NOT_RECORDED
 from tests.sim.lab import wait
@@ -124,3 +125,21 @@ def test_checkpoint_whose_removal_only_one_of_its_luns_has_recorded_stays_remove
     assert not database_of(lab).virtual.checkpoints("D1").checkpoints
     lab.do(RepairAll(), seconds=20)
     assert_serves(lab)
+
+
+def test_disk_whose_newest_slot_is_lost_is_damaged_rather_than_older() -> None:
+    lab = Operator(volumes=1)
+    lab.perform(op.TakeCheckpoint("D1"), op.PowerVm("D1", "turn-off"))
+    stored = lab.disk().stored
+    assert stored is not None
+    stored.medium.write(stored.tree.base.first + SLOTS[1], bytes(BLOCK_BYTES))
+    contents = read_lun(stored.medium.read)
+    assert contents is not None
+    assert [disk.is_damaged for disk in contents.disks] == [True]
+    assert "is damaged" in lab.send(op.Online("D1"), 20).text
+
+
+def test_volume_returns_under_its_name() -> None:
+    lab = Operator()
+    lab.perform(op.AddVolume(str(SPARE), name="Archive"), op.RemoveDisk("Archive"), op.AddVolume(str(SPARE)))
+    assert list(database_of(lab).volumes) == ["Archive"]

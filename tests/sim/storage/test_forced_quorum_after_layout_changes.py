@@ -118,6 +118,17 @@ def test_lun_of_a_missed_vm_is_not_free() -> None:
     force_old_database(lab)
     assert unregistered(lab) == ["Shop"]
     assert lab.send(op.AddVm("Web", f"LUN {SPARE}", "1 MiB")).code == "in-use"
+    lab.perform(op.RemoveDisk(str(SPARE)))
+    assert unregistered(lab) == []
+    lab.perform(op.AddDisk(str(SPARE)))
+    assert unregistered(lab) == ["Shop"]
+
+
+def test_renamed_vm_does_not_start_under_its_old_name() -> None:
+    lab = leave_behind(Operator(volumes=1))
+    lab.perform(op.PowerVm("D1", "turn-off"), op.RenameVm("D1", "Retired"))
+    force_old_database(lab)
+    assert (list(database_of(lab).groups), unregistered(lab)) == ([], ["Retired"])
 
 
 def test_vm_follows_its_disk_to_a_missed_volume_although_its_old_place_is_reused() -> None:

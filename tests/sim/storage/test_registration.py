@@ -139,3 +139,11 @@ def test_invalid_configuration_from_a_lun_is_refused(changes: dict[str, Any]) ->
     check(WEB)
     with pytest.raises(Failure):
         check(replace(WEB, **changes))
+
+
+def test_checkpoint_stays_on_the_first_disk_although_another_disk_has_lost_it() -> None:
+    lab = prepared()
+    unregister(lab)
+    lab.perform(op.AddVm("Other", DATA, start=False), op.RemoveVm("Other", keep_disks=True))
+    lab.perform(op.RegisterVm("D1", start=True))
+    assert "not restored" in lab.send(op.RestoreCheckpoint("D1", "monday"), 10).text
