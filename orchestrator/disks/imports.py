@@ -22,8 +22,8 @@ from model.formats.wording import describe_size
 from model.storage import vhd
 from model.storage.catalog import CatalogError
 from model.storage.catalog_format import LABEL_LBA, Label
-from model.storage.disk_format import SLOTS, fresh_slots
-from model.storage.layers import LayerTree
+from model.storage.disk_format import SLOTS, fresh_slots, newest_slot
+from model.storage.layers import HEADER_BLOCKS, LayerTree
 from model.storage.scsi import (
     Capabilities,
     Command,
@@ -48,7 +48,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import luns
 from orchestrator.operate.guest_quorum import require_quorum_without
-from orchestrator.operate.lun_blocks import CHUNK_BLOCKS, next_mapped
+from orchestrator.operate.lun_blocks import CHUNK_BLOCKS, next_mapped, read_blocks
 from orchestrator.operate.vm_disk import VmDisk, choose_disks, session
 from orchestrator.waiting import waiting_for
 
@@ -195,7 +195,7 @@ def _is_obsolete(key: ReservationKey, disk: VmDisk, hold: DiskHold, snapshot: Sn
 
 
 async def admit(session: ArraySession, disk: VmDisk, hold: DiskHold) -> None:
-    """Raise Failure unless the LUN's label still belongs to the database that gave the hold."""
+    """Raise Failure if the LUN belongs to a later force epoch than the hold, or has something else in this place."""
     try:
         label = Label.decode(await _read_block(session, disk, LABEL_LBA))
     except CatalogError as error:
@@ -203,6 +203,12 @@ async def admit(session: ArraySession, disk: VmDisk, hold: DiskHold) -> None:
     if label is not None and epoch_of_fencing_token(label.mount) > epoch_of_fencing_token(hold.token):
         text = f"a node on which quorum was forced has taken over the LUN of {disk.title}"
         raise Failure(Exit.REFUSED, text, "let all nodes join that node, then import the disk again")
+    found, _ = newest_slot(await read_blocks(session, *disk.blank.anchor, HEADER_BLOCKS))
+    has_other_disk = disk.was_opened and found is not None and found.disk != disk.blank.disk
+    has_other_label = label is not None and (label.lun, label.shared) != (disk.lun, disk.blank.shared)
+    if has_other_disk or has_other_label:
+        text = f"LUN {disk.lun} holds another disk in the place of {disk.title}"
+        raise Failure(Exit.REFUSED, text, "put the right LUN back, or import into a new disk")
 
 
 async def _read_block(session: ArraySession, disk: VmDisk, lba: int) -> bytes:

@@ -48,9 +48,8 @@ def outranks(found: Claim, ours: Claim) -> bool:
 
 def _describe_missing(known: LayerTree, found: LayerTree | None, *, is_blank: bool) -> str:
     if found is not None:
-        what = "holds another disk"
-    else:
-        what = "is blank: there is no VHD on it" if is_blank else "is damaged, or holds other data"
+        return f"the disk's place on LUN {known.lun} holds another disk; put the right LUN back"
+    what = "is blank: there is no VHD on it" if is_blank else "is damaged, or holds other data"
     return f"the disk's place on LUN {known.lun} {what}; restore the disk from a backup"
 
 

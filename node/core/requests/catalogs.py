@@ -52,6 +52,9 @@ def require_usable_catalogs(database: Database, commands: Sequence[SingleCommand
             continue  # the cluster must be able to give up a LUN that it cannot read
         if problem := catalogs.problem(state.lun):
             raise Failure(Exit.REFUSED, problem)
+        if state.shared and state.mount and not state.stored:  # an added volume may turn out to have a catalog
+            text = f"no node has checked the catalog of LUN {state.lun} yet"
+            raise Failure(Exit.REFUSED, text, "see `hvc status`, and try again", code=CATALOG_BUSY)
         if catalogs.scans:
             raise Failure(Exit.REFUSED, "no node has reached the array since quorum was forced", "see `hvc status`")
         size = len(pack(after.disks.catalog(state.lun)))

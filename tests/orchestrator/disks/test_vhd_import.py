@@ -17,6 +17,7 @@ from model.status.view import (
 )
 from model.storage import vhd
 from model.storage.catalog_format import LABEL_LBA, Label, lab_signature
+from model.storage.disk_format import SLOTS, fresh_slots
 from model.storage.layers import HEADER_BLOCKS, LayerTree
 from model.storage.scsi import (
     Capabilities,
@@ -124,3 +125,10 @@ async def test_import_is_refused_on_a_lun_that_a_later_force_epoch_has_mounted(t
         await imports.admit(tool, DISK, hold_in(64))
         with pytest.raises(Failure, match="has taken over the LUN"):
             await imports.admit(tool, DISK, hold_in(0))
+
+
+async def test_import_does_not_overwrite_another_disk_in_the_place_of_its_own(tmp_path: Path) -> None:
+    async with array(tmp_path) as san, ArraySession(Address("127.0.0.1", san.port), "b", "A") as tool:
+        await tool.do(LUN, Write(SLOTS[0], fresh_slots(replace(DISK.blank, disk=2))))
+        with pytest.raises(Failure, match="holds another disk"):
+            await imports.admit(tool, replace(DISK, was_opened=True), HOLD)

@@ -143,3 +143,13 @@ def test_volume_returns_under_its_name() -> None:
     lab = Operator()
     lab.perform(op.AddVolume(str(SPARE), name="Archive"), op.RemoveDisk("Archive"), op.AddVolume(str(SPARE)))
     assert list(database_of(lab).volumes) == ["Archive"]
+
+
+def test_no_disk_is_placed_on_an_added_volume_before_its_catalog_is_read() -> None:
+    lab = Operator()
+    old, new = (f"C:/ClusterStorage/Volume1/{name}.vhdx" for name in ("old", "new"))
+    lab.perform(op.AddVolume(str(SPARE)), op.AddVhd(old, "1 MiB"), op.RemoveDisk("Volume1"))
+    lab.submit(op.AddVolume(str(SPARE)))
+    lab.run_until(lambda: bool(database_of(lab).volumes))
+    lab.perform(op.AddVhd(new, "1 MiB"))
+    assert [disk.file for disk in database_of(lab).virtual.detached] == ["old.vhdx", "new.vhdx"]
