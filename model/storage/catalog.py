@@ -116,7 +116,7 @@ def after_moves(listed: Sequence[ListedDisk]) -> list[ListedDisk]:
 
 
 def check_catalog(catalog: Catalog, lun: int, *, shared: bool) -> None:
-    """Raise CatalogError unless a catalog is consistent. A LUN may come from anybody.
+    """Raise CatalogError unless a catalog is consistent. A LUN is untrusted input.
 
     A simulated cluster may have names that a lab does not allow, so a mount checks those that it takes over.
     """

@@ -72,7 +72,7 @@ def require_attachable(cluster: Cluster, disk: VirtualDisk) -> None:
 def with_system_of_disk(cluster: Cluster, vm: Role) -> Role:
     """Return the VM as a real one if its first disk has an operating system, into which a journal must not write.
 
-    Raises Failure if only a catalog says so, because a LUN may come from anybody.
+    Raises Failure if only a catalog says so, because a LUN is untrusted input.
     """
     if vm.vm.is_real or not vm.disk.image:
         return vm
