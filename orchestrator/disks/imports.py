@@ -119,7 +119,8 @@ async def require_room(observer: Observer, disk: VmDisk, image: OpenVhd) -> None
     for _, data in _chunks(image, disk.blank):
         needed += whole_clusters(len(data) // BLOCK_BYTES)
         await asyncio.sleep(0)
-    if needed > disk.used and needed - disk.used >= space.free:
+    growth = HEADER_BLOCKS + needed - disk.used  # even an empty disk uses its header
+    if growth > 0 and growth >= space.free:
         text = f"{volume.name} has no room for {describe_size(needed * BLOCK_BYTES)} on {disk.title}: {DISK_FULL}"
         raise Failure(Exit.REFUSED, text, remedy(volume.name, space), code="no-space")
 

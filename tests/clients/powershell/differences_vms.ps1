@@ -24,7 +24,7 @@ Assert-Reported files-take-no-space { (Get-Volume).SizeRemaining }
 Assert-Reported lun-grows { (Get-Disk 2).Size }
 Assert-Reported export-without-checkpoints { Export-VM App C:\Backup }
 Assert-Reported checkpoint-name-is-unique { Checkpoint-VM App Two -ErrorAction SilentlyContinue }
-Assert-Error '*with ?Remove-VMSnapshot?' { Resize-VHD $root\data.vhdx 32MB }
+Assert-Error '*run ?Remove-VMSnapshot -VMName App?' { Resize-VHD $root\data.vhdx 32MB }
 Assert-Reported disk-in-checkpoint { Get-VMHardDiskDrive App -ControllerType SCSI | Remove-VMHardDiskDrive }
 Assert-Reported disk-has-one-vm { Add-VMHardDiskDrive Web SCSI -Path $root\data.vhdx }
 Assert-Reported vm-name-is-unique { New-VM App -ComputerName HV2 }

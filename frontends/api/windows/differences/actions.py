@@ -79,7 +79,7 @@ _REFUSALS: Final = {
     "first-disk-is-needed": r"without its first disk|this disk cannot be replaced or removed while",
     "checkpoint-name-is-unique": r"already has a checkpoint",
     "storage-after-forced-quorum": r"no node has reached the array since quorum was forced",
-    "lun-keeps-its-use": r"was (the disk witness|the disk of a VM|a shared volume)",
+    "lun-keeps-its-use": r"was (the disk witness|the disk of a VM|a shared volume)|holds a shared volume",
     "one-cluster": r"outside the cluster runs no VM",
     "hosts-need-majority": r"cannot be removed with so few nodes|bare hosts need a majority",
 }
