@@ -59,7 +59,8 @@ def owner(console: Console, group: str) -> str:
 def check_claims(console: Console, lab: Path, text: str) -> int:
     """Check the claims in a step's report against the lab. Return how many were checked."""
     places = re.findall(r"([A-Z]\w+) (?:failed over to|runs in|runs on) ([\w-]+)", text)
-    for group, node in places:
+    # A step repeats a freeze until the array has rejected a write, so only the last place of a group still holds.
+    for group, node in dict(places).items():
         assert owner(console, group) == node
     files = re.findall(r"(\S+\.vhd) \((\d+) MiB", text)
     for name, size in files:
