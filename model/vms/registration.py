@@ -1,4 +1,4 @@
-"""Finds and checks the configuration of an unregistered VM. It comes from a LUN, which anybody may have written."""
+"""Finds and checks the configuration of an unregistered VM. It comes from a LUN, so it is untrusted."""
 
 from __future__ import annotations
 

@@ -41,7 +41,7 @@ from .requests.requests import NO_LEADER
 if TYPE_CHECKING:
     from .parts import Parts
 
-PATIENCE_DELAYS: Final = 15
+HOST_WAIT_DELAYS: Final = 15
 """The heartbeat intervals for which a request waits for hosts that have just started, and then for them to join."""
 _NO_ARRAY: Final = "the array is unreachable, and the lost cluster may have reserved its LUNs; start or reconnect it"
 _NO_EPOCH: Final = f"quorum has been forced {MAX_ROUND} times, which is the limit; move the LUNs to a new lab"
@@ -112,7 +112,7 @@ class Founding:
         return ""
 
     def _until(self, condition: Callable[[], bool]) -> Steps[None]:
-        for _ in range(PATIENCE_DELAYS):
+        for _ in range(HOST_WAIT_DELAYS):
             if condition():
                 return
             yield Wait(self._core.timing.delay)

@@ -1,4 +1,4 @@
-"""List, check and extract the virtual disks in a LUN's file, without a lab. The file may come from anybody."""
+"""List, check and extract the virtual disks in a LUN's file, without a lab. The file is untrusted input."""
 
 from __future__ import annotations
 

@@ -1,6 +1,6 @@
 """Find the files in a folder that `docker compose up` would read for a lab, and say which of them need trust.
 
-Docker runs what they describe as root. Their contents are not judged: a compose file is harmless only if it is, byte
+Docker runs what they describe as root. They are not inspected: a compose file counts as harmless only if it is, byte
 for byte, what hvcluster writes for the lab.
 """
 

@@ -131,7 +131,7 @@ class Mounter:
     def _take(self, state: CatalogState, key: ReservationKey) -> Steps[_FencedLun]:
         """Run steps 2 and 3. Raises CatalogError."""
         lun = state.lun
-        yield from self._usable_label(LunIo(lun, self._paths), state, key)  # so that nobody is fenced in vain
+        yield from self._usable_label(LunIo(lun, self._paths), state, key)  # do not fence an unusable LUN
         if state.shared:
             io = LunIo(lun, partial(self._volumes.registered_paths, lun))
         else:

@@ -111,7 +111,7 @@ class _Pending:
     """A request whose result the leader still has to send to `requesters`, or only its start to those in `early`.
 
     `record` is None until the request is decided. It is committed once the commit index reaches `index`.
-    `revisions` are those of the catalogs from the decision to the outcome. The wait for them ends at `patient_until`.
+    `revisions` are those of the catalogs from the decision to the outcome. The wait for them ends at `wait_until`.
     """
 
     request: Request
@@ -124,7 +124,7 @@ class _Pending:
     changes_storage: bool = True  # assumed of a request that an earlier leader has decided
     first_revision: int = 1
     revisions: range | None = None
-    patient_until: int = 0
+    wait_until: int = 0
     is_postponed: bool = False
 
 
@@ -148,7 +148,7 @@ class Requests:
         self._votes = votes
         self._node = node
         self._timeout_us = timeout_us
-        self._patience_us = CATALOG_WAIT_DELAYS * context.timing.delay
+        self._catalog_wait_us = CATALOG_WAIT_DELAYS * context.timing.delay
         self._out = context.out
         self._received = 0
         self._checked = 0
@@ -234,7 +234,7 @@ class Requests:
             (pending.early if request.early else pending.requesters).add(sender)
             self._set_timer()
             if is_new:
-                pending.patient_until = now + self._patience_us
+                pending.wait_until = now + self._catalog_wait_us
                 self._decide(request, now, {})
             self._check(now, pending)
 
@@ -264,7 +264,7 @@ class Requests:
             decision = Decision(outcome_of(error))
         if isinstance(decision, ProbeWitness):
             self._votes.probe(now, request.id, decision.witness, partial(self._probed, request, decision.witness))
-        elif now < pending.patient_until and _may_succeed_soon(decision, expected):
+        elif now < pending.wait_until and _may_succeed_soon(decision, expected):
             pending.is_postponed = True
         else:
             pending.changes_storage = changes_storage(decision.commands)
@@ -306,7 +306,7 @@ class Requests:
         self._checked = self._state.commit
         for pending in list(self.pending.values()):
             awaits_catalog = pending.is_postponed or pending.revisions is not None
-            is_due = has_news or (awaits_catalog and now >= pending.patient_until)
+            is_due = has_news or (awaits_catalog and now >= pending.wait_until)
             if is_due and pending.is_postponed:
                 self._decide(pending.request, now, {})
             elif is_due or self._node.blocked:
@@ -342,8 +342,8 @@ class Requests:
             return outcome
         if pending.revisions is None:
             pending.revisions = range(pending.first_revision, database.catalogs.revision + 1)
-            pending.patient_until = now + self._patience_us
-        if now < pending.patient_until and is_recording(database, pending.revisions):
+            pending.wait_until = now + self._catalog_wait_us
+        if now < pending.wait_until and is_recording(database, pending.revisions):
             return None
         if unrecorded(database, pending.revisions):
             return replace(outcome, text=outcome.text + NOT_RECORDED)
