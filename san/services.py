@@ -183,7 +183,8 @@ class SanAdminService(san_pb2_grpc.SanAdminServicer):
 
     async def ListLuns(self, request: san_pb2.LunListRequest, context: Context) -> san_pb2.LunList:
         """List all LUNs, sorted by number."""
-        return san_pb2.LunList(luns=[_lun_row(image) for image in self._target.image().luns])
+        rows = [_lun_row(image, has_data=self._media.has_data(image.lun)) for image in self._target.image().luns]
+        return san_pb2.LunList(luns=rows)
 
     async def CreateLun(self, request: san_pb2.LunCreateRequest, context: Context) -> san_pb2.LunReply:
         """Create a LUN and present it to the initiators."""
@@ -273,7 +274,7 @@ def _tally(tally: Counters) -> san_pb2.SanTally:
     )
 
 
-def _lun_row(image: LunImage) -> san_pb2.LunRow:
+def _lun_row(image: LunImage, *, has_data: bool) -> san_pb2.LunRow:
     everyone = image.type in ALL_REGISTRANTS
     registrations = []
     for nexus, key in image.registrations:
@@ -287,6 +288,7 @@ def _lun_row(image: LunImage) -> san_pb2.LunRow:
         pr_generation=image.pr_generation,
         registrations=registrations,
         type=image.type or 0,
+        has_data=has_data,
     )
 
 

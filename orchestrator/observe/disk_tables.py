@@ -88,10 +88,14 @@ def disk_job(snapshot: Snapshot, group: GroupView) -> str | None:
 
 def vhd_rows(snapshot: Snapshot) -> list[dict[str, str | int | None]]:
     """Return a row for each virtual disk."""
+    unregistered = {}
+    for vm in snapshot.definition.unregistered_vms:
+        unregistered |= {disk.id: vm.name for disk in vm.disks}
     return [
         {
             "Path": listed.path,
             "VMName": None if listed.vm is None else listed.vm.name,
+            "UnregisteredVM": unregistered.get(listed.disk.id),
             "VhdType": "Dynamic" if listed.is_dynamic else "Fixed",
             "Size": listed.size,
             "FileSize": listed.file_size,

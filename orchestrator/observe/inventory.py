@@ -560,7 +560,7 @@ NOUNS: Final[dict[str, Noun]] = {
         needs_cluster=False,
     ),
     "vhd": Noun(
-        ("Path", "VMName", "VhdType", "Size", "FileSize", "Allocated"),
+        ("Path", "VMName", "UnregisteredVM", "VhdType", "Size", "FileSize", "Allocated"),
         ("Drive", "Lun", "Layers", "CheckpointSize"),
         _vhds,
         needs_cluster=False,

@@ -27,6 +27,9 @@ if TYPE_CHECKING:
 Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | None"
 BARE: Final = "BARE"
 """The state of a running host while there is no cluster."""
+UNUSED_WITH_DATA: Final = "unused, holds data"
+UNUSED: Final = ("free", UNUSED_WITH_DATA)
+"""What `lun_for` says about a LUN that no cluster or guest uses."""
 _NODE_ATTRIBUTES: Final = frozenset(
     {
         "asker",
@@ -283,12 +286,16 @@ def lun_use(snapshot: Snapshot, number: int) -> str:
 
 
 def lun_for(snapshot: Snapshot, row: san_pb2.LunRow) -> str:
-    """Return `lun_use`, or the users of a LUN that is only for guests or for hosts outside this cluster."""
+    """Return `lun_use`, unless a LUN that this cluster does not use has other users or holds data."""
     use = lun_use(snapshot, row.lun)
     ours = {initiator_name(node.name) for node in snapshot.definition.nodes}
     others = [machine(snapshot, initiator) for initiator in row.initiators if initiator not in ours]
     users = "guests" if any(name.startswith(INITIATOR_PREFIX) for name in row.initiators) else "foreign hosts"
-    return f"{users}: {', '.join(others)}" if use == "free" and others else use
+    if use != "free":
+        return use
+    if others:
+        return f"{users}: {', '.join(others)}"
+    return UNUSED_WITH_DATA if row.has_data else use
 
 
 def machine(snapshot: Snapshot, initiator: str) -> str:

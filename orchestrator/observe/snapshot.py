@@ -79,6 +79,11 @@ class Snapshot(ClusterView):
                 rows[row.lun] = row
         return [rows[lun] for lun in unused_luns(self.definition, rows)]
 
+    def unread_luns(self) -> list[int]:
+        """Return the `addable_luns` that are not blank. They may hold VMs that the cluster does not know."""
+        witnesses = self.definition.former_witness_luns
+        return [row.lun for row in self.addable_luns() if row.has_data and row.lun not in witnesses]
+
     def routes(self, node: NodeId) -> list[tuple[str, int, bool]]:
         """Return (bus, peer, is_up) for each bus and each peer that is up or paused.
 

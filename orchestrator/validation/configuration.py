@@ -17,7 +17,7 @@ from model.lab.lab import BUS_NAMES
 from model.status.view import View
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.inventory import network_state
-from orchestrator.observe.json_views import lun_for, lun_use, members
+from orchestrator.observe.json_views import UNUSED, lun_for, lun_use, members
 from orchestrator.observe.snapshot import Snapshot
 
 from .report import ReportLine, failed, ok, skipped, warning
@@ -185,7 +185,7 @@ def potential_disks(snapshot: Snapshot) -> list[ReportLine]:
             lines.append(skipped(f"LUN {row.lun} is not tested: the online role {online[-1]} is using it"))
         elif use != "free":
             lines.append(skipped(f"LUN {row.lun} is not tested: it holds the data of role {use}"))
-        elif (theirs := lun_for(snapshot, row)) != use:
+        elif (theirs := lun_for(snapshot, row)) not in UNUSED:
             lines.append(skipped(f"LUN {row.lun} is not tested: it is assigned to {theirs}"))
         else:
             lines.append(ok(f"LUN {row.lun} is unused"))

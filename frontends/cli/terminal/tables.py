@@ -61,6 +61,7 @@ def status(
     sections = (
         [_verdict(snapshot, noun), *_problems(snapshot, limit, qualify), *_unverified(snapshot)],
         _unregistered(snapshot, limit, qualify),
+        _unread_luns(snapshot, limit, qualify),
         _attack(snapshot, qualify),
         _link_faults(snapshot, limit, qualify),
         _quorum(snapshot),
@@ -113,6 +114,13 @@ def _unregistered(snapshot: Snapshot, limit: int | None, qualify: Callable[[str]
     lines = [Text(qualify(f"  {vm.name}: `{vm.command}`")) for vm in vms[:limit]]
     title = Text("VMs that are on the storage, but await registration", "yellow")
     return [title, *lines, *_more(len(vms) - len(lines), "hvc status --all")] if vms else []
+
+
+def _unread_luns(snapshot: Snapshot, limit: int | None, qualify: Callable[[str], str]) -> list[RenderableType]:
+    luns = snapshot.unread_luns()
+    lines = [Text(qualify(f"  LUN {lun}: `hvc add disk {lun}` lists its contents")) for lun in luns[:limit]]
+    title = Text("LUNs that hold data, but are not in the cluster", "yellow")
+    return [title, *lines, *_more(len(luns) - len(lines), "hvc status --all")] if luns else []
 
 
 def _attack(snapshot: Snapshot, qualify: Callable[[str], str]) -> list[RenderableType]:

@@ -24,6 +24,7 @@ from model.scenario.fault_domains import RACK, SITE, domains
 from model.scenario.faults import KillProcess
 from model.storage.space import Space
 from model.values import replace
+from orchestrator.observe.json_views import UNUSED
 from orchestrator.operate import fault_domains
 from orchestrator.operate.done import OperationResult, nothing_changed
 
@@ -125,7 +126,7 @@ def _commands_of(lab: LiveLab, kind: str, name: str) -> dict[str, list[Command]]
                 "Space": _space(lab, lun["use"]),
                 **_disk(lab, name),
             }
-        case "lun" if name in scene["luns"] and scene["luns"][name]["use"] == "free":
+        case "lun" if name in scene["luns"] and scene["luns"][name]["use"] in UNUSED:
             return _disk(lab, name)
         case _:
             return {}

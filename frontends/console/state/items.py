@@ -15,6 +15,7 @@ from model.cluster.settings import NETWORK_PREFIX
 from model.formats.counts import count
 from model.lab.lab import BUS_NAMES
 from model.scenario.fault_domains import RACK, SITE, rack_name
+from orchestrator.observe.json_views import UNUSED
 
 STOPPED: Final = ("dead", "frozen")
 """The states of a process that does no work."""
@@ -181,7 +182,7 @@ def describe(kind: str, name: str, scene: Scene) -> str:
             return _describe_group(name, scene)
         case "lun":
             lun = scene["luns"][name]
-            use = "Not used" if lun["use"] == "free" else f"Used by {lun['use']}"
+            use = lun["use"].capitalize() if lun["use"] in UNUSED else f"Used by {lun['use']}"
             reservation = f"reserved by {lun['holder']}" if lun["holder"] else "not reserved"
             return f"{use}; {reservation}."
         case "site":

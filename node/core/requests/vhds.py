@@ -36,6 +36,7 @@ from .orders import (
     require_no_order,
     require_not_held,
     require_ready,
+    unregistered_user,
     user_named,
     user_of,
 )
@@ -75,6 +76,8 @@ def _remove(operation: op.RemoveVhd, cluster: Cluster) -> Decision:
         notice += ", with its checkpoints"
     if use.unregistered is not None:
         notice += f"; the unregistered VM {use.unregistered.name} is gone too"
+    elif (owner := unregistered_user(cluster, disk)) is not None:
+        notice += f"; the unregistered VM {owner.name} now lacks this disk"
     return done(f"{path} is deleted{notice}", *released, DropVhd(stand_in_name(disk)))
 
 

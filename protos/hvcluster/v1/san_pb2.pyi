@@ -849,12 +849,15 @@ class LunRow(_message.Message):
     PR_GENERATION_FIELD_NUMBER: _builtins.int
     REGISTRATIONS_FIELD_NUMBER: _builtins.int
     TYPE_FIELD_NUMBER: _builtins.int
+    HAS_DATA_FIELD_NUMBER: _builtins.int
     lun: _builtins.int
     blocks: _builtins.int
     """512-byte blocks"""
     pr_generation: _builtins.int
     type: _builtins.int
     """reservation type; 0: not reserved"""
+    has_data: _builtins.bool
+    """false only if the LUN is certainly blank"""
     @_builtins.property
     def initiators(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """the initiators that have access, sorted"""
@@ -872,10 +875,11 @@ class LunRow(_message.Message):
         pr_generation: _builtins.int = ...,
         registrations: _abc.Iterable[Global___ScsiRegistration] | None = ...,
         type: _builtins.int = ...,
+        has_data: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocks", b"blocks", "initiators", b"initiators", "lun", b"lun", "pr_generation", b"pr_generation", "registrations", b"registrations", "type", b"type"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["blocks", b"blocks", "has_data", b"has_data", "initiators", b"initiators", "lun", b"lun", "pr_generation", b"pr_generation", "registrations", b"registrations", "type", b"type"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

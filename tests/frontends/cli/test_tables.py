@@ -79,6 +79,14 @@ def test_lun_of_another_cluster_is_not_shown_as_free() -> None:
     ]
 
 
+def test_unused_lun_with_data_is_not_shown_as_free() -> None:
+    seen = snapshot(answer(2, ALL))
+    everyone = [initiator_name(node.name) for node in seen.definition.nodes]
+    rows = tuple(san_pb2.LunRow(lun=lun, initiators=everyone, has_data=lun != 8) for lun in (2, 7, 8))
+    assert [json_views.lun_for(seen, row) for row in rows] == ["D1", "unused, holds data", "free"]
+    assert replace(seen, luns=rows).unread_luns() == [7]
+
+
 def test_no_route_is_expected_to_a_down_node() -> None:
     assert " 2/2 " in format_status(snapshot(answer(2, [("A", 3, True), ("B", 3, True)], down=(1,))), 80)
 

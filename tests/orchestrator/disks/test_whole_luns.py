@@ -93,8 +93,11 @@ def test_luns_move_to_a_lab_with_the_same_file_under_other_numbers(copies: Path,
         assert "exists" in refusal(lab, "storage", "import", str(copies / "Web.lun"), "--lun", "1")
         for vm, noun, lun in (("Web", "volume", 7), ("D1", "disk", 8)):
             assert f"hvc add {noun} {lun}" in lab.ok("storage", "import", str(copies / f"{vm}.lun"), "--lun", str(lun))
+            assert f"hvc add disk {lun}" in lab.ok("status")
             assert f"{vm} awaits registration" in lab.ok("add", noun, str(lun))
-            (path,) = [row["Path"] for row in json.loads(lab.ok("get", "vhd", "-o", "json")) if row["Lun"] == lun]
+            (row,) = [row for row in json.loads(lab.ok("get", "vhd", "-o", "json")) if row["Lun"] == lun]
+            assert row["UnregisteredVM"] == vm
+            path = row["Path"]
             assert exported(lab, path) == (copies / f"{vm}.raw").read_bytes()
             lab.ok("add", "vm", f"Moved{vm}", "--storage", path)
         lab.ok("probe", "Web", "D1", "MovedWeb", "MovedD1", "--seconds", "0.2")
@@ -106,6 +109,15 @@ def test_luns_move_to_a_lab_with_the_same_file_under_other_numbers(copies: Path,
             lab.ok("remove", "disk", str(lun))
             lab.ok("storage", "format", str(lun), "--force")
         lab.healthy()
+
+
+def test_export_does_not_replace_the_file_of_a_live_lun(tmp_path: Path) -> None:
+    with running(Lab(Hvc(tmp_path), "LUNS", LAB)) as lab:
+        lab.ok("offline", "Web")
+        live = str(lun_file(lab, 2))
+        for command in ("storage export Volume1", "vhd export Web"):
+            assert "a lab's array" in refusal(lab, *command.split(), live, "--force")
+        lab.probe(0.2)
 
 
 def test_lun_with_data_is_refused_until_it_is_formatted(copies: Path, tmp_path: Path) -> None:
