@@ -15,7 +15,7 @@ import grpc
 import grpc.aio
 
 from hvcluster.v1 import san_pb2, san_pb2_grpc
-from model.cluster.vocabulary import LunId
+from model.cluster.vocabulary import HEADER_BLOCKS, OWN_LUN_ANCHOR, LunId
 from model.storage.scsi import Nexus, Registration
 from runtime.process.logs import OncePerSender
 from runtime.rpc import guard, scsi_codec
@@ -183,7 +183,10 @@ class SanAdminService(san_pb2_grpc.SanAdminServicer):
 
     async def ListLuns(self, request: san_pb2.LunListRequest, context: Context) -> san_pb2.LunList:
         """List all LUNs, sorted by number."""
-        rows = [_lun_row(image, has_data=self._media.has_data(image.lun)) for image in self._target.image().luns]
+        rows = []
+        for image in self._target.image().luns:
+            has_data = self._media.has_data(image.lun, first_block=OWN_LUN_ANCHOR + HEADER_BLOCKS)
+            rows.append(_lun_row(image, has_data=has_data))
         return san_pb2.LunList(luns=rows)
 
     async def CreateLun(self, request: san_pb2.LunCreateRequest, context: Context) -> san_pb2.LunReply:

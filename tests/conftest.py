@@ -75,6 +75,14 @@ GROUPS = (
     ("tests/repo/test_imports.py", "tests/repo/test_names.py", "tests/repo/test_tidy.py"),
 )
 """Tests that one worker runs in turn. Otherwise, each file goes to the next free worker."""
+SMOKE_LABS = (
+    "tests/clients/powershell/test_hvc_cmdlet.py",
+    "tests/orchestrator/scenario/test_scenarios.py",
+    "tests/orchestrator/test_guest_clusters.py",
+    "tests/orchestrator/test_lab_end_to_end.py",
+    "tests/orchestrator/test_real_vm_moves.py",
+)
+"""The other labs of `make test`. They mostly wait, so they follow the first group while two workers fill the cores."""
 INDEPENDENT = (
     "tests/orchestrator/scenario/test_scenarios.py",
     "tests/clients/test_examples.py",
@@ -87,6 +95,8 @@ class _GroupedFiles(LoadFileScheduling):
     """Stands in for the `xdist_group` marker, which has no effect with xdist 3.8 and pytest 9.2."""
 
     def _split_scope(self, nodeid: str) -> str:
+        if nodeid.startswith(SMOKE_LABS) and self.config.getoption("part") is None:
+            return GROUPS[0][0]
         if nodeid.startswith(INDEPENDENT):
             return nodeid
         return next((group[0] for group in GROUPS if nodeid.startswith(group)), nodeid.partition("::")[0])

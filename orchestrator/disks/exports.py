@@ -23,7 +23,7 @@ from model.errors import Exit, Failure
 from model.storage import vhd
 from model.storage.layers import NO_CHECKPOINT
 from orchestrator.images import programs
-from orchestrator.images.formats import TO_FIXED, TO_RAW, output_options
+from orchestrator.images.formats import TO_FIXED, TO_RAW, detect, output_options
 from orchestrator.images.vhd_file import new
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -225,9 +225,19 @@ async def _copy(readers: list[DiskReader], parts: list[Path], files: list[Path],
 async def _convert(stack: contextlib.ExitStack, raw: Path, file: Path) -> Path:
     """Return a part with the disk that `_copy` wrote to `raw`, in the format of `file`."""
     if not _needs_conversion(file):
+        _require_recognizable(raw, file)
         return raw
     part = _new_part(stack, file)
     command = ("qemu-img", "convert", "-t", "writeback", "-f", "raw", *output_options(file))
     with waiting_for(f"qemu-img to write {file}"):
         await asyncio.to_thread(programs.run, f"write {file}", *command, raw.absolute(), part.absolute())
     return part
+
+
+def _require_recognizable(part: Path, file: Path) -> None:
+    """Raise Failure if a raw disk would be read back as another format, because of what its guest has written."""
+    with part.open("rb") as opened:
+        found = detect(opened, file.suffix)
+    if output_options(file) == TO_RAW and found.name != "raw":
+        text = f"the disk's data looks like a {found.name} image, so {file} would be mistaken for one"
+        raise Failure(Exit.REFUSED, text, "end the name with .raw or .vhd")

@@ -16,6 +16,7 @@ from model.cluster.definition import Role
 from model.errors import Exit, Failure
 from model.storage.damage import Damage, describe_damage
 from model.storage.journal import JournalBroken, genesis
+from model.storage.layers import NO_CHECKPOINT
 from model.vms import vm_settings
 from model.vms.real_machine import machine_of
 from orchestrator.clients.probe import Probe
@@ -26,13 +27,14 @@ from orchestrator.operate.checkpoints import require_no_checkpoints
 from orchestrator.operate.guest_quorum import require_quorum_without
 from orchestrator.operate.requests import send
 from orchestrator.operate.vm import state
-from orchestrator.operate.vm_disk import DiskChoice, find_vm
+from orchestrator.operate.vm_disk import DiskChoice, VmDisk, find_vm
 
 from . import imports
 from .exports import files_for
 from .holds import holding
 from .journals import journal_in
 from .percent import Percent, no_percent
+from .stored_disk import reading
 
 FIRST_REPLY_S: Final = 1.0
 """How long to wait for the VM's first reply. If there is none, no downtime is measured."""
@@ -76,6 +78,7 @@ async def restore(
                 imports.fit(disk, image, source)
                 await imports.require_room(observer, disk, image)
                 images[disk.definition.id] = image
+            await _require_same_drives(observer, held.disks, images, file)
             _require_bootable(observer, group, images[held.disks[0].definition.id], file)
             await require_no_checkpoints(observer, group.name)
             await require_quorum_without(observer, group.name)
@@ -111,6 +114,24 @@ async def _replace(
     return size, downtime
 
 
+async def _require_same_drives(
+    observer: Observer, disks: tuple[VmDisk, ...], images: dict[int, OpenVhd], file: Path
+) -> None:
+    """Raise Failure if a file is a copy of another of the VM's disks than the one that it would overwrite."""
+    unique_ids = {}
+    for disk in disks:
+        with contextlib.suppress(Failure):  # a damaged disk is what a restore repairs
+            async with reading(observer, disk, NO_CHECKPOINT) as reader:
+                unique_ids[disk] = reader.footer.unique_id
+    for disk, source in zip(disks, files_for(file, disks), strict=True):
+        copied = images[disk.definition.id].footer.unique_id
+        originals = [other for other, unique_id in unique_ids.items() if unique_id == copied]
+        if originals and disk not in originals:
+            text = f"{source} is a copy of {originals[0].path}, but would overwrite {disk.path}"
+            remedy = "attach the disks as they were at the export, or replace each with `hvc vhd import`"
+            raise Failure(Exit.REFUSED, text, remedy)
+
+
 def _require_bootable(observer: Observer, vm: Role, image: OpenVhd, file: Path) -> None:
     """Raise Failure unless a VM can boot from `image`."""
     if vm.vm.is_real:
@@ -125,6 +146,8 @@ def _start_problem(observer: Observer, image: OpenVhd, vm: str) -> str | None:
     found = journal_in(image, vm)
     if isinstance(found, JournalBroken):
         return found.reason
+    if not found.tail.sequence and any(image.extents()):
+        return "it holds data, but no journal, so it may be a data disk"
     for other in observer.driver.definition.groups:
         if other.name != vm and genesis(other.name).vm == found.tail.vm:
             return f"it is the disk of {other.name}"

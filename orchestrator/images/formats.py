@@ -32,6 +32,15 @@ OUTPUT_OPTIONS: Final = {
     ".img": TO_RAW,
 }
 """The options of `qemu-img convert` for each file name extension."""
+NAMED_FORMATS: Final = {
+    ".vhd": "VHD",
+    ".avhd": "VHD",
+    ".vhdx": "VHDX",
+    ".avhdx": "VHDX",
+    ".qcow2": "QCOW2",
+    ".vdi": "VDI",
+}
+"""The extensions that a raw disk never has. The extent of a flat VMDK is one, and ends with .vmdk."""
 FIXED, DYNAMIC, DIFFERENCING = "Fixed", "Dynamic", "Differencing"
 
 
@@ -69,9 +78,18 @@ def output_options(file: Path) -> tuple[str, ...]:
     return options
 
 
-def detect(file: BinaryIO) -> Format:
-    """Detect the format of an open file. A file without a known signature is a raw disk."""
+def detect(file: BinaryIO, suffix: str = "") -> Format:
+    """Detect the format of an open file, whose name ends with `suffix`. Without a known signature, it is a raw disk.
+
+    A raw disk and a fixed VHD begin with their guest's data, which may look like any format. So their names decide.
+    """
     length = file.seek(0, 2)
+    raw = Format("raw", "raw", FIXED, length)
+    if suffix.lower() == ".raw":
+        return raw
+    as_vhd = _vhd(file, length)
+    if as_vhd is not None and NAMED_FORMATS.get(suffix.lower()) == "VHD":
+        return as_vhd
     head = _at(file, 0, BLOCK_BYTES)
     for mark, at, read in _SIGNATURES:
         if head[at : at + len(mark)] == mark:
@@ -79,7 +97,7 @@ def detect(file: BinaryIO) -> Format:
                 return read(file, head)
             except (struct.error, ValueError):  # truncated or damaged: only the format's name is known
                 return read(file, b"")
-    return _vhd(file, length) or Format("raw", "raw", FIXED, length)
+    return as_vhd or raw
 
 
 def _at(file: BinaryIO, at: int, count: int) -> bytes:

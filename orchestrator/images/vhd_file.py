@@ -26,8 +26,8 @@ from model.errors import Exit, Failure, not_emulated
 from model.storage import vhd
 from model.values import replace
 
-from .formats import DIFFERENCING, TO_FIXED, Format, detect
-from .linked_files import require_inside_folder
+from .formats import DIFFERENCING, NAMED_FORMATS, TO_FIXED, Format, detect
+from .qemu_images import require_usable
 from .vhdx_file import OpenVhdx
 
 KINDS: Final = {vhd.FIXED: "Fixed", vhd.DYNAMIC: "Dynamic", vhd.DIFFERENCING: "Differencing"}
@@ -223,9 +223,14 @@ def as_fixed_vhd(descriptor: int, blocks: int, unique_id: bytes) -> OpenVhd:
 
 
 def format_of(file: Path) -> Format:
-    """Detect the format of a disk image. Raises Failure if the file cannot be read."""
+    """Detect the format of a disk image. Raises Failure if it cannot be read, or has lost its signature."""
     with _descriptor(file) as descriptor, open(descriptor, "rb", closefd=False) as opened:
-        return detect(opened)
+        found = detect(opened, file.suffix)
+    named = NAMED_FORMATS.get(file.suffix.lower())
+    if named is not None and found.name == "raw":  # an interrupted copy of a fixed VHD lacks only its end
+        text = f"{file} is not a valid {named}: it has no signature, so it is truncated or damaged"
+        raise Failure(Exit.REFUSED, text, "copy it again from its source; if it is a raw disk, end its name with .raw")
+    return found
 
 
 def converter(file: Path, found: Format) -> str:
@@ -240,7 +245,7 @@ def converter(file: Path, found: Format) -> str:
     if tool is None or (found.kind == DIFFERENCING and found.name == "VDI"):
         parent = f" and depends on its parent {found.parent or 'disk'}" if found.kind == DIFFERENCING else ""
         raise Failure(Exit.REFUSED, f"{file} is in {found.name} format{parent}", found.remedy(file))
-    require_inside_folder(tool, file, found.driver)
+    require_usable(tool, file, found.driver)
     return tool
 
 

@@ -88,7 +88,7 @@ def disk_job(snapshot: Snapshot, group: GroupView) -> str | None:
 
 def vhd_rows(snapshot: Snapshot) -> list[dict[str, str | int | None]]:
     """Return a row for each virtual disk."""
-    unregistered = {}
+    unregistered: dict[int, str] = {}
     for vm in snapshot.definition.unregistered_vms:
         unregistered |= {disk.id: vm.name for disk in vm.disks}
     return [

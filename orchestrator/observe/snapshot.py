@@ -10,6 +10,7 @@ from hvcluster.v1 import san_pb2
 from model.cluster.creation import unused_luns
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NodeId, PathName, ReservationKey
+from model.formats.wording import name_list
 from model.lab.lab import BUS_NAMES
 from model.links.table import AttackRecord, LinkRule
 from model.status import health, served
@@ -80,9 +81,10 @@ class Snapshot(ClusterView):
         return [rows[lun] for lun in unused_luns(self.definition, rows)]
 
     def unread_luns(self) -> list[int]:
-        """Return the `addable_luns` that are not blank. They may hold VMs that the cluster does not know."""
-        witnesses = self.definition.former_witness_luns
-        return [row.lun for row in self.addable_luns() if row.has_data and row.lun not in witnesses]
+        """Return the LUNs that hold data, although they are addable or in Available Storage. They may have VMs."""
+        unused = {row.lun for row in self.addable_luns()}.union(self.definition.available_disks)
+        unused.difference_update(self.definition.former_witness_luns)
+        return [row.lun for row in self.luns or () if row.has_data and row.lun in unused]
 
     def routes(self, node: NodeId) -> list[tuple[str, int, bool]]:
         """Return (bus, peer, is_up) for each bus and each peer that is up or paused.
@@ -117,6 +119,15 @@ class Snapshot(ClusterView):
 def unverified_note(vms: Sequence[str], separator: str = "") -> str:
     """Return `separator` and the remark that belongs next to a good result, or "" if `vms` is empty."""
     return f"{separator}{', '.join(vms)}: {NOT_VERIFIED} (no readiness probe)" if vms else ""
+
+
+def unread_note(luns: Sequence[int]) -> str:
+    """Return the remark about `Snapshot.unread_luns`, or "" if there are none."""
+    if not luns:
+        return ""
+    names = name_list([f"LUN {lun}" for lun in luns])
+    remedy = f"look for VMs with `hvc add volume {luns[0]}`, or on a VM's own LUN with `hvc add disk {luns[0]}`"
+    return f"The cluster does not use the data on {names}; {remedy}"
 
 
 def key_text(key: int, shared: bool = False) -> str:

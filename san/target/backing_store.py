@@ -81,9 +81,16 @@ class Media:
         """Return the random id that a LUN got when it was created, or "" if there is no such LUN."""
         return self._unit_ids[lun] if lun in self.images else ""
 
-    def has_data(self, lun: LunId) -> bool:
-        """Return True unless it is certain that a LUN's files are blank."""
-        return any(_has_data(file) for file, _ in segments(self._path(lun), self.images[lun].blocks * BLOCK_BYTES))
+    def has_data(self, lun: LunId, first_block: int = 0) -> bool:
+        """Return True unless it is certain that a LUN's files are blank from `first_block` on."""
+        offset = first_block * BLOCK_BYTES
+        end = self.images[lun].blocks * BLOCK_BYTES
+        while offset < end:
+            length, is_data = self._files[lun].extent(offset, end)
+            if is_data:
+                return True
+            offset += length
+        return False
 
     def close(self) -> None:
         """Flush everything and unlock the directory."""

@@ -9,12 +9,13 @@ from __future__ import annotations
 import random
 from collections.abc import Callable
 from heapq import heappop, heappush
-from typing import Any, NamedTuple
+from typing import Any
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.layout import Layout
 from model.cluster.vocabulary import US_PER_S, Instant, LunId
 from model.history.facts import Fact
+from model.values import Value
 
 from .interface import InvariantViolation, Watcher
 from .links import SimulatedLinks
@@ -24,8 +25,8 @@ WITNESS_BLOCKS = 32_768
 STORM = 5_000  # limit on events per node per second; the busiest labs reach a few hundred
 
 
-class Due(NamedTuple):
-    """A scheduled call. `order` is a sequence number that breaks ties."""
+class Due(Value, order=True):
+    """A scheduled call, ordered by time. `order` is a sequence number that breaks ties."""
 
     at: int
     order: int
@@ -93,14 +94,15 @@ class Simulation:
         heap = self._heap
         second, limit = 0, 0
         while heap and heap[0].at <= when:
-            at, _, run, arguments = heappop(heap)
+            due = heappop(heap)
+            at = due.at
             self.now = Instant(at)
             self.events += 1
             if at >= second:
                 second, limit = at + US_PER_S, self.events + STORM * len(self.definition.nodes)
             elif self.events > limit:
                 raise self.violation(f"message storm: more than {STORM} events per node within a second")
-            run(*arguments)
+            due.run(*due.arguments)
         self.now = Instant(when)
 
     def run_for(self, us: int) -> None:

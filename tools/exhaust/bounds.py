@@ -139,7 +139,7 @@ def _steps(world: CheckedWorld, enough: Callable[[], bool]) -> None:
 
 def _step(world: CheckedWorld) -> None:
     """Run one event, as `World.run_until` does."""
-    when, _, run, arguments = heappop(world._heap)
-    world.now = Instant(when)
+    due = heappop(world._heap)
+    world.now = Instant(due.at)
     world.events += 1
-    run(*arguments)
+    due.run(*due.arguments)

@@ -155,6 +155,9 @@ def restore_vm(vm: str, file: Path | None, name: str, no_start: bool, as_json: b
         click.echo(json.dumps({"vm": vm, "file": str(file), "bytes": size, **_downtime_json(absence)}))
         return
     click.echo(f"restored {vm} from {file}; {_describe_downtime(absence)}")
+    for group in driver.definition.groups:
+        if group.name == vm and group.data_disks:
+            click.echo(f"its {count(len(group.data_disks), 'other disk')} came from the files beside {file}")
     if absence.before is not None and absence.after is not None:
         click.echo(f"its journal had {count(absence.before, 'record')} and now has {absence.after}")
 

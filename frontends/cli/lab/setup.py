@@ -313,7 +313,7 @@ def _print_summary(
     from model.status.redundancy import warning_line
     from model.status.unregistered import registration_note
     from orchestrator.driver.driver import describe_address
-    from orchestrator.observe.snapshot import unverified_note
+    from orchestrator.observe.snapshot import unread_note, unverified_note
 
     running = {name for node in snapshot.replies for name in snapshot.running(node)}
     groups = [group for group in snapshot.definition.groups if group.name in running]
@@ -346,6 +346,8 @@ def _print_summary(
         click.echo(note)
     if note := registration_note(cluster, "  "):
         click.echo(note)
+    if note := unread_note(snapshot.unread_luns()):
+        click.echo(f"  {note}")
     first = snapshot.group(vms[0]) if vms else None
     target = snapshot.node_name(first.owner) if first is not None else lab.nodes[0].name
     if warning := warning_line(snapshot):

@@ -84,12 +84,12 @@ def _taken_names(database: Database) -> dict[str, str]:
     return {name.lower(): name for name in (*names, *disks, *_CORE_NAMES)}
 
 
-def refuse_name(database: Database, name: str) -> Decision | None:
+def refuse_name(database: Database, name: str, *, remedy: str = "choose another name") -> Decision | None:
     """Return a refusal unless a new object may have this name."""
     if not OBJECT_NAME.fullmatch(name):
         return refused("refused", f"{name[:80]!r} is not a valid name; use {OBJECT_NAME_RULE}")
     taken = _taken_names(database).get(name.lower())
-    return None if taken is None else refused("exists", f"the name {taken} is taken: {EXISTS}; choose another name")
+    return None if taken is None else refused("exists", f"the name {taken} is taken: {EXISTS}; {remedy}")
 
 
 def _first_disk(operation: op.AddVm, cluster: Cluster, allocation: Allocation) -> VirtualDisk:

@@ -33,7 +33,7 @@ def _register(operation: op.RegisterVm, cluster: Cluster) -> Decision:
     if vm.vm.is_real and not operation.trust:
         raise Failure(Exit.REFUSED, f"{vm.name} starts QEMU with its disks", "if you accept this, add --trust")
     name = operation.name or vm.name
-    if (refusal := refuse_name(cluster.database, name)) is not None:
+    if (refusal := refuse_name(cluster.database, name, remedy="choose another with --name")) is not None:
         return refusal
     missing = registration.missing_disks(definition, vm)
     if missing and not operation.skip_missing_disks:

@@ -93,7 +93,7 @@ def test_luns_move_to_a_lab_with_the_same_file_under_other_numbers(copies: Path,
         assert "exists" in refusal(lab, "storage", "import", str(copies / "Web.lun"), "--lun", "1")
         for vm, noun, lun in (("Web", "volume", 7), ("D1", "disk", 8)):
             assert f"hvc add {noun} {lun}" in lab.ok("storage", "import", str(copies / f"{vm}.lun"), "--lun", str(lun))
-            assert f"hvc add disk {lun}" in lab.ok("status")
+            assert f"the data on LUN {lun};" in lab.ok("status")
             assert f"{vm} awaits registration" in lab.ok("add", noun, str(lun))
             (row,) = [row for row in json.loads(lab.ok("get", "vhd", "-o", "json")) if row["Lun"] == lun]
             assert row["UnregisteredVM"] == vm
@@ -118,6 +118,40 @@ def test_export_does_not_replace_the_file_of_a_live_lun(tmp_path: Path) -> None:
         for command in ("storage export Volume1", "vhd export Web"):
             assert "a lab's array" in refusal(lab, *command.split(), live, "--force")
         lab.probe(0.2)
+
+
+def test_restore_refuses_files_that_belong_to_other_drives(tmp_path: Path) -> None:
+    paths = {name: f"C:/ClusterStorage/Volume1/{name}.vhdx" for name in "ab"}
+    with running(Lab(Hvc(tmp_path), "LUNS", LAB)) as lab:
+
+        def attach(name: str) -> None:
+            lab.ok("add", "device", "Web", "HardDrive", "--set", "ControllerType=SCSI", "--set", f"Path={paths[name]}")
+
+        for name, path in paths.items():
+            (tmp_path / "data.raw").write_bytes(b"vhdxfile".ljust(MIB, name.encode()))
+            lab.ok("add", "vhd", path, "--size", "2MiB")
+            lab.ok("vhd", "import", path, "data.raw")
+            attach(name)
+        assert "mistaken" in refusal(lab, "vhd", "export", paths["a"], "a.img")
+        lab.ok("vhd", "export", "Web", "backup.vhd")
+        assert "2 other disks" in lab.ok("restore", "vm", "Web", "backup.vhd")
+        assert "cannot boot" in refusal(lab, "restore", "vm", "D1", "backup-HardDrive1.vhd")
+        for drive in ("HardDrive1", "HardDrive2"):
+            lab.ok("remove", "device", "Web", drive)
+        for name in "ba":
+            attach(name)
+        assert "would overwrite" in refusal(lab, "restore", "vm", "Web", "backup.vhd")
+        assert exported(lab, paths["a"]).startswith(b"vhdxfileaaa")
+
+
+def test_lun_of_a_removed_vm_is_not_said_to_hold_data(tmp_path: Path) -> None:
+    with running(Lab(Hvc(tmp_path), "LUNS", LAB)) as lab:
+        lab.probe(0.2)
+        lab.ok("remove", "vm", "D1", "--force")
+        assert "the data on" not in lab.ok("status")
+        lab.ok("offline", "Web")
+        lab.ok("remove", "volume", "Volume1")
+        assert "the data on LUN 1;" in lab.ok("status")
 
 
 def test_lun_with_data_is_refused_until_it_is_formatted(copies: Path, tmp_path: Path) -> None:

@@ -71,6 +71,54 @@ def test_flat_vmdk_is_read_through_its_descriptor(tmp_path: Path) -> None:
     assert contents(file) == data
 
 
+@pytest.mark.system
+@pytest.mark.parametrize("lost", [1024, 100_000])
+@pytest.mark.parametrize("driver", ["qcow2", "vmdk", "vdi"])
+def test_truncated_image_is_refused(tmp_path: Path, driver: str, lost: int) -> None:
+    raw, file = tmp_path / "disk.img", tmp_path / f"disk.{driver}"
+    scattered(raw, 8 * MIB)
+    qemu_img("convert", "-f", "raw", "-O", driver, raw, file)
+    os.truncate(file, file.stat().st_size - lost)
+    with pytest.raises(Failure, match="truncated"):
+        contents(file)
+
+
+@pytest.mark.system
+@pytest.mark.parametrize(
+    ("driver", "options"),
+    [
+        ("qcow2", ("-c",)),
+        ("vmdk", ("-o", "subformat=streamOptimized")),
+        ("vmdk", ("-o", "subformat=twoGbMaxExtentSparse")),
+    ],
+)
+def test_compressed_or_split_image_is_not_taken_for_a_truncated_one(
+    tmp_path: Path, driver: str, options: tuple[str, ...]
+) -> None:
+    raw, file = tmp_path / "disk.img", tmp_path / f"disk.{driver}"
+    data = scattered(raw, SIZE)
+    qemu_img("convert", "-f", "raw", "-O", driver, *options, raw, file)
+    assert contents(file) == data
+
+
+@pytest.mark.parametrize("name", ["disk.vhd", "DISK.VHDX", "disk.qcow2"])
+def test_file_without_the_signature_that_its_name_promises_is_not_a_raw_disk(tmp_path: Path, name: str) -> None:
+    file = tmp_path / name
+    vhd_file.create(file, MIB)
+    os.truncate(file, MIB // 2)
+    with pytest.raises(Failure, match="truncated or damaged"):
+        contents(file)
+
+
+@pytest.mark.parametrize("signature", [b"vhdxfile", b"KDMV", b"QFI\xfb\0\0\0\3"])
+def test_guest_data_does_not_decide_the_format_of_a_fixed_vhd_or_a_raw_disk(tmp_path: Path, signature: bytes) -> None:
+    data = signature.ljust(MIB, b"\0")
+    (tmp_path / "disk.vhd").write_bytes(data + vhd.make_footer(MIB // BLOCK_BYTES, bytes(16)))
+    (tmp_path / "disk.raw").write_bytes(data)
+    assert contents(tmp_path / "disk.vhd") == data
+    assert vhd_file.format_of(tmp_path / "disk.raw").name == "raw"
+
+
 def test_a_differencing_vhd_names_its_parent_and_how_to_merge(tmp_path: Path) -> None:
     """The parent's name is at offset 64 of the dynamic disk header, in big-endian UTF-16."""
     file = tmp_path / "child.vhd"

@@ -59,7 +59,7 @@ def test_checker_tolerates_leaderless_moment_of_handover() -> None:
     first.deliver(ev.Requested(9, Request(op.SetNode(first.name, 0))))
     led = set[bool]()
     while first.core.state.leads or not any(machine.core.state.leads for machine in world.machines.values()):
-        world.run_until(world._heap[0][0])
+        world.run_until(world._heap[0].at)
         led.add(any(machine.core.state.leads for machine in world.machines.values()))
         world.disturbances.disturbed()
     assert led == {False, True}
