@@ -182,7 +182,8 @@ class VirtualDisk(Value):
     - `drive`: the id of its drive. It is "" if the disk is detached or hidden. A first disk is hidden if its VM has no
       HardDrive0, and a further hidden disk holds UEFI variables.
     - `serial`: its `id`, or 0 for a disk of the lab file that has not changed.
-    - `measured_blocks`: the size of a VHD on its own LUN. It is set before the LUN grows for other layers.
+    - `measured_blocks`: the size of a VHD on its own LUN. It is set before the LUN grows for other layers, and
+      from the start for a disk that `is_external`.
     - `image`, `ports`, `setup`: those of the real VM that it was the first disk of, for the next VM that boots it.
     """
 

@@ -18,10 +18,29 @@ from model.values import replace
 from .cluster import SetQuorum
 from .definition import Ref
 from .storage import NEW_LUN, AddDisk, AddVm, AddVolume, MoveStorage, blocks_of, lun_of, size_of, vhd_named
-from .vhds import AddVhd, MoveVhd, is_external_path, vhd_blocks
+from .vhds import AddVhd, GrowVhd, MoveVhd, is_external_path, vhd_blocks
 
-LunOperation: TypeAlias = AddVm | AddDisk | AddVolume | AddVhd | MoveStorage | MoveVhd
+LunOperation: TypeAlias = AddVm | AddDisk | AddVolume | AddVhd | MoveStorage | MoveVhd | GrowVhd
 """The operations that may need a LUN which does not exist yet."""
+
+
+def wants_local_lun(operation: LunOperation) -> bool:
+    """Return True if any LUN that an operation needs is for a disk on a host's drive or a share (decision 0067)."""
+    match operation:
+        case AddVhd():
+            return is_external_path(operation.path)
+        case MoveVhd():
+            return is_external_path(operation.to)
+        case _:
+            return isinstance(operation, GrowVhd)
+
+
+def _names_external_disk(cluster: ClusterDefinition, path: str) -> bool:
+    try:
+        _, disk = vhd_named(cluster, path)
+    except Failure:  # the leader refuses the operation
+        return False
+    return disk.is_external
 
 
 def lun_wanted(operation: LunOperation, cluster: ClusterDefinition) -> tuple[LunId | None, int] | None:
@@ -37,9 +56,15 @@ def lun_wanted(operation: LunOperation, cluster: ClusterDefinition) -> tuple[Lun
         case AddVm():
             return lun_of(cluster, operation.storage or NEW_LUN), blocks_of(operation.size)
         case AddVhd():
-            return lun_of(cluster, operation.path), OWN_LUN_OVERHEAD + vhd_blocks(operation.size)
-        case MoveVhd() if is_external_path(operation.to):
+            lun = None if wants_local_lun(operation) else lun_of(cluster, operation.path)
+            return lun, OWN_LUN_OVERHEAD + vhd_blocks(operation.size)
+        case GrowVhd() if _names_external_disk(cluster, operation.path):
+            return None, OWN_LUN_OVERHEAD + vhd_blocks(operation.size)
+        case GrowVhd():
             return None
+        case MoveVhd() if wants_local_lun(operation):
+            is_rename = _names_external_disk(cluster, operation.path)
+            return None if is_rename else (None, OWN_LUN_OVERHEAD + operation.blocks)
         case MoveStorage() | MoveVhd():
             return lun_of(cluster, operation.to), OWN_LUN_OVERHEAD + operation.blocks
         case _:
@@ -48,6 +73,8 @@ def lun_wanted(operation: LunOperation, cluster: ClusterDefinition) -> tuple[Lun
 
 def on_lun(operation: LunOperation, lun: LunId) -> LunOperation:
     """Return the operation with the LUN that was created for it in place of `new`."""
+    if isinstance(operation, AddVhd | GrowVhd | MoveVhd) and wants_local_lun(operation):
+        return replace(operation, local_lun=lun)
     changes: dict[str, Any] = {field.name: f"LUN {lun}" for field in operation.fields() if field.ref is Ref.DISK}
     return replace(operation, **changes)
 
@@ -59,9 +86,10 @@ def measured(operation: LunOperation, cluster: ClusterDefinition, sizes: Mapping
     """
     if isinstance(operation, AddVolume) and (lun := lun_of(cluster, operation.disk)) is not None and lun in sizes:
         return replace(operation, size=size_of(sizes[lun]))
-    if isinstance(operation, MoveVhd) and not is_external_path(operation.to):
+    if isinstance(operation, MoveVhd):
         _, disk = vhd_named(cluster, operation.path)
-        blocks = _blocks_to_move(cluster, sizes, disk, operation.to, operation.path)
+        target = NEW_LUN if wants_local_lun(operation) else operation.to
+        blocks = _blocks_to_move(cluster, sizes, disk, target, operation.path)
         return replace(operation, source_lun=disk.lun, blocks=blocks)
     if isinstance(operation, MoveStorage):
         vms = {group.name: group for group in cluster.groups if not group.resources}

@@ -6,12 +6,13 @@ from typing import Annotated, TypeAlias
 
 from model.cluster.identity import UNC_PATH
 
-from .definition import MEASURED, Cli, Operation, Ref, Spec, usage
+from .definition import MEASURED, Cli, Operation, Ref, Spec
 from .storage import blocks_of
 
 _Vhd: TypeAlias = Annotated[
     str, Ref.VHD, "The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself."
 ]
+_LocalLun: TypeAlias = Annotated[int | None, MEASURED, "The LUN that the lab provides for a disk with a UNC path."]
 
 
 def is_external_path(path: str) -> bool:
@@ -35,14 +36,14 @@ class AddVhd(Operation):
         USAGE: The size or the file name is invalid.
     """
 
-    path: Annotated[str, Ref.DISK, "The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`."]
+    path: Annotated[
+        str, Ref.DISK, "The path of a .vhd or .vhdx file on a volume, or its UNC path, or a volume, a LUN or `new`."
+    ]
     size: Annotated[
         str, Ref.SIZE, 'The size, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.'
     ] = "64 MiB"
     dynamic: Annotated[bool, "On a volume, take only the space that has been written."] = False
-    external_path: Annotated[
-        str, "The disk's UNC path, if it is on a file share or a host's drive. `path` then only keeps its data."
-    ] = ""
+    local_lun: _LocalLun = None
 
     SPEC = Spec(
         "volume",
@@ -54,12 +55,10 @@ class AddVhd(Operation):
 
     def _check_combination(self) -> None:
         blocks_of(self.size)
-        if self.external_path and not is_external_path(self.external_path):
-            raise usage(f"{self.external_path!r} is not a UNC path of a disk", r"write it as \\HOST\d$\data.vhdx")
 
 
 class GrowVhd(Operation):
-    """Grow a virtual disk on a volume (Resize-VHD). Its VM may keep running if the disk is on a SCSI controller.
+    """Grow a virtual disk (Resize-VHD). Its VM may keep running if the disk is on a SCSI controller.
 
     Raises:
         NOT_FOUND: The cluster has no such disk.
@@ -70,6 +69,7 @@ class GrowVhd(Operation):
 
     path: _Vhd
     size: Annotated[str, Ref.SIZE, 'The new size, such as "64 MiB".']
+    local_lun: _LocalLun = None
 
     SPEC = Spec("volume", "vhd grow", {"path": "data.vhdx", "size": "32MiB"}, lasts=True, on_bare_hosts=True)
 
@@ -92,11 +92,12 @@ class MoveVhd(Operation):
         str,
         Ref.DISK,
         Cli(metavar="TARGET"),
-        "The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames the disk.",
+        "The path of a .vhd or .vhdx file on a volume, or its UNC path, or a volume, a LUN or `new`.",
     ]
     file_only: Annotated[bool, "Leave the old path in the VM's drive, as Move-Item does. The VM must be off."] = False
     source_lun: Annotated[int | None, MEASURED, "The LUN that had the disk when it was measured."] = None
     blocks: Annotated[int, MEASURED, "The size of the disk."] = 0
+    local_lun: _LocalLun = None
 
     SPEC = Spec(
         "volume",

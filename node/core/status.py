@@ -263,7 +263,7 @@ def _resources(
     """Return the group's resources, disk first. `problems` describes those that failed on this node."""
     name = group.name
     # A Cluster Shared Volume is not part of a VM's group; it is owned by its coordinator node.
-    own_luns = [disk.lun for disk in group.definition.disks if disk.extent is None]
+    own_luns = [disk.lun for disk in group.definition.disks if disk.extent is None and not disk.is_external]
     disks = [ResourceView(disk_name(lun), PHYSICAL_DISK, state) for lun in own_luns]
     if not group.definition.resources:
         configuration, machine = "Virtual Machine Configuration", "Virtual Machine"

@@ -120,7 +120,7 @@ async def export_lun(
         with tempfile.TemporaryDirectory(prefix=f"{file.name}.", suffix=".part", dir=file.parent) as folder:
             await _save(source, blocks, Path(folder, file.name), percent)
             # A catalog changes by COMPARE AND WRITE, which the array does not count as a write.
-            was_written = _writes(await array_status.query(observer), lun) != _writes(before, lun)
+            was_written = (await array_status.query(observer)).writes(lun) != before.writes(lun)
             if was_written or await source.read(LABEL_LBA, 1) != label:
                 remedy = "keep its VMs off, wait for any move or merge in `hvc get vhd`, and export it again"
                 raise Failure(Exit.REFUSED, f"LUN {lun} changed during the export", remedy)
@@ -136,10 +136,6 @@ def _require_idle(snapshot: Snapshot, lun: LunId) -> None:
         if lun in group.luns and snapshot.runs_of(group.name):
             remedy = f"take it offline first: `hvc offline {shlex.quote(group.name)}`"
             raise Failure(Exit.REFUSED, f"{group.name} runs on LUN {lun}", remedy, code="in-use")
-
-
-def _writes(status: array_status.ArrayStatus, lun: LunId) -> int:
-    return status.tallies[lun].writes if lun in status.tallies else 0
 
 
 async def _save(source: ArrayLun, blocks: int, file: Path, percent: Percent) -> None:

@@ -96,6 +96,10 @@ class ArrayStatus:
     folder: Path | None = None
     """The folder with the LUNs' files, in a lab of local processes."""
 
+    def writes(self, lun: int) -> int:
+        """Return the number of writes to a LUN since the array started."""
+        return self.tallies[lun].writes if lun in self.tallies else 0
+
 
 async def query(observer: Observer) -> ArrayStatus:
     """Query the array. Raises Failure UNREACHABLE if it does not respond."""

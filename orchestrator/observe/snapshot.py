@@ -9,7 +9,7 @@ from typing import Final
 from hvcluster.v1 import san_pb2
 from model.cluster.creation import unused_luns
 from model.cluster.definition import initiator_name
-from model.cluster.vocabulary import NodeId, PathName, ReservationKey
+from model.cluster.vocabulary import LunId, NodeId, PathName, ReservationKey
 from model.lab.lab import BUS_NAMES
 from model.links.table import AttackRecord, LinkRule
 from model.status import health, served
@@ -22,6 +22,8 @@ from orchestrator.driver.state import ProcessState
 READY: Final = "ready"
 NOT_READY: Final = "not ready"
 NOT_VERIFIED: Final = "running, not verified"
+LOCAL_DISKS: Final = "hvcluster:local-disks"
+"""The initiator name that marks a LUN for the disks on hosts' drives and shares. It outlasts every cluster."""
 
 
 @dataclass(frozen=True)
@@ -66,6 +68,10 @@ class Snapshot(ClusterView):
         """Return the array's row for a LUN, or None."""
         return next((row for row in self.luns or () if row.lun == number), None)
 
+    def local_luns(self) -> dict[LunId, int]:
+        """Return the blocks of each LUN that is for disks on hosts' drives and shares, and so is no cluster storage."""
+        return {LunId(row.lun): row.blocks for row in self.luns or () if LOCAL_DISKS in row.initiators}
+
     def addable_luns(self) -> list[san_pb2.LunRow]:
         """Return the unused LUNs that every host sees and no other machine has reserved (Get-ClusterAvailableDisk).
 
@@ -75,7 +81,7 @@ class Snapshot(ClusterView):
         rows = {}
         for row in self.luns or ():
             holders = {registration.nexus.initiator for registration in row.registrations if registration.holder}
-            if holders <= hosts <= set(row.initiators):
+            if holders <= hosts <= set(row.initiators) and LOCAL_DISKS not in row.initiators:
                 rows[row.lun] = row
         return [rows[lun] for lun in unused_luns(self.definition, rows)]
 

@@ -15,7 +15,7 @@ from model.vms.registration import find_unregistered
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 
-from . import luns
+from . import local_luns, luns
 from .done import OperationResult
 from .following import follow
 from .guest_lab import guest_lab_of
@@ -55,6 +55,8 @@ async def start_on_lun(observer: Observer, operation: op.LunOperation, wait_s: f
     if wanted is None:
         request = OutgoingRequest(observer, operation)
         return StartedOperation(request, await request.started(wait_s))
+    if op.wants_local_lun(operation):
+        return await _start_on_local_lun(observer, snapshot, operation, wanted[1], wait_s)
     found = _NOTHING_NEW
     if wanted[0] is not None and luns.needs_survey(snapshot, wanted[0]):
         found = await luns.survey(observer, snapshot, wanted[0])
@@ -64,6 +66,21 @@ async def start_on_lun(observer: Observer, operation: op.LunOperation, wait_s: f
         request = OutgoingRequest(observer, operation if wanted[0] is not None else op.on_lun(operation, lun))
         blocks = luns.sizes(snapshot).get(lun, wanted[1])
         return StartedOperation(request, await request.started(wait_s), lun, blocks, found)
+
+
+async def _start_on_local_lun(
+    observer: Observer, snapshot: Snapshot, operation: op.LunOperation, blocks: int, wait_s: float | None
+) -> StartedOperation:
+    is_move = not isinstance(operation, op.AddVhd)  # a disk that moves to a larger LUN would grow to fill it
+    async for lun in local_luns.candidates(observer, snapshot, blocks, exact=is_move):
+        request = OutgoingRequest(observer, op.on_lun(operation, lun))
+        try:
+            return StartedOperation(request, await request.started(wait_s), lun, blocks)
+        except Failure as error:
+            if not local_luns.is_taken(error, lun):
+                raise
+    text = "the array has no LUN left for a disk on a host's drive or a share"
+    raise Failure(Exit.REFUSED, text, "remove a VM with such a disk, or move one to a shared volume", code="no-space")
 
 
 @run.register
@@ -151,12 +168,9 @@ async def _add_vhd(operation: op.AddVhd, caller: Caller) -> OperationResult:
 async def _change_vhd(operation: op.GrowVhd | op.MoveVhd, caller: Caller) -> OperationResult:
     observer = caller.observer
     vm, _ = op.vhd_named((await current(observer)).definition, operation.path)
-    if isinstance(operation, op.MoveVhd):
-        started = await start_on_lun(observer, operation, caller.wait_s)
-    else:
-        started = StartedOperation(OutgoingRequest(observer, operation), None)
+    started = await start_on_lun(observer, operation, caller.wait_s)
     text = started.text or await follow(started.request, "" if vm is None else vm.name, caller)
-    await observer.poll_all()
+    await local_luns.withdraw(observer)
     return OperationResult(text or f"{operation.NAME} has started; see `hvc get vhd`")
 
 
@@ -186,5 +200,5 @@ async def _remove(
     if isinstance(operation, op.RemoveVm):
         _require_no_guest_node(observer, operation.name)
     text = await send(observer, operation)
-    await observer.poll_all()
+    await local_luns.withdraw(observer)
     return OperationResult(text)

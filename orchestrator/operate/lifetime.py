@@ -8,11 +8,12 @@ from model import operations as op
 from model.cluster.vocabulary import LunId
 from model.errors import Failure, not_emulated
 from model.status import health
+from model.status.lun_survey import LunKind
 from model.values import replace
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 
-from . import luns
+from . import local_luns, luns
 from .done import OperationResult
 from .guest_lab import guest_labs
 from .nodes import restore_access
@@ -28,7 +29,21 @@ async def _new_cluster(operation: op.NewCluster, caller: Caller) -> OperationRes
         with contextlib.suppress(Failure):  # the refusal of the hosts says more than a timeout
             snapshot = await observer.until(_knows_hosts, "the hosts to find each other", START_S)
     text = await send(observer, await with_luns(observer, operation, snapshot))
-    return await _settled(observer, text, f"{operation.name} to form")
+    result = await _settled(observer, text, f"{operation.name} to form")
+    return replace(result, warnings=(*result.warnings, *await _find_local_disks(caller)))
+
+
+async def _find_local_disks(caller: Caller) -> list[str]:
+    """Mount the local LUNs whose disks wiped hosts have forgotten. Return a warning for each that fails."""
+    snapshot = await caller.observer.poll_all()
+    warnings = []
+    for lun in local_luns.unused(snapshot):
+        try:
+            if (await luns.survey(caller.observer, snapshot, lun)).kind is LunKind.DISK:
+                await run(op.AddDisk(f"LUN {lun}"), caller)
+        except Failure as error:
+            warnings.append(f"a disk of a host's drive was not found: {error.text}; run `hvc add disk {lun}`")
+    return warnings
 
 
 async def with_luns(observer: Observer, operation: op.NewCluster, snapshot: Snapshot) -> op.NewCluster:

@@ -12,7 +12,7 @@ from model.errors import Exit, Failure
 from model.operations import uses_lun
 from model.status.lun_survey import LunSurvey
 from orchestrator.observe.observer import Observer
-from orchestrator.observe.snapshot import Snapshot
+from orchestrator.observe.snapshot import LOCAL_DISKS, Snapshot
 from runtime.rpc import channels
 
 from .lun_blocks import ArrayLun
@@ -26,13 +26,16 @@ def sizes(snapshot: Snapshot) -> dict[int, int]:
     return {row.lun: row.blocks for row in snapshot.luns}
 
 
-async def create(observer: Observer, blocks: int, lun: LunId | None = None) -> LunId:
+async def create(observer: Observer, blocks: int, lun: LunId | None = None, *, local: bool = False) -> LunId:
     """Create a LUN, present it to every node, and return its number, which the array chooses by default.
 
-    A LUN that the nodes already have is left as it is if its size is `blocks`. Raises Failure.
+    A LUN that the nodes already have is left as it is if its size is `blocks`. With `local`, a new LUN is marked as
+    one of `Snapshot.local_luns`. Raises Failure.
     """
     admin = observer.san_stub(await observer.san_address())
     initiators = [initiator_name(node.name) for node in observer.driver.definition.nodes]
+    if local:
+        initiators.append(LOCAL_DISKS)
     request = san_pb2.LunCreateRequest(lun=lun, blocks=blocks, initiators=initiators)
     result = await channels.unary(admin.CreateLun, request, TIMEOUT_S)
     if result.reply is None or not result.reply.ok:

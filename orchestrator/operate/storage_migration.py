@@ -14,6 +14,7 @@ from model.errors import Exit, Failure
 from model.storage.location import INTERRUPTED, OrderState
 from orchestrator.observe.snapshot import Snapshot
 
+from . import local_luns
 from .done import OperationResult
 from .following import PERCENT_STEP
 from .layout import current, start_on_lun
@@ -50,7 +51,9 @@ async def _move_storage(operation: op.MoveStorage, caller: Caller) -> OperationR
         return not move.state.active or row.state is GroupState.FAILED or unattended
 
     goal = f"the storage migration of {name}"
-    return _outcome(await observer.until(ended, goal, wait_s or MAX_WAIT_S, needs_quorum=True), name, started.lun)
+    snapshot = await observer.until(ended, goal, wait_s or MAX_WAIT_S, needs_quorum=True)
+    await local_luns.withdraw(observer)
+    return _outcome(snapshot, name, started.lun)
 
 
 def _outcome(snapshot: Snapshot, vm: str, target: LunId) -> OperationResult:

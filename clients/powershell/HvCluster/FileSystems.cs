@@ -115,16 +115,15 @@ public static class FileSystems
     public static void ReportIfTooLarge(string local)
     {
         if (!WindowsPath.IsOnDrives(local) || WindowsPath.Locate(WindowsPath.Canonical(local)) is not (string host, var path)) return;
-        foreach (var drive in Lab.Recent(Lab.Query("windows/cim/Win32_LogicalDisk", "as_node", host)).Rows)
+        List<JsonElement> drives;
+        try { drives = Lab.Recent(Lab.Query("windows/cim/Win32_LogicalDisk", "as_node", host)).Rows; }
+        catch (LabException) when (host.Equals(Lab.Node, AnyCase)) { return; } // the script has outlived its node
+        foreach (var drive in drives)
             if (path.StartsWith(Text(drive, "DeviceID")) && new FileInfo(local).Length > drive.GetProperty("FreeSpace").GetInt64())
                 Gaps.Report("drive-never-fills", WindowsPath.FromLocal(local));
     }
 
     static List<JsonElement> Rows(string node) => Lab.Recent(Lab.Query("windows/file-systems", "as_node", node)).Rows;
-
-    /// <summary>Returns the folder of a shared volume that works and is not full, or null.</summary>
-    internal static string AvailableVolume() => Rows(Lab.Node)
-        .Where(row => Text(row, "problem") == "" && !row.GetProperty("full").GetBoolean()).Select(row => Text(row, "Path")).FirstOrDefault(WindowsPath.IsShared);
 
     static void RequireShare(string root, string node)
     {

@@ -17,7 +17,7 @@ namespace HvCluster;
 /// if it only stood for something on the array. No other file is deleted for that reason, because forced quorum makes a cluster forget.
 ///
 /// A disk file on a host's drive or a share is an ordinary file until a VM boots from it. It is then *external*: the array keeps its
-/// data, so that the guest can use it, and gives it back when the VM lets go of it.
+/// data on a LUN of its own, so that the guest can use it, and gives it back when the VM lets go of it. Reading it needs no cluster.
 /// </summary>
 public static class LabFiles
 {
@@ -187,25 +187,66 @@ public static class LabFiles
     /// <summary>Returns what the lab knew about a real path at the last update, or null.</summary>
     public static Entry At(string local) => entries.GetValueOrDefault(WindowsPath.Canonical(local));
 
-    /// <summary>Returns the current entries at or below a real path. Throws IOException if it has disks of a cluster that is down.</summary>
-    static List<Entry> Below(string local, string node = null)
+    /// <summary>Returns the canonical form of a real path, and that of each file below it.</summary>
+    static string[] WithFilesBelow(string local)
+    {
+        string prefix = WindowsPath.Canonical(local);
+        return Directory.Exists(local) ? [prefix, .. Directory.EnumerateFiles(prefix, "*", SearchOption.AllDirectories)] : [prefix];
+    }
+
+    /// <summary>
+    /// Returns the current entries at or below a real path. Throws IOException if it has disks that the cluster cannot list now.
+    /// With `onlyReads`, external disks of that kind are left out instead, because `Fill` finds their data without the cluster.
+    /// </summary>
+    static List<Entry> Below(string local, string node = null, bool onlyReads = false)
     {
         if (local == null || !WindowsPath.IsOnDrives(local)) return [];
-        string prefix = WindowsPath.Canonical(local);
-        string[] files = Directory.Exists(local) ? [prefix, .. Directory.EnumerateFiles(prefix, "*", SearchOption.AllDirectories)] : [prefix];
+        string[] files = WithFilesBelow(local);
         string[] noted = Array.FindAll(files, file => File.Exists(NoteOf(file)));
         if (noted.Length == 0 && !files.Any(VirtualDisk.HasExtension)) return [];
         node ??= WindowsPath.Locate(local).Host ?? Lab.Node;
-        bool needsArray = noted.Any(file => VirtualDisk.HasExtension(file) || VolumeOf(file) != null);
-        if (needsArray) Update(node);
-        else if (!TryUpdate(node)) return [];
-        return entries.Values.Where(entry => IsBelow(entry, prefix)).ToList();
+        bool isListed = true;
+        if (noted.Any(file => VolumeOf(file) != null)) Update(node);
+        else isListed = TryUpdate(node);
+        if (!onlyReads)
+            foreach (string file in files.Where(file => WasExternal(file) && (!isListed || At(file)?.Kind != "disk"))) RequireNotOnArray(file);
+        return isListed ? entries.Values.Where(entry => IsBelow(entry, local)).ToList() : [];
+    }
+
+    /// <summary>Returns whether a file was an external disk when the lab last listed it, and has not been replaced since.</summary>
+    static bool WasExternal(string local)
+    {
+        if (!VirtualDisk.HasExtension(local) || !File.Exists(local) || !WindowsPath.IsOnDrives(local) || VolumeOf(local) != null) return false;
+        local = WindowsPath.Canonical(local);
+        return File.Exists(NoteOf(local)) || (File.Exists(OutdatedMark(local)) && File.ReadAllText(OutdatedMark(local)) == Stamp(local));
+    }
+
+    /// <summary>Throws IOException if the array has the data of an unlisted file. A change to the file would be lost when the cluster finds that data.</summary>
+    static void RequireNotOnArray(string local)
+    {
+        using var data = OpenOnArray(local);
+        if (data == null) return;
+        Gaps.Report("local-disk-on-array", WindowsPath.FromLocal(local));
+        throw new IOException($"'{WindowsPath.FromLocal(local)}' can only be read now. hvcluster: the cluster has no quorum, or has not found this disk yet; see Get-ClusterNode");
+    }
+
+    /// <summary>Returns the size and extents of an external disk from its LUN, or null if no LUN has it. Throws IOException if that is unknown.</summary>
+    static BinaryReader OpenOnArray(string local)
+    {
+        try { return new BinaryReader(Lab.GetStream(Lab.Query("windows/files/local/by-path", "path", WindowsPath.ForAllHosts(local)))); }
+        catch (LabException error) when (error.Status == 404) { return null; }
+        catch (LabException error)
+        {
+            Gaps.Report("local-disk-on-array", WindowsPath.FromLocal(local));
+            throw new IOException($"The current data of '{WindowsPath.FromLocal(local)}' is unavailable. hvcluster: {error.Message}");
+        }
     }
 
     static bool IsBelow(Entry entry, string local) => (entry.Local + "/").StartsWith(WindowsPath.Canonical(local) + "/", StringComparison.OrdinalIgnoreCase);
 
     /// <summary>Returns what the lab knows now about the file at a real path, or null. Throws as `Below` does.</summary>
-    public static Entry Current(string local, string node = null) => Directory.Exists(local) ? null : Below(local, node).FirstOrDefault();
+    public static Entry Current(string local, string node = null, bool onlyReads = false) =>
+        Directory.Exists(local) ? null : Below(local, node, onlyReads).FirstOrDefault();
 
     /// <summary>Returns the array's disks at or below a real path that is about to be changed. Throws if anything there is in use.</summary>
     static List<Entry> UnusedDisks(string local)
@@ -222,8 +263,10 @@ public static class LabFiles
         string local = WindowsPath.ToLocal(path);
         if (local == null || !WindowsPath.IsOnDrives(local)) return local;
         int wildcard = local.AsSpan().IndexOfAny('*', '?');
-        foreach (var entry in Below(wildcard < 0 ? local : local[..local.LastIndexOf('/', wildcard)]))
-            if (wildcard < 0 || FileSystemName.MatchesSimpleExpression(WindowsPath.Canonical(local), entry.Local)) Fill(entry.Local);
+        string top = wildcard < 0 ? local : local[..local.LastIndexOf('/', wildcard)];
+        var files = Below(top, onlyReads: true).Select(entry => entry.Local).Union(WithFilesBelow(top).Where(WasExternal));
+        foreach (string file in files.ToList())
+            if (wildcard < 0 || FileSystemName.MatchesSimpleExpression(WindowsPath.Canonical(local), file)) Fill(file);
         return local;
     }
 
@@ -263,7 +306,7 @@ public static class LabFiles
             && Path.GetExtension(disk.Local).Equals(Path.GetExtension(NewPlace(disk)), StringComparison.OrdinalIgnoreCase);
         var disks = UnusedDisks(local);
         foreach (var disk in disks.Where(disk => !IsRename(disk))) Fill(disk.Local);
-        if (File.Exists(local) && disks.Count == 0) ReportIfOutdated(local);
+        if (disks.Count == 0 && WasExternal(local)) Fill(local);
         change();
         bool hasMoved = !Path.Exists(local);
         var pending = new Queue<Entry>(disks.Where(disk => !File.Exists(disk.Local) && File.Exists(NewPlace(disk))));
@@ -318,24 +361,34 @@ public static class LabFiles
     {
         string route = DataRoute(copies.Select(copy => copy.Disk).ToArray());
         using var extents = new BinaryReader(Lab.GetStream(Lab.Query(route, "checkpoint", checkpoint)));
-        IEnumerable<(long, byte[])> ReadDisk()
-        {
-            while ((extents.ReadInt64(), extents.ReadInt32()) is (long offset, int length and > 0)) yield return (offset, extents.ReadBytes(length));
-        }
-        foreach (var (disk, target) in copies) DiskOf(disk).Write(target, ReadDisk());
+        foreach (var (disk, target) in copies) DiskOf(disk).Write(target, ReadDisk(extents));
     }
 
-    /// <summary>Gives the file at a real path its data, if the array stores that. Throws LabException.</summary>
+    static IEnumerable<(long, byte[])> ReadDisk(BinaryReader extents)
+    {
+        while ((extents.ReadInt64(), extents.ReadInt32()) is (long offset, int length and > 0)) yield return (offset, extents.ReadBytes(length));
+    }
+
+    /// <summary>Gives the file at a real path its data, if the array stores that. Throws LabException or IOException.</summary>
     public static void Fill(string local)
     {
-        if (Current(local) is { Kind: "disk" } disk) Download([(disk, disk.Local)]);
-        else ReportIfOutdated(local);
+        if (Current(local, onlyReads: true) is { Kind: "disk" } disk) Download([(disk, disk.Local)]);
+        else if (WasExternal(local)) FillUnlisted(WindowsPath.Canonical(local));
     }
 
-    static void ReportIfOutdated(string local)
+    /// <summary>Fills an external disk's file without the cluster, which has no quorum or has forgotten the disk.</summary>
+    static void FillUnlisted(string local)
     {
-        if (File.Exists(OutdatedMark(local)) && File.ReadAllText(OutdatedMark(local)) == Stamp(local))
+        using var data = OpenOnArray(local);
+        if (data == null)
+        {
             Gaps.Report("file-lacks-guest-writes", WindowsPath.FromLocal(local));
+            return;
+        }
+        var disk = VirtualDisk.Read(local);
+        (disk with { Size = Math.Max(disk.Size, data.ReadInt64()) }).Write(local, ReadDisk(data));
+        // The guest may write again before the lab lists the disk.
+        if (File.Exists(OutdatedMark(local))) File.WriteAllText(OutdatedMark(local), Stamp(local));
     }
 
     /// <summary>Copies a file with its current data. Unlike File.Copy, this keeps a large empty disk from taking real space.</summary>
@@ -392,7 +445,7 @@ public static class LabFiles
     {
         foreach (var entry in listed.FindAll(entry => entry.IsMissing && File.Exists(entry.Local) && isChosen(entry)))
             if (TryUpdate(Lab.Node) && At(entry.Local) is { IsMissing: true } && VirtualDisk.TryRead(entry.Local) != null)
-                Store(entry.Local, VolumeOf(entry.Local) != null ? entry["Path"] : FileSystems.AvailableVolume() ?? "new");
+                Store(entry.Local, VolumeOf(entry.Local) != null ? entry["Path"] : WindowsPath.ForAllHosts(entry.Local));
     }
 
     /// <summary>Stores a file that was just written, and deletes it if the cluster refuses it.</summary>
@@ -420,7 +473,7 @@ public static class LabFiles
             Gaps.Report("vm-needs-cluster", WindowsPath.FromLocal(local));
             throw;
         }
-        Store(local, SharedPath(local) ?? FileSystems.AvailableVolume() ?? "new");
+        Store(local, SharedPath(local) ?? WindowsPath.ForAllHosts(local));
         var disk = At(local);
         return disk.IsExternal && disk["VMName"] != "" ? null : disk["Path"];
     }
@@ -443,7 +496,7 @@ public static class LabFiles
     static void Store(string local, string path)
     {
         Update(Lab.Node);
-        if (At(local)?.Kind == "disk") return;
+        if (Current(local, Lab.Node)?.Kind == "disk") return;
         var disk = VirtualDisk.Read(local);
         using var data = Lab.TemporaryFile();
         WriteExtents(local, new BinaryWriter(data));
@@ -471,8 +524,8 @@ public static class LabFiles
 
     static void Upload(string path, string local, VirtualDisk disk, Stream data)
     {
-        string external = VolumeOf(local) == null ? WindowsPath.ForAllHosts(local) : null;
-        Lab.Post("add-vhd", Lab.Body("path", path, "size", $"{disk.Size} B", "dynamic", !disk.IsFixed || external != null, "external_path", external));
+        bool isExternal = VolumeOf(local) == null;
+        Lab.Post("add-vhd", Lab.Body("path", path, "size", $"{disk.Size} B", "dynamic", !disk.IsFixed || isExternal));
         Update(Lab.Node);
         if (data.Length == 0) return;
         data.Position = 0;

@@ -21,7 +21,7 @@ public abstract class DiskCmdlet : VMCmdlet
 
     protected VirtualHardDisk Describe(string path, string host)
     {
-        var use = UseOf(path, host);
+        var use = UseOf(path, host, onlyReads: true);
         string local = Local(path, host);
         if (!File.Exists(local) || !VirtualDisk.HasExtension(local) || (path.StartsWith(@"\\?\") && !Like(use?["ComputerName"], host)))
             throw Invalid($"'{path}' is not an existing virtual hard disk file.");
@@ -108,8 +108,7 @@ partial class ResizeVHD
         if (use is { InUse: true } && !(disk.IsVhdx && use["ControllerType"] == "SCSI")) throw InUse(path);
         if ((long)SizeBytes < disk.Size) throw LabException.NotEmulated("Shrinking a disk", "the lab does not read its partitions");
         var grown = Checked(disk with { Size = (long)SizeBytes });
-        if (use is { IsExternal: true } && use["fills_lun"] == "True") Gaps.Report("guest-sees-old-size", path);
-        else if (use?.Kind == "disk") Post("grow-vhd", "path", use["Path"], "size", $"{grown.Size} B");
+        if (use?.Kind == "disk") Post("grow-vhd", "path", use["Path"], "size", $"{grown.Size} B");
         if (use?.Kind != "disk" || use.IsExternal) disk.Rewrite(Local(path, host), grown);
         FileSystems.ReportIfTooLarge(Local(path, host));
         return path;
@@ -133,7 +132,7 @@ partial class ConvertVHD
 {
     protected override void Run() => EachDisk((path, host) =>
     {
-        var (source, use) = (OpenDisk(path, host), UseOf(path, host));
+        var (source, use) = (OpenDisk(path, host), UseOf(path, host, onlyReads: !DeleteSource));
         if (use is { InUse: true }) throw InUse(path);
         if (source.Parent != "" || VHDType == VhdType.Differencing) throw LabException.NotEmulated("Converting from or to a differencing disk");
         string target = Full(DestinationPath), file = NewDiskFile(target, host), local = Local(path, host);

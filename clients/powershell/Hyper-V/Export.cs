@@ -132,7 +132,6 @@ partial class VMCmdlet
             Post("move-vhd", "path", disk["Path"], "to", WindowsPath.ForAllHosts(Local(to, host)));
             LabFiles.DeleteIfUnlisted(disk, host);
             if (!IsOnCluster(to)) before.Write(Local(to, host)); // the file of an external disk has its type and its parent
-            if (!IsOnCluster(to) && IsOnCluster(from)) Gaps.Report("moved-disk-keeps-space", to);
             if (IsOnCluster(to) && !IsOnCluster(from) && (before.IsFixed || before.Parent != "")) Gaps.Report("moved-disk-dynamic", to);
             return;
         }

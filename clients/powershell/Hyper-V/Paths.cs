@@ -91,7 +91,7 @@ partial class VMCmdlet
     }
 
     /// <summary>Returns what the lab knows about a disk file, or null if no VM has it.</summary>
-    protected LabFiles.Entry UseOf(string path, string host) => LabFiles.Current(Local(path, host), host);
+    protected LabFiles.Entry UseOf(string path, string host, bool onlyReads = false) => LabFiles.Current(Local(path, host), host, onlyReads);
 
     protected static VirtualDisk Checked(VirtualDisk disk) =>
         disk.Size >= 3 << 20 && disk.Size <= disk.MaxSize && disk.Size % disk.LogicalSector == 0 ? disk

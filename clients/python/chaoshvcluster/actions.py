@@ -1245,21 +1245,14 @@ def add_switch(name: str, *, node: str, configuration: Configuration = None) -> 
 
 
 def add_vhd(
-    path: str,
-    *,
-    size: str = "64 MiB",
-    dynamic: bool = False,
-    external_path: str = "",
-    configuration: Configuration = None,
+    path: str, *, size: str = "64 MiB", dynamic: bool = False, configuration: Configuration = None
 ) -> dict[str, Any]:
     """Create an empty virtual disk that no VM uses yet (New-VHD).
 
     Args:
-        path: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`.
+        path: The path of a .vhd or .vhdx file on a volume, or its UNC path, or a volume, a LUN or `new`.
         size: The size, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.
         dynamic: On a volume, take only the space that has been written.
-        external_path: The disk's UNC path, if it is on a file share or a host's drive. `path` then only keeps its
-            data.
 
     Returns:
         The fields of `ActionResult`.
@@ -1272,13 +1265,13 @@ def add_vhd(
         func: add_vhd
         arguments: {"path": "C:/ClusterStorage/Volume1/data.vhdx", "size": "16 MiB", "dynamic": true}
     """
-    return asdict(lab(configuration).add_vhd(path=path, size=size, dynamic=dynamic, external_path=external_path))
+    return asdict(lab(configuration).add_vhd(path=path, size=size, dynamic=dynamic))
 
 
 def grow_vhd(
     path: str, *, size: str, wait_s: float | None = None, configuration: Configuration = None
 ) -> dict[str, Any]:
-    """Grow a virtual disk on a volume (Resize-VHD). Its VM may keep running if the disk is on a SCSI controller.
+    """Grow a virtual disk (Resize-VHD). Its VM may keep running if the disk is on a SCSI controller.
 
     Args:
         path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
@@ -1307,8 +1300,7 @@ def move_vhd(
 
     Args:
         path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
-        to: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames the
-            disk.
+        to: The path of a .vhd or .vhdx file on a volume, or its UNC path, or a volume, a LUN or `new`.
         file_only: Leave the old path in the VM's drive, as Move-Item does. The VM must be off.
         wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
             Default: wait until it ends.

@@ -2002,20 +2002,16 @@ class Calls(ABC):
         """
         return self._send(ActionResult, "POST", "/add-switch", body={"name": name, "node": node})
 
-    def add_vhd(
-        self, path: str, *, size: str = "64 MiB", dynamic: bool = False, external_path: str = ""
-    ) -> ActionResult:
+    def add_vhd(self, path: str, *, size: str = "64 MiB", dynamic: bool = False) -> ActionResult:
         """Create an empty virtual disk that no VM uses yet (New-VHD).
 
         Attach it with `hvc add device VM HardDrive --set Path=PATH`. A drive that has this path already gets it at
         once.
 
         Args:
-            path: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`.
+            path: The path of a .vhd or .vhdx file on a volume, or its UNC path, or a volume, a LUN or `new`.
             size: The size, such as "64 MiB". It is ignored for an existing LUN, which the disk fills.
             dynamic: On a volume, take only the space that has been written.
-            external_path: The disk's UNC path, if it is on a file share or a host's drive. `path` then only keeps
-                its data.
 
         Returns:
             What happened, and a suggested next step.
@@ -2036,15 +2032,10 @@ class Calls(ABC):
             [32]
             >>> result = cluster.remove_vhd("old.vhdx")
         """
-        return self._send(
-            ActionResult,
-            "POST",
-            "/add-vhd",
-            body={"path": path, "size": size, "dynamic": dynamic, "external_path": external_path},
-        )
+        return self._send(ActionResult, "POST", "/add-vhd", body={"path": path, "size": size, "dynamic": dynamic})
 
     def grow_vhd(self, path: str, *, size: str, wait_s: float | None = None) -> ActionResult:
-        """Grow a virtual disk on a volume (Resize-VHD). Its VM may keep running if the disk is on a SCSI controller.
+        """Grow a virtual disk (Resize-VHD). Its VM may keep running if the disk is on a SCSI controller.
 
         Args:
             path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
@@ -2078,8 +2069,7 @@ class Calls(ABC):
 
         Args:
             path: The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself.
-            to: The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames
-                the disk.
+            to: The path of a .vhd or .vhdx file on a volume, or its UNC path, or a volume, a LUN or `new`.
             file_only: Leave the old path in the VM's drive, as Move-Item does. The VM must be off.
             wait_s: Real seconds after which to return while the operation continues. 0 returns once it has started.
                 Default: wait until it ends.
@@ -3586,16 +3576,9 @@ class AsyncCalls(ABC):
         """See `Lab.add_switch`."""
         return await self._send(ActionResult, "POST", "/add-switch", body={"name": name, "node": node})
 
-    async def add_vhd(
-        self, path: str, *, size: str = "64 MiB", dynamic: bool = False, external_path: str = ""
-    ) -> ActionResult:
+    async def add_vhd(self, path: str, *, size: str = "64 MiB", dynamic: bool = False) -> ActionResult:
         """See `Lab.add_vhd`."""
-        return await self._send(
-            ActionResult,
-            "POST",
-            "/add-vhd",
-            body={"path": path, "size": size, "dynamic": dynamic, "external_path": external_path},
-        )
+        return await self._send(ActionResult, "POST", "/add-vhd", body={"path": path, "size": size, "dynamic": dynamic})
 
     async def grow_vhd(self, path: str, *, size: str, wait_s: float | None = None) -> ActionResult:
         """See `Lab.grow_vhd`."""

@@ -25,10 +25,13 @@ from model.values import replace
 from model.vms import configuration, registration, vm_settings
 from orchestrator.disks import exports, imports
 from orchestrator.disks.holds import holding
+from orchestrator.disks.local_disks import reading_by_path
 from orchestrator.disks.percent import no_percent
+from orchestrator.disks.stored_disk import DiskReader
 from orchestrator.images.vhd_file import as_fixed_vhd
 from orchestrator.observe import inventory
 from orchestrator.observe.disk_tables import ListedVhd, listed_vhds
+from orchestrator.observe.observer import Observer
 from orchestrator.operate.register_vm import access_of_vm, free_name, register
 from orchestrator.operate.vm_disk import choose_disks
 from orchestrator.trust import TrustRequest, require
@@ -39,6 +42,7 @@ from .view import Object, WindowsView
 MAX_EXTENT_BYTES: Final = 1 << 20
 EXTENT: Final = struct.Struct("<qi")
 """What precedes the bytes of an extent: its offset on the disk, and its length. A length of 0 ends a disk."""
+_SIZE: Final = struct.Struct("<q")
 _DETACHED: Final[Object] = {"VMName": None, "VMId": None, "ComputerName": None, "InUse": False, "Checkpoints": 0}
 
 
@@ -159,11 +163,26 @@ async def read_disks(view: WindowsView, guids: list[str], checkpoint: str | None
             for listed in wanted:
                 if listed.disk.id not in by_id:
                     raise Failure(Exit.REFUSED, f"{listed.path} is not part of {checkpoint or choice.name}")
-                async for lba, data in by_id[listed.disk.id].chunks():
-                    spool.write(EXTENT.pack(lba * BLOCK_BYTES, len(data)) + data)
-                spool.write(EXTENT.pack(0, 0))
+                await _write_extents(by_id[listed.disk.id], spool)
         stack.pop_all()
     return _contents(spool)
+
+
+async def read_local_disk(observer: Observer, path: str) -> Iterator[bytes]:
+    """Return the size and the written extents of the disk with a UNC path, without the cluster. Raises Failure."""
+    with contextlib.ExitStack() as stack:
+        spool = stack.enter_context(tempfile.TemporaryFile())
+        async with reading_by_path(observer, path) as reader:
+            spool.write(_SIZE.pack(reader.tree.blocks * BLOCK_BYTES))
+            await _write_extents(reader, spool)
+        stack.pop_all()
+    return _contents(spool)
+
+
+async def _write_extents(reader: DiskReader, spool: IO[bytes]) -> None:
+    async for lba, data in reader.chunks():
+        spool.write(EXTENT.pack(lba * BLOCK_BYTES, len(data)) + data)
+    spool.write(EXTENT.pack(0, 0))
 
 
 def _contents(spool: IO[bytes]) -> Iterator[bytes]:

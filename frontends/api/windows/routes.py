@@ -99,6 +99,15 @@ def _add_disk_routes(api: APIRouter, monitor: LabMonitor) -> None:
         extents = await files.read_disks(view, id.split(","), name)
         return StreamingResponse(extents, media_type="application/octet-stream")
 
+    @api.get("/windows/files/local/by-path", tags=["windows"], response_class=Response)
+    async def windows_read_local_disk(path: Annotated[str, Query(description="The disk's UNC path.")]) -> Response:
+        """Return the data of a disk on a host's drive or a share from its LUN, which needs no quorum.
+
+        The disk's size in 64 bits precedes its extents. The request fails if the disk changes while it is read.
+        """
+        extents = await files.read_local_disk(monitor.require_lab().observer, path)
+        return StreamingResponse(extents, media_type="application/octet-stream")
+
     @api.post("/windows/files/{id}/data", tags=["windows"])
     async def windows_write_disk(id: str, request: Request, as_node: AsNode = None) -> Object:
         """Replace the data of a virtual disk that is not in use with the extents in the body, each of up to 1 MiB."""

@@ -58,8 +58,9 @@ def _format(disk: FencedDisk) -> DiskSteps[LayerTree]:
     tree = replace(disk.known, generation=1)
     if not tree.shared:
         capacity = yield from lun_blocks(tree.lun)
-        tree = replace(tree, blocks=sectors_on_own_lun(capacity))
-        if tree.blocks < 1 or capacity > MAX_LUN_BLOCKS:
+        room = sectors_on_own_lun(capacity)
+        tree = replace(tree, blocks=tree.blocks or room)
+        if not 1 <= tree.blocks <= room or capacity > MAX_LUN_BLOCKS:
             raise DiskError(f"a LUN of {capacity} blocks cannot hold a VHD")
     if disk.erases:
         yield from erase(tree.lun, tree.extent(tree.base)[1:])

@@ -45,19 +45,30 @@ MAX_STORAGE_MIGRATIONS: Final = 2
 MAX_DETACHED_DISKS: Final = 8000
 
 
+def _local_lun(cluster: Cluster, operation: op.AddVhd | op.GrowVhd | op.MoveVhd) -> LunId:
+    """Return the LUN that the lab has provided for a disk with a UNC path. Raises Failure if there is none."""
+    if operation.local_lun is None or cluster.definition.volume_on(operation.local_lun) is not None:
+        text = "a disk on a host's drive or a share needs a LUN of its own, which the cluster cannot create"
+        raise Failure(Exit.REFUSED, text, "send the operation through `hvc` or the API")
+    return LunId(operation.local_lun)
+
+
 @decide.register
 def _add(operation: op.AddVhd, cluster: Cluster) -> Decision:
     virtual = cluster.database.virtual
     if len(virtual.stand_ins) >= MAX_DETACHED_DISKS:
         return refused("refused", f"the cluster has {MAX_DETACHED_DISKS} detached disks; remove or attach one first")
-    lun = lun_named(cluster, operation.path)
-    file = file_named(operation.external_path or operation.path)
+    lun = _local_lun(cluster, operation) if op.wants_local_lun(operation) else lun_named(cluster, operation.path)
+    file = file_named(operation.path)
     if not file and ntpath.isabs(operation.path):
         raise Failure(Exit.USAGE, f"{operation.path} is not the path of a virtual disk", "end it with .vhd or .vhdx")
     taken = {disk.file.lower() for _, disk in (*cluster.definition.virtual_disks(), *virtual.disks_on(lun))}
     file = file or next(f"Disk{number}.vhd" for number in count(1) if f"disk{number}.vhd" not in taken)
     new = VirtualDisk(lun, dynamic=operation.dynamic, file=file, drive="")
-    command = PutVhd(Allocation(cluster).place(new, op.vhd_blocks(operation.size), ""))
+    blocks = op.vhd_blocks(operation.size)
+    if new.is_external:  # its LUN may be left from a larger disk
+        new = replace(new, measured_blocks=blocks)
+    command = PutVhd(Allocation(cluster).place(new, blocks, ""))
     created = cluster.assuming(command)
     path = vhd_path(created.definition, new)
     return done(f"{path} is created on {describe(cluster.database, lun)}", command, *offer_file(created, path))
@@ -102,7 +113,7 @@ def _grow(operation: op.GrowVhd, cluster: Cluster) -> Decision:
     path = vhd_path(cluster.definition, disk, user.name)
     blocks = op.vhd_blocks(operation.size)
     text = f"{path} has {describe_size((blocks - 1) * BLOCK_BYTES)}"
-    if disk.extent is None:
+    if disk.extent is None and not disk.is_external:
         return refused(
             "refused", f"{path} fills LUN {disk.lun}; move it to a larger LUN or a volume with `hvc vhd move`"
         )
@@ -119,7 +130,8 @@ def _grow(operation: op.GrowVhd, cluster: Cluster) -> Decision:
         return refused("refused", f"a disk cannot grow on IDE or in a saved VM; turn {user.name} off first (Stop-VM)")
     if user.runs:
         real_settings.require_hot_plug(user.definition, disk)
-    part = _move_part(cluster, Allocation(cluster), user, disk, lun=disk.lun, file=disk.file, blocks=blocks)
+    lun = _local_lun(cluster, operation) if disk.is_external else disk.lun
+    part = _move_part(cluster, Allocation(cluster), user, disk, lun=lun, file=disk.file, blocks=blocks)
     return ordered(cluster, user, DiskOrder(OrderKind.MOVE, (part,)), text)
 
 
@@ -159,10 +171,17 @@ def _move_vhd(operation: op.MoveVhd, cluster: Cluster) -> Decision:
 
 def _move_disk(operation: op.MoveVhd, cluster: Cluster) -> Decision:
     user, disk = user_of(cluster, operation.path)
-    lun = disk.lun if op.is_external_path(operation.to) else lun_named(cluster, operation.to)
     if disk.drive and user.definition.clustered and ADMIN_SHARE_PATH.fullmatch(operation.to):
         return refused("refused", f"{user.name} is clustered, but not all nodes share {operation.to}; use a volume")
+    if not op.wants_local_lun(operation):
+        lun = lun_named(cluster, operation.to)
+    elif disk.is_external:
+        lun = disk.lun
+    else:
+        lun = _local_lun(cluster, operation)
     file = file_named(operation.to) or disk.file
+    if op.is_external_path(file) and cluster.definition.volume_on(lun) is not None:
+        file = ntpath.basename(file)  # a volume holds only its own files
     path = vhd_path(cluster.definition, disk, user.name)
     renamed = replace(disk, serial=disk.id, file=file)
     text = f"{path} is now {renamed.file_of(user.name)} on {describe(cluster.database, lun)}"
@@ -189,8 +208,6 @@ def _move_storage(operation: op.MoveStorage, cluster: Cluster) -> Decision:
     subject = f"the disks of {vm.name} are" if vm.definition.data_disks else f"the disk of {vm.name} is"
     disks = [disk for disk in vm.definition.disks if disk.lun != lun]
     if not disks:
-        if external := [disk.file for disk in vm.definition.disks if disk.is_external]:
-            return refused("refused", f"give {external[0]} a path on the volume with `hvc vhd move`")
         return refused("refused", f"{subject} already on {describe(database, lun)}")
     if vm.definition.data_disks and database.disks.volume_on(lun) is None:
         return refused("refused", f"a LUN holds one disk, but {vm.name} has several; use a volume, or `hvc vhd move`")

@@ -480,31 +480,31 @@ class AddVhd(_message.Message):
     PATH_FIELD_NUMBER: _builtins.int
     SIZE_FIELD_NUMBER: _builtins.int
     DYNAMIC_FIELD_NUMBER: _builtins.int
-    EXTERNAL_PATH_FIELD_NUMBER: _builtins.int
+    LOCAL_LUN_FIELD_NUMBER: _builtins.int
     path: _builtins.str
-    """The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`."""
+    """The path of a .vhd or .vhdx file on a volume, or its UNC path, or a volume, a LUN or `new`."""
     size: _builtins.str
     """The size, such as "64 MiB". It is ignored for an existing LUN, which the disk fills."""
     dynamic: _builtins.bool
     """On a volume, take only the space that has been written."""
-    external_path: _builtins.str
-    """The disk's UNC path, if it is on a file share or a host's drive. `path` then only keeps its data."""
+    local_lun: _builtins.int
+    """The LUN that the lab provides for a disk with a UNC path."""
     def __init__(
         self,
         *,
         path: _builtins.str | None = ...,
         size: _builtins.str | None = ...,
         dynamic: _builtins.bool | None = ...,
-        external_path: _builtins.str | None = ...,
+        local_lun: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_dynamic", b"_dynamic", "_external_path", b"_external_path", "_path", b"_path", "_size", b"_size", "dynamic", b"dynamic", "external_path", b"external_path", "path", b"path", "size", b"size"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_dynamic", b"_dynamic", "_local_lun", b"_local_lun", "_path", b"_path", "_size", b"_size", "dynamic", b"dynamic", "local_lun", b"local_lun", "path", b"path", "size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_dynamic", b"_dynamic", "_external_path", b"_external_path", "_path", b"_path", "_size", b"_size", "dynamic", b"dynamic", "external_path", b"external_path", "path", b"path", "size", b"size"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_dynamic", b"_dynamic", "_local_lun", b"_local_lun", "_path", b"_path", "_size", b"_size", "dynamic", b"dynamic", "local_lun", b"local_lun", "path", b"path", "size", b"size"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__dynamic: _TypeAlias = _typing.Literal["dynamic"]  # noqa: Y015
     _WhichOneofArgType__dynamic: _TypeAlias = _typing.Literal["_dynamic", b"_dynamic"]  # noqa: Y015
-    _WhichOneofReturnType__external_path: _TypeAlias = _typing.Literal["external_path"]  # noqa: Y015
-    _WhichOneofArgType__external_path: _TypeAlias = _typing.Literal["_external_path", b"_external_path"]  # noqa: Y015
+    _WhichOneofReturnType__local_lun: _TypeAlias = _typing.Literal["local_lun"]  # noqa: Y015
+    _WhichOneofArgType__local_lun: _TypeAlias = _typing.Literal["_local_lun", b"_local_lun"]  # noqa: Y015
     _WhichOneofReturnType__path: _TypeAlias = _typing.Literal["path"]  # noqa: Y015
     _WhichOneofArgType__path: _TypeAlias = _typing.Literal["_path", b"_path"]  # noqa: Y015
     _WhichOneofReturnType__size: _TypeAlias = _typing.Literal["size"]  # noqa: Y015
@@ -512,7 +512,7 @@ class AddVhd(_message.Message):
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__dynamic) -> _WhichOneofReturnType__dynamic | None: ...
     @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__external_path) -> _WhichOneofReturnType__external_path | None: ...
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__local_lun) -> _WhichOneofReturnType__local_lun | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__path) -> _WhichOneofReturnType__path | None: ...
     @_typing.overload
@@ -894,30 +894,38 @@ Global___FillVolume: _TypeAlias = FillVolume  # noqa: Y015
 
 @_typing.final
 class GrowVhd(_message.Message):
-    """Grow a virtual disk on a volume (Resize-VHD). Its VM may keep running if the disk is on a SCSI controller."""
+    """Grow a virtual disk (Resize-VHD). Its VM may keep running if the disk is on a SCSI controller."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     PATH_FIELD_NUMBER: _builtins.int
     SIZE_FIELD_NUMBER: _builtins.int
+    LOCAL_LUN_FIELD_NUMBER: _builtins.int
     path: _builtins.str
     """The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself."""
     size: _builtins.str
     """The new size, such as "64 MiB"."""
+    local_lun: _builtins.int
+    """The LUN that the lab provides for a disk with a UNC path."""
     def __init__(
         self,
         *,
         path: _builtins.str | None = ...,
         size: _builtins.str | None = ...,
+        local_lun: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_path", b"_path", "_size", b"_size", "path", b"path", "size", b"size"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_local_lun", b"_local_lun", "_path", b"_path", "_size", b"_size", "local_lun", b"local_lun", "path", b"path", "size", b"size"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_path", b"_path", "_size", b"_size", "path", b"path", "size", b"size"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_local_lun", b"_local_lun", "_path", b"_path", "_size", b"_size", "local_lun", b"local_lun", "path", b"path", "size", b"size"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    _WhichOneofReturnType__local_lun: _TypeAlias = _typing.Literal["local_lun"]  # noqa: Y015
+    _WhichOneofArgType__local_lun: _TypeAlias = _typing.Literal["_local_lun", b"_local_lun"]  # noqa: Y015
     _WhichOneofReturnType__path: _TypeAlias = _typing.Literal["path"]  # noqa: Y015
     _WhichOneofArgType__path: _TypeAlias = _typing.Literal["_path", b"_path"]  # noqa: Y015
     _WhichOneofReturnType__size: _TypeAlias = _typing.Literal["size"]  # noqa: Y015
     _WhichOneofArgType__size: _TypeAlias = _typing.Literal["_size", b"_size"]  # noqa: Y015
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__local_lun) -> _WhichOneofReturnType__local_lun | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__path) -> _WhichOneofReturnType__path | None: ...
     @_typing.overload
@@ -1146,16 +1154,19 @@ class MoveVhd(_message.Message):
     FILE_ONLY_FIELD_NUMBER: _builtins.int
     SOURCE_LUN_FIELD_NUMBER: _builtins.int
     BLOCKS_FIELD_NUMBER: _builtins.int
+    LOCAL_LUN_FIELD_NUMBER: _builtins.int
     path: _builtins.str
     """The virtual disk's path, or its file name if that is unique, or the LUN that it has to itself."""
     to: _builtins.str
-    """The path of a .vhd or .vhdx file on a volume, or a volume, a LUN or `new`. A UNC path only renames the disk."""
+    """The path of a .vhd or .vhdx file on a volume, or its UNC path, or a volume, a LUN or `new`."""
     file_only: _builtins.bool
     """Leave the old path in the VM's drive, as Move-Item does. The VM must be off."""
     source_lun: _builtins.int
     """The LUN that had the disk when it was measured."""
     blocks: _builtins.int
     """The size of the disk."""
+    local_lun: _builtins.int
+    """The LUN that the lab provides for a disk with a UNC path."""
     def __init__(
         self,
         *,
@@ -1164,15 +1175,18 @@ class MoveVhd(_message.Message):
         file_only: _builtins.bool | None = ...,
         source_lun: _builtins.int | None = ...,
         blocks: _builtins.int | None = ...,
+        local_lun: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocks", b"_blocks", "_file_only", b"_file_only", "_path", b"_path", "_source_lun", b"_source_lun", "_to", b"_to", "blocks", b"blocks", "file_only", b"file_only", "path", b"path", "source_lun", b"source_lun", "to", b"to"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_blocks", b"_blocks", "_file_only", b"_file_only", "_local_lun", b"_local_lun", "_path", b"_path", "_source_lun", b"_source_lun", "_to", b"_to", "blocks", b"blocks", "file_only", b"file_only", "local_lun", b"local_lun", "path", b"path", "source_lun", b"source_lun", "to", b"to"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocks", b"_blocks", "_file_only", b"_file_only", "_path", b"_path", "_source_lun", b"_source_lun", "_to", b"_to", "blocks", b"blocks", "file_only", b"file_only", "path", b"path", "source_lun", b"source_lun", "to", b"to"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_blocks", b"_blocks", "_file_only", b"_file_only", "_local_lun", b"_local_lun", "_path", b"_path", "_source_lun", b"_source_lun", "_to", b"_to", "blocks", b"blocks", "file_only", b"file_only", "local_lun", b"local_lun", "path", b"path", "source_lun", b"source_lun", "to", b"to"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__blocks: _TypeAlias = _typing.Literal["blocks"]  # noqa: Y015
     _WhichOneofArgType__blocks: _TypeAlias = _typing.Literal["_blocks", b"_blocks"]  # noqa: Y015
     _WhichOneofReturnType__file_only: _TypeAlias = _typing.Literal["file_only"]  # noqa: Y015
     _WhichOneofArgType__file_only: _TypeAlias = _typing.Literal["_file_only", b"_file_only"]  # noqa: Y015
+    _WhichOneofReturnType__local_lun: _TypeAlias = _typing.Literal["local_lun"]  # noqa: Y015
+    _WhichOneofArgType__local_lun: _TypeAlias = _typing.Literal["_local_lun", b"_local_lun"]  # noqa: Y015
     _WhichOneofReturnType__path: _TypeAlias = _typing.Literal["path"]  # noqa: Y015
     _WhichOneofArgType__path: _TypeAlias = _typing.Literal["_path", b"_path"]  # noqa: Y015
     _WhichOneofReturnType__source_lun: _TypeAlias = _typing.Literal["source_lun"]  # noqa: Y015
@@ -1183,6 +1197,8 @@ class MoveVhd(_message.Message):
     def WhichOneof(self, oneof_group: _WhichOneofArgType__blocks) -> _WhichOneofReturnType__blocks | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__file_only) -> _WhichOneofReturnType__file_only | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__local_lun) -> _WhichOneofReturnType__local_lun | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__path) -> _WhichOneofReturnType__path | None: ...
     @_typing.overload

@@ -72,7 +72,7 @@ Assert-Error '*damaged*' { Import-VM D:\data.vhdx }
 Move-Item D:\data.vhdx "$root\Copied\Virtual Hard Disks"
 Assert-Equal "$root\Copied,one" @((Compare-VM -Path $file | Import-VM).Path; Get-Record Shop)
 Assert-Reported export-incomplete { Save-VM Shop; Export-VM Shop D:\Saved }
-Assert-Reported moved-disk-keeps-space, vm-outlives-share { Stop-VM Shop -TurnOff; Move-VMStorage Shop \\nas\backup\Live; Start-VM Shop }
+Assert-Reported vm-outlives-share { Stop-VM Shop -TurnOff; Move-VMStorage Shop \\nas\backup\Live; Start-VM Shop }
 Remove-Machine Shop
 
 # A differencing disk is exported with its parent.

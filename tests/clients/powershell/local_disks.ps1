@@ -5,8 +5,8 @@ param([string] $Folder)
 
 $file = Get-Item "$Folder/D1/Virtual Machines/*"
 $vm = Import-VM $file -Copy -GenerateNewId | Rename-VM -NewName Twin -Passthru
-Assert-Reported guest-sees-old-size { Resize-VHD $vm.HardDrives.Path 1GB }
-Assert-Equal 1073741824 (Get-VHD $vm.Id).Size
+Assert-Gaps '' { Resize-VHD $vm.HardDrives.Path 32MB }
+Assert-Equal 33554432 (Get-VHD $vm.Id).Size
 Add-Record Twin two
 Export-VM Twin $Folder
 Remove-Machine Twin

@@ -167,6 +167,13 @@ def _running_without_role(action: ScriptAction) -> Iterator[str]:
         yield from (role.name for role, group in action.groups() if not role.clustered and action.before.run(group))
 
 
+@_after("local-disk-on-array", "kill", "freeze", "stop")
+def _running_on_local_disk(action: ScriptAction) -> Iterator[str]:
+    for role, group in action.all_groups():
+        if action.names("san") and action.before.run(group):
+            yield from (disk.file for disk in role.disks if disk.is_external)
+
+
 @_after("start-delay", "start", "restart")
 def _with_start_delay(action: ScriptAction) -> Iterator[str]:
     for role in action.before.definition.groups:

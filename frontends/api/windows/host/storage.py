@@ -68,7 +68,8 @@ def _visible(view: WindowsView) -> list[san_pb2.LunRow]:
     reply, name = view.snapshot.replies.get(view.node), initiator_name(view.host.name)
     if reply is not None and not any(path.up and path.transport for path in reply.paths):
         return []
-    return [row for row in view.snapshot.luns or () if name in row.initiators]
+    local = view.snapshot.local_luns()  # to a script, their disks are files
+    return [row for row in view.snapshot.luns or () if name in row.initiators and row.lun not in local]
 
 
 def _is_mounted(volume: VolumeView) -> bool:
