@@ -58,7 +58,7 @@ def test_disk_on_a_drive_of_a_host_is_unique_and_keeps_its_vm_out_of_the_cluster
     lab = Operator(2)
     path = r"\\HyperV-2\d$\local.vhdx"
     lab.perform(op.AddVhd(path, "1 MiB"))
-    assert lab.send(op.AddVhd(path.upper(), "1 MiB"), 1).code == "exists"
+    assert lab.send(op.AddVhd(path.upper(), "1 MiB", local_lun=200), 1).code == "exists"
     lab.perform(op.AddVm("Local", path, node="HyperV-2", clustered=False))
     cluster = lab.world.definition
     assert vm_settings.values(cluster, cluster.groups[-1])["HardDrive0"]["Path"] == r"D:\local.vhdx"
