@@ -19,7 +19,7 @@ from runtime.process.link_store import wall_clock_us
 
 from . import json_models as models
 from .disk_tables import ListedVhd, disk_job, listed_vhds
-from .snapshot import Snapshot, key_text, port_text
+from .snapshot import LOCAL_DISKS, Snapshot, key_text, port_text
 
 if TYPE_CHECKING:
     from hvcluster.v1 import san_pb2
@@ -293,6 +293,8 @@ def lun_for(snapshot: Snapshot, row: san_pb2.LunRow) -> str:
     users = "guests" if any(name.startswith(INITIATOR_PREFIX) for name in row.initiators) else "foreign hosts"
     if use != "free":
         return use
+    if LOCAL_DISKS in row.initiators:
+        return "hosts' drives"
     if others:
         return f"{users}: {', '.join(others)}"
     return UNUSED_WITH_DATA if row.has_data else use

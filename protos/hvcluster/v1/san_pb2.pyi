@@ -857,7 +857,7 @@ class LunRow(_message.Message):
     type: _builtins.int
     """reservation type; 0: not reserved"""
     has_data: _builtins.bool
-    """false only if the LUN is certainly blank"""
+    """beyond the first 64 KiB, which keep their label when a VM's disk is deleted"""
     @_builtins.property
     def initiators(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """the initiators that have access, sorted"""
