@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 LAB = """
-cluster = { name = "GROWS" }
+cluster = { name = "GROWS", timing = "lab" }
 node = [{ name = "HyperV-1", transport = "iscsi" }, { name = "HyperV-2", transport = "iscsi" }]
 lun = [{ id = 1, size = "16 MiB" }, { id = 2, size = "4 MiB" }]
 witness = { lun = 1 }

@@ -19,7 +19,7 @@ from tests.support.lab import Lab, running
 pytestmark = pytest.mark.system
 
 LAB = """
-cluster = { name = "SPACE" }
+cluster = { name = "SPACE", timing = "lab" }
 node = [{ name = "HyperV-1" }, { name = "HyperV-2" }, { name = "HyperV-3" }]
 lun = [{ id = 2, size = "16 MiB" }]
 volume = [{ name = "Volume1", lun = 2, size = "4 MiB" }]

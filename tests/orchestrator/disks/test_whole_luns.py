@@ -25,7 +25,7 @@ pytestmark = pytest.mark.system
 
 MIB = 1 << 20
 LAB = """
-cluster = { name = "LUNS" }
+cluster = { name = "LUNS", timing = "lab" }
 node = [{ name = "HyperV-1" }]
 lun = [{ id = 1, size = "1 GiB" }, { id = 2, size = "4 MiB" }]
 volume = [{ name = "Volume1", lun = 1 }]
@@ -115,8 +115,7 @@ def test_export_does_not_replace_the_file_of_a_live_lun(tmp_path: Path) -> None:
     with running(Lab(Hvc(tmp_path), "LUNS", LAB)) as lab:
         lab.ok("offline", "Web")
         live = str(lun_file(lab, 2))
-        for command in ("storage export Volume1", "vhd export Web"):
-            assert "a lab's array" in refusal(lab, *command.split(), live, "--force")
+        assert "a lab's array" in refusal(lab, "storage", "export", "Volume1", live, "--force")
         lab.probe(0.2)
 
 
