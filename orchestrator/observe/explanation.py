@@ -52,9 +52,9 @@ async def why(observer: Observer, group: str, fencing_token: int = 0) -> GroupEx
     account = explain(found.facts, definition, name, fencing_token, found.unread)
     now = current_state.describe(snapshot, name)
     row = snapshot.group(name) if snapshot.quorum else None
-    is_new = row is not None and (
-        not row.fencing_token or (creation(found.facts, name) is not None and not found.unread)
-    )
+    # Work on its disks, such as writing its catalog, gives a token even to a VM that has never had an owner.
+    was_added = creation(found.facts, name) is not None and not found.unread
+    is_new = row is not None and (not row.fencing_token or not row.served or was_added)
     if account is None and is_new and not fencing_token:
         raise NeverStarted(now)
     if account is None:

@@ -68,8 +68,11 @@ class StepRequests:
             return reply_to(self._stop(operation, at))
         if isinstance(operation, op.RestoreCheckpoint):
             with suppress(Failure):  # without that checkpoint, the leader refuses the request
-                records = await self._kept_records(operation)
-                return self._restore(operation, records, at, retry=submit.retry)
+                checkpoint = await self._common_checkpoint(operation)
+                records = None
+                with suppress(Failure):  # the array is down, or this process has not reconnected to it yet
+                    records = await self._kept_records(operation.vm, checkpoint)
+                return self._restore(operation, checkpoint, records, at, retry=submit.retry)
         return self._send(operation, at, retry=submit.retry)
 
     async def _provide(self, operation: op.Operation) -> op.Operation:
@@ -87,7 +90,8 @@ class StepRequests:
         snapshot = await layout.current(observer)
         operation = op.measured(operation, snapshot.definition, luns.sizes(snapshot))
         wanted = op.lun_wanted(operation, snapshot.definition)
-        if wanted is not None and wanted[0] is not None and luns.needs_survey(snapshot, wanted[0]):
+        adds_lun = isinstance(operation, op.AddDisk | op.AddVolume)  # the nodes refuse to overwrite in any other case
+        if adds_lun and wanted is not None and wanted[0] is not None and luns.needs_survey(snapshot, wanted[0]):
             return op.with_contents(operation, await luns.survey(observer, snapshot, wanted[0]))
         if wanted is None or wanted[0] in luns.sizes(snapshot):
             return operation
@@ -117,8 +121,8 @@ class StepRequests:
             at = nodes[next(turns) % len(nodes)].id
             await asyncio.sleep(POLL_S)
 
-    async def _kept_records(self, operation: op.RestoreCheckpoint) -> int:
-        """Return how many records the VM's journal shares with the checkpoint, which may be on another branch."""
+    async def _common_checkpoint(self, operation: op.RestoreCheckpoint) -> int:
+        """Return the id of the latest ancestor of both the VM's disks and the checkpoint to restore, or 0."""
         vm = await state(self._observer, find_vm(self._observer, operation.vm).name)
         parents = {checkpoint.id: checkpoint.parent for checkpoint in vm.checkpoints}
         current = vm.current_checkpoint
@@ -128,18 +132,31 @@ class StepRequests:
                 current = parents.get(current, 0)
             else:
                 target = parents.get(target, 0)
-        return await records_at(self._observer, vm.name, target) if target else 0
+        return target
+
+    async def _kept_records(self, vm: str, checkpoint: int) -> int:
+        """Return the length of a VM's journal in a checkpoint. Raises Failure."""
+        if not checkpoint:
+            return 0
+        return await records_at(self._observer, find_vm(self._observer, vm).name, checkpoint)
 
     async def _restore(
-        self, operation: op.RestoreCheckpoint, records: int, at: NodeId | None, *, retry: bool
+        self, operation: op.RestoreCheckpoint, checkpoint: int, records: int | None, at: NodeId | None, *, retry: bool
     ) -> RequestReply:
+        """Send a restore, and record that it discards the writes after `records`, or after `checkpoint` if None."""
         reply = await self._send(operation, at, retry=retry)
-        if (
-            self.recorder is not None
-            and reply.code in _MAY_HAVE_STARTED
-            and (group := self.recorder.group(operation.vm))
-        ):
-            self.recorder.history.add(WritesDiscarded(group.client, records))
+        if self.recorder is None or reply.code not in _MAY_HAVE_STARTED:
+            return reply
+        group = self.recorder.group(operation.vm)
+        if group is None:
+            return reply
+        if records is None:
+            try:
+                await self._observer.until(lambda now: now.luns is not None, "the array to reply", REQUEST_S)
+                records = await self._kept_records(operation.vm, checkpoint)
+            except Failure as error:
+                return RequestReply(NO_REPLY, f"the writes that the restore discards are unknown: {error.text}")
+        self.recorder.history.add(WritesDiscarded(group.client, records))
         return reply
 
     async def _stop(self, operation: op.Stop | op.Shutdown, at: NodeId | None) -> str:

@@ -94,7 +94,7 @@ def test_refused_or_interrupted_commands_leave_vm_online(lab: Lab, tmp_path: Pat
         (Exit.REFUSED, "cannot be written", ("checkpoint", "vm", "D1", str(tmp_path / "none" / "D1.vhd"))),
         (Exit.NOT_FOUND, "no VM 'D9'", ("checkpoint", "vm", "D9")),
         (Exit.REFUSED, "the disk has 19 MiB", ("restore", "vm", "D1", str(large))),
-        (Exit.REFUSED, "is not a virtual disk", ("restore", "vm", "D1", str(damaged))),
+        (Exit.REFUSED, "truncated or damaged", ("restore", "vm", "D1", str(damaged))),
         (Exit.NOT_FOUND, "does not exist", ("restore", "vm", "D1", str(file))),
     ):
         refused = lab.run(*arguments)

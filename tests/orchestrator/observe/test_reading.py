@@ -145,6 +145,8 @@ def test_shell_completes_commands_and_cmdlets(tmp_path: Path) -> None:
 @pytest.mark.conforms("validation")
 def test_validation_passes_storage_and_fails_on_a_dead_node(lab: Lab, tmp_path: Path) -> None:
     page = tmp_path / "report.html"
+    # The new leader takes over the witness only after the failover.
+    lab.until(lambda _: json.loads(lab.ok("status", "--json"))["luns"][0]["holder"] in ("HyperV-2", "HyperV-3"))
     before = json.loads(lab.ok("status", "--json"))["luns"]
     storage = json.loads(lab.ok("test", "cluster", "--include", "Storage", "--json", "--report", str(page)))
     assert storage["passed"]

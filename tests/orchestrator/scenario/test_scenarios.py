@@ -6,8 +6,11 @@ from pathlib import Path
 
 import pytest
 
+from model.errors import Exit, Failure
 from model.lab.scenario_file import parse
 from model.storage.scsi import Transport
+from orchestrator.disks.journals import records_at
+from orchestrator.observe.observer import Observer
 from orchestrator.scenario.run import run
 from tests.orchestrator.scenario.verdict import assert_passes
 from tests.scenarios.covering import COVERING, SMOKE
@@ -33,6 +36,21 @@ async def test_scenario_passes_on_processes(file: Path, tmp_path: Path) -> None:
 async def test_scenario_passes_over_iscsi(name: str, tmp_path: Path) -> None:
     """The reservation procedure is the same on every transport."""
     await assert_passes(read(find(name)), tmp_path, [Transport.ISCSI])
+
+
+async def test_restore_is_no_loss_if_the_array_did_not_reply_just_before_it(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    failures = [Failure(Exit.UNREACHABLE, "the array did not report the size of LUN 2")]
+
+    async def fail_once(observer: Observer, vm: str, checkpoint: int) -> int:
+        if failures:
+            raise failures.pop()
+        return await records_at(observer, vm, checkpoint)
+
+    monkeypatch.setattr("orchestrator.scenario.requests.records_at", fail_once)
+    await assert_passes(read(find("checkpoint-power-lost")), tmp_path)
+    assert not failures
 
 
 async def test_scenario_ending_with_infected_vm_fails(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
