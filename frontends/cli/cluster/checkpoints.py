@@ -128,7 +128,7 @@ def restore_vm(vm: str, file: Path | None, name: str, no_start: bool, as_json: b
 
     FILE may come from another lab, and replaces the whole disk, so the VM must have no checkpoints. The VM's other
     disks are restored from the files that the export wrote beside it. A file that is missing, damaged or too large
-    is rejected without stopping the VM.
+    is rejected without stopping the VM. So is a VHD that was exported from another of the VM's disks.
 
     A restored guest cluster node rejoins as a new member, so the other guest nodes must have quorum without it. Restore
     guest nodes one at a time.

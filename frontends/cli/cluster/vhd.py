@@ -121,7 +121,8 @@ def load(target: str, file: Path, selector: LabSelector) -> None:
 
     DISK is a path or file name from `hvc get vhd`. It must be detached, or its VM offline.
 
-    FILE is a fixed or dynamic VHD or VHDX. If qemu-img is installed, it may also be VMDK, VDI, QCOW2 or raw.
+    FILE is a fixed or dynamic VHD or VHDX. If qemu-img is installed, it may also be VMDK, VDI, QCOW2 or raw. A
+    truncated file is refused, unless it is raw, which does not record its size. A .raw file is always read as raw.
 
     A VM with an image boots the operating system in FILE. Any other VM can boot only from a blank disk or from one
     written by such a VM, whose journal it then continues. If the VM is a guest cluster node, it rejoins as a new
