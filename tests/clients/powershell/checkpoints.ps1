@@ -16,7 +16,7 @@ Assert-Error 'ObjectNotFound,*Unable to find a snapshot*' { Get-VMSnapshot Solo 
 
 $folder = Join-Path ([IO.Path]::GetTempPath()) (New-Guid)
 Export-VMSnapshot -VMName Solo -Name monday -Path $folder
-Assert-Equal (4MB - 8KB + 512) (Get-Item "$folder/Solo/Virtual Hard Disks/Solo.vhd").Length
+Assert-Equal (4MB - 65KB + 512) (Get-Item "$folder/Solo/Virtual Hard Disks/Solo.vhd").Length
 Assert-Error 'ObjectExists,*' { Get-VMSnapshot Solo monday | Export-VMCheckpoint -Path $folder }
 Export-VMSnapshot -VMName Web -Name tuesday -Path $folder
 Assert-Equal (1GB + 512) (Get-Item "$folder/Web/Virtual Hard Disks/Web.vhd").Length

@@ -27,7 +27,7 @@ Assert-Objects HardDiskDrive 'Hard Drive*' ($vm | Get-VMHardDiskDrive)
 Assert-Equal '' (Get-VMHardDiskDrive Web -ControllerType SCSI)
 Assert-Equal "$path,$path,$path" @((Get-VHD -VMId $vm.Id).Path, ($vm.HardDrives | Get-VHD).Path, ($path | Get-VHD -ComputerName HV3).Path)
 Assert-Equal '1073741824,Fixed,VHD,True' (Get-VHD $path | ForEach-Object { $_.Size, $_.VhdType, $_.VhdFormat, $_.Attached })
-Assert-Equal (4MB - 8KB) (Get-VM Solo | Select-Object VMId | Get-VHD).Size
+Assert-Equal (4MB - 65KB) (Get-VM Solo | Select-Object VMId | Get-VHD).Size
 Assert-Error 'InvalidParameter*not an existing virtual hard disk*' { Get-VHD C:\none.vhd }
 Assert-Equal '2147483648,4,False' @((Get-VMMemory Web).Startup, (Get-VMProcessor -VM $vm).Count, (Get-VMSecurity $vm).Shielded)
 Assert-Objects VMNetworkAdapter 'Network Adapter,Network Adapter' (Get-VMNetworkAdapter -All)

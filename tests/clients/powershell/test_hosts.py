@@ -118,7 +118,7 @@ def test_disk_files_have_the_data_of_the_vm_in_formats_that_qemu_reads(lab: Lab,
     data = expected.read_bytes()[:-512]
     assert any(data)
     for name in ("copy.vhd", "dynamic.vhdx", "fixed.vhdx", "dynamic.vhd", "grown.vhdx"):
-        size = 40 << 20 if name == "grown.vhdx" else (4 << 20) - 8192  # the LUN also has the anchor
+        size = 40 << 20 if name == "grown.vhdx" else (4 << 20) - (65 << 10)  # the LUN also has a catalog
         kind = "vhdx" if name.endswith("x") else "vpc"
         subprocess.run(["qemu-img", "convert", "-f", kind, name, "raw"], cwd=tmp_path, check=True)
         assert (tmp_path / "raw").read_bytes() == data.rstrip(b"\0").ljust(size, b"\0"), name
