@@ -52,3 +52,4 @@ def test_pages_show_the_values_of_the_lab(tmp_path: Path, page: Page) -> None:
         expect(page.locator("tbody tr").filter(has_text="Spare")).to_contain_text("64 MiB")
         page.goto(f"{console.address}networks")
         expect_row(page, "Cluster Network A", "Up", "3 of 3 nodes")
+        page.goto("about:blank")  # otherwise the page would try to reconnect to the stopped console
