@@ -102,7 +102,7 @@ def test_compressed_or_split_image_is_not_taken_for_a_truncated_one(
 
 
 @pytest.mark.parametrize("name", ["disk.vhd", "DISK.VHDX", "disk.qcow2"])
-def test_file_without_the_signature_that_its_name_promises_is_not_a_raw_disk(tmp_path: Path, name: str) -> None:
+def test_file_without_the_signature_of_its_extension_is_not_a_raw_disk(tmp_path: Path, name: str) -> None:
     file = tmp_path / name
     vhd_file.create(file, MIB)
     os.truncate(file, MIB // 2)
