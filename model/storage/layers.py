@@ -218,7 +218,11 @@ class LayerTree(Value):
         return replace(self, layers=layers)
 
     def _with_leaf(self, leaf: Layer) -> LayerTree:
-        return replace(self, layers=(*self.layers, leaf), leaf=leaf.first)
+        saved = self.saved
+        extent = self.extent(leaf)
+        if saved is not None and saved.first < extent.stop and extent.start < saved.blocks.stop:
+            saved = None  # the database has discarded this state, and has given its extent to the leaf
+        return replace(self, layers=(*self.layers, leaf), leaf=leaf.first, saved=saved)
 
     def _pruned(self) -> LayerTree:
         needed = {self.leaf}

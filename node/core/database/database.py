@@ -458,6 +458,7 @@ class Database:
         self.epoch = command.epoch
         self.forced = True
         self._mounts.quorum_forced()
+        self.requests.quorum_forced()
         minimum = first_fencing_token(command.epoch)
         self._set_layout(max(self.layout.version, minimum))
         for group in tuple(self.virtual.users()):

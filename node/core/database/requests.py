@@ -9,11 +9,13 @@ from __future__ import annotations
 
 from typing import Final
 
+from model.values import replace
 from node.core.interface.requests import Outcome, RecordRequest
 
 from .records import RequestsImage
 
 MAX_RECORDS: Final = 256
+OVERTAKEN_BY_FORCE: Final = Outcome(False, "expired", "quorum was forced after the request was accepted")
 
 
 class DecidedRequests:
@@ -37,3 +39,9 @@ class DecidedRequests:
         if len(self.records) > MAX_RECORDS:
             self.discarded = max(self.discarded, self.records.pop(next(iter(self.records))).index)
         return True
+
+    def quorum_forced(self) -> None:
+        """Make the outcome of every accepted request unknown, because the mount undoes what no LUN has recorded."""
+        for record in tuple(self.records.values()):
+            if not isinstance(record.result, Outcome) or record.result.ok:
+                self.records[record.id] = replace(record, result=OVERTAKEN_BY_FORCE)

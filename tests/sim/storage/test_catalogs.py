@@ -10,6 +10,8 @@ from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT
 from model.scenario.faults import CutArray, KillAll, KillProcess, RepairAll, StartForced
 from model.storage.catalog_format import LABEL_LBA, read_lun
 from model.storage.disk_format import SLOTS
+from model.storage.layers import LayerTree
+from node.core.database.database import Database
 from node.core.owner.groups import Groups
 from node.core.requests.catalogs import NOT_RECORDED
 from tests.sim.lab import wait
@@ -97,6 +99,33 @@ def test_reply_says_when_a_lun_cannot_record_a_change() -> None:
     assert lab.send(op.RenameCheckpoint("D1", "renamed")).text.endswith(NOT_RECORDED)
     lab.do(RepairAll(), seconds=20)
     assert not database_of(lab).catalogs.lagging("D1")
+
+
+@fails_with(Database, "_force", "self.requests.quorum_forced()", "pass")
+def test_retry_does_not_report_a_disk_that_forced_quorum_has_undone() -> None:
+    lab = Operator(volumes=1)
+    for node in ("HyperV-1", "HyperV-2", "HyperV-3"):
+        lab.do(CutArray(node))
+    lab.submit(op.AddVhd("Volume1", "1 MiB"), seconds=0.5, retry=True)
+    assert lab.world.definition.detached_disks
+    lab.do(KillAll(), seconds=1)
+    lab.do(StartForced("HyperV-1"))
+    lab.do(RepairAll(), seconds=30)
+    assert not lab.world.definition.detached_disks
+    reply = lab.faults.last_reply()
+    assert reply is not None
+    assert reply.code == "expired"
+
+
+@fails_with(LayerTree, "_with_leaf", "saved=saved", "saved=self.saved")
+def test_new_layer_replaces_a_discarded_saved_state_in_its_extent() -> None:
+    lab = Operator(volumes=1, real=True)
+    lun = database_of(lab).volumes["Volume1"].lun
+    lab.perform(op.PowerVm("D1", "save"), op.RemoveVolume("Volume1"), op.AddVolume(str(lun)))
+    lab.perform(op.RegisterVm("D1", trust=True), op.TakeCheckpoint("D1"))
+    stored = lab.disk().stored
+    assert stored is not None
+    assert stored.tree.saved is None
 
 
 @fails_with(Groups, "_is_listed", "state.shared and", "False and")
