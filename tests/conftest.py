@@ -89,6 +89,13 @@ INDEPENDENT = (
     "tests/orchestrator/chaos/",
 )
 """Long files whose tests share nothing. Each test goes to the next free worker."""
+LONG_FILES = (
+    "tests/orchestrator/test_postgres",
+    "tests/sim/test_mutant_detection.py",
+    "tests/tools/test_exhaust.py",
+    "tests/sim/",
+)
+"""These start early. At the end of a run, each would leave the other workers idle."""
 
 
 class _GroupedFiles(LoadFileScheduling):
@@ -130,7 +137,7 @@ def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item
     items[:] = [item for item in items if not _is_in_other_part(item.path, config)]  # files named as arguments
     if config.getoption("reverse"):
         items.reverse()
-    first = (*GROUPS[0], "tests/repo/", *GROUPS[1], *GROUPS[2], "tests/orchestrator/test_postgres")
+    first = (*GROUPS[0], "tests/repo/", *GROUPS[1], *GROUPS[2], *LONG_FILES)
     items.sort(key=lambda item: next((at for at, path in enumerate(first) if item.nodeid.startswith(path)), len(first)))
     gc.freeze()  # modules and tests live until the end, so the collector can skip them
 

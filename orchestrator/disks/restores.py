@@ -14,9 +14,10 @@ from typing import Final
 from model import operations as op
 from model.cluster.definition import Role
 from model.errors import Exit, Failure
+from model.storage import vhd
 from model.storage.damage import Damage, describe_damage
+from model.storage.disk_format import base_footer
 from model.storage.journal import JournalBroken, genesis
-from model.storage.layers import NO_CHECKPOINT
 from model.vms import vm_settings
 from model.vms.real_machine import machine_of
 from orchestrator.clients.probe import Probe
@@ -27,14 +28,14 @@ from orchestrator.operate.checkpoints import require_no_checkpoints
 from orchestrator.operate.guest_quorum import require_quorum_without
 from orchestrator.operate.requests import send
 from orchestrator.operate.vm import state
-from orchestrator.operate.vm_disk import DiskChoice, VmDisk, find_vm
+from orchestrator.operate.vm_disk import DiskChoice, VmDisk, find_vm, session
 
 from . import imports
 from .exports import files_for
 from .holds import holding
 from .journals import journal_in
 from .percent import Percent, no_percent
-from .stored_disk import reading
+from .stored_disk import read_footer, stored_tree
 
 FIRST_REPLY_S: Final = 1.0
 """How long to wait for the VM's first reply. If there is none, no downtime is measured."""
@@ -120,9 +121,11 @@ async def _require_same_drives(
     """Raise Failure if a file is a copy of another of the VM's disks than the one that it would overwrite."""
     unique_ids = {}
     for disk in disks:
-        with contextlib.suppress(Failure):  # a damaged disk is what a restore repairs
-            async with reading(observer, disk, NO_CHECKPOINT) as reader:
-                unique_ids[disk] = reader.footer.unique_id
+        async with session(observer, disk.lun) as path:
+            tree = await stored_tree(path, disk)
+            footer = vhd.read_footer(base_footer(disk.blank) if tree is None else await read_footer(path, tree))
+        if footer is not None:  # a damaged disk is what a restore repairs
+            unique_ids[disk] = footer.unique_id
     for disk, source in zip(disks, files_for(file, disks), strict=True):
         copied = images[disk.definition.id].footer.unique_id
         originals = [other for other, unique_id in unique_ids.items() if unique_id == copied]

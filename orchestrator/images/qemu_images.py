@@ -21,11 +21,15 @@ _CORRUPT: Final = (1, 2)
 
 
 class _ChainedImage(Value):
-    """An image in a backing chain, and the files that hold its data."""
+    """An image in a backing chain. `data_files` has the first byte of the disk that each file holds, and the file."""
 
     file: Path
     driver: str
-    data_files: tuple[Path, ...]
+    data_files: tuple[tuple[int, Path], ...]
+
+    def file_at(self, position: int) -> Path:
+        """Return the file that holds a byte of the disk."""
+        return next(file for first, file in reversed(self.data_files) if first <= position)
 
 
 def require_usable(qemu_img: str, image: Path, driver: str) -> None:
@@ -37,10 +41,12 @@ def require_usable(qemu_img: str, image: Path, driver: str) -> None:
     for link in chain:
         if _run(qemu_img, "check", link.file, link.driver).returncode in _CORRUPT:
             raise Failure(Exit.REFUSED, f"{link.file} is damaged or truncated, says `qemu-img check`", remedy)
-    lengths = [max(file.stat().st_size for file in link.data_files) for link in chain]
     for extent in _query(qemu_img, "map", image.absolute(), driver):
-        if extent["data"] and "offset" in extent and extent["offset"] + extent["length"] > lengths[extent["depth"]]:
-            raise Failure(Exit.REFUSED, f"{chain[extent['depth']].file} is truncated: it ends before its data", remedy)
+        if not extent["data"] or "offset" not in extent:
+            continue
+        file = chain[extent["depth"]].file_at(extent["start"])
+        if extent["offset"] + extent["length"] > file.stat().st_size:
+            raise Failure(Exit.REFUSED, f"{file} is truncated: it ends before its data", remedy)
 
 
 def _backing_chain(qemu_img: str, image: Path, driver: str) -> list[_ChainedImage]:
@@ -52,19 +58,29 @@ def _backing_chain(qemu_img: str, image: Path, driver: str) -> list[_ChainedImag
         info = _query(qemu_img, "info", current, driver)
         details = info.get("format-specific", {}).get("data", {})
         backing = info.get("full-backing-filename") or info.get("backing-filename")
-        extents = [extent["filename"] for extent in details.get("extents", ())]
-        data_files = list(filter(None, [details.get("data-file"), *extents]))
-        for name in filter(None, [backing, *data_files]):
+        data_files = _data_files(details)
+        for name in filter(None, [backing, *(name for _, name in data_files)]):
             linked = Path(name)  # QEMU reports absolute paths; anything else is a URL or relative to the current folder
             if linked != image.absolute() and not (linked.is_absolute() and linked.resolve().is_relative_to(folder)):
                 remedy = "if you trust the image, merge it first with `qemu-img convert`"
                 raise Failure(Exit.REFUSED, f"{image} refers to {name}, which is outside its folder", remedy)
-        chain.append(_ChainedImage(current, info["format"], tuple(map(Path, data_files)) or (current,)))
+        files = tuple((first, Path(name)) for first, name in data_files)
+        chain.append(_ChainedImage(current, info["format"], files or ((0, current),)))
         if not backing:
             return chain
         current = Path(backing)
         driver = info.get("backing-filename-format", "")
     raise Failure(Exit.REFUSED, f"{image} has more than {MAX_CHAIN} backing files", "merge it with `qemu-img convert`")
+
+
+def _data_files(details: dict[str, Any]) -> list[tuple[int, str]]:
+    """Return a QCOW2 image's external data file or a VMDK's extents, each with the first byte that it holds."""
+    files = [(0, details["data-file"])] if "data-file" in details else []
+    first = 0
+    for extent in details.get("extents", ()):
+        files.append((first, extent["filename"]))
+        first += extent["virtual-size"]
+    return files
 
 
 def _query(qemu_img: str, action: str, file: Path, driver: str) -> Any:

@@ -84,6 +84,20 @@ def test_truncated_image_is_refused(tmp_path: Path, driver: str, lost: int) -> N
 
 
 @pytest.mark.system
+def test_split_vmdk_with_one_truncated_extent_is_refused(tmp_path: Path) -> None:
+    first, second, file = tmp_path / "one.bin", tmp_path / "two.bin", tmp_path / "disk.vmdk"
+    data = scattered(first, 2 * MIB) + scattered(second, MIB)
+    file.write_text(
+        '# Disk DescriptorFile\nversion=1\nCID=fffffffe\nparentCID=ffffffff\ncreateType="twoGbMaxExtentFlat"\n'
+        'RW 4096 FLAT "one.bin" 0\nRW 2048 FLAT "two.bin" 0\n'
+    )
+    assert contents(file) == data
+    os.truncate(second, MIB // 2)
+    with pytest.raises(Failure, match=r"two\.bin is truncated"):
+        contents(file)
+
+
+@pytest.mark.system
 @pytest.mark.parametrize(
     ("driver", "options"),
     [
