@@ -60,7 +60,7 @@ def tie(die_with_parent: int | None, parent_fd: int | None = None) -> None:
         os.set_inheritable(parent_fd, False)
         threading.Thread(target=_exit_at_eof, args=(parent_fd,), name="parent watch", daemon=True).start()
     if die_with_parent is not None:
-        if not system.request_death_signal():
+        if not system.request_death_signal(signal.SIGKILL):
             threading.Thread(target=_exit_as_orphan, args=(die_with_parent,), name="parent watch", daemon=True).start()
         if os.getppid() != die_with_parent:  # checked after the request, to avoid a race
             os._exit(ORPHAN_EXIT_STATUS)

@@ -6,7 +6,6 @@ import contextlib
 import ctypes
 import functools
 import os
-import signal
 import sys
 from pathlib import Path
 from typing import Final
@@ -43,14 +42,14 @@ def boot_id() -> str:
     return ""
 
 
-def request_death_signal() -> bool:
-    """Ask the kernel for SIGKILL when the parent thread ends. Return False if this system has no such call.
+def request_death_signal(number: int) -> bool:
+    """Ask the kernel for a signal when the parent thread ends. Return False if this system has no such call.
 
     The request survives exec, but not a change of user (prctl(2)). Raises OSError if the kernel refuses it.
     """
     if not is_linux():
         return False
-    if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, int(signal.SIGKILL), 0, 0, 0) != 0:
+    if ctypes.CDLL(None, use_errno=True).prctl(_PR_SET_PDEATHSIG, int(number), 0, 0, 0) != 0:
         error = ctypes.get_errno()
         raise OSError(error, f"prctl(PR_SET_PDEATHSIG): {os.strerror(error)}")
     return True

@@ -73,6 +73,7 @@ def test_next_lab_shares_only_the_server_and_its_fork_server(pool: ProcessPool) 
     with start(pool) as second:
         assert server_of(second) == server
         assert processes & set(server.children()) == {fork_server}
+        assert not state.exists()  # a late `hvc kill --state` must not find this lab
         assert second.status().healthy
         assert second.facts(kind=["NODE_PAUSED"]) == []
         with pytest.raises(RefusedError, match="1116"):
@@ -111,12 +112,11 @@ def test_changed_environment_replaces_the_idle_server(pool: ProcessPool, monkeyp
         assert not old.is_running()
 
 
-def test_dead_fork_server_and_dead_server_are_replaced(
-    pool: ProcessPool, monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory
-) -> None:
-    monkeypatch.setenv("TMPDIR", str(tmp_path_factory.mktemp("killed")))  # a killed server leaves its folder
+def test_dead_fork_server_and_dead_server_are_replaced(pool: ProcessPool) -> None:
     with start(pool) as lab:
         server = server_of(lab)
+        assert lab.state_dir is not None
+        folder = lab.state_dir.parent
     (fork_server,) = server.children()
     fork_server.kill()
     wait_for_exit(fork_server)
@@ -128,9 +128,10 @@ def test_dead_fork_server_and_dead_server_are_replaced(
     with start(pool) as lab:
         assert lab.status().healthy
     wait_for_exit(replacement)
+    assert not folder.exists()
 
 
-@pytest.mark.parametrize("fixtures", ["cluster", ""], ids=["during a lab", "between labs"])
+@pytest.mark.parametrize("fixtures", ["cluster", ""], ids=["during a lab with a frozen server", "between labs"])
 def test_killed_pytest_leaves_no_process_and_no_file(fixtures: str, tmp_path: Path) -> None:
     (tmp_path / "test_waiting.py").write_text(WAITING_TESTS.format(fixtures=fixtures))
     with subprocess.Popen(
@@ -147,6 +148,8 @@ def test_killed_pytest_leaves_no_process_and_no_file(fixtures: str, tmp_path: Pa
         (server,) = psutil.Process(tests.pid).children()
         descendants = server.children(recursive=True)
         (folder,) = tmp_path.glob("hvcluster-*")
+        if fixtures:
+            server.suspend()
         tests.kill()
     wait_for_exit(server, *descendants)
     assert not folder.exists()

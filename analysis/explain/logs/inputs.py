@@ -14,7 +14,6 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from dataclasses import dataclass
 from functools import partial
-from importlib.util import find_spec
 from itertools import chain
 from pathlib import Path, PureWindowsPath
 from typing import IO, Final, TypeVar
@@ -24,6 +23,7 @@ from model.errors import Exit, Failure
 from . import event_text, event_xml, exported_events, read_log
 from .dates import DateOrder
 from .exported_events import Export
+from .libraries import is_usable
 from .period import ALWAYS, Period
 from .records import Log, common_zone
 
@@ -208,7 +208,7 @@ def read(
         if begin.startswith(ZIP_MAGIC):
             raise Failure(Exit.REFUSED, f"{source.label} is an archive within an archive or a pipe", "unpack it first")
         if begin.startswith(event_xml.EVTX_MAGIC):
-            if not find_spec("evtx"):
+            if not is_usable("evtx"):
                 remedy = "save the events as XML, or reinstall from the source folder: pip install '.[explain]'"
                 raise Failure(Exit.REFUSED, f"{source.label} is an .evtx file, which needs the explain extra", remedy)
             return _logs(source, event_xml.read_evtx(_whole(source, begin, chunks)), order, period)

@@ -7,9 +7,10 @@ from __future__ import annotations
 
 import re
 from collections.abc import Callable, Iterable, Sequence
-from importlib.util import find_spec
 from itertools import groupby
 from typing import Generic, TypeAlias, TypeVar
+
+from .libraries import is_usable
 
 _Item = TypeVar("_Item")
 BlockSearch: TypeAlias = Callable[[bytes], list[tuple[int, int, int]]]
@@ -22,7 +23,7 @@ class PhraseIndex(Generic[_Item]):
     def __init__(self, items: Iterable[tuple[str, _Item]]) -> None:
         self._phrases, self._items = zip(*items, strict=True)
         self._searcher = None
-        if find_spec("ahocorasick_rs"):
+        if is_usable("ahocorasick_rs"):
             from ahocorasick_rs import AhoCorasick
 
             self._searcher = AhoCorasick(self._phrases)
@@ -37,7 +38,7 @@ class PhraseIndex(Generic[_Item]):
 
 def block_search(phrases: Sequence[bytes]) -> BlockSearch:
     """Return a search whose matches do not overlap. The leftmost wins, then the longest, then the first given."""
-    if find_spec("ahocorasick_rs"):
+    if is_usable("ahocorasick_rs"):
         from ahocorasick_rs import BytesAhoCorasick, Implementation, MatchKind
 
         return BytesAhoCorasick(phrases, MatchKind.LeftmostLongest, Implementation.DFA).find_matches_as_indexes

@@ -10,6 +10,7 @@ import shutil
 import subprocess
 import sys
 import tempfile
+import warnings
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, Final
@@ -48,6 +49,7 @@ class _ServeProcess:
     def __init__(self, invocation: _Invocation, file: str) -> None:
         self.invocation = invocation
         self._stderr = tempfile.TemporaryFile("a+b", buffering=0)  # noqa: SIM115 - see `close`
+        self._folder: str | None = None
         self._process = subprocess.Popen(
             [*invocation.command, file],
             bufsize=0,
@@ -77,7 +79,9 @@ class _ServeProcess:
             status = self._process.wait()
             self._stderr.seek(0)
             raise _start_error(self._stderr.read().decode(errors="replace"), status)
-        return Path(json.loads(line)["state"])
+        reply = json.loads(line)
+        self._folder = reply.get("folder")  # an older hvc does not say
+        return Path(reply["state"])
 
     def make_idle(self) -> bool:
         """Delete the lab, if there is one. Return False if the process has exited, or is killed for not replying."""
@@ -87,6 +91,7 @@ class _ServeProcess:
             if selector.select(STOP_TIMEOUT_S):
                 return bool(self._replies.readline())
         self._process.kill()
+        warnings.warn(f"`hvc serve` did not reply within {STOP_TIMEOUT_S:g} s, so it was killed", stacklevel=1)
         return False
 
     def close(self) -> None:
@@ -99,6 +104,8 @@ class _ServeProcess:
             self._process.wait()
         self._replies.close()
         self._stderr.close()
+        if self._folder is not None:  # a killed process has not deleted it
+            shutil.rmtree(self._folder, ignore_errors=True)
 
 
 class ProcessPool:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import json
+import signal
 import sys
 import tempfile
 import threading
@@ -25,7 +26,7 @@ from model.values import Value
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import LabDir, remove_tree
 from orchestrator.waiting import reporting
-from runtime.process import logs, loop, ports
+from runtime.process import logs, loop, ports, system
 
 from .lab_files import DEFAULT_LAB, print_not_emulated, read_trusted_lab
 from .setup import print_progress
@@ -48,7 +49,7 @@ def serve(file: Path, port: int, reuse: bool, timeout: float | None, trust: bool
 
     Once the lab is healthy, one line of JSON on standard output gives the API's URL and the state directory, whose
     api.json has the token. When the parent program closes the pipe or is killed, the lab's processes are stopped and
-    its files are deleted.
+    its files are deleted. If this command is killed instead, the parent should delete `folder`.
 
     With --reuse, the input line {"file": "next.toml"} deletes the lab and starts a new one without loading the program
     again. {"file": null} only deletes it, and its reply has null values. Wait for each reply before the next request.
@@ -56,10 +57,11 @@ def serve(file: Path, port: int, reuse: bool, timeout: float | None, trust: bool
 
     \b
     hvc serve lab.toml
-    {"api": "http://127.0.0.1:40123/api/v1", "state": "..."}
+    {"api": "http://127.0.0.1:40123/api/v1", "state": "...", "folder": "..."}
     """
     require_extra("api")
     logs.configure("serve", level="warning")
+    system.request_death_signal(signal.SIGCONT)  # a frozen process would not notice that its input has closed
     with (
         tempfile.TemporaryDirectory(prefix="hvcluster-", ignore_cleanup_errors=True) as folder,
         contextlib.closing(_LabServer(Path(folder, "state"), port, timeout)) as server,
@@ -76,16 +78,25 @@ def serve(file: Path, port: int, reuse: bool, timeout: float | None, trust: bool
 
 
 class _LabServer:
-    """Runs one lab at a time in the state directory `home`, and keeps the loaded program between labs."""
+    """Runs one lab at a time in the state directory `home`, and keeps the loaded program between labs.
+
+    That program has the path of `home` in its environment. So the parent gets a new link to it for each lab, and a late
+    command for one lab cannot act on the next.
+    """
 
     def __init__(self, home: Path, port: int, timeout: float | None) -> None:
         from orchestrator.launch.preloader import Preloader
 
         self._home = home
+        self._labs = 0
         self._port = port
         self._timeout = timeout
         self._preloader = Preloader()
         self._applications: ApplicationSeries | None = None
+
+    @property
+    def _link(self) -> Path:
+        return self._home.with_name(f"lab-{self._labs}")
 
     async def run(self, lab: Lab) -> None:
         """Run a lab and its API until cancelled. Raises Failure if it does not start."""
@@ -95,6 +106,8 @@ class _LabServer:
 
         print_not_emulated(lab)
         self._home.mkdir(mode=0o700)
+        self._labs += 1
+        self._link.symlink_to(self._home)
         directory = LabDir(self._home / lab.name)
         loading = asyncio.create_task(asyncio.to_thread(_import_api))
         async with launcher.tied(lab, directory, progress=print_progress, preloader=self._preloader) as driver:
@@ -119,12 +132,14 @@ class _LabServer:
                 record = access.record(address)
                 record.save(self._home / "api.json")
                 stack.enter_context(published(record))
-                click.echo(json.dumps({"api": f"{address}api/v1", "state": str(self._home)}))
+                reply = {"api": f"{address}api/v1", "state": str(self._link), "folder": str(self._home.parent)}
+                click.echo(json.dumps(reply))
 
             await service.serve(application, ports.LOOPBACK, self._port, ready, tls=access.tls)
 
     def delete_files(self) -> None:
         """Delete the state directory of the last lab. Raises OSError."""
+        self._link.unlink(missing_ok=True)
         remove_tree(self._home)
 
     def close(self) -> None:
@@ -138,7 +153,7 @@ def _import_api() -> None:
 
 async def _idle() -> None:
     """Report that there is no lab, and wait until cancelled."""
-    click.echo(json.dumps({"api": None, "state": None}))
+    click.echo(json.dumps({"api": None, "state": None, "folder": None}))
     await asyncio.Event().wait()
 
 

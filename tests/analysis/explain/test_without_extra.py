@@ -32,10 +32,15 @@ def test_fallback_finds_the_same_phrases_as_the_library(phrases: list[str], text
         assert search() == expected
 
 
+@pytest.mark.parametrize("library", ["missing", "broken"])
 def test_evtx_file_is_refused_with_the_install_command(
-    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+    library: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
     monkeypatch.setitem(sys.modules, "evtx", None)
+    if library == "broken":
+        monkeypatch.delitem(sys.modules, "evtx")
+        (tmp_path / "evtx.py").write_text("raise ImportError('a shared library is missing')")
+        monkeypatch.syspath_prepend(tmp_path)
     file = tmp_path / "System.evtx"
     file.write_bytes(EVTX_MAGIC)
     assert cli.run(["explain", str(file)]) == Exit.REFUSED
