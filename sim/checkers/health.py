@@ -9,6 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from model.cluster.vocabulary import US_PER_S
+from model.links.table import LinkKind
 from model.status import health, served
 from sim.world.vm import ClientCheck
 
@@ -32,6 +33,8 @@ class HealthChecker:
         names = [group.name for group in world.definition.groups if self._is_overdue(group.name)]
         if not names:
             return
+        if world.shaper.is_erratic(LinkKind.NETWORK):
+            return  # the check may be lucky while the write beside it is late, and both are right
         for name in names:
             world.clients.write(name)  # the VM may have recovered since the client last tried
         world.after(served.CHECK_TIMEOUT_US, self._compare, names, world.clients.check(names))

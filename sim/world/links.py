@@ -11,6 +11,11 @@ from model.links.table import LinkKind, LinkShaper
 class SimulatedLinks(LinkShaper):
     """Also tells the checkers how much time the impairments can cost."""
 
+    def is_erratic(self, kind: LinkKind) -> bool:
+        """Return True if two messages that cross such a link together can take different times."""
+        impairments = (rule.impairment for rule in self.rules if rule.kind is kind)
+        return any(link is not None and (link.jitter_us or link.loss) for link in impairments)
+
     def worst_delay_us(self, *kinds: LinkKind, node: NodeId | None = None) -> float:
         """Return the most that a round trip on these links can be delayed, at one node or any. It may be infinite."""
         worst = {"out": 0, "in": 0}

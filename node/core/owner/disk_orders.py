@@ -127,6 +127,8 @@ class DiskOrders:
     def _can_take(self, run: Run, order: DiskOrder) -> bool:
         if run.phase not in (Phase.RUNNING, Phase.DISKS_ONLY) or not run.found or run.group in self.jobs:
             return False
+        if run.report.stopped:  # the move is complete only once the next instance has confirmed the new anchor
+            return False
         if self._database().virtual.user(run.group).fencing_token != run.fencing_token:
             return False
         return run.report.order != order.id and not self._is_migrating(run.group) and not self._awaits_volume(run)

@@ -116,8 +116,10 @@ class Volumes:
         if layout.version == self._layout_version:
             return
         self._layout_version = layout.version
-        self._removed |= self._volumes
         names = {volume.lun: volume.name for volume in sorted(layout.volumes, key=lambda volume: volume.lun)}
+        for lun in names.keys() & self._removed.keys():
+            self._removed[lun].fresh.clear()  # nothing has watched its registrations while it was away
+        self._removed |= self._volumes
         self._volumes = {lun: self._removed.pop(lun, _Volume(name)) for lun, name in names.items()}
         for lun, name in names.items():
             self._volumes[lun].name = name
