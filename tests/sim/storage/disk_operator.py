@@ -24,9 +24,9 @@ from tests.sim.lab import owners, wait
 class Operator:
     """A running lab of three nodes in which D1 runs on HyperV-1 and receives 20 writes a second."""
 
-    def __init__(self, volumes: int = 0, volume_kib: int = 0, *, real: bool = False) -> None:
+    def __init__(self, volumes: int = 0, volume_kib: int = 0, *, real: bool = False, aptpl: bool = True) -> None:
         plan = Plan(3, 1, False, 2, profile="ws2012r2", volumes=volumes, on_volumes=volumes, volume_kib=volume_kib)
-        plan = replace(plan, real_vms=int(real))
+        plan = replace(plan, real_vms=int(real), aptpl=aptpl)
         self.world = CheckedWorld(plan.definition(), 3, append_every_us=50_000)
         self.faults = FaultInjector(self.world)
         self.world.start()

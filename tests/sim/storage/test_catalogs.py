@@ -7,12 +7,13 @@ import pytest
 from model import operations as op
 from model.cluster.identity import vhd_path
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT
-from model.scenario.faults import CutArray, KillAll, KillProcess, RepairAll, StartForced
+from model.scenario.faults import CutArray, CutArrayPower, KillAll, KillProcess, RepairAll, StartForced
 from model.storage.catalog_format import LABEL_LBA, read_lun
 from model.storage.disk_format import SLOTS
 from model.storage.layers import LayerTree
 from node.core.database.database import Database
 from node.core.owner.groups import Groups
+from node.core.owner.volumes import Volumes
 from node.core.requests.catalogs import NOT_RECORDED
 from tests.sim.lab import wait
 from tests.sim.regressions import fails_with
@@ -47,6 +48,17 @@ def test_volume_leaves_and_returns_with_its_vm() -> None:
     lab.perform(op.AddVolume(str(lun)))
     assert [vm.name for vm in database_of(lab).virtual.unregistered] == ["D1"]
     lab.perform(op.AddVm("D1", "C:/ClusterStorage/Volume1/D1/D1.vhd"), op.RestoreCheckpoint("D1", "kept"))
+    assert_serves(lab)
+
+
+@fails_with(Volumes, "_follow_layout", "self._removed[lun].fresh.clear()", "pass")
+def test_volume_that_returns_is_reserved_again_if_the_array_has_forgotten_its_keys() -> None:
+    lab = Operator(volumes=1, aptpl=False)
+    lun = database_of(lab).volumes["Volume1"].lun
+    lab.perform(op.Offline("D1"), op.RemoveVolume("Volume1"))
+    lab.do(CutArrayPower(), seconds=1)
+    lab.do(RepairAll(), seconds=10)
+    lab.perform(op.AddVolume(str(lun)), op.RegisterVm("D1", start=True))
     assert_serves(lab)
 
 

@@ -11,8 +11,12 @@ from model.scenario.actions import Action, Submit
 from model.scenario.faults import LEADER, OWNER_OF, CutArray, CutArrayPower, HideLun, KillProcess, RepairAll
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.location import OrderState
+from node.core.interface.disk_tasks import DiskNews
+from node.core.owner.disk_orders import DiskOrders
+from node.core.owner.group_run import Run
 from tests.conftest import amount
 from tests.sim.lab import wait
+from tests.sim.regressions import fails_with
 from tests.sim.storage.disk_operator import Operator
 from tests.sim.storage.layouts import BLOCKS, SPARE, assert_serves, database_of, latest_move, whole_disks
 
@@ -79,6 +83,26 @@ def test_another_owner_ends_the_migration_of_a_dead_node() -> None:
     group = database_of(lab).groups["D1"]
     assert (group.definition.disk.lun, group.is_off) == (SPARE, True)
     start_and_check(lab)
+
+
+@fails_with(DiskOrders, "_can_take", "if run.report.stopped:", "if False:")
+def test_move_ends_only_after_its_new_anchor_is_confirmed() -> None:
+    """The owner dies at the switch. The database changes just as the next instance finds the old anchor."""
+    handle_news = DiskOrders.handle_news
+
+    def reconcile_after_news(orders: DiskOrders, run: Run, news: DiskNews) -> None:
+        handle_news(orders, run, news)
+        orders.reconcile(orders._out.now)
+
+    lab = with_vm_off()
+    lab.submit(op.MoveStorage("D1", str(SPARE)))
+    lab.run_until(lambda: lab.disk().anchor[0] == SPARE)
+    lab.do(KillProcess("HyperV-1"), seconds=15)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(DiskOrders, "handle_news", reconcile_after_news)
+        lab.submit(op.Move("D1"))
+        lab.run_until(lambda: latest_move(lab).state is OrderState.COMPLETED)
+    assert whole_disks(lab, (OWN, SPARE)) == [SPARE]
 
 
 @pytest.mark.parametrize("lun", [OWN, SPARE])
