@@ -90,6 +90,8 @@ class FaultPlayer:
         """Check that a repaired lab creates a working cluster, or says that it has one. Raises InvariantViolation."""
         world = self.world
         injector = self._injector
+        while any(path.held for machine in world.machines.values() for path in machine.links.values()):
+            world.run_for(US_PER_S)  # a repair does not end the stall of a path
         world.run_for(DETECTION_MARGIN_US)  # an idle lab counts as recovered before its paths are up
         limit = world.now + timeout_us
         while (injector.requests.unfinished or world.checker.problems()) and world.now < limit:
