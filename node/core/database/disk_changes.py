@@ -185,13 +185,13 @@ class DiskChanges:
         file = f"<deleted {disk.id}>"  # no valid path, so the old one is free at once
         token = self._disks.next_token(user.fencing_token)
         self.add_stand_in(replace(disk, serial=disk.id, file=file), user.owner, token)
-        moves = []  # only the end of an open move tells which place has the data
+        orders = []  # only the end of an open order tells whether the disk has taken the places that it reserves
         for order in use.orders:
             parts = tuple(replace(part, file=file) for part in order.parts if part.disk == disk.id)
-            if order.kind is OrderKind.MOVE and order.state.active and parts:
-                moves.append(replace(order, parts=parts, offline=NO_TOKEN))
+            if order.state.active and any(part.target is not None or part.layers for part in parts):
+                orders.append(replace(order, parts=parts, taking=None, offline=NO_TOKEN))
         memory = use.memory if disk.id == user.definition.disk.id else None
-        self._virtual.uses[stand_in_name(disk)] = DiskUse(orders=tuple(moves), memory=memory, deleted=True)
+        self._virtual.uses[stand_in_name(disk)] = DiskUse(orders=tuple(orders), memory=memory, deleted=True)
 
     def _adopt(self, disk: VirtualDisk, vm: str) -> None:
         """Remove the stand-in of a disk that a VM takes with its checkpoints. The VM needs a new token afterwards."""

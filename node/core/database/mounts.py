@@ -167,6 +167,8 @@ class Mounts:
                 self._keep_vm(user, vm, disks)
             else:
                 self._changes.unlist(user)
+        for vm in vms.values():
+            _drop_removed_checkpoints(vm, disks)
         for listed in disks.values():
             self._add_detached(listed)
 
@@ -237,6 +239,16 @@ def _common_checkpoints(disks: Sequence[ListedDisk]) -> CheckpointTree:
         expected = {checkpoint.id for checkpoint in tree.checkpoints if listed.entry.disk.id in checkpoint.disks}
         tree = tree.without(expected.difference(listed.entry.checkpoints.ids))
     return tree
+
+
+def _drop_removed_checkpoints(vm: Role, disks: dict[int, ListedDisk]) -> None:
+    """Make the disks of an unregistered VM agree, or a removed checkpoint would return with only some of them."""
+    present = [disks[disk.id] for disk in vm.disks if disk.id in disks]
+    kept = _common_checkpoints(present).ids
+    for listed in present:
+        checkpoints = listed.entry.checkpoints
+        entry = replace(listed.entry, checkpoints=checkpoints.without(set(checkpoints.ids).difference(kept)))
+        disks[entry.disk.id] = replace(listed, entry=entry)
 
 
 def _measured(listed: ListedDisk) -> VirtualDisk:

@@ -12,6 +12,7 @@ from model.storage.catalog_format import LABEL_LBA, read_lun
 from model.storage.disk_format import SLOTS
 from model.storage.layers import LayerTree
 from node.core.database.database import Database
+from node.core.database.disk_changes import DiskChanges
 from node.core.owner.groups import Groups
 from node.core.owner.volumes import Volumes
 from node.core.requests.catalogs import NOT_RECORDED
@@ -37,6 +38,22 @@ def test_removed_vm_is_erased_and_unlisted_when_the_reply_arrives(volumes: int) 
     assert contents is not None
     assert not contents.disks
     assert not any(map(stored.medium.used, data))
+
+
+@fails_with(DiskChanges, "_delete", " or part.layers", "")
+def test_vm_that_is_removed_during_a_checkpoint_keeps_the_new_extent_until_it_is_erased() -> None:
+    lab = Operator(volumes=1)
+    lab.submit(op.TakeCheckpoint("D1"))
+    lab.run_until(lambda: (stored := lab.disk().stored) is not None and len(stored.tree.layers) == 2)
+    stored = lab.disk().stored
+    assert stored is not None
+    lab.do(KillProcess("HyperV-1"))
+    lab.world.array.mask(stored.tree.lun)
+    lab.submit(op.RemoveVm("D1", force=True), seconds=15, retry=True)
+    places = [place.extent for _, place in database_of(lab).disks.occupied(stored.tree.lun)]
+    assert stored.tree.leaf in {extent.first for extent in places if extent is not None}
+    lab.do(RepairAll(), seconds=120)
+    assert not list(database_of(lab).virtual.users())
 
 
 def test_volume_leaves_and_returns_with_its_vm() -> None:
@@ -151,8 +168,13 @@ def test_new_vm_writes_nothing_until_its_volume_lists_it() -> None:
     assert lab.world.checker.records("Web")
 
 
-def test_checkpoint_whose_removal_only_one_of_its_luns_has_recorded_stays_removed() -> None:
+@pytest.mark.parametrize("awaits_registration", [False, True])
+def test_checkpoint_whose_removal_only_one_of_its_luns_has_recorded_stays_removed(awaits_registration: bool) -> None:
     lab = Operator(volumes=1)
+    if awaits_registration:  # HyperV-3 knows the VM only under another name
+        lab.perform(op.Offline("D1"), op.RenameVm("D1", "Old"))
+        lab.do(KillProcess("HyperV-3"), seconds=15)
+        lab.perform(op.RenameVm("Old", "D1"), op.Online("D1"))
     lab.perform(op.AddVhd(str(SPARE), "4 MiB"))
     (disk,) = lab.world.definition.detached_disks
     drive = {"ControllerType": "SCSI", "Path": vhd_path(lab.world.definition, disk)}
@@ -162,7 +184,9 @@ def test_checkpoint_whose_removal_only_one_of_its_luns_has_recorded_stays_remove
     lab.run_until(lambda: [state.lun for state in database_of(lab).catalogs.lagging("D1")] == [SPARE])
     lab.do(KillAll(), seconds=1)
     lab.world.array.mask(SPARE, masked=False)
-    lab.do(StartForced("HyperV-1"), seconds=20)
+    lab.do(StartForced("HyperV-3" if awaits_registration else "HyperV-1"), seconds=20)
+    if awaits_registration:
+        lab.perform(op.RegisterVm("D1", start=True))
     assert not database_of(lab).virtual.checkpoints("D1").checkpoints
     lab.do(RepairAll(), seconds=20)
     assert_serves(lab)
