@@ -82,7 +82,12 @@ class RequestChecker:
     def answered(self, leader: NodeProcess, message: Forwarded) -> None:
         """Check that a leader sends a result only once it has applied the request's record."""
         is_result = message.request in self._requests and message.outcome.code not in _NOT_RESULTS
-        if is_result and message.request not in leader.core.replica.database.requests.records:
+        decided = leader.core.replica.database.requests
+        if not is_result or message.request in decided.records:
+            return
+        committed = (replay.records.get(message.request) for replay in self._replays.values())
+        was_discarded = any(record is not None and record.index <= decided.discarded for record in committed)
+        if not was_discarded:  # the record of a long operation may make room for later ones just as it ends
             raise self._violation(f"a result was sent without a record: {message.request}, {message.outcome.text!r}")
 
     def replied(self, node: NodeId, reply: Reply) -> None:
