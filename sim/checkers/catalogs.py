@@ -89,6 +89,8 @@ class CatalogChecker:
         if isinstance(commands[0], EndMount) and not database.catalogs.needs_mount:
             self._counts["mounts"] = self._counts.get("mounts", 0) + 1
             fates = dict.fromkeys(after, True)  # including those whose deletion no LUN had recorded
+        elif isinstance(commands[0], EndMount):  # a LUN that is mounted later may show that a checkpoint is incomplete
+            fates = {version: True for version in added if version.checkpoint == CURRENT}
         if any(isinstance(command, DropGroup | DropVhd | DropCheckpoints | ChangeVm) for command in commands):
             fates |= dict.fromkeys(before.keys() - after.keys(), False)
         for version, exists in fates.items():

@@ -58,7 +58,7 @@ class DiskReports:
         order = virtual.open_order(name)
         if order is not None and report.outcome is not None and virtual.ends_order(report):
             self._end(virtual.user(name), replace(order, state=report.outcome, reason=report.reason))
-        virtual.drop_unpinned_checkpoints(virtual.user(name).definition)
+        virtual.drop_unpinned_checkpoints(name, virtual.user(name).definition.disks)
         if report.stopped:
             self._stop(virtual.user(name), report.reason)
 

@@ -168,9 +168,15 @@ class Mounts:
             else:
                 self._changes.unlist(user)
         for vm in vms.values():
-            _drop_removed_checkpoints(vm, disks)
+            _drop_removed_checkpoints(self._mounted_disks(vm, disks), disks)
         for listed in disks.values():
             self._add_detached(listed)
+
+    def _mounted_disks(self, vm: Role, disks: dict[int, ListedDisk]) -> list[ListedDisk]:
+        """Return a VM's disks on mounted LUNs. The others may have checkpoints that this database has missed."""
+        unmounted = {state.lun for state in self._catalogs.unmounted}
+        present = (disks[disk.id] for disk in vm.disks if disk.id in disks)
+        return [listed for listed in present if listed.entry.disk.lun not in unmounted]
 
     def _remember(self, listed: ListedDisk) -> None:
         disk = listed.entry.disk
@@ -189,7 +195,8 @@ class Mounts:
             role = replace(role, vm=replace(vm.vm, network=old.vm.network))  # the switch was lost with the database
         unchanged = {as_listed(disk, old.name): disk for disk in old.disks}
         memory = unused[vm.disk.id].entry.memory
-        checkpoints = _common_checkpoints([unused[disk.id] for disk in vm.disks if disk.id in unused])
+        mounted = self._mounted_disks(vm, unused)
+        checkpoints = _common_checkpoints(mounted)
         disks = []
         for wanted in vm.disks:
             if (listed := unused.pop(wanted.id, None)) is not None:
@@ -203,7 +210,7 @@ class Mounts:
         self._virtual.uses[old.name] = replace(use, checkpoints=checkpoints, memory=memory, uncounted=grows)
         power = group.power if role.disk.id == old.disk.id else PowerState(discards=True)
         self._database.put(replace(group, definition=role, fencing_token=self._disks.next_token(), power=power))
-        self._virtual.drop_unpinned_checkpoints(role)
+        self._virtual.drop_unpinned_checkpoints(role.name, [listed.entry.disk for listed in mounted])
 
     def _networks(self) -> set[str]:
         used = (role.vm.network for role in self._database.definitions)
@@ -241,9 +248,8 @@ def _common_checkpoints(disks: Sequence[ListedDisk]) -> CheckpointTree:
     return tree
 
 
-def _drop_removed_checkpoints(vm: Role, disks: dict[int, ListedDisk]) -> None:
+def _drop_removed_checkpoints(present: Sequence[ListedDisk], disks: dict[int, ListedDisk]) -> None:
     """Make the disks of an unregistered VM agree, or a removed checkpoint would return with only some of them."""
-    present = [disks[disk.id] for disk in vm.disks if disk.id in disks]
     kept = _common_checkpoints(present).ids
     for listed in present:
         checkpoints = listed.entry.checkpoints

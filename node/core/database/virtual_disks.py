@@ -247,14 +247,14 @@ class VirtualDisks:
         used = _counted(disk, FoundDisk(tree), self.known.get(disk.id))
         self.remember(KnownDisk(FoundDisk(tree, used), NO_TOKEN))
 
-    def drop_unpinned_checkpoints(self, role: Role) -> None:
-        """Forget the checkpoints that one of their disks lacks: it was never taken there, or has been removed."""
-        checkpoints = self.checkpoints(role.name)
+    def drop_unpinned_checkpoints(self, name: str, disks: Iterable[VirtualDisk]) -> None:
+        """Forget the checkpoints that one of these disks lacks: it was never taken there, or has been removed."""
+        checkpoints = self.checkpoints(name)
         lost = []
-        for disk in role.disks:
+        for disk in disks:
             pins = self.tree(disk).pins
             lost += [old.id for old in checkpoints.checkpoints if disk.id in old.disks and old.id not in pins]
-        self.put_checkpoints(role.name, checkpoints.without(lost))
+        self.put_checkpoints(name, checkpoints.without(lost))
 
     def forget(self, disk: VirtualDisk) -> None:
         """Forget a deleted disk."""

@@ -23,6 +23,7 @@ from model.storage.layers import HEADER_BLOCKS
 from node.core.database.database import Group
 from node.core.database.mounts import Mounts
 from node.core.owner.mounting import Mounter
+from tests.sim.lab import wait
 from tests.sim.regressions import fails_with
 from tests.sim.storage.disk_operator import Operator
 from tests.sim.storage.layouts import BLOCKS, SPARE, assert_serves, database_of, whole_disks
@@ -205,3 +206,24 @@ def test_nothing_is_allocated_until_a_node_has_read_the_catalogs() -> None:
     lab.do(RepairAll(), seconds=20)
     lab.perform(op.AddVhd("Volume1", "1 MiB"))
     assert_serves(lab)
+
+
+@pytest.mark.parametrize("late", ["Volume1", "Volume2"])
+@pytest.mark.parametrize("renamed", [False, True])
+def test_missed_checkpoint_is_kept_although_one_of_its_luns_is_mounted_later(late: str, renamed: bool) -> None:
+    lab = Operator(volumes=2)
+    data = "C:/ClusterStorage/Volume2/data.vhdx"
+    lab.perform(op.AddVhd(data, "1 MiB"), op.AddDevice("D1", "HardDrive", {"Path": data, "ControllerType": "SCSI"}))
+    lun = database_of(lab).volumes[late].lun
+    leave_behind(lab).perform(op.TakeCheckpoint("D1", "missed"), op.PowerVm("D1", "turn-off"))
+    name = "New" if renamed else "D1"
+    lab.perform(op.RenameVm("D1", name))
+    lab.world.array.mask(lun)
+    force_old_database(lab)
+    lab.world.array.mask(lun, masked=False)
+    wait(lab.world, 30)
+    if renamed:
+        lab.perform(op.RegisterVm(name))
+    (checkpoint,) = database_of(lab).virtual.checkpoints(name).checkpoints
+    assert len(checkpoint.disks) == 2
+    lab.perform(op.RestoreCheckpoint(name, "missed"))
