@@ -12,7 +12,6 @@ Every step can be repeated, by this node or another.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
-from contextlib import suppress
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain
@@ -79,7 +78,7 @@ class Mounter:
         unmounted = catalogs.unmounted
         if catalogs.scans:
             wanted = [lun for lun in map(LunId, range(MAX_LUNS)) if not self._database().disks.was_volume(lun)]
-            return MountResult(discovered=(yield from self._discover(wanted)))
+            return MountResult(discovered=(yield from self._discover(wanted, set())))
         fenced: dict[LunId, _FencedLun] = {}
         problems: dict[LunId, str] = {}
         for state in unmounted:
@@ -88,13 +87,15 @@ class Mounter:
             except CatalogError as error:
                 problems[state.lun] = str(error)
         other_ends = {lun: self._other_ends(found) for lun, found in fenced.items()}
-        if discovered := (yield from self._discover(sorted(set().union(*other_ends.values())))):
+        unknown: set[LunId] = set()
+        if discovered := (yield from self._discover(sorted(set().union(*other_ends.values())), unknown)):
             return MountResult(discovered=discovered)
         yield from self._confirm_moves([found for found in fenced.values() if self._is_ours(found)])
         unread = set(problems)
         mounted = []
         for lun, found in fenced.items():
-            if awaited := other_ends[lun] & unread:
+            # A volume's next catalog drops its end of the move. That of an own LUN stays, and may be long out of date.
+            if awaited := other_ends[lun] & (unread | unknown if found.label.shared else unread):
                 problems[lun] = f"waits for LUN {min(awaited)}, because a disk was moving between them"
                 continue
             try:
@@ -110,18 +111,26 @@ class Mounter:
         """Return the LUNs that the anchors on a LUN name."""
         return {disk.tree.lun for disk in found.disks if disk.tree is not None and self._is_ours(found)}
 
-    def _discover(self, luns: Iterable[LunId]) -> Steps[tuple[MountedLun, ...]]:
-        """Return those of the LUNs that this lab has labelled, and that the database does not use."""
+    def _discover(self, luns: Iterable[LunId], unknown: set[LunId]) -> Steps[tuple[MountedLun, ...]]:
+        """Return those of the LUNs that this lab has labelled, and that the database does not use.
+
+        Add to `unknown` those that may still need a mount: they cannot be read, or are volumes that were just added.
+        """
         discovered = []
         for lun in luns:
             io = LunIo(lun, self._paths)
             label = None
             catalog = Catalog()
-            with suppress(CatalogError):  # the mount reports a damaged catalog
-                if lun not in self._database().catalogs.states:
+            state = self._database().catalogs.states.get(lun)
+            if state is not None and state.shared and state.mounted and not state.stored:
+                unknown.add(lun)
+            try:
+                if state is None:
                     label = Label.decode((yield from read_label(io)))
                 if label is not None:
                     catalog = yield from io.read_catalog(label)
+            except CatalogError:  # the mount reports a damaged catalog
+                unknown.add(lun)
             if label is None or (label.lab, label.lun) != (self._lab, lun):
                 continue
             if self._database().disks.lun_problem(lun, shared=label.shared) is None:

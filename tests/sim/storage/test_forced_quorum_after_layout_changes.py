@@ -19,10 +19,12 @@ from model.scenario.faults import (
     StartAll,
     StartForced,
 )
+from model.storage.disk_format import newest_slot
 from model.storage.layers import HEADER_BLOCKS
 from node.core.database.database import Group
 from node.core.database.mounts import Mounts
 from node.core.owner.mounting import Mounter
+from sim.faults.recoveries import loss_of_all_hosts
 from tests.sim.lab import wait
 from tests.sim.regressions import fails_with
 from tests.sim.storage.disk_operator import Operator
@@ -227,3 +229,33 @@ def test_missed_checkpoint_is_kept_although_one_of_its_luns_is_mounted_later(lat
     (checkpoint,) = database_of(lab).virtual.checkpoints(name).checkpoints
     assert len(checkpoint.disks) == 2
     lab.perform(op.RestoreCheckpoint(name, "missed"))
+
+
+@pytest.mark.parametrize("late", ["Volume1", "Volume2"])
+@pytest.mark.parametrize("trouble", ["unreadable", "unchecked"])
+def test_new_cluster_mounts_neither_end_of_an_unconfirmed_move_without_the_other(late: str, trouble: str) -> None:
+    lab = Operator(volumes=2)
+    luns = {name: volume.lun for name, volume in database_of(lab).volumes.items()}
+    late_lun = luns.pop(late)
+    (early_lun,) = luns.values()
+    disk = group(lab).definition.disk
+    source = lab.world.array.media[disk.lun]
+
+    def forwards() -> bool:
+        tree, _ = newest_slot(source.read(disk.anchor, HEADER_BLOCKS))
+        return tree is not None and tree.lun != disk.lun
+
+    lab.submit(op.MoveStorage("D1", "Volume2"))
+    lab.run_until(forwards)
+    for fault in loss_of_all_hosts(lab.world.definition):
+        lab.do(fault)
+    wait(lab.world, 2)
+    assert lab.send(op.NewCluster("Again", no_storage=True), 15, node="HyperV-1").ok
+    lab.world.array.mask(late_lun)
+    if trouble == "unchecked":
+        lab.submit(op.AddVolume(str(late_lun)), seconds=1)
+    lab.submit(op.AddVolume(str(early_lun)), seconds=10)
+    lab.world.array.mask(late_lun, masked=False)
+    wait(lab.world, 30)
+    lab.perform(op.RegisterVm("D1", start=True))
+    assert_serves(lab)
