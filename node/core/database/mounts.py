@@ -249,8 +249,15 @@ def _common_checkpoints(disks: Sequence[ListedDisk]) -> CheckpointTree:
 
 
 def _drop_removed_checkpoints(present: Sequence[ListedDisk], disks: dict[int, ListedDisk]) -> None:
-    """Make the disks of an unregistered VM agree, or a removed checkpoint would return with only some of them."""
-    kept = _common_checkpoints(present).ids
+    """Make the disks of an unregistered VM agree, or a removed checkpoint would return with only some of them.
+
+    The same goes for a checkpoint that was interrupted before every disk had committed it.
+    """
+    common = _common_checkpoints(present)
+    kept = set(common.ids)
+    for listed in present:
+        if listed.tree is not None:
+            kept -= set(common.of_disk(listed.entry.disk.id).ids).difference(listed.tree.pins)
     for listed in present:
         checkpoints = listed.entry.checkpoints
         entry = replace(listed.entry, checkpoints=checkpoints.without(set(checkpoints.ids).difference(kept)))

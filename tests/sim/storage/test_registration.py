@@ -13,11 +13,12 @@ from model.cluster.identity import vm_guid
 from model.cluster.vm import Vm
 from model.cluster.vocabulary import LunId
 from model.errors import Failure
-from model.scenario.faults import KillProcess, StartForced
+from model.scenario.faults import KillAll, KillProcess, RepairAll, StartForced
 from model.status.unregistered import unregistered_vms
 from model.values import replace
 from model.vms import real_settings, registration
 from tests.sim.storage.disk_operator import Operator
+from tests.sim.storage.layouts import assert_serves, database_of
 
 SYSTEM = r"C:\ClusterStorage\Volume1\D1\D1.vhd"
 DATA = r"C:\ClusterStorage\Volume1\data.vhdx"
@@ -147,3 +148,37 @@ def test_checkpoint_stays_on_the_first_disk_although_another_disk_has_lost_it() 
     lab.perform(op.AddVm("Other", DATA, start=False), op.RemoveVm("Other", keep_disks=True))
     lab.perform(op.RegisterVm("D1", start=True))
     assert "not restored" in lab.send(op.RestoreCheckpoint("D1", "monday"), 10).text
+
+
+def begin_missed_checkpoint() -> Operator:
+    """Return a lab that is taking a checkpoint of New, which has disks on two volumes and is unknown to HyperV-3."""
+    lab = Operator(2)
+    data = DATA.replace("Volume1", "Volume2")
+    lab.do(KillProcess("HyperV-3"), seconds=15)
+    lab.perform(op.PowerVm("D1", "turn-off"), op.RenameVm("D1", "New"), op.AddVhd(data, "1 MiB"))
+    lab.perform(op.AddDevice("New", "HardDrive", {"Path": data, "ControllerType": "SCSI"}), op.Online("New"))
+    lab.submit(op.TakeCheckpoint("New"))
+    return lab
+
+
+def pins(lab: Operator) -> int:
+    disks = lab.world.checker.sectors.disks.values()
+    return sum(len(disk.stored.tree.pins) for disk in disks if disk.stored is not None)
+
+
+def test_checkpoint_that_only_one_disk_has_committed_does_not_appear_with_the_registered_vm() -> None:
+    rehearsal = begin_missed_checkpoint()
+    rehearsal.run_until(lambda: pins(rehearsal) > 0)
+    lab = begin_missed_checkpoint()
+    lab.world.run_for(rehearsal.world.now - lab.world.now - 50)
+    lun = lab.world.definition.volumes[1].lun
+    lab.world.array.mask(lun)
+    lab.run_until(lambda: pins(lab) > 0)
+    lab.do(KillAll(), seconds=1)
+    assert pins(lab) == 1
+    lab.world.array.mask(lun, masked=False)
+    lab.do(StartForced("HyperV-3"), seconds=20)
+    lab.perform(op.RegisterVm("New", start=True))
+    assert not database_of(lab).virtual.checkpoints("New").checkpoints
+    lab.do(RepairAll(), seconds=20)
+    assert_serves(lab)
