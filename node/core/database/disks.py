@@ -107,6 +107,15 @@ class Disks:
             names += [name for source in order.sources if source.lun == lun]
         return list(dict.fromkeys(names))
 
+    def linked_by_orders(self, lun: LunId) -> list[LunId]:
+        """Return a LUN and those that open orders tie to it. Only their anchors together tell how the orders end."""
+        linked = [lun]
+        for known in linked:  # which grows
+            for name in filter(self._virtual.busy_with, self.users(known)):
+                luns = {location.lun for location in self._virtual.locations(self._virtual.user(name))}
+                linked.extend(sorted(luns.difference(linked)))
+        return linked
+
     def catalog(self, lun: LunId) -> Catalog:
         """Return what the catalog on a LUN must say."""
         entries: list[CatalogEntry] = []

@@ -7,7 +7,7 @@ other disk becomes a detached one, and keeps its checkpoints and its VM's config
 from __future__ import annotations
 
 from collections.abc import Container, Sequence
-from typing import Protocol
+from typing import Final, Protocol
 
 from model.cluster.definition import OBJECT_NAME, Role, VirtualDisk
 from model.cluster.force_epochs import epoch_of_fencing_token
@@ -36,6 +36,9 @@ from .disks import Disks
 from .records import CatalogState, DiskUse, Group, PowerState
 from .tables import Tables
 from .virtual_disks import VirtualDisks, stand_in_name
+
+OUTCOME_UNKNOWN: Final = "before its outcome was known"
+"""Ends the reason of an order that a mount has replaced. Its disks may have committed it."""
 
 
 def describe_replaced(lun: LunId) -> str:
@@ -67,7 +70,8 @@ class Mounts:
         """Apply a command, and return False if it had no effect."""
         match command:
             case RemountLun():
-                self._unmount([command.lun], f"LUN {command.lun} was mounted again")
+                reason = f"LUN {command.lun} was mounted again {OUTCOME_UNKNOWN}"
+                self._unmount(self._disks.linked_by_orders(command.lun), reason)
                 self._database.layout_changed()
             case BeginMount():
                 newest = max((user.fencing_token for user in self._virtual.users()), default=NO_TOKEN)
@@ -83,7 +87,7 @@ class Mounts:
 
     def quorum_forced(self) -> None:
         """Note that this database may have missed any change to any LUN."""
-        self._unmount(tuple(self._catalogs.states), "quorum was forced before its outcome was known")
+        self._unmount(tuple(self._catalogs.states), f"quorum was forced {OUTCOME_UNKNOWN}")
         self._catalogs.scans = True
         self._catalogs.mounter = NO_NODE
 

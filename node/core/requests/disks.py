@@ -234,7 +234,10 @@ def _add_disk(operation: op.AddDisk, cluster: Cluster) -> Decision:
 def _add_volume(operation: op.AddVolume, cluster: Cluster) -> Decision:
     database, lun, taken = cluster.database, lun_named(cluster, operation.disk), _taken_names(cluster.database)
     if database.disks.volume_on(lun) is not None and database.catalogs.problem(lun):
-        return _refuse_busy(cluster, lun) or done(f"the catalog of LUN {lun} is read again", RemountLun(lun))
+        for linked in database.disks.linked_by_orders(lun):
+            if (refusal := _refuse_busy(cluster, linked, ends_orders=True)) is not None:
+                return refusal
+        return done(f"the catalog of LUN {lun} is read again", RemountLun(lun))
     own_name = database.disks.definitions[lun].name if lun in database.disks.available else ""
     free_name = next(f"Volume{number}" for number in count(1) if f"volume{number}" not in taken)
     if _refuse_disk_name(database, lun, operation.former_name) is None:
@@ -247,7 +250,7 @@ def _add_volume(operation: op.AddVolume, cluster: Cluster) -> Decision:
     return done(f"LUN {lun} is the shared volume {name}", PutDisk(lun, name, op.blocks_of(operation.size)))
 
 
-def _refuse_busy(cluster: Cluster, lun: LunId) -> Decision | None:
+def _refuse_busy(cluster: Cluster, lun: LunId, *, ends_orders: bool) -> Decision | None:
     """Return a refusal if a VM runs on a volume. Raises Failure if one of its disks is held or being changed."""
     database = cluster.database
     for user in map(database.virtual.user, database.disks.users(lun)):
@@ -255,7 +258,7 @@ def _refuse_busy(cluster: Cluster, lun: LunId) -> Decision | None:
             text = f"{describe(database, lun)} holds {disk_of(database, user.name)}: {IN_USE}"
             return refused("in-use", f"{text}; stop that VM or move its storage first")
         require_not_held(cluster, user.name)
-        if not database.catalogs.problem(lun):
+        if not ends_orders:
             require_no_order(cluster, user.name)
     return None
 
@@ -267,7 +270,8 @@ def _refuse_used(cluster: Cluster, lun: LunId) -> Decision | None:
         if not database.disks.can_leave_with(user, lun):
             text = f"{describe(database, lun)} holds {disk_of(database, user.name)}: {IN_USE}"
             return refused("in-use", f"{text}; move its storage or remove it first")
-    if (refusal := _refuse_busy(cluster, lun)) is not None:
+    ends_orders = bool(database.catalogs.problem(lun)) and database.disks.linked_by_orders(lun) == [lun]
+    if (refusal := _refuse_busy(cluster, lun, ends_orders=ends_orders)) is not None:
         return refusal
     state = database.catalogs.states.get(lun)
     if state is not None and state.stored < state.revision and not state.problem and database.disks.users(lun):

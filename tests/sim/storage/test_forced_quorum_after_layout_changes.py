@@ -8,7 +8,7 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
-from model.cluster.vocabulary import OWN_LUN_ANCHOR, LunId
+from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_ANCHOR, LunId
 from model.scenario.faults import (
     CrashVm,
     CutArray,
@@ -19,6 +19,7 @@ from model.scenario.faults import (
     StartAll,
     StartForced,
 )
+from model.storage.catalog_format import LABEL_LBA
 from model.storage.disk_format import newest_slot
 from model.storage.layers import HEADER_BLOCKS
 from node.core.database.database import Group
@@ -59,6 +60,18 @@ def checkpoints(lab: Operator, vm: str) -> list[str]:
 
 def contents(lab: Operator, lun: LunId) -> dict[int, bytes]:
     return lab.world.array.media[lun].used(range(OWN_LUN_ANCHOR + 1, BLOCKS))  # all after the claim
+
+
+def move_until_source_forwards(lab: Operator) -> None:
+    disk = group(lab).definition.disk
+    source = lab.world.array.media[disk.lun]
+
+    def forwards() -> bool:
+        tree, _ = newest_slot(source.read(disk.anchor, HEADER_BLOCKS))
+        return tree is not None and tree.lun != disk.lun
+
+    lab.submit(op.MoveStorage("D1", "Volume2"))
+    lab.run_until(forwards)
 
 
 def test_vm_does_not_start_on_an_abandoned_copy() -> None:
@@ -238,15 +251,7 @@ def test_new_cluster_mounts_neither_end_of_an_unconfirmed_move_without_the_other
     luns = {name: volume.lun for name, volume in database_of(lab).volumes.items()}
     late_lun = luns.pop(late)
     (early_lun,) = luns.values()
-    disk = group(lab).definition.disk
-    source = lab.world.array.media[disk.lun]
-
-    def forwards() -> bool:
-        tree, _ = newest_slot(source.read(disk.anchor, HEADER_BLOCKS))
-        return tree is not None and tree.lun != disk.lun
-
-    lab.submit(op.MoveStorage("D1", "Volume2"))
-    lab.run_until(forwards)
+    move_until_source_forwards(lab)
     for fault in loss_of_all_hosts(lab.world.definition):
         lab.do(fault)
     wait(lab.world, 2)
@@ -258,4 +263,28 @@ def test_new_cluster_mounts_neither_end_of_an_unconfirmed_move_without_the_other
     lab.world.array.mask(late_lun, masked=False)
     wait(lab.world, 30)
     lab.perform(op.RegisterVm("D1", start=True))
+    assert_serves(lab)
+
+
+@pytest.mark.parametrize("removes", [False, True])
+def test_volume_that_is_read_again_during_a_move_keeps_the_disk_at_the_other_end(removes: bool) -> None:
+    lab = Operator(volumes=2)
+    source, target = (volume.lun for volume in database_of(lab).volumes.values())
+    medium = lab.world.array.media[source]
+    lab.perform(op.PowerVm("D1", "turn-off"))
+    move_until_source_forwards(lab)
+    lab.do(KillAll())
+    lab.world.array.mask(target)
+    intact = medium.write(LABEL_LBA, b"x" * BLOCK_BYTES)[LABEL_LBA]
+    lab.do(StartAll(), seconds=20)
+    assert database_of(lab).catalogs.problem(source)
+    assert database_of(lab).virtual.open_order("D1")
+    medium.write(LABEL_LBA, intact)
+    lab.world.array.mask(target, masked=False)
+    if removes:
+        assert lab.send(op.RemoveVolume("Volume1")).code == "busy"
+    lab.perform(op.AddVolume(str(source)))
+    wait(lab.world, 20)
+    assert group(lab).definition.disk.lun == target
+    lab.perform(op.Online("D1"))
     assert_serves(lab)
