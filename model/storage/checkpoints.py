@@ -77,6 +77,15 @@ class CheckpointTree(Value):
         tree = self.without([old.id for old in self.checkpoints if disk not in old.disks])
         return replace(tree, checkpoints=tuple(replace(old, disks=(disk,)) for old in tree.checkpoints))
 
+    def without_disk(self, disk: int) -> CheckpointTree:
+        """Return the tree without one disk's part, and without the checkpoints that had no other."""
+        tree = self.without([old.id for old in self.checkpoints if old.disks == (disk,)])
+        kept = []
+        for old in tree.checkpoints:
+            others = tuple(other for other in old.disks if other != disk)
+            kept.append(replace(old, disks=others))
+        return replace(tree, checkpoints=tuple(kept))
+
     def get(self, checkpoint_id: int) -> Checkpoint | None:
         """Return the checkpoint with this id, if there is one."""
         return next((checkpoint for checkpoint in self.checkpoints if checkpoint.id == checkpoint_id), None)

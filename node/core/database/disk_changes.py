@@ -249,6 +249,7 @@ class DiskChanges:
         new = replace(user, definition=role)
         for disk in lost:
             self._detach(user, disk, self._virtual.of(user.name))
+            self._virtual.put_checkpoints(user.name, self._virtual.checkpoints(user.name).without_disk(disk.id))
         for disk in gained:
             self._adopt(disk, user.name)
         # The new token outranks a gained disk's last user, and ends an inspection that would still open a lost disk.

@@ -13,6 +13,7 @@ from model.storage.disk_format import SLOTS
 from model.storage.layers import LayerTree
 from node.core.database.database import Database
 from node.core.database.disk_changes import DiskChanges
+from node.core.database.virtual_disks import stand_in_name
 from node.core.owner.groups import Groups
 from node.core.owner.volumes import Volumes
 from node.core.requests.catalogs import NOT_RECORDED
@@ -218,3 +219,17 @@ def test_no_disk_is_placed_on_an_added_volume_before_its_catalog_is_read() -> No
     lab.run_until(lambda: bool(database_of(lab).volumes))
     lab.perform(op.AddVhd(new, "1 MiB"))
     assert [disk.file for disk in database_of(lab).virtual.detached] == ["old.vhdx", "new.vhdx"]
+
+
+@fails_with(DiskChanges, "redefine", ".without_disk(disk.id)", "")
+def test_disk_whose_attachment_fails_takes_its_checkpoints_back() -> None:
+    lab = Operator(volumes=1)
+    lab.perform(op.AddVolume(str(SPARE)), op.AddVm("Old", "Volume2", "1 MiB", start=False))
+    lab.perform(op.TakeCheckpoint("Old", "theirs"), op.RemoveVolume("Volume2"), op.AddVolume(str(SPARE)))
+    (disk,) = lab.world.definition.detached_disks
+    tree = database_of(lab).virtual.tree(disk)
+    lab.world.array.media[SPARE].write(tree.footer(tree.base), JUNK)
+    drive = {"ControllerType": "SCSI", "Path": vhd_path(lab.world.definition, disk)}
+    assert lab.send(op.AddDevice("D1", "HardDrive", drive)).code == "failed"
+    assert lab.send(op.RestoreCheckpoint("D1", "theirs"), 10).code == "unknown-checkpoint"
+    assert database_of(lab).virtual.pins(stand_in_name(disk)) == tree.pins
