@@ -263,8 +263,8 @@ def _plan_move(source: LayerTree, target: DiskTarget) -> DiskSteps[LayerTree]:
 def _with_saved_state(moved: LayerTree, saved: SavedMemory, first: int | None) -> LayerTree:
     if not moved.shared:
         first = moved.occupied()[-1].stop
-    if first is None:
-        raise DiskError(OUTDATED)
+    if first is None:  # a detached disk gets no extent for it, because its next VM boots
+        return moved
     return replace(moved, saved=SavedMemory(first, saved.length))
 
 

@@ -88,3 +88,10 @@ def test_checker_detects_a_disk_that_is_placed_over_a_saved_state(monkeypatch: p
     monkeypatch.setattr(VirtualDisks, "locations", lambda _, user: [Location.of(user.definition.disk)])
     with pytest.raises(InvariantViolation, match="overlapping extents"):
         lab.perform(op.AddVm("Web", "Volume1", "1 MiB"))
+
+
+def test_kept_disk_of_a_saved_vm_moves_to_a_volume_without_the_saved_state() -> None:
+    lab = Operator(volumes=1, real=True)
+    lab.perform(op.PowerVm("D1", "save"), op.MoveVhd("D1.vhd", str(SPARE)), op.RemoveVm("D1", keep_disks=True))
+    lab.perform(op.MoveVhd("D1.vhd", "Volume1"), op.AddVm("D1", "C:/ClusterStorage/Volume1/D1/D1.vhd"))
+    assert_serves(lab)
