@@ -133,3 +133,15 @@ def set_group(name: str, policy: Policy, preferred: Iterable[int], possible: Ite
 def set_rule(rule: AffinityRule) -> op.SetAffinityRule:
     """Return the operation that creates a rule, or adds its groups to the existing one."""
     return op.SetAffinityRule(rule.name, rule.kind.value, rule.level.value, rule.groups, soft=rule.soft)
+
+
+def together(
+    world: CheckedWorld, *requests: op.Operation | Request, via: Machine | None = None, seconds: float = 10
+) -> list[Reply]:
+    """Deliver requests to one node at the same instant, and return their replies."""
+    machine = via or leader(world)
+    machine.replies.clear()
+    for ticket, request in enumerate(requests):
+        machine.deliver(ev.Requested(ticket, request if isinstance(request, Request) else Request(request)))
+    wait(world, seconds)
+    return [machine.replies[ticket] for ticket in range(len(requests))]

@@ -16,7 +16,7 @@ from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
 from sim.world.machine import Machine
-from tests.sim.lab import leader, owners, running, send_request, since, wait
+from tests.sim.lab import leader, owners, running, send_request, since, together, wait
 from tests.sim.slow_links import degrade
 
 NODES = ("HyperV-1", "HyperV-2", "HyperV-3")
@@ -33,18 +33,6 @@ def stored(world: CheckedWorld) -> Database:
 
 def follower(world: CheckedWorld) -> Machine:
     return next(machine for machine in world.machines.values() if machine.alive and machine is not leader(world))
-
-
-def together(
-    world: CheckedWorld, *requests: op.Operation | Request, via: Machine | None = None, seconds: float = 10
-) -> list[Reply]:
-    """Deliver requests to one node at the same instant, and return their replies."""
-    machine = via or leader(world)
-    machine.replies.clear()
-    for ticket, request in enumerate(requests):
-        machine.deliver(ev.Requested(ticket, request if isinstance(request, Request) else Request(request)))
-    wait(world, seconds)
-    return [machine.replies[ticket] for ticket in range(len(requests))]
 
 
 def codes(replies: list[Reply]) -> list[str]:

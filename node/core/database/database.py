@@ -28,7 +28,7 @@ from model.cluster.votes import Configuration, Voter
 from model.formats.canonical_json import dump, load
 from model.values import replace
 from model.vms import unclustered
-from node.core.interface.catalog_commands import CatalogCommand
+from node.core.interface.catalog_commands import CatalogCommand, RemountLun
 from node.core.interface.commands import (
     AddMember,
     AssignGroup,
@@ -389,6 +389,8 @@ class Database:
                 changed = self._change_group(command)
             case _ if isinstance(command, CatalogCommand):
                 changed = self._mounts.apply(command)
+                if isinstance(command, RemountLun):
+                    self.requests.expire(unfinished=False)
             case _:
                 changed = self._change_disks(command)
         return changed
@@ -458,7 +460,7 @@ class Database:
         self.epoch = command.epoch
         self.forced = True
         self._mounts.quorum_forced()
-        self.requests.quorum_forced()
+        self.requests.expire(unfinished=True)
         minimum = first_fencing_token(command.epoch)
         self._set_layout(max(self.layout.version, minimum))
         for group in tuple(self.virtual.users()):

@@ -127,8 +127,8 @@ class Mounts:
             catalogs.states[lun] = replace(catalogs.states[lun], problem=problem)
         for found in result.mounted:
             catalogs.states[found.lun] = CatalogState(found.lun, found.shared, mount=command.token)
-            if found.catalog is not None and epoch_of_fencing_token(found.catalog.token) == self._database.epoch:
-                self._disks.next_token(FencingToken(found.catalog.token))
+            if tokens := [token for token in _tokens(found) if epoch_of_fencing_token(token) == self._database.epoch]:
+                self._disks.next_token(FencingToken(max(tokens)))
         self._replace_users(result.mounted)
         catalogs.touch(found.lun for found in result.mounted)
         for found in result.mounted:
@@ -235,6 +235,12 @@ class Mounts:
             uncounted=self._virtual.grows(disk),
             unregistered=vm,
         )
+
+
+def _tokens(found: MountedLun) -> list[int]:
+    """Return the tokens that new ones must outrank. A merge may have committed after the catalog was written."""
+    tokens = [listed.tree.order for listed in found.disks if listed.tree is not None]
+    return tokens if found.catalog is None else [found.catalog.token, *tokens]
 
 
 def _uses_any(role: Role, luns: Container[LunId], disks: Container[int]) -> bool:

@@ -15,7 +15,7 @@ from node.core.interface.requests import Outcome, RecordRequest
 from .records import RequestsImage
 
 MAX_RECORDS: Final = 256
-OVERTAKEN_BY_FORCE: Final = Outcome(False, "expired", "quorum was forced after the request was accepted")
+OVERTAKEN_BY_MOUNT: Final = Outcome(False, "expired", "the catalogs on the LUNs were read again after the request")
 
 
 class DecidedRequests:
@@ -40,8 +40,12 @@ class DecidedRequests:
             self.discarded = max(self.discarded, self.records.pop(next(iter(self.records))).index)
         return True
 
-    def quorum_forced(self) -> None:
-        """Make the outcome of every accepted request unknown, because the mount undoes what no LUN has recorded."""
+    def expire(self, *, unfinished: bool) -> None:
+        """Make the outcome of every successful request unknown, because a mount undoes what no LUN has recorded.
+
+        With `unfinished`, do the same for the lasting operations that have no outcome yet.
+        """
         for record in tuple(self.records.values()):
-            if not isinstance(record.result, Outcome) or record.result.ok:
-                self.records[record.id] = replace(record, result=OVERTAKEN_BY_FORCE)
+            expires = record.result.ok if isinstance(record.result, Outcome) else unfinished
+            if expires:
+                self.records[record.id] = replace(record, result=OVERTAKEN_BY_MOUNT)

@@ -243,7 +243,9 @@ def _cancel_result(wait: StorageMoveStops, cluster: Cluster) -> Outcome | None:
     user = cluster.group(wait.group)
     database = cluster.database
     order = database.virtual.latest(user.name, OrderKind.MOVE)
-    if order is not None and order.id == wait.token and order.state.active:
+    if order is not None and order.id != wait.token:
+        return failed("another storage migration has begun since, so it is unknown how this one ended")
+    if order is not None and order.state.active:
         return None
     where = " and ".join(dict.fromkeys(describe(database, disk.lun) for disk in user.definition.disks))
     what = disk_of(database, user.name)

@@ -14,10 +14,11 @@ from model.storage.layers import LayerTree
 from node.core.database.database import Database
 from node.core.database.disk_changes import DiskChanges
 from node.core.database.virtual_disks import stand_in_name
+from node.core.interface.requests import Request
 from node.core.owner.groups import Groups
 from node.core.owner.volumes import Volumes
 from node.core.requests.catalogs import NOT_RECORDED
-from tests.sim.lab import wait
+from tests.sim.lab import together, wait
 from tests.sim.regressions import fails_with
 from tests.sim.storage.disk_operator import Operator
 from tests.sim.storage.layouts import SPARE, assert_serves, database_of
@@ -131,7 +132,7 @@ def test_reply_says_when_a_lun_cannot_record_a_change() -> None:
     assert not database_of(lab).catalogs.lagging("D1")
 
 
-@fails_with(Database, "_force", "self.requests.quorum_forced()", "pass")
+@fails_with(Database, "_force", "self.requests.expire(unfinished=True)", "pass")
 def test_retry_does_not_report_a_disk_that_forced_quorum_has_undone() -> None:
     lab = Operator(volumes=1)
     for node in ("HyperV-1", "HyperV-2", "HyperV-3"):
@@ -145,6 +146,22 @@ def test_retry_does_not_report_a_disk_that_forced_quorum_has_undone() -> None:
     reply = lab.faults.last_reply()
     assert reply is not None
     assert reply.code == "expired"
+
+
+def test_retry_does_not_report_a_disk_that_a_second_mount_has_undone() -> None:
+    lab = Operator(volumes=1)
+    lun = database_of(lab).volumes["Volume1"].lun
+    lab.perform(op.Offline("D1"))
+    medium = lab.world.array.media[lun]
+    intact = medium.write(LABEL_LBA, JUNK)[LABEL_LBA]
+    request = Request(op.AddVhd("Volume1", "1 MiB"), "repeated")
+    (first,) = together(lab.world, request)
+    assert first.text.endswith(NOT_RECORDED)
+    medium.write(LABEL_LBA, intact)
+    lab.perform(op.AddVolume(str(lun)))
+    assert not lab.world.definition.detached_disks
+    (second,) = together(lab.world, request)
+    assert second.code == "expired"
 
 
 @fails_with(LayerTree, "_with_leaf", "saved=saved", "saved=self.saved")
