@@ -253,7 +253,7 @@ def test_new_cluster_mounts_neither_end_of_an_unconfirmed_move_without_the_other
     (early_lun,) = luns.values()
     move_until_source_forwards(lab)
     for fault in loss_of_all_hosts(lab.world.definition):
-        lab.do(fault)
+        lab.faults.inject(fault)
     wait(lab.world, 2)
     assert lab.send(op.NewCluster("Again", no_storage=True), 15, node="HyperV-1").ok
     lab.world.array.mask(late_lun)
