@@ -121,15 +121,15 @@ class Mounter:
             io = LunIo(lun, self._paths)
             label = None
             catalog = Catalog()
-            state = self._database().catalogs.states.get(lun)
-            if state is not None and state.shared and state.mounted and not state.stored:
-                unknown.add(lun)
             try:
-                if state is None:
+                if lun not in self._database().catalogs.states:
                     label = Label.decode((yield from read_label(io)))
                 if label is not None:
                     catalog = yield from io.read_catalog(label)
             except CatalogError:  # the mount reports a damaged catalog
+                unknown.add(lun)
+            state = self._database().catalogs.states.get(lun)  # it may have been added during those reads
+            if state is not None and state.shared and state.mounted and not state.stored:
                 unknown.add(lun)
             if label is None or (label.lab, label.lun) != (self._lab, lun):
                 continue

@@ -22,9 +22,11 @@ from model.scenario.faults import (
 from model.storage.catalog_format import LABEL_LBA
 from model.storage.disk_format import newest_slot
 from model.storage.layers import HEADER_BLOCKS
+from node.core.catalog.lun_io import LunIo
 from node.core.database.database import Group
 from node.core.database.mounts import Mounts
-from node.core.owner.mounting import Mounter
+from node.core.interface.procedure import Steps, Wait
+from node.core.owner.mounting import Mounter, read_label
 from sim.faults.recoveries import loss_of_all_hosts
 from tests.sim.lab import wait
 from tests.sim.regressions import fails_with
@@ -287,4 +289,33 @@ def test_volume_that_is_read_again_during_a_move_keeps_the_disk_at_the_other_end
     wait(lab.world, 20)
     assert group(lab).definition.disk.lun == target
     lab.perform(op.Online("D1"))
+    assert_serves(lab)
+
+
+@pytest.mark.parametrize("late", ["Volume1", "Volume2"])
+def test_mount_waits_for_the_other_end_of_a_move_that_is_added_while_its_label_is_read(
+    late: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    lab = Operator(volumes=2)
+    luns = {name: volume.lun for name, volume in database_of(lab).volumes.items()}
+    late_lun = luns.pop(late)
+    (early_lun,) = luns.values()
+    move_until_source_forwards(lab)
+    for fault in loss_of_all_hosts(lab.world.definition):
+        lab.faults.inject(fault)
+    wait(lab.world, 2)
+    assert lab.send(op.NewCluster("Again", no_storage=True), 15, node="HyperV-1").ok
+    read: set[LunId] = set()
+
+    def read_slowly(io: LunIo) -> Steps[bytes]:
+        read.add(io.lun)
+        while io.lun == late_lun and late_lun not in database_of(lab).catalogs.states:
+            yield Wait(100)
+        return (yield from read_label(io))
+
+    monkeypatch.setattr("node.core.owner.mounting.read_label", read_slowly)
+    lab.submit(op.AddVolume(str(early_lun)))
+    lab.run_until(lambda: late_lun in read)
+    lab.submit(op.AddVolume(str(late_lun)), seconds=30)
+    lab.perform(op.RegisterVm("D1", start=True))
     assert_serves(lab)
