@@ -94,8 +94,8 @@ class Mounter:
         unread = set(problems)
         mounted = []
         for lun, found in fenced.items():
-            # A volume's next catalog drops its end of the move. That of an own LUN stays, and may be long out of date.
-            if awaited := other_ends[lun] & (unread | unknown if found.label.shared else unread):
+            # A volume's next catalog would drop its end of the move, and an own LUN would be free for another disk.
+            if awaited := other_ends[lun] & (unread | unknown):
                 problems[lun] = f"waits for LUN {min(awaited)}, because a disk was moving between them"
                 continue
             try:

@@ -319,3 +319,17 @@ def test_mount_waits_for_the_other_end_of_a_move_that_is_added_while_its_label_i
     lab.submit(op.AddVolume(str(late_lun)), seconds=30)
     lab.perform(op.RegisterVm("D1", start=True))
     assert_serves(lab)
+
+
+def test_own_lun_is_not_reused_while_the_other_end_of_its_unconfirmed_move_is_unreadable() -> None:
+    lab = leave_behind(Operator())
+    lab.submit(op.MoveStorage("D1", str(SPARE)))
+    lab.run_until(lambda: not whole_disks(lab, (OWN,)))
+    lab.do(KillAll(), seconds=1)
+    lab.world.array.mask(SPARE)
+    force_old_database(lab)
+    assert not lab.send(op.AddVm("Web", f"LUN {OWN}", "1 MiB"), 10).ok
+    lab.world.array.mask(SPARE, masked=False)
+    wait(lab.world, 30)
+    assert group(lab).definition.disk.lun == SPARE
+    assert_serves(lab)
