@@ -162,6 +162,9 @@ class Mounts:
             self._remember(listed)
         vms = {listed.entry.vm.key: listed.entry.vm for listed in disks.values() if listed.entry.vm is not None}
         present = set(disks)
+        # The configuration of a VM on an unmounted LUN may still name a disk that another VM has attached since.
+        outdated = {key for key, vm in vms.items() if self._catalogs.problem(vm.disk.lun)}
+        users.sort(key=lambda user: user.definition.key in outdated)
         for user in users:
             self._disks.next_token(user.fencing_token)
             vm = vms.get(user.definition.key)

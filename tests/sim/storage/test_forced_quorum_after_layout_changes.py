@@ -333,3 +333,18 @@ def test_own_lun_is_not_reused_while_the_other_end_of_its_unconfirmed_move_is_un
     wait(lab.world, 30)
     assert group(lab).definition.disk.lun == SPARE
     assert_serves(lab)
+
+
+def test_old_configuration_of_a_vm_on_an_unreadable_lun_does_not_take_the_disk_of_another_vm() -> None:
+    lab = Operator(volumes=2)
+    data = "C:/ClusterStorage/Volume2/data.vhdx"
+    drive = {"Path": data, "ControllerType": "SCSI"}
+    lab.perform(op.AddVm("Web", "Volume2", "1 MiB"), op.AddVhd(data, "1 MiB"), op.AddDevice("D1", "HardDrive", drive))
+    lun = group(lab).definition.disk.lun
+    leave_behind(lab).perform(op.RemoveDevice("D1", "HardDrive1"), op.AddDevice("Web", "HardDrive", drive))
+    lab.world.array.mask(lun)
+    force_old_database(lab)
+    lab.world.array.mask(lun, masked=False)
+    wait(lab.world, 30)
+    assert [len(group(lab, name).definition.disks) for name in ("D1", "Web")] == [1, 2]
+    assert_serves(lab)
