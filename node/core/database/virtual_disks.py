@@ -226,12 +226,21 @@ class VirtualDisks:
             if found.tree.disk not in disks:
                 continue
             known = self.known.get(found.tree.disk)
-            if known is not None and known.seen == report.seen and found.tree.generation < known.found.tree.generation:
+            if known is not None and self._is_outdated(report, found, known):
                 continue
             new = FoundDisk(found.tree, _counted(disks[found.tree.disk], found, known))
             if known is None or known.found != new:
                 news.append(KnownDisk(new, report.seen))
         return news
+
+    def _is_outdated(self, report: ReportDisks, found: FoundDisk, known: KnownDisk) -> bool:
+        """Return True if a later report has overtaken this one. Otherwise a lower generation is that of a backup."""
+        if found.tree.generation >= known.found.tree.generation:
+            return False
+        if known.seen > report.seen:  # another user has had the disk since this instance started
+            attachment = self.latest(report.group, OrderKind.ATTACH)
+            return attachment is not None and report.order < attachment.id
+        return known.seen == report.seen
 
     def remember(self, known: KnownDisk) -> None:
         """Store a report about a disk."""

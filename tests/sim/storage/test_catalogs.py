@@ -13,13 +13,15 @@ from model.storage.disk_format import SLOTS
 from model.storage.layers import LayerTree
 from node.core.database.database import Database
 from node.core.database.disk_changes import DiskChanges
-from node.core.database.virtual_disks import stand_in_name
+from node.core.database.virtual_disks import VirtualDisks, stand_in_name
+from node.core.interface.messages import StorageReport
 from node.core.interface.requests import Request
 from node.core.owner.groups import Groups
 from node.core.owner.volumes import Volumes
 from node.core.requests.catalogs import NOT_RECORDED
 from tests.sim.lab import together, wait
 from tests.sim.regressions import fails_with
+from tests.sim.storage.data_vhd import ATTACH, DATA
 from tests.sim.storage.disk_operator import Operator
 from tests.sim.storage.layouts import SPARE, assert_serves, database_of
 
@@ -250,3 +252,16 @@ def test_disk_whose_attachment_fails_takes_its_checkpoints_back() -> None:
     assert lab.send(op.AddDevice("D1", "HardDrive", drive)).code == "failed"
     assert lab.send(op.RestoreCheckpoint("D1", "theirs"), 10).code == "unknown-checkpoint"
     assert database_of(lab).virtual.pins(stand_in_name(disk)) == tree.pins
+
+
+@fails_with(VirtualDisks, "_is_outdated", "known.seen > report.seen", "False")
+def test_report_from_before_a_disk_was_detached_does_not_bring_back_its_old_place() -> None:
+    lab = Operator(volumes=2)
+    lab.perform(op.AddVhd(DATA, "3 MiB", dynamic=False), ATTACH)
+    owner = lab.faults.machine("HyperV-1").core.groups
+    late = StorageReport(owner.runs["D1"].report)
+    lab.perform(op.RemoveDevice("D1", "HardDrive1"), op.GrowVhd(DATA, "4 MiB"), ATTACH)
+    owner.fresh.append(late)
+    wait(lab.world, 3)
+    (disk,) = database_of(lab).groups["D1"].definition.data_disks
+    assert database_of(lab).virtual.tree(disk).anchor == (disk.lun, disk.anchor)
