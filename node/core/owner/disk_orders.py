@@ -152,7 +152,7 @@ class DiskOrders:
         elif lagging := self._lagging(run):  # the catalogs must know of the order before it changes a disk
             problems = (self._database().catalogs.problem(lun) for lun in lagging)
             if problem := next(filter(None, problems), ""):
-                self._finish(run, order.id, problem)
+                self._give_up(run, order, problem)
         elif order.kind is OrderKind.INSPECT:
             if not self._database().virtual.news(run.report):  # the news may have to be stored too
                 self._finish(run, order.id)
@@ -200,9 +200,14 @@ class DiskOrders:
             self._run_paths.drop_unused(job.run)
             self._procedures.start(now, _waiting(job.run), _pause(PAUSE_US), partial(self._fence, job))
         elif outcome is DiskOutcome.UNKNOWN_CONTENTS:
-            self._finish(job.run, job.order.id, job.run.catalog_problem)
+            self._give_up(job.run, job.order, job.run.catalog_problem)
         else:
-            self._finish(job.run, job.order.id, f"LUN {lun} cannot be brought online: {outcome.value}")
+            self._give_up(job.run, job.order, f"LUN {lun} cannot be brought online: {outcome.value}")
+
+    def _give_up(self, run: Run, order: DiskOrder, problem: str) -> None:
+        """End an order whose task cannot start. An earlier instance may have restored every disk already."""
+        is_restored = order.kind is OrderKind.RESTORE and _is_committed(order, run.found)
+        self._finish(run, order.id, "" if is_restored else problem)
 
     def _start(self, job: OrderInProgress, now: Instant) -> None:
         if job.run.phase is Phase.STOPPING:

@@ -5,14 +5,16 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
-from model.cluster.vocabulary import OWN_LUN_ANCHOR, LunId
+from model.cluster.vocabulary import OWN_LUN_ANCHOR, Instant, LunId
 from model.history.facts import FactKind
 from model.scenario.actions import Action, Submit
 from model.scenario.faults import LEADER, OWNER_OF, CutArray, CutArrayPower, HideLun, KillProcess, RepairAll
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.location import OrderState
+from model.storage.orders import OrderKind
+from node.core.fencing.disk_online import DiskOutcome
 from node.core.interface.disk_tasks import DiskNews
-from node.core.owner.disk_orders import DiskOrders
+from node.core.owner.disk_orders import DiskOrders, OrderInProgress
 from node.core.owner.group_run import Run
 from tests.conftest import amount
 from tests.sim.lab import wait
@@ -145,3 +147,23 @@ def test_cancellation_gives_the_remedy_while_the_owner_cannot_reach_the_array() 
     assert text == "the owner of D1, HyperV-1, has no path to the array; restore a path, or run `hvc move D1`"
     lab.submit(op.Move("D1"), seconds=5)
     assert database_of(lab).virtual.open_order("D1") is None
+
+
+@fails_with(DiskOrders, "_give_up", '"" if is_restored else problem', "problem")
+def test_committed_restore_is_completed_although_the_next_owner_cannot_fence_its_leaf() -> None:
+    lab = with_vm_off(volumes=1)
+    lab.perform(op.TakeCheckpoint("D1"))
+    lab.submit(op.RestoreCheckpoint("D1", start=False))
+    lab.run_until(lambda: (stored := lab.disk().stored) is not None and stored.tree.restored)
+    lab.do(KillProcess("HyperV-1"), seconds=15)
+    fenced = DiskOrders._fenced
+
+    def lose_lun(orders: DiskOrders, job: OrderInProgress, now: Instant, _: DiskOutcome, lun: LunId) -> None:
+        fenced(orders, job, now, DiskOutcome.MISSING, lun)
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(DiskOrders, "_fenced", lose_lun)
+        lab.submit(op.Move("D1"), seconds=5)
+    order = database_of(lab).virtual.latest("D1", OrderKind.RESTORE)
+    assert order is not None
+    assert order.state is OrderState.COMPLETED
