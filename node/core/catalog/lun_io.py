@@ -75,9 +75,14 @@ class LunIo:
         return data
 
     def require_blank(self, blocks: int | None = None) -> Steps[None]:
-        """Raise CatalogError if the LUN, or its first `blocks`, has anything but zeros."""
+        """Raise CatalogError if a LUN without a label, or its first `blocks`, has anything but zeros.
+
+        Raises CommandFailed if it has a label by now, so that the caller begins again.
+        """
         capacity = yield from self.capacity()
         if (yield from self._run(holds_data(self.lun, range(capacity)[:blocks]))):
+            if Label.decode((yield from self.read(LABEL_LBA))) is not None:  # a previous coordinator has written it
+                raise CommandFailed(Result(Status.UNKNOWN))
             remedy = f"use another LUN, or remove it from the cluster and erase it with `hvc storage format {self.lun}`"
             raise CatalogError(f"holds data, but no catalog; {remedy}")
 

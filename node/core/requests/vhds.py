@@ -18,6 +18,7 @@ from model.storage.orders import DiskOrder, OrderKind, OrderPart
 from model.values import replace
 from model.vms import real_settings, vm_settings
 from node.core.database.database import Group
+from node.core.database.mounts import OUTCOME_UNKNOWN
 from node.core.database.virtual_disks import stand_in_name
 from node.core.interface.disk_commands import BeginOrder, CancelOrder, DropVhd, PutVhd, RenameVhd
 from node.core.interface.requests import Outcome, StorageMoveStops
@@ -247,6 +248,8 @@ def _cancel_result(wait: StorageMoveStops, cluster: Cluster) -> Outcome | None:
         return failed("another storage migration has begun since, so it is unknown how this one ended")
     if order is not None and order.state.active:
         return None
+    if order is not None and order.reason.endswith(OUTCOME_UNKNOWN):
+        return failed(f"the storage migration has ended: {order.reason}")
     where = " and ".join(dict.fromkeys(describe(database, disk.lun) for disk in user.definition.disks))
     what = disk_of(database, user.name)
     if order is not None and order.state is OrderState.COMPLETED:

@@ -53,3 +53,20 @@ def test_catalog_is_always_the_last_one_that_was_committed() -> None:
             assert stored_token(bench) == committed
         outcomes.add(committed)
     assert outcomes >= {1, 2}
+
+
+def test_first_catalog_of_another_writer_is_not_taken_for_unknown_data() -> None:
+    def check_blank() -> Steps[str]:
+        io = LunIo(LUN, paths_up("A"))
+        assert Label.decode((yield from io.read(LABEL_LBA))) is None
+        try:
+            yield from io.require_blank()
+        except CommandFailed:
+            return "begin again"
+        return "blank"
+
+    bench = Bench()
+    late = ProcedureRun(bench, 1, check_blank())
+    late.step()
+    assert ProcedureRun(bench, 2, write(2)).run()
+    assert late.run() == "begin again"
