@@ -38,6 +38,7 @@ def session(api: str, node: str, drives: Path, *, domain: str = "", token: str |
     inherited HVC_TOKEN. The first call builds the modules, which blocks for several seconds. Raises Failure if
     PowerShell is missing.
     """
+    drives = drives.resolve()  # the system names open files by their real paths, which the modules compare with this
     build, drive = built(), drives / node
     drive.mkdir(parents=True, exist_ok=True)
     wrapper = _wrapper(build / "bin")
