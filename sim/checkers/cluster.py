@@ -50,6 +50,7 @@ class ClusterChecker(Watcher):
         self.refused: set[str] = set()
         """Initiators that got RESERVATION CONFLICT for a write to a group's LUN."""
         self.witnesses = WitnessCheckers(world.definition.witness, self._violation)
+        self._reused: set[LunId] = set()  # a cluster on wiped hosts does not know the witness of the previous one
         self.roles = ResourceChecker(world, self.counts)
         self._disks = DiskChecker(world, self.counts, self.refused, self.roles)
         self.records = self._disks.records
@@ -62,14 +63,14 @@ class ClusterChecker(Watcher):
     def journal(self, entry: JournalEntry) -> None:
         if entry.status is Status.GOOD:
             self._one_session(entry.nexus)
-        if entry.lun not in self.witnesses.disks:
+        if not self._is_witness(entry.lun):
             self._disks.journal(entry)
         elif entry.status is Status.GOOD and entry.command == "WRITE":
             self.witnesses.disks[entry.lun].executed(self._world.now, entry.nexus)
 
     def powered_on(self) -> None:
         for lun in self._world.array.images:
-            if lun not in self.witnesses.disks:
+            if not self._is_witness(lun):
                 self._disks.powered_on(lun)
 
     def _one_session(self, nexus: Nexus) -> None:
@@ -79,11 +80,11 @@ class ClusterChecker(Watcher):
             raise self._violation(f"a command of {nexus} was executed while it has {sessions} active sessions")
 
     def written(self, lun: LunId, lba: int, data: bytes, medium: SparseMedium) -> None:
-        if lun in self.witnesses.disks:
+        if self._is_witness(lun):
             self.witnesses.disks[lun].written(lba, data, medium)
 
     def changed(self, change: MediumChange) -> None:
-        if change.lun not in self.witnesses.disks:
+        if not self._is_witness(change.lun):
             self._disks.changed(change)
 
     def lost_cache(self) -> None:
@@ -91,6 +92,12 @@ class ClusterChecker(Watcher):
 
     def layout_changed(self) -> None:
         self._disks.layout_changed()
+        cluster = self._world.definition
+        self._reused |= {disk.lun for _, disk in cluster.virtual_disks()} | {volume.lun for volume in cluster.volumes}
+        self._reused -= {cluster.witness_lun, *cluster.former_witness_luns}
+
+    def _is_witness(self, lun: LunId) -> bool:
+        return lun in self.witnesses.disks and lun not in self._reused
 
     def tag_written(self, witness: WitnessResource, data: bytes) -> None:
         self.witnesses.file(witness).written(data)
