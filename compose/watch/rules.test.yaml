@@ -83,12 +83,15 @@ tests:
         values: "4x12"
       - {series: 'windows_mscluster_network_state{name="A"}', values: "2x12"}
       - {series: 'windows_mscluster_network_state{name="B"}', values: "3x12"}
+      - {series: 'hvcluster_route_up{name="N1", peer="N2", network="B"}', values: "1x12"}
+      - {series: 'hvcluster_route_up{name="N1", peer="N2", network="C"}', values: "0x12"}
     promql_expr_test:
       - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
         eval_time: 30s
         exp_samples:
           - {labels: '{alertname="ClusterWitnessUnavailable", name="W"}', value: 1}
           - {labels: '{alertname="ClusterNetworkDown", name="A"}', value: 1}
+          - {labels: '{alertname="ClusterNetworkDown", name="C"}', value: 1}
 
   - name: a disk that was lost once raises an alert for five minutes
     interval: 5s

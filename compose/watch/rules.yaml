@@ -72,7 +72,12 @@ groups:
           description: Without its vote, losing half of the nodes can cause a loss of quorum.
 
       - alert: ClusterNetworkDown
-        expr: max by (name) (windows_mscluster_network_state) < 3 unless on () hvcluster_quorum_held == 0
+        # A network stays Up if one host loses its cable, and windows_exporter does not report interfaces.
+        expr: >-
+          (
+            max by (name) (windows_mscluster_network_state) < 3
+            or min by (name) (label_replace(hvcluster_route_up, "name", "$1", "network", "(.+)")) == 0
+          ) unless on () hvcluster_quorum_held == 0
         for: 10s
         labels: {severity: warning}
         annotations:

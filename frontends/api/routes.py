@@ -29,7 +29,7 @@ from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole
 from orchestrator.observe import array_status, explanation, json_models, json_views, logs, records
-from orchestrator.observe.inventory import NOUNS, network_state, properties_of
+from orchestrator.observe.inventory import NOUNS, properties_of
 from orchestrator.observe.json_models import Doc
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.lab_health import lab_snapshot
@@ -209,7 +209,7 @@ def _add_infrastructure_routes(api: APIRouter, monitor: LabMonitor) -> None:
             The networks A and B.
         """
         snapshot = await monitor.require_lab().observer.poll()
-        return [{"name": bus, "state": network_state(snapshot, bus)} for bus in BUS_NAMES]
+        return [{"name": bus, "state": snapshot.network_state(bus).value} for bus in BUS_NAMES]
 
     @api.get("/why/{group}", tags=["read"])
     async def why(

@@ -83,6 +83,7 @@ _ROWS: Final = (
     WindowsEvent(1125, Level.INFORMATION, "a network interface is up"),
     WindowsEvent(1126, Level.WARNING, "a network interface is unreachable from another node"),
     WindowsEvent(1127, Level.ERROR, "a network interface failed"),
+    WindowsEvent(1128, Level.INFORMATION, "a cluster network is up"),
     WindowsEvent(1129, Level.ERROR, "a cluster network is partitioned"),
     WindowsEvent(1130, Level.ERROR, "a cluster network is down"),
     WindowsEvent(1135, Level.CRITICAL, "a node was removed from the active cluster membership"),

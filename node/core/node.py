@@ -414,6 +414,7 @@ class NodeCore(Parts):
         self._dirty = True
         self._check_quorum(now)
         if state.leads:
+            self.network_monitor.tick(now)
             for peer in self.beats.peers.values():
                 if not peer.unreachable and self.replication.match(peer.id, peer.store) < state.log.last_index:
                     self.replication.send(now, peer.id, peer.store)
@@ -544,6 +545,7 @@ class NodeCore(Parts):
         self.replication.start()
         self._reported.clear()
         self.planner.start(now)
+        self.network_monitor.start()
         self.quorum.elected(now)
         self.quorum.update(now)
         self._led = True

@@ -72,6 +72,7 @@ def heartbeat_of(core: Parts, now: Instant, audience: NodeId) -> Heartbeat:
         ignores=core.node_status.ignores,
         redirected=core.node_status.redirected,
         storage_age_us=now - core.node_status.reached_at if has_storage else 0,
+        unheard=core.beats.unheard(now),
     )
 
 
@@ -294,7 +295,7 @@ def _routes(core: Parts, now: Instant) -> tuple[RouteView, ...]:
     rows: list[RouteView] = []
     for peer in core.beats.peers.values():
         for route in sorted({*peer.routes, *peer.missed_total}):
-            up = route in peer.routes and now - peer.routes[route] < peer.detection
+            up = peer.is_heard_on(route, now)
             if up or route != DIRECT:
                 rows.append(RouteView(route, peer.id, up, peer.missed.get(route, 0), peer.missed_total.get(route)))
     return tuple(rows)

@@ -18,7 +18,7 @@ from google.protobuf.message import DecodeError
 
 from hvcluster.v1 import consensus_pb2, heartbeat_pb2
 from model.cluster.definition import WitnessResource
-from model.cluster.vocabulary import MAX_NODES, NO_NODE, Incarnation, NodeId, ResourceState, StoreId
+from model.cluster.vocabulary import BUS_NAMES, MAX_NODES, NO_NODE, Incarnation, NodeId, ResourceState, StoreId
 from model.errors import Failure
 from model.formats import canonical_json
 from node.core.interface import messages as m
@@ -137,6 +137,8 @@ def heartbeat_to_proto(cluster_id: str, beat: m.Heartbeat) -> heartbeat_pb2.Hear
         storage_age_us=beat.storage_age_us,
     )
     proto.unlinked.extend(beat.unlinked)
+    for unheard in beat.unheard:
+        proto.unheard.add(network=unheard.network, nodes=unheard.nodes)
     add = proto.hears.add
     for heard in beat.hears:
         add(node=heard.node, incarnation=heard.incarnation, sequence=heard.sequence, on_bus=heard.on_bus)
@@ -216,7 +218,14 @@ def heartbeat_from_proto(proto: heartbeat_pb2.Heartbeat, node: NodeId) -> m.Hear
         proto.ignores,
         proto.redirected,
         min(proto.storage_age_us, MAX_NUMBER),
+        _unheard(proto) if proto.unheard else (),
     )
+
+
+def _unheard(proto: heartbeat_pb2.Heartbeat) -> tuple[m.Unheard, ...]:
+    if len(proto.unheard) > len(BUS_NAMES) or any(len(unheard.nodes) > MAX_NODES for unheard in proto.unheard):
+        raise Rejected(IgnoreReason.OUT_OF_RANGE, "the heartbeat lists too many silent routes", f"node {proto.node}")
+    return tuple(m.Unheard(unheard.network, tuple(map(NodeId, unheard.nodes))) for unheard in proto.unheard)
 
 
 def number(value: int, name: str = "a number") -> int:

@@ -15,7 +15,7 @@ from model.cluster.policy import FaultDomain
 from model.cluster.properties import Properties, with_changes
 from model.cluster.resources import PHYSICAL_DISK, SERVICES, disk_name
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP, NETWORK_PREFIX, Tenure
-from model.cluster.vocabulary import BLOCK_BYTES, DrainStatus, LunId, NodeId, NodeState, ResourceState
+from model.cluster.vocabulary import BLOCK_BYTES, DrainStatus, LunId, NodeState, ResourceState
 from model.errors import Exit, Failure
 from model.formats.toml_groups import policy_values
 from model.lab.lab import BUS_NAMES
@@ -269,31 +269,6 @@ def _quorum(snapshot: Snapshot, _: Addresses) -> list[Row]:
     ]
 
 
-def interface_state(snapshot: Snapshot, node: NodeId, bus: str) -> str:
-    """Return the state of a node's interface to a heartbeat network: Up, Unreachable or Unavailable."""
-    if node not in snapshot.replies:
-        return "Unavailable"
-    ups = [up for name, _, up in snapshot.routes(node) if name == bus]
-    if not ups:
-        return "Up" if _broker(snapshot, bus) is ProcessState.RUNNING else "Unreachable"
-    return "Up" if any(ups) else "Unreachable"
-
-
-def _broker(snapshot: Snapshot, bus: str) -> ProcessState:
-    """Return the process state of a bus's broker. If the driver does not list the broker, assume that it is running."""
-    return next((m.state for m in snapshot.members if m.name == f"bus-{bus}"), ProcessState.RUNNING)
-
-
-def network_state(snapshot: Snapshot, bus: str) -> str:
-    """Return Up, Partitioned (some routes are down), Down (all routes are down) or Unavailable (no node responds)."""
-    if not snapshot.replies:
-        return "Unavailable"
-    ups = [up for node in members(snapshot) for name, _, up in snapshot.routes(node.id) if name == bus]
-    if not ups:
-        return "Up" if _broker(snapshot, bus) is ProcessState.RUNNING else "Down"
-    return "Up" if all(ups) else "Partitioned" if any(ups) else "Down"
-
-
 def volume_state(snapshot: Snapshot, name: str) -> str:
     """Return the state of a volume's resource. It is also Offline without a coordinator, and Failed without a path."""
     volumes = snapshot.best.volumes if snapshot.best else ()
@@ -394,23 +369,24 @@ def _networks(snapshot: Snapshot, _: Addresses) -> list[Row]:
     return [
         {
             "Name": network.name,
-            "State": network_state(snapshot, network.bus),
+            "State": snapshot.network_state(network.bus).value,
             "Role": network.role,
             "Address": identity.network_address(network.bus),
             "AddressMask": identity.SUBNET_MASK,
-            "Broker": _broker(snapshot, network.bus).value,
+            "Broker": snapshot.broker(network.bus).value,
         }
         for network in snapshot.definition.settings.networks
     ]
 
 
 def _interfaces(snapshot: Snapshot, _: Addresses) -> list[Row]:
+    states = {bus: snapshot.interface_states(bus) for bus in BUS_NAMES}
     return [
         {
             "Name": f"{node.name} - {NETWORK_PREFIX}{bus}",
             "Node": node.name,
             "Network": snapshot.definition.settings.network(bus).name,
-            "State": interface_state(snapshot, node.id, bus),
+            "State": states[bus][node.id].value,
             "Address": identity.node_address(bus, node.id),
         }
         for node in members(snapshot)

@@ -7,8 +7,10 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from hvcluster.v1 import san_pb2
+from model.cluster import network_states
 from model.cluster.creation import unused_luns
 from model.cluster.definition import initiator_name
+from model.cluster.network_states import InterfaceState, NetworkState
 from model.cluster.vocabulary import LunId, NodeId, PathName, ReservationKey
 from model.formats.wording import name_list
 from model.lab.lab import BUS_NAMES
@@ -103,6 +105,31 @@ class Snapshot(ClusterView):
         up = {(route.bus, route.peer) for route in reply.routes if route.up}
         peers = [row.id for row in self.nodes if row.id != node and row.active]
         return [(bus, peer, (bus, peer) in up) for bus in BUS_NAMES for peer in peers]
+
+    def broker(self, bus: str) -> ProcessState:
+        """Return the state of a network's broker. If the driver does not list it, assume that it is running."""
+        return next((member.state for member in self.members if member.name == f"bus-{bus}"), ProcessState.RUNNING)
+
+    def interface_states(self, bus: str) -> dict[NodeId, InterfaceState]:
+        """Return the state of every host's interface to a network, from the routes that the nodes report."""
+        states = {host.id: InterfaceState.UNAVAILABLE for host in self.definition.nodes}
+        active = [row.id for row in self.nodes if row.active and row.id in self.replies]
+        unheard = []
+        for node in self.replies:
+            routes = {NodeId(peer): is_up for name, peer, is_up in self.routes(node) if name == bus}
+            unheard += [(node, peer) for peer, is_up in routes.items() if not is_up]
+            # This is all that is known of a host that is no member, or is the only one.
+            works = any(routes.values()) if routes else self.broker(bus) is ProcessState.RUNNING
+            states[node] = InterfaceState.UP if works else InterfaceState.FAILED
+        if len(active) > 1:
+            states |= network_states.interface_states(active, unheard)
+        return states
+
+    def network_state(self, bus: str) -> NetworkState:
+        """Return the state of a network among the hosts that are not outside the cluster."""
+        outside = self.outside()
+        interfaces = self.interface_states(bus)
+        return network_states.network_state(state for node, state in interfaces.items() if node not in outside)
 
     def lab_state(self) -> health.LabState:
         """Return the lab's state in the form that the health check takes."""

@@ -9,6 +9,7 @@ from itertools import combinations
 
 from model.cluster import properties
 from model.cluster.definition import initiator_name
+from model.cluster.network_states import InterfaceState
 from model.cluster.policy import placement_problems
 from model.cluster.settings import NETWORK_PREFIX
 from model.cluster.vocabulary import GroupState, NodeId, ResourceState, ServiceState
@@ -16,7 +17,6 @@ from model.formats.wording import format_size
 from model.lab.lab import BUS_NAMES
 from model.status.view import View
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.inventory import network_state
 from orchestrator.observe.json_views import UNUSED, lun_for, lun_use, members
 from orchestrator.observe.snapshot import Snapshot
 
@@ -138,11 +138,16 @@ def communication(snapshot: Snapshot) -> list[ReportLine]:
 
 def networks(snapshot: Snapshot) -> list[ReportLine]:
     """Check that both heartbeat networks are up. A single network is a single point of failure."""
-    states = {bus: network_state(snapshot, bus) for bus in BUS_NAMES}
+    states = {bus: snapshot.network_state(bus).value for bus in BUS_NAMES}
     lines = [
         ok(f"{NETWORK_PREFIX}{bus} is up") if state == "Up" else warning(f"{NETWORK_PREFIX}{bus} is {state.lower()}")
         for bus, state in states.items()
     ]
+    for bus, state in states.items():
+        if state == "Up":  # which it stays beside a failed interface
+            interfaces = snapshot.interface_states(bus)
+            cut_off = [node.name for node in members(snapshot) if interfaces[node.id] is InterfaceState.FAILED]
+            lines += [warning(f"the interface of {name} to {NETWORK_PREFIX}{bus} has failed") for name in cut_off]
     if not any(state in ("Up", "Partitioned") for state in states.values()):
         lines.append(failed("no heartbeat network is up"))
     return lines

@@ -9,11 +9,12 @@ from __future__ import annotations
 from typing_extensions import TypedDict
 
 from model.cluster.definition import ClusterDefinition, Role
+from model.cluster.network_states import InterfaceState
 from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.cluster.votes import majority
 from model.lab.lab import BUS_NAMES
 from model.storage.space import initial_space
-from orchestrator.observe import inventory, json_models, json_views
+from orchestrator.observe import json_models, json_views
 from orchestrator.observe.snapshot import Snapshot
 
 UNKNOWN = "unknown"
@@ -213,13 +214,14 @@ def from_snapshot(snapshot: Snapshot, status: json_models.Status) -> Scene:
         cluster["witness_holder"] = quorum["witness_holder"] or ""
     for node in status["nodes"]:
         scene["nodes"][node["name"]]["process"] = states.get(node["name"], UNKNOWN)
+    interfaces = {bus: snapshot.interface_states(bus) for bus in BUS_NAMES}
     for node in status["nodes"]:
         view = scene["nodes"][node["name"]]
         view["vote"] = node["vote"] or 0
         for fault in node["link_faults"]:
             view["injected"].append({"links": fault["links"], "cut": fault["cut"], "effect": fault["effect"]})
         buses = () if is_last_running(scene, node["name"]) else BUS_NAMES
-        cut = (bus for bus in buses if inventory.interface_state(snapshot, NodeId(node["id"]), bus) == "Unreachable")
+        cut = (bus for bus in buses if interfaces[bus][NodeId(node["id"])] is InterfaceState.FAILED)
         view["cut"] = sorted([*(f"bus:{bus}" for bus in cut), *(f"array:{path}" for path in node["paths_down"])])
     for lun in status["luns"] or ():
         disk = scene["luns"].setdefault(str(lun["lun"]), _lun(lun["use"]))

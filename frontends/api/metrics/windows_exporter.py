@@ -18,7 +18,6 @@ from model.cluster.settings import CORE_GROUP
 from model.cluster.vocabulary import GroupState, NodeState, ResourceState
 from orchestrator.observe.inventory import (
     group_type,
-    network_state,
     properties_of,
     witness_name,
 )
@@ -60,7 +59,7 @@ def families(snapshot: Snapshot) -> Iterator[GaugeMetricFamily]:
 
 def _networks(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
     for network in snapshot.definition.settings.networks:
-        state = NETWORK_STATES[network_state(snapshot, network.bus)]
+        state = NETWORK_STATES[snapshot.network_state(network.bus).value]
         role = NETWORK_ROLES[network.role]
         yield {"name": network.name}, {"characteristics": 0, "flags": 0, "role": role, "state": state}
 

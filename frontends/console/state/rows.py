@@ -156,7 +156,7 @@ def network_rows(lab: LiveLab) -> list[Row]:
     found = []
     for bus in BUS_NAMES:
         name = f"bus-{bus}"
-        state = "Unknown" if lab.snapshot is None else inventory.network_state(lab.snapshot, bus)
+        state = "Unknown" if lab.snapshot is None else lab.snapshot.network_state(bus).value
         works = scene["processes"].get(name) not in STOPPED
         found.append(
             row("process", name, state, values(title("process", name), "Heartbeats", f"bus:{bus}", works=works))

@@ -152,6 +152,13 @@ class Heard(Value):
     on_bus: bool
 
 
+class Unheard(Value):
+    """The peers whose heartbeats do not reach a node on one network."""
+
+    network: str
+    nodes: tuple[NodeId, ...]
+
+
 class Heartbeat(Value):
     """A node's periodic status. The same heartbeat is sent on every bus."""
 
@@ -172,6 +179,7 @@ class Heartbeat(Value):
     ignores: bool = False  # the sender was started with IgnorePersistentState and has not joined yet
     redirected: bool = False  # the sender uses, or is about to use, redirected I/O for shared volumes
     storage_age_us: int = 0  # with `storage`: how long ago the sender sent a command that the array has answered
+    unheard: tuple[Unheard, ...] = ()  # only the networks on which a peer is silent
 
 
 class Entry(Value):

@@ -11,14 +11,14 @@ Thresholds". Connection-loss detection is our addition.
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
 
 from model.cluster.properties import Distance, Timing
-from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
+from model.cluster.vocabulary import BUS_NAMES, NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.formats.counts import count
 from model.history.facts import NEAR_MISS, FactKind
 from node.core.interface.effects import ProbePeer, Publish
-from node.core.interface.messages import Heard, Heartbeat
+from node.core.interface.messages import Heard, Heartbeat, Unheard
 from node.core.interface.outbox import Outbox
 
 DIRECT = "direct"
@@ -53,12 +53,17 @@ class Peer:
         self.echo = 0  # our highest sequence number that it has acknowledged
         self.direct_wanted_until = NEVER
         self.unreachable = True
+        self.reachable_since = NEVER  # when this incarnation last became reachable
         self.regrouping: str | None = None  # during the regroup delay, the reason why it is considered lost
         self.suspected_at = NEVER  # when its bus connection dropped
         self.probes = 0  # the number of probes since then that were not refused
         self.storage_since = NEVER  # when its storage flag last changed
         self.reached_at = NEVER  # when it last reached the array
         self.unlinked: dict[str, Instant] = {}  # the VM networks whose link is down, and since when
+
+    def is_heard_on(self, route: str, now: Instant) -> bool:
+        """Return True if its heartbeats arrive on a route."""
+        return now - self.routes.get(route, NEVER) < self.detection
 
     @property
     def storage(self) -> bool:
@@ -133,6 +138,36 @@ class Heartbeats:
             if peer.last_beat > since and not peer.unreachable and peer.beat is not None
         )
 
+    def unheard(self, now: Instant) -> tuple[Unheard, ...]:
+        """Return the peers from which no heartbeats arrive, for each network that has any."""
+        found = (Unheard(network, self._unheard_on(network, now)) for network in BUS_NAMES)
+        return tuple(unheard for unheard in found if unheard.nodes)
+
+    def _unheard_on(self, network: str, now: Instant) -> tuple[NodeId, ...]:
+        return tuple(peer.id for peer in self.peers.values() if not peer.is_heard_on(network, now))
+
+    def steady_peers(self, now: Instant) -> list[NodeId]:
+        """Return the peers whose silence on a network says something about that network.
+
+        A peer that has just appeared may still be connecting, and one that is silent on all routes may be dead.
+        """
+        steady = []
+        for peer in self.peers.values():
+            has_connected = not peer.unreachable and now - peer.reachable_since >= peer.detection
+            if has_connected and now - peer.last_beat < peer.detection // 2:
+                steady.append(peer.id)
+        return steady
+
+    def unheard_routes(self, now: Instant, network: str, nodes: Collection[NodeId]) -> Iterable[tuple[NodeId, NodeId]]:
+        """Return each (receiver, sender) without heartbeats on a network, as this leader and `nodes` report them."""
+        routes = [(self._me, sender) for sender in self._unheard_on(network, now)]
+        for peer in self.peers.values():
+            reports = peer.beat.unheard if peer.beat is not None and peer.id in nodes else ()
+            for unheard in reports:
+                if unheard.network == network:
+                    routes += [(peer.id, sender) for sender in unheard.nodes]
+        return routes
+
     def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
         """Publish a heartbeat, and also send it directly to peers that the buses do not reach."""
         self._out.add(Publish(beat, audience))
@@ -158,9 +193,10 @@ class Heartbeats:
             peer.beat = old = None
             peer.routes.clear()
             peer.unlinked = {}
+            peer.reachable_since = now
         peer.store = beat.store
         peer.last_seen = peer.last_beat = now
-        if now - peer.routes.get(route, NEVER) >= peer.detection:
+        if not peer.is_heard_on(route, now):
             self._out.fact(
                 FactKind.ROUTE_UP,
                 f"receiving heartbeats from {self._out.name(peer.id)} on {route}",
@@ -174,6 +210,7 @@ class Heartbeats:
         peer.regrouping = None
         if peer.unreachable:
             peer.unreachable = False
+            peer.reachable_since = now
             self._out.timer(f"{PEER_TIMER}{peer.id}", now + peer.detection)
         if old is not None and beat.sequence <= old.sequence:
             return None

@@ -6,7 +6,8 @@ So a follower sends most heartbeats only to its leader, whose own heartbeat tell
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Iterable, Mapping
+from itertools import product
 
 from model.cluster.properties import Distance, Timing, timeout_factor
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId
@@ -128,6 +129,22 @@ class RelayedHeartbeats(Heartbeats):
     def _expects_every_heartbeat(self, peer: Peer) -> bool:
         """Return True for a leader and for this node's followers. Other peers skip heartbeats on purpose."""
         return peer.beat is not None and peer.beat.leader in (peer.id, self._me)
+
+    def _unheard_on(self, network: str, now: Instant) -> tuple[NodeId, ...]:
+        """Leave out the peers that skip heartbeats on purpose, unless the network is wholly silent."""
+        unheard = super()._unheard_on(network, now)
+        if len(unheard) == len(self.peers):
+            return unheard
+        return tuple(node for node in unheard if self._expects_every_heartbeat(self.peers[node]))
+
+    def unheard_routes(self, now: Instant, network: str, nodes: Collection[NodeId]) -> Iterable[tuple[NodeId, NodeId]]:
+        """Followers do not measure each other, so one that has lost the leader is assumed to have lost them all."""
+        routes = list(super().unheard_routes(now, network, nodes))
+        ends = {node for route in routes if self._me in route for node in route}
+        cut_off = ends.intersection(nodes) - {self._me}
+        if len(cut_off) < len(nodes) - 1:  # otherwise the fault may be the leader's own
+            routes += product(sorted(cut_off), nodes)
+        return routes
 
     def _in_turn(self, nodes: list[NodeId], limit: int, every: int = 1) -> list[NodeId]:
         turn, between = divmod(self.sequence + self._me, every)

@@ -51,6 +51,31 @@ class Heard(_message.Message):
 Global___Heard: _TypeAlias = Heard  # noqa: Y015
 
 @_typing.final
+class Unheard(_message.Message):
+    """The peers whose heartbeats do not reach the sender on one network."""
+
+    DESCRIPTOR: _descriptor.Descriptor
+
+    NETWORK_FIELD_NUMBER: _builtins.int
+    NODES_FIELD_NUMBER: _builtins.int
+    network: _builtins.str
+    @_builtins.property
+    def nodes(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
+    def __init__(
+        self,
+        *,
+        network: _builtins.str = ...,
+        nodes: _abc.Iterable[_builtins.int] | None = ...,
+    ) -> None: ...
+    _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
+    def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["network", b"network", "nodes", b"nodes"]  # noqa: Y015
+    def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
+    def WhichOneof(self, oneof_group: _Never) -> None: ...
+
+Global___Unheard: _TypeAlias = Unheard  # noqa: Y015
+
+@_typing.final
 class Heartbeat(_message.Message):
     """hvcluster/<cluster_id>/heartbeat/<node>, QoS 0, not retained; also sent directly to peers when buses are silent.
     A heartbeat for a single node goes to hvcluster/<cluster_id>/heartbeat/<receiver>/<node>.
@@ -75,6 +100,7 @@ class Heartbeat(_message.Message):
     REDIRECTED_FIELD_NUMBER: _builtins.int
     STORAGE_AGE_US_FIELD_NUMBER: _builtins.int
     HEARS_FIELD_NUMBER: _builtins.int
+    UNHEARD_FIELD_NUMBER: _builtins.int
     UNLINKED_FIELD_NUMBER: _builtins.int
     cluster_id: _builtins.str
     node: _builtins.int
@@ -97,6 +123,8 @@ class Heartbeat(_message.Message):
     """with `storage`: how long ago the node sent a command that the array has answered"""
     @_builtins.property
     def hears(self) -> _containers.RepeatedCompositeFieldContainer[Global___Heard]: ...
+    @_builtins.property
+    def unheard(self) -> _containers.RepeatedCompositeFieldContainer[Global___Unheard]: ...
     @_builtins.property
     def unlinked(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]:
         """VM networks from which the node is disconnected"""
@@ -121,11 +149,12 @@ class Heartbeat(_message.Message):
         redirected: _builtins.bool = ...,
         storage_age_us: _builtins.int = ...,
         hears: _abc.Iterable[Global___Heard] | None = ...,
+        unheard: _abc.Iterable[Global___Unheard] | None = ...,
         unlinked: _abc.Iterable[_builtins.str] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "commit", b"commit", "hears", b"hears", "ignores", b"ignores", "incarnation", b"incarnation", "last_index", b"last_index", "leader", b"leader", "leaving", b"leaving", "member", b"member", "node", b"node", "quorum", b"quorum", "redirected", b"redirected", "sequence", b"sequence", "storage", b"storage", "storage_age_us", b"storage_age_us", "store", b"store", "term", b"term", "unlinked", b"unlinked"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["cluster_id", b"cluster_id", "commit", b"commit", "hears", b"hears", "ignores", b"ignores", "incarnation", b"incarnation", "last_index", b"last_index", "leader", b"leader", "leaving", b"leaving", "member", b"member", "node", b"node", "quorum", b"quorum", "redirected", b"redirected", "sequence", b"sequence", "storage", b"storage", "storage_age_us", b"storage_age_us", "store", b"store", "term", b"term", "unheard", b"unheard", "unlinked", b"unlinked"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

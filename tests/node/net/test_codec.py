@@ -158,6 +158,7 @@ def test_numbers_out_of_range_are_rejected() -> None:
     for bad in (
         heartbeat_pb2.Heartbeat(term=2**63),
         heartbeat_pb2.Heartbeat(leader=65),
+        heartbeat_pb2.Heartbeat(unheard=[heartbeat_pb2.Unheard(network="A", nodes=range(65))]),
         heartbeat_pb2.Heartbeat(unlinked=["x" * 33]),
         heartbeat_pb2.Heartbeat(unlinked=[str(number) for number in range(66)]),
     ):

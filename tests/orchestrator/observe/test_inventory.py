@@ -25,7 +25,7 @@ from model.storage.scsi import Transport
 from model.values import replace
 from orchestrator.driver.driver import Address, Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.inventory import NOUNS, Row, network_state, state_name
+from orchestrator.observe.inventory import NOUNS, Row, state_name
 from orchestrator.observe.snapshot import Snapshot
 from tests.orchestrator.observe.routed_snapshots import HEALTHY, routes, with_routes
 from tests.support.snapshots import answer, snapshot, with_group, with_node
@@ -101,19 +101,20 @@ def test_without_quorum_states_come_from_each_node() -> None:
     ("seen", "state"),
     [
         (HEALTHY, "Up"),
-        (with_routes(("B",), ("A", "B"), ("A", "B")), "Partitioned"),
+        (with_routes(("B",), ("A", "B"), ("A", "B")), "Up"),
+        (snapshot(answer(1, routes((2,), "A")), HEALTHY.replies[NodeId(2)], HEALTHY.replies[NodeId(3)]), "Partitioned"),
         (with_routes(("B",), ("B",), ("B",)), "Down"),
         (snapshot(), "Unavailable"),
     ],
 )
 def test_network_state_follows_its_routes(seen: Snapshot, state: str) -> None:
-    assert network_state(seen, "A") == state
+    assert seen.network_state("A").value == state
 
 
-def test_interface_without_heartbeats_is_unreachable() -> None:
+def test_interface_without_heartbeats_has_failed() -> None:
     cut = with_routes(("B",), ("A", "B"), ("A", "B"))
     states = {str(row["Name"]): row["State"] for row in rows("networkinterface", cut)}
-    assert states["HyperV-1 - Cluster Network A"] == "Unreachable"
+    assert states["HyperV-1 - Cluster Network A"] == "Failed"
     assert states["HyperV-1 - Cluster Network B"] == "Up"
     silent = rows("networkinterface", snapshot(answer(2, [])))
     assert [row["State"] for row in silent if row["Node"] == "HyperV-1"] == ["Unavailable", "Unavailable"]
@@ -124,7 +125,7 @@ def test_evicted_node_is_not_listed() -> None:
     seen = snapshot(*(with_node(reply, 3, outside=True, state=NodeState.DOWN) for reply in replies))
     for noun in ("node", "networkinterface", "faultdomain"):
         assert not [row for row in rows(noun, seen) if "HyperV-3" in (row["Name"], row.get("Node"))], noun
-    assert network_state(seen, "A") == "Up"
+    assert seen.network_state("A").value == "Up"
 
 
 def test_network_state_of_a_single_node_follows_the_broker() -> None:
@@ -132,8 +133,8 @@ def test_network_state_of_a_single_node_follows_the_broker() -> None:
         snapshot(answer(2, [], down=(1, 3))),
         members=(LabMember("bus-A", ProcessRole.BUS, ProcessState.DEAD, NodeId(0)),),
     )
-    assert network_state(alone, "A") == "Down"
-    assert network_state(alone, "B") == "Up"
+    assert alone.network_state("A").value == "Down"
+    assert alone.network_state("B").value == "Up"
 
 
 @pytest.mark.parametrize("profile", PROFILES)

@@ -6,6 +6,7 @@ from typing import Final
 
 from frontends.api.windows.view import Object, WindowsView
 from model.cluster import identity
+from model.cluster.network_states import InterfaceState
 from model.cluster.settings import NETWORK_PREFIX
 from model.lab.lab import BUS_NAMES
 from model.lab.windows import local_drives, setting
@@ -31,8 +32,8 @@ def adapters(view: WindowsView) -> list[Object]:
         elif fact.kind in ("LINK_UP", "LINK_DOWN"):
             is_up[fact.about.get("network", "")] = fact.kind == "LINK_UP"
     for bus in BUS_NAMES:
-        state = inventory.interface_state(view.snapshot, view.node, bus)
-        is_up[f"{NETWORK_PREFIX}{bus}"] = state != "Unreachable"
+        state = view.snapshot.interface_states(bus)[view.node]
+        is_up[f"{NETWORK_PREFIX}{bus}"] = state is not InterfaceState.FAILED
     found: list[Object] = []
     for index, (name, address) in enumerate(links, 1):
         gbps = setting(view.declared, "link_speed_gbps") * is_up.get(view.definition.link_of(name), True)
