@@ -85,6 +85,7 @@ tests:
       - {series: 'windows_mscluster_network_state{name="B"}', values: "3x12"}
       - {series: 'hvcluster_route_up{name="N1", peer="N2", network="B"}', values: "1x12"}
       - {series: 'hvcluster_route_up{name="N1", peer="N2", network="C"}', values: "0x12"}
+      - {series: 'hvcluster_route_up{name="N3", peer="N2", network="C"}', values: "1x12"}
     promql_expr_test:
       - expr: count by (alertname, name) (ALERTS{alertstate="firing"})
         eval_time: 30s
