@@ -76,7 +76,9 @@ groups:
         expr: >-
           (
             max by (name) (windows_mscluster_network_state) < 3
-            or min by (name) (label_replace(min by (network) (hvcluster_route_up), "name", "$1", "network", "(.+)")) == 0
+            or min by (name) (
+              label_replace(min by (network) (hvcluster_route_up), "name", "$1", "network", "(.+)")
+            ) == 0
           ) unless on () hvcluster_quorum_held == 0
         for: 10s
         labels: {severity: warning}
