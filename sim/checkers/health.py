@@ -33,16 +33,19 @@ class HealthChecker:
         names = [group.name for group in world.definition.groups if self._is_overdue(group.name)]
         if not names:
             return
-        if world.shaper.is_erratic(LinkKind.NETWORK):
-            return  # the check may be lucky while the write beside it is late, and both are right
         for name in names:
             world.clients.write(name)  # the VM may have recovered since the client last tried
-        world.after(served.CHECK_TIMEOUT_US, self._compare, names, world.clients.check(names))
+        erratic = set(filter(self._is_on_erratic_link, names))
+        world.after(served.CHECK_TIMEOUT_US, self._compare, names, erratic, world.clients.check(names))
+
+    def _is_on_erratic_link(self, name: str) -> bool:
+        hosts = (machine.node for machine in self._world.machines.values() if name in machine.guests)
+        return any(self._world.shaper.is_erratic(LinkKind.NETWORK, host) for host in hosts)
 
     def _is_overdue(self, name: str) -> bool:
         return self._world.clients.unserved_us(name) > UNSERVED_BOUND_US
 
-    def _compare(self, names: list[str], check: ClientCheck) -> None:
+    def _compare(self, names: list[str], erratic: set[str], check: ClientCheck) -> None:
         world = self._world
         errors = world.clients.end_check(check)
         overdue = [name for name in names if self._is_overdue(name)]
@@ -55,6 +58,8 @@ class HealthChecker:
             group = lab.cluster.group(name)
             if group is None or name not in defined:
                 continue  # the VM was removed, or no node replies
+            if name in erratic:
+                continue  # the check may be lucky while the write beside it is late, and both are right
             truth = f"{name} has acknowledged no write for {world.clients.unserved_us(name) // US_PER_S} s"
             if is_healthy and group.desired_online and not group.paused:
                 raise world.violation(f"the lab is called healthy, but {truth}")

@@ -11,9 +11,9 @@ from model.links.table import LinkKind, LinkShaper
 class SimulatedLinks(LinkShaper):
     """Also tells the checkers how much time the impairments can cost."""
 
-    def is_erratic(self, kind: LinkKind) -> bool:
-        """Return True if two messages that cross such a link together can take different times."""
-        impairments = (rule.impairment for rule in self.rules if rule.kind is kind)
+    def is_erratic(self, kind: LinkKind, node: NodeId) -> bool:
+        """Return True if two messages that cross such a link of a node together can take different times."""
+        impairments = (rule.impairment for rule in self.rules if rule.kind is kind and rule.node == node)
         return any(link is not None and (link.jitter_us or link.loss) for link in impairments)
 
     def worst_delay_us(self, *kinds: LinkKind, node: NodeId | None = None) -> float:

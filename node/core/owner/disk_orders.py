@@ -184,9 +184,10 @@ class DiskOrders:
             self._instruct(job.run, CancelTask(reason))
 
     def _fence(self, job: OrderInProgress, now: Instant, _: None = None) -> None:
+        is_reachable = self._fencing.has_paths(job.places) and self._fencing.volumes_ready(job.places)
         if not job.places:
             self._start(job, now)
-        elif self._fencing.has_paths(job.places) and self._fencing.volumes_ready(job.places):
+        elif is_reachable and self._fencing.are_vacated(job.run, job.places):
             self._fencing.start(now, job.run, job.places, partial(self._fenced, job), recorded=False)
         else:
             self._fenced(job, now, DiskOutcome.NO_PATH, job.places[0].location.lun)

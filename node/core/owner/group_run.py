@@ -103,6 +103,11 @@ class Run:
         return self.report.disks
 
     @property
+    def disk_ids(self) -> set[int]:
+        """The disks that the instance has started with, or has opened since."""
+        return {disk.known.disk for disk in self.disks} | {found.tree.disk for found in self.found}
+
+    @property
     def lun(self) -> LunId:
         """The LUN of the first disk."""
         return self.disk_luns[0]

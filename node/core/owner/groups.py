@@ -232,7 +232,8 @@ class Groups:
         if self._database().disk_user(run.group) is None:  # `reconcile` is about to end the instance
             return
         places = plan_start(self._database().virtual, run) if busy < self._starts else []
-        if not places or not self._fencing.has_paths(places) or self.isolated:
+        is_blocked = not self._fencing.has_paths(places) or not self._fencing.are_vacated(run, places)
+        if not places or is_blocked or self.isolated:
             run.since = None  # PendingTimeout does not run while waiting
             self._out.timer(RETRY_TIMER, now + self._timing.delay)
             return

@@ -78,7 +78,8 @@ class Mounter:
         unmounted = catalogs.unmounted
         if catalogs.scans:
             wanted = [lun for lun in map(LunId, range(MAX_LUNS)) if not self._database().disks.was_volume(lun)]
-            return MountResult(discovered=(yield from self._discover(wanted, set())))
+            discovered, _ = yield from self._discover(wanted)
+            return MountResult(discovered=discovered)
         fenced: dict[LunId, _FencedLun] = {}
         problems: dict[LunId, str] = {}
         for state in unmounted:
@@ -87,8 +88,8 @@ class Mounter:
             except CatalogError as error:
                 problems[state.lun] = str(error)
         other_ends = {lun: self._other_ends(found) for lun, found in fenced.items()}
-        unknown: set[LunId] = set()
-        if discovered := (yield from self._discover(sorted(set().union(*other_ends.values())), unknown)):
+        discovered, unknown = yield from self._discover(sorted(set().union(*other_ends.values())))
+        if discovered:
             return MountResult(discovered=discovered)
         yield from self._confirm_moves([found for found in fenced.values() if self._is_ours(found)])
         unread = set(problems)
@@ -96,7 +97,7 @@ class Mounter:
         for lun, found in fenced.items():
             # A volume's next catalog would drop its end of the move, and an own LUN would be free for another disk.
             if awaited := other_ends[lun] & (unread | unknown):
-                problems[lun] = f"waits for LUN {min(awaited)}, because a disk was moving between them"
+                problems[lun] = _describe_wait(min(awaited))
                 continue
             try:
                 mounted.append((yield from self._finish(found, key)))
@@ -111,12 +112,13 @@ class Mounter:
         """Return the LUNs that the anchors on a LUN name."""
         return {disk.tree.lun for disk in found.disks if disk.tree is not None and self._is_ours(found)}
 
-    def _discover(self, luns: Iterable[LunId], unknown: set[LunId]) -> Steps[tuple[MountedLun, ...]]:
+    def _discover(self, luns: Iterable[LunId]) -> Steps[tuple[tuple[MountedLun, ...], set[LunId]]]:
         """Return those of the LUNs that this lab has labelled, and that the database does not use.
 
-        Add to `unknown` those that may still need a mount: they cannot be read, or are volumes that were just added.
+        Also return those that may still need a mount: they cannot be read, or are volumes that were just added.
         """
         discovered = []
+        unknown = set()
         for lun in luns:
             io = LunIo(lun, self._paths)
             label = None
@@ -135,7 +137,7 @@ class Mounter:
                 continue
             if self._database().disks.lun_problem(lun, shared=label.shared) is None:
                 discovered.append(MountedLun(lun, label.shared, replace(catalog, entries=(), extents=())))
-        return tuple(discovered)
+        return tuple(discovered), unknown
 
     def _take(self, state: CatalogState, key: ReservationKey) -> Steps[_FencedLun]:
         """Run steps 2 and 3. Raises CatalogError."""
@@ -255,6 +257,11 @@ class Mounter:
         label = replace(found.label, lab=self._lab, lun=io.lun, mount=key.fencing_token)
         yield from io.commit(found.label.encode(), found.label, label, catalog)
         return signed
+
+
+def _describe_wait(other: LunId) -> str:
+    remedy = f"present LUN {other} to the nodes again, or repair it (see `hvc get luns`)"
+    return f"waits for LUN {other}, because a disk was moving between them; {remedy}"
 
 
 def read_label(io: LunIo) -> Steps[bytes]:

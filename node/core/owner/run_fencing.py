@@ -19,7 +19,7 @@ from node.core.interface.outbox import Outbox, Unrecorded
 from node.core.interface.procedure import Paths, Procedures, Steps
 
 from .catalog_keeper import CatalogKeeper
-from .group_run import LunAccess, Run
+from .group_run import LunAccess, Phase, Run
 from .volumes import Volumes
 
 FencingDone: TypeAlias = Callable[[Instant, DiskOutcome, LunId], None]
@@ -64,6 +64,21 @@ class RunFencing:
         """Return True if every place has a path that is up."""
         return all(self._paths() if place.location.extent is None else self._volumes.paths() for place in places)
 
+    def are_vacated(self, run: Run, places: Sequence[PlaceToFence]) -> bool:
+        """Return True unless another instance on this node is still stopping, and may write to one of the places.
+
+        Instances on one node share its registrations, so the array cannot fence one from another. This is step 1 of
+        `disk_online` for a disk that has changed its user, such as that of a removed VM.
+        """
+        disks = {place.disk for place in places}
+        own_luns = {place.location.lun for place in places if place.location.extent is None}
+        for other in self._volumes.runs.values():
+            if other is run or other.phase is not Phase.STOPPING:
+                continue
+            if disks & other.disk_ids or own_luns & other.luns.keys():
+                return False
+        return True
+
     def volumes_ready(self, places: Sequence[PlaceToFence]) -> bool:
         """Return True if this node can bring an extent online on every volume among the places."""
         return all(self._volumes.is_ready(place.location.lun) for place in places if place.location.extent is not None)
@@ -71,7 +86,7 @@ class RunFencing:
     def start(
         self, now: Instant, run: Run, places: Sequence[PlaceToFence], done: FencingDone, *, recorded: bool
     ) -> None:
-        """Fence at least one place, and add the new LUNs to `run.luns`. `has_paths` and `volumes_ready` must hold."""
+        """Fence at least one place, and add the new LUNs to `run.luns`. The three conditions above must hold."""
         out = self._out if recorded else Unrecorded(self._out)
         # A LUN cannot shrink, so concurrent requests to grow it succeed only in ascending order.
         ascending = sorted(places, key=lambda place: place.location.first)

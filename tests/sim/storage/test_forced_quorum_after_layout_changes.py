@@ -246,10 +246,8 @@ def test_missed_checkpoint_is_kept_although_one_of_its_luns_is_mounted_later(lat
     lab.perform(op.RestoreCheckpoint(name, "missed"))
 
 
-@pytest.mark.parametrize("late", ["Volume1", "Volume2"])
-@pytest.mark.parametrize("trouble", ["unreadable", "unchecked"])
-def test_new_cluster_mounts_neither_end_of_an_unconfirmed_move_without_the_other(late: str, trouble: str) -> None:
-    lab = Operator(volumes=2)
+def new_cluster_after_unconfirmed_move(lab: Operator, late: str) -> tuple[LunId, LunId]:
+    """Lose all hosts in a move, and form a cluster without storage. Return the other volume's LUN, then `late`'s."""
     luns = {name: volume.lun for name, volume in database_of(lab).volumes.items()}
     late_lun = luns.pop(late)
     (early_lun,) = luns.values()
@@ -258,6 +256,14 @@ def test_new_cluster_mounts_neither_end_of_an_unconfirmed_move_without_the_other
         lab.faults.inject(fault)
     wait(lab.world, 2)
     assert lab.send(op.NewCluster("Again", no_storage=True), 15, node="HyperV-1").ok
+    return early_lun, late_lun
+
+
+@pytest.mark.parametrize("late", ["Volume1", "Volume2"])
+@pytest.mark.parametrize("trouble", ["unreadable", "unchecked"])
+def test_new_cluster_mounts_neither_end_of_an_unconfirmed_move_without_the_other(late: str, trouble: str) -> None:
+    lab = Operator(volumes=2)
+    early_lun, late_lun = new_cluster_after_unconfirmed_move(lab, late)
     lab.world.array.mask(late_lun)
     if trouble == "unchecked":
         lab.submit(op.AddVolume(str(late_lun)), seconds=1)
@@ -297,14 +303,7 @@ def test_mount_waits_for_the_other_end_of_a_move_that_is_added_while_its_label_i
     late: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     lab = Operator(volumes=2)
-    luns = {name: volume.lun for name, volume in database_of(lab).volumes.items()}
-    late_lun = luns.pop(late)
-    (early_lun,) = luns.values()
-    move_until_source_forwards(lab)
-    for fault in loss_of_all_hosts(lab.world.definition):
-        lab.faults.inject(fault)
-    wait(lab.world, 2)
-    assert lab.send(op.NewCluster("Again", no_storage=True), 15, node="HyperV-1").ok
+    early_lun, late_lun = new_cluster_after_unconfirmed_move(lab, late)
     read: set[LunId] = set()
 
     def read_slowly(io: LunIo) -> Steps[bytes]:

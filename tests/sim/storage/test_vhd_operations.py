@@ -6,8 +6,9 @@ import pytest
 
 from model import operations as op
 from model.cluster.identity import vhd_path
-from model.scenario.faults import KillProcess
+from model.scenario.faults import KillProcess, SlowTurnOff
 from model.vms import vm_settings
+from node.core.owner.groups import Phase
 from tests.sim.lab import owners, wait
 from tests.sim.storage.data_vhd import ATTACH, DATA
 from tests.sim.storage.disk_operator import Operator
@@ -127,3 +128,20 @@ def test_new_vm_says_whether_its_path_had_a_disk(lab: Operator) -> None:
     lab.perform(op.RemoveDevice("D1", "HardDrive1"))
     assert "the existing disk" in lab.send(op.AddVm("Heir", DATA, start=False)).text
     assert "a new disk" in lab.send(op.AddVm("Typo", DATA.replace("data", "date"), "1 MiB", start=False)).text
+
+
+@pytest.mark.parametrize("volumes", [0, 1])
+def test_disk_of_a_removed_vm_is_not_fenced_for_its_erasure_until_the_vm_has_stopped(volumes: int) -> None:
+    """The array cannot fence the VM from its own node, so a late write would follow the erasure."""
+    lab = Operator(volumes)
+    machine = lab.faults.machine("HyperV-1")
+    runs = machine.core.groups.runs
+    lab.do(SlowTurnOff("HyperV-1", delay_s=4))
+    lab.submit(op.RemoveVm("D1", force=True))
+    lab.run_until(lambda: len(runs) == 2)
+    while "D1" in runs:
+        assert {run.phase for run in runs.values()} == {Phase.STOPPING, Phase.WAITING}
+        lab.world.run_for(1000)
+    wait(lab.world, 30)
+    assert not runs
+    assert not list(database_of(lab).virtual.users())
