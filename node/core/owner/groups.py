@@ -377,6 +377,7 @@ class Groups:
             if cause != "resource":  # a resource's failure is recorded where it failed
                 self._out.fact(FactKind.RESOURCE_FAILED, reason, group=name, fencing_token=fencing_token)
             self._fail(now, run, run.cause(cause), reason)
+        self.retry(now)  # another instance may be waiting for its disks
 
     def disks_changed(self, now: Instant, event: VmDisksChanged) -> None:
         """Handle news about a VM's disks, which may now be on other volumes."""

@@ -292,6 +292,7 @@ class DiskWitness(Witness):
         elif held is ArbitrationResult.YES and self.hold is HoldState.HELD:
             self.defended_at = checked_at
             self.replicate(now)
+            self._catch_up(now)
 
     def _lost(self, now: Instant, reason: str) -> None:
         if self.hold is not HoldState.HELD:

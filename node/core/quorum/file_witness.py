@@ -290,6 +290,7 @@ class FileWitness(Witness):
             if not self._procedures.active("witness-write"):
                 self._seen = seen
             self.replicate(now)
+            self._catch_up(now)
         elif held is ArbitrationResult.NO:
             self._end_hold()
             self._out.fact(FactKind.WITNESS_LOST, "another node holds the witness's lock")

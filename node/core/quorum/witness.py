@@ -216,6 +216,11 @@ class Witness(ABC):
         elif not candidate:
             self.release(now)
 
+    def _catch_up(self, now: Instant) -> None:
+        """Check the witness again at once if the last check was so slow that its lease would end before the next."""
+        if now >= self.lease_until() - self._interval:
+            self.timer(now)
+
     def _verify_now(self, now: Instant) -> None:
         self._verifying = True
         self.timer(now)

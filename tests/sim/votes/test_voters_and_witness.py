@@ -8,7 +8,7 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import KillProcess, KillWitness, StartProcess, WipeNode
+from model.scenario.faults import HoldPath, KillProcess, KillWitness, StartProcess, WipeNode
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from node.core.leader.planner import Planner
@@ -131,3 +131,14 @@ def test_stop_does_not_count_a_dead_witness() -> None:
 def test_stop_does_not_count_a_witness_that_has_just_died() -> None:
     """The leader notices that failure only at its next check, when the stopped node is already gone."""
     test_stop_with_dynamic_quorum_succeeds_without_the_witness(dead_for_s=0)
+
+
+@pytest.mark.parametrize("stall_s", [7, 8, 9])
+def test_witness_is_usable_as_soon_as_a_long_stall_ends(stall_s: int) -> None:
+    """A check that has waited through the stall renews no lease. Two such stalls used to cost the witness its vote."""
+    world = running(Plan(4, 0))
+    head = leader(world)
+    FaultInjector(world).inject(HoldPath(head.name, delay_s=stall_s))
+    wait(world, stall_s + 0.1)
+    assert head.core.witness is not None
+    assert head.core.witness.lease_until() - head.clock() > 2 * head.timing.delay
