@@ -67,14 +67,19 @@ class DiskChecker:
         """Follow the newest database that any node has applied."""
         world = self._world
         databases = (machine.core.replica.database for machine in world.machines.values() if machine.run_id)
-        self._identities.follow(max(databases, key=lambda database: database.layout.version))
+        newest = max(databases, key=lambda database: database.layout.version)
+        self._identities.follow(newest)
         for volume in world.definition.volumes:
             if volume.lun not in self._volumes:
                 self._volumes[volume.lun] = VolumeChecker(world, volume.lun)
+        # Forced quorum can commit an old request for a disk. That disk is checked if the mount of its LUN keeps it.
+        unmounted = {state.lun for state in newest.catalogs.unmounted}
         for _, definition in world.definition.virtual_disks():
-            if definition.id not in self._present and definition.id not in self.sectors.disks:
+            if definition.id in self._present or definition.lun in unmounted:
+                continue
+            if definition.id not in self.sectors.disks:
                 self._check_outranks(definition)
-        self._present |= {disk.id for _, disk in world.definition.virtual_disks()}
+            self._present.add(definition.id)
 
     def _check_outranks(self, new: VirtualDisk) -> None:
         """Check that a new disk's token exceeds that of every disk that was in its place."""
