@@ -18,9 +18,8 @@
 #
 # `hvc` injects the same faults with --compose: hvc kill --compose HyperV-1, hvc cut --compose HyperV-1 array.
 #
-# Peers reach a node as hyperv-1.cluster, which resolves only on the network `cluster`, so disconnecting that network
-# really cuts the link. Clients reach the node's VMs on any network. Reconnect `cluster` with `hvc heal --compose`, or
-# with both aliases: docker network connect --alias hyperv-1 --alias hyperv-1.cluster hvcluster_cluster ...
+# heartbeat-a and heartbeat-b are the cluster networks. They carry all traffic between nodes, so `docker network
+# disconnect` pulls a cable, and `docker network connect` plugs it in again. Killing bus-a or bus-b fails the network.
 name: "hvcluster"
 x-lab-file: "./compose/lab.toml"
 
@@ -79,11 +78,13 @@ x-node: &node
 services:
   bus-a:
     <<: *bus
+    hostname: bus-a # unlike the name of the service, this still resolves after `docker network connect`
     networks: {heartbeat-a: {}}
     volumes: ["bus-a-credentials:/credentials:ro"]
 
   bus-b:
     <<: *bus
+    hostname: bus-b
     networks: {heartbeat-b: {}}
     volumes: ["bus-b-credentials:/credentials:ro"]
 
@@ -121,7 +122,7 @@ services:
     environment:
       HVC_SECURE: ${HVC_SECURE:-}
       HVC_PROJECT: ${COMPOSE_PROJECT_NAME}
-      HVC_PARTS: "node HyperV-1,node HyperV-2,node HyperV-3"
+      HVC_PARTS: "node HyperV-1,node HyperV-2,node HyperV-3,network clients"
       HVC_TRUSTED_LAB: "${HVC_TRUSTED_LAB:-}" # the SHA-256 of the lab file, if it needs --trust
       HVC_REGENERATE: "hvc new compose compose/lab.toml -o compose.yaml --monitoring --port-offset=0 --force"
     command: [hvc, compose, definition, /lab.toml, /definition/cluster.json, --credentials=/credentials]
@@ -138,7 +139,7 @@ services:
     environment: {HVC_INSIDE: /definition/cluster.json, HVC_CREDENTIALS: /credentials/owner, HVC_TIMEOUT: "${HVC_TIMEOUT:-}"}
     volumes_from: [definition]
     command: [hvc, compose, ready, /lab.toml]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {}}
+    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
 
   # Renews the certificates of a secure lab before they expire.
   renewal:
@@ -171,7 +172,7 @@ services:
       heartbeat-a: {}
       heartbeat-b: {}
       storage: {}
-      cluster: {aliases: ["hyperv-1.cluster"]}
+      clients: {}
     volumes:
       - "definition:/definition:ro"
       - "hyperv-1-data:/data"
@@ -185,7 +186,7 @@ services:
       heartbeat-a: {}
       heartbeat-b: {}
       storage: {}
-      cluster: {aliases: ["hyperv-2.cluster"]}
+      clients: {}
     volumes:
       - "definition:/definition:ro"
       - "hyperv-2-data:/data"
@@ -199,7 +200,7 @@ services:
       heartbeat-a: {}
       heartbeat-b: {}
       storage: {}
-      cluster: {aliases: ["hyperv-3.cluster"]}
+      clients: {}
     volumes:
       - "definition:/definition:ro"
       - "hyperv-3-data:/data"
@@ -213,7 +214,7 @@ services:
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8081}:8081" # D1
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18081-18088}:18081-18088" # added VMs, and the guests of VMs with an image
-    networks: {heartbeat-a: {}, heartbeat-b: {}, cluster: {}}
+    networks: {heartbeat-a: {}, heartbeat-b: {}, clients: {}}
     volumes: ["definition:/definition:ro", "switch-data:/data", "switch-credentials:/credentials:ro"]
 
   # Prints the cluster log. The cluster does not depend on it. You can also run commands in it:
@@ -227,7 +228,7 @@ services:
       HVC_PUBLISHED: *published
     volumes_from: [definition]
     command: [sh, -c, "case $$HVC_LOG_FORMAT in text) exec hvc log --follow --brief;; *) exec hvc log --follow --json;; esac"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {}}
+    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
     volumes: ["definition:/definition:ro"]
 
   # The web console and HTTP API, at http://127.0.0.1:8088. The cluster does not depend on it.
@@ -256,7 +257,7 @@ services:
       heartbeat-a: {}
       heartbeat-b: {}
       storage: {}
-      cluster: {}
+      clients: {}
     working_dir: /files # where commands write reports and exported disks
     volumes: ["definition:/definition:ro", "engine-proxy:/run/engine-proxy:ro", "files:/files"]
 
@@ -307,7 +308,7 @@ services:
       heartbeat-a: {}
       heartbeat-b: {}
       storage: {}
-      cluster: {}
+      clients: {}
     volumes:
       - "definition:/definition:ro"
       - engine-proxy:/run/engine-proxy:ro
@@ -356,7 +357,7 @@ networks:
   heartbeat-a: {}
   heartbeat-b: {}
   storage: {}
-  cluster: {}
+  clients: {}
 
 volumes:
   definition: {}

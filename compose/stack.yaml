@@ -19,7 +19,7 @@ x-ours: &ours
   environment: &environment
     HVC_CREDENTIALS: /credentials
     HVC_LOG_FORMAT: ${HVC_LOG_FORMAT:-text} # or json
-    HVC_PARTS: "node HyperV-1,node HyperV-2,node HyperV-3"
+    HVC_PARTS: "node HyperV-1,node HyperV-2,node HyperV-3,network clients"
     HVC_REGENERATE: "hvc new compose lab.toml -o stack.yaml --swarm --port-offset=0 --force"
   logging: &logging {driver: json-file, options: {max-size: 16m, max-file: "2"}}
   image: "${HVC_IMAGE:-hvcluster:latest}"
@@ -95,7 +95,7 @@ services:
       - {<<: *secret, source: "node-hyperv-1-identity", target: "/credentials/identity.json"}
       - {<<: *secret, source: "node-hyperv-1-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, --module, node, "--config=/tmp/processes/hyperv-1.json"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {aliases: ["hyperv-1.cluster"]}}
+    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
     deploy: *on-1
     volumes:
       - "hyperv-1-data:/data"
@@ -109,7 +109,7 @@ services:
       - {<<: *secret, source: "node-hyperv-2-identity", target: "/credentials/identity.json"}
       - {<<: *secret, source: "node-hyperv-2-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, --module, node, "--config=/tmp/processes/hyperv-2.json"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {aliases: ["hyperv-2.cluster"]}}
+    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
     deploy: *on-2
     volumes:
       - "hyperv-2-data:/data"
@@ -123,7 +123,7 @@ services:
       - {<<: *secret, source: "node-hyperv-3-identity", target: "/credentials/identity.json"}
       - {<<: *secret, source: "node-hyperv-3-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, --module, node, "--config=/tmp/processes/hyperv-3.json"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {aliases: ["hyperv-3.cluster"]}}
+    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
     deploy: *on-3
     volumes:
       - "hyperv-3-data:/data"
@@ -138,7 +138,7 @@ services:
       - {<<: *secret, source: "switch-identity", target: "/credentials/identity.json"}
       - {<<: *secret, source: "switch-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, --module, orchestrator.switch, "--config=/tmp/processes/switch.json"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, cluster: {}}
+    networks: {heartbeat-a: {}, heartbeat-b: {}, clients: {}}
     ports:
       - {target: 8081, published: "${HVC_VM_PORT:-8081}", mode: host} # D1
     deploy: *on-array
@@ -155,7 +155,7 @@ services:
       - {<<: *secret, source: "owner-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, log, --follow]
     environment: {<<: *environment, HVC_INSIDE: /tmp/cluster.json}
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, cluster: {}}
+    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
     working_dir: /files # where commands write reports and exported disks
     deploy: *on-array
     volumes:
@@ -234,7 +234,7 @@ networks:
   heartbeat-a: {}
   heartbeat-b: {}
   storage: {}
-  cluster: {}
+  clients: {}
 
 volumes:
   array-data: {}

@@ -24,7 +24,7 @@ from model.cluster.vocabulary import (
     VmHealth,
 )
 from model.history.facts import Fact, FactKind
-from model.links.table import LinkKind, LinkTable
+from model.links.table import Hop, LinkKind, LinkTable, call_hops, way_back
 from model.storage.damage import CAUGHT
 from model.storage.scsi import UNKNOWN, Command, Result
 from model.storage.witness_file import ShareReply, ShareRequest
@@ -42,7 +42,6 @@ from .core.guest.interface import Damaged, Infects
 from .core.interface import effects as fx
 from .core.interface import events as ev
 from .core.interface.messages import GuestImage, Heartbeat, Message
-from .core.owner.redirected_io import is_redirected, path_through
 from .driver import ClusterService
 from .guest.contagion import Contagion
 from .guest.host import VmHost
@@ -55,10 +54,10 @@ from .net import codec
 from .net.announcer import Announcer
 from .net.bus import HeartbeatBus, MqttBus
 from .net.codec import Delivery, KnownNodes
-from .net.fragments import Fragmenter, Reassembler, sender_of
-from .net.link_faults import Direction, LinkFaults, VmLinks
+from .net.link_faults import NOT_CUT, Direction, LinkFaults, VmLinks
 from .net.migration_stream import MemoryStreams
-from .net.peers import Peers, deliver_payload
+from .net.peers import Peers
+from .net.routes import PeerRoutes
 from .net.witness_client import WitnessClients
 from .rhs.monitor import FAULTS as MONITOR_FAULTS
 from .rhs.roles import Roles
@@ -97,32 +96,32 @@ class Adapters:
     ) -> None:
         timing = definition.timing()
         self._definition = definition
-        self._peer_addresses = dict(addresses.peers)
+        self._routes = PeerRoutes(addresses.peers)
+        self._redirections: dict[PathName, tuple[Hop, ...]] = {}  # the links to each carrier
         self._facts = facts
         self.admin_address = ""
         self.membership = KnownNodes(definition.id, node, frozenset(n.id for n in definition.nodes))
         self.ignored = OncePerSender(log)
         self.cuts = LinkFaults(node)
         self.cuts.observe(self._cut_array)
+        self.cuts.observe_table(self._cut_redirections)
         self.buses: tuple[HeartbeatBus, ...] = tuple(
-            self._bus(name, address, timing, log) for name, address in sorted(addresses.buses.items())
+            self._bus(name, addresses, timing, log) for name in sorted(addresses.buses)
         )
         self._announcer = Announcer(definition, node, self.buses)
         probe_s = timing.delay * timeout_factor(len(addresses.peers)) / US_PER_S
-        # A peer that is only busy must not miss this deadline, because it then gets every message over each bus too.
+        # A peer that is only busy must not miss this deadline, because the messages of the call would be lost.
         call_s = max(probe_s, min(timing.shortest_detection / 2, MAX_CALL_DELAYS * timing.delay) / US_PER_S)
         self.peers = Peers(
-            addresses.peers,
+            self._routes,
             membership=self.membership,
             cuts=self.cuts,
             ignored=self.ignored,
             log=log,
             deadline_s=call_s,
             probe_s=probe_s,
-            by_bus=self._send_by_bus,
         )
-        self._fragmenter, self._reassembler = Fragmenter(node), Reassembler()
-        self.memory = MemoryStreams(addresses.peers, self.membership, self.cuts)
+        self.memory = MemoryStreams(self._routes, self.membership, self.cuts)
         self.initiator = Initiator(
             initiator_name(definition.node_name(node)),
             addresses.paths,
@@ -173,10 +172,10 @@ class Adapters:
             on_disks=self._vm_disks_changed,
         )
 
-    def _bus(self, name: str, address: tuple[str, int], timing: Timing, log: Logger) -> MqttBus:
+    def _bus(self, name: str, addresses: NodeAddresses, timing: Timing, log: Logger) -> MqttBus:
         return MqttBus(
             name,
-            address,
+            addresses.buses[name],
             membership=self.membership,
             listener=self,
             cuts=self.cuts,
@@ -184,6 +183,7 @@ class Adapters:
             log=log,
             scale=self._definition.properties.time_scale,
             keepalive_s=max(MIN_KEEPALIVE_S, timing.detection // (2 * US_PER_S)),
+            has_own_address=addresses.address_per_network,
         )
 
     def restore_link_faults(self, table: LinkTable) -> None:
@@ -238,8 +238,11 @@ class Adapters:
         for bus in self.buses:
             bus.publish(payload, to)
 
+    def set_routes(self, effect: fx.SetRoutes) -> None:
+        self._routes.set(effect)
+
     def send(self, to: NodeId, message: Message) -> None:
-        """Send a message to a peer, falling back to the buses if direct calls fail."""
+        """Send a message to a peer on its best route."""
         self.peers.send(to, message)
 
     def probe(self, node: NodeId, callback: Callable[[ev.ProbeOutcome], None]) -> None:
@@ -257,23 +260,23 @@ class Adapters:
 
     def redirect(self, effect: fx.OpenRedirection) -> None:
         """Open a redirected path to the array through a peer."""
-        address = self._peer_addresses.get(effect.carrier)
-        if address is not None:
-            self._logins.setdefault(effect.path, 0)
-            self._paths[effect.path] = 0
-            self.initiator.open(
-                effect.path, address, _ARRAY_CUTS.get(self.cuts.of(LinkKind.PEERS, str(effect.carrier))), effect.carrier
-            )
+        self._logins.setdefault(effect.path, 0)
+        self._paths[effect.path] = 0
+        self._redirections[effect.path] = call_hops(self.cuts.node, effect.carrier, effect.network)
+        address = self._routes.address(effect.carrier, effect.network)
+        self.initiator.open(effect.path, address, effect.carrier, effect.network)
+        self._cut_redirections()
 
     def end_redirection(self, path: PathName) -> None:
         self._paths.pop(path, None)
+        self._redirections.pop(path, None)
         self.initiator.close(path)
 
-    def end_redirections(self) -> None:
-        """Close all redirected paths."""
-        for path in tuple(self._paths):
-            if is_redirected(path):
-                self.end_redirection(path)
+    def end_routes(self) -> None:
+        """Forget the routes to all peers, and close the redirected paths."""
+        self._routes.clear()
+        for path in tuple(self._redirections):
+            self.end_redirection(path)
 
     def call_witness(
         self, witness: WitnessResource, request: ShareRequest, callback: Callable[[ShareReply], None]
@@ -324,7 +327,7 @@ class Adapters:
                 self.vms.redirect(group, fencing_token, address)
 
     def send_memory(self, effect: fx.SendMemory, callback: Callable[[bool, str], None]) -> None:
-        """Send a VM's memory over the migration network."""
+        """Send a VM's memory to a peer."""
         self.memory.send(effect, callback, self.vms.departure(effect.group, effect.fencing_token))
 
     def cancel_memory(self, token: int) -> None:
@@ -396,16 +399,8 @@ class Adapters:
     def will(self, bus: str, node: NodeId, incarnation: Incarnation) -> None:
         self.service.offer(ev.LastWillReceived(bus, node, incarnation))
 
-    def fragment(self, bus: str, message: bytes) -> None:
-        payload = self._reassembler.add(bus, message)
-        if payload is not None:
-            deliver_payload(payload, f"bus {bus}", self.membership, self, self.cuts, self.ignored, sender_of(message))
-
-    def _send_by_bus(self, node: NodeId, payload: bytes) -> None:
-        """Send a message over the buses to a peer that direct calls cannot reach."""
-        for fragment in self._fragmenter.split(payload):
-            for bus in self.buses:
-                bus.send_fragment(node, fragment)
+    def address(self, bus: str, node: NodeId, host: str) -> None:
+        self._routes.announced(node, bus, host)
 
     def message(self, delivery: Delivery) -> None:
         self.service.offer(ev.MessageReceived(delivery.sender, delivery.store, delivery.incarnation, delivery.message))
@@ -448,11 +443,16 @@ class Adapters:
         self.service.post(ev.MonitorDied(reason))
 
     def _cut_array(self, kind: LinkKind, name: str, direction: Direction) -> None:
-        path = PathName(name) if kind is LinkKind.ARRAY else None
-        if kind is LinkKind.PEERS and path_through(NodeId(int(name))) in self._paths:
-            path = path_through(NodeId(int(name)))  # redirected I/O uses the link to that peer
-        if path is None or path not in self._paths:
-            return
+        if kind is LinkKind.ARRAY and PathName(name) in self._paths:
+            self._cut_path(PathName(name), direction)
+
+    def _cut_redirections(self) -> None:
+        for path, hops in self._redirections.items():
+            outward = Direction.OUT if self.cuts.cuts_any(hops) else NOT_CUT
+            inward = Direction.IN if self.cuts.cuts_any(way_back(hops)) else NOT_CUT
+            self._cut_path(path, outward | inward)
+
+    def _cut_path(self, path: PathName, direction: Direction) -> None:
         if direction:
             self.initiator.cut(path, _ARRAY_CUTS[direction])
         else:

@@ -23,6 +23,8 @@ class NodeAddresses:
     guest_bind: str
     advertise: str
     target: str
+    address_per_network: bool = False
+    """Whether peers have another address on each cluster network, which they announce there."""
     witness: WitnessAddress | None = None
     """The file share or cloud witness that the cluster was created with, if any."""
     transports: Mapping[PathName, Transport] = field(default_factory=dict)

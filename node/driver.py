@@ -89,6 +89,8 @@ class EffectHandler(Protocol):
 
     def publish(self, heartbeat: Heartbeat, to: NodeId) -> None: ...
 
+    def set_routes(self, effect: fx.SetRoutes) -> None: ...
+
     def send(self, to: NodeId, message: Message) -> None: ...
 
     def probe(self, node: NodeId, callback: Callable[[ProbeOutcome], None]) -> None: ...
@@ -99,7 +101,8 @@ class EffectHandler(Protocol):
 
     def end_redirection(self, path: PathName) -> None: ...
 
-    def end_redirections(self) -> None: ...
+    def end_routes(self) -> None:
+        """Forget the routes to all peers, and close the redirected paths."""
 
     def call_witness(
         self, witness: WitnessResource, request: ShareRequest, callback: Callable[[ShareReply], None]
@@ -316,6 +319,8 @@ class ClusterService:
                     handler.publish(heartbeat, to)
                 case fx.Send(to, message):
                     handler.send(to, message)
+                case fx.SetRoutes():
+                    handler.set_routes(effect)
                 case fx.RecordFact(fact):
                     if not fact.hidden:
                         handler.record(fact)
@@ -412,7 +417,7 @@ class ClusterService:
         self._epoch += 1
         self._timers.clear()
         self._handler.end_vms(reason)
-        self._handler.end_redirections()
+        self._handler.end_routes()
         self._urgent.clear()
         self._inbox.clear()
         for ticket in tuple(self._tickets):

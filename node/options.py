@@ -130,6 +130,7 @@ def validate(arguments: argparse.Namespace) -> NodeSetup:
     addresses = NodeAddresses(
         peers=config.peers,
         buses=config.buses,
+        address_per_network=config.address_per_network,
         paths={name: path.address for name, path in config.paths.items()},
         transports={name: path.transport for name, path in config.paths.items()},
         guest_bind=config.bind,

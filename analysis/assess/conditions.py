@@ -19,7 +19,7 @@ from typing import Final, Literal
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CutBuses, CutPeers, CutWitness, Fault, KillProcess
+from model.scenario.faults import CutRoutes, CutWitness, Fault, KillProcess
 from model.values import replace
 
 from .cases import Catalogue, elementary
@@ -33,7 +33,7 @@ DRAIN_HEAD_START_S: Final = 0.2
 """How long a drain runs before a second failure. Its first migration takes longer."""
 
 _WEIGHTS: Final[tuple[Literal[0, 1], ...]] = (0, 1)
-_CUTS: Final = (CutPeers, CutWitness)
+_CUTS: Final = (CutRoutes, CutWitness)
 
 
 @dataclass(frozen=True, slots=True)
@@ -61,12 +61,14 @@ def stages_of(
         return stages
     *before, last = stages
     parts = elementary(cluster, last.faults)
-    silencing = (KillProcess, CutBuses, CutPeers)
+    silencing = (KillProcess, CutRoutes)
     late = [part for part in parts if isinstance(part, silencing) and part.target not in early]
     ahead = [part for part in parts if part not in late]
     for part in late:  # an early host may be at the far end of a cut link
-        if isinstance(part, CutPeers) and (side := tuple(name for name in part.side if name in early)):
-            ahead += [replace(part, side=side), *(CutBuses(name) for name in side)]
+        if isinstance(part, CutRoutes):
+            side = tuple(name for name in part.side if name in early)
+            if side:
+                ahead.append(replace(part, side=side))
     gap_s = GAP_DELAYS * cluster.properties.same_subnet_delay_ms / 1000
     return [*before, FaultStage(tuple(dict.fromkeys(ahead)), gap_s), FaultStage(tuple(late))]
 
@@ -79,7 +81,7 @@ def detection_orders(
     A host is lost if it dies, or if it is cut off from `leader`, the node that leads in the end.
     """
     faults = elementary(cluster, stages_of(cluster, catalogue, case, ())[-1].faults)
-    cuts = [fault for fault in faults if isinstance(fault, CutPeers)]
+    cuts = [fault for fault in faults if isinstance(fault, CutRoutes)]
     apart: list[str] = []
     for cut in cuts:
         if cut.target == leader:

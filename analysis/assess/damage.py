@@ -12,9 +12,8 @@ from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import expand
 from model.scenario.faults import (
     CutArray,
-    CutBuses,
     CutNetwork,
-    CutPeers,
+    CutRoutes,
     CutWitness,
     Fault,
     HideLun,
@@ -92,7 +91,7 @@ class ClusterDamage:
             case KillBus():
                 self.buses.add(fault.target)
                 return [KillBus(bus) for bus in BUS_NAMES] if self.all_buses_lost else []
-            case CutBuses() | CutPeers() | CutWitness():
+            case CutRoutes() | CutWitness():
                 self.cuts.append(fault)
             case CutArray() if fault.link in self.cluster.paths:
                 self.cut_paths.setdefault(fault.target, set()).add(fault.link)

@@ -6,7 +6,7 @@ from collections.abc import Set
 from dataclasses import dataclass
 
 from model.cluster.vocabulary import NodeId
-from model.scenario.faults import CutBuses, CutPeers, CutWitness
+from model.scenario.faults import CutRoutes, CutWitness
 
 from .damage import ClusterDamage
 
@@ -25,10 +25,6 @@ def partitions_of(damage: ClusterDamage) -> list[Partition] | None:
     running = {node.name: node.id for node in cluster.nodes if not node.outside and node.name not in damage.killed}
     sides = _sides(damage, running.keys())
     if sides is None or damage.all_buses_lost:
-        return None
-    off_buses = {cut.target for cut in damage.cuts if isinstance(cut, CutBuses)}
-    sides_on_buses = [side for side in sides if not side <= off_buses]
-    if len(sides_on_buses) > 1:  # they still hear each other's heartbeats
         return None
 
     if cluster.witness_lun is None:
@@ -51,7 +47,7 @@ def _sides(damage: ClusterDamage, running: Set[str]) -> list[frozenset[str]] | N
     """Return the sets of hosts that reach each other, or None if they overlap or a cut is not between two sides."""
     reachable = {name: set(running) for name in running}
     for cut in damage.cuts:
-        if not isinstance(cut, CutPeers) or cut.target not in running:
+        if not isinstance(cut, CutRoutes) or cut.target not in running:
             continue
         if not cut.side or cut.direction != "both":
             return None

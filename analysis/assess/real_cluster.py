@@ -8,10 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from model import operations as op
-from model.lab.lab import Lab, LabNode, NetworkRole
+from model.cluster.settings import NETWORK_PREFIX
+from model.lab.lab import BUS_NAMES, Lab, LabNode, NetworkRole
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import RACK, SITE, domains
-from model.scenario.faults import CutBuses, CutPeers, Fault, HideLun, KillArray, KillProcess, KillWitness
+from model.scenario.faults import CutRoutes, Fault, HideLun, KillArray, KillProcess, KillWitness
 from model.values import replace
 
 from .result import FailureKind, SingleFailure
@@ -73,10 +74,8 @@ def consequences(lab: Lab, failures: Sequence[SingleFailure]) -> Iterator[Fault]
         yield KillWitness()
     if isolates_hosts(lab, failures):
         names = tuple(node.name for node in _working_hosts(lab))
-        for name in names:
-            yield CutBuses(name)
         for at in range(1, len(names)):  # each pair of hosts is cut once
-            yield CutPeers(names[at], side=names[:at])
+            yield CutRoutes(names[at], side=names[:at])
     # The hosts reach a file share or cloud witness through a client network.
     had_route = any(network.role is NetworkRole.CLUSTER_AND_CLIENT for network in lab.cluster_networks)
     lost_route = had_route and not _has_network(lab, failures, NetworkRole.CLUSTER_AND_CLIENT)
@@ -90,9 +89,9 @@ def consequences(lab: Lab, failures: Sequence[SingleFailure]) -> Iterator[Fault]
 
 
 def isolates_hosts(lab: Lab, failures: Sequence[SingleFailure]) -> bool:
-    """Return True if none of the lab file's networks carries heartbeats after `failures`."""
+    """Return True if none of the lab's networks carries heartbeats after `failures`."""
     if not lab.cluster_networks:
-        return False
+        return _targets(failures, FailureKind.NETWORK).issuperset(NETWORK_PREFIX + bus for bus in BUS_NAMES)
     return not _has_network(lab, failures, NetworkRole.CLUSTER, NetworkRole.CLUSTER_AND_CLIENT)
 
 

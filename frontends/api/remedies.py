@@ -17,7 +17,7 @@ COMMANDS: Final = {
     "checkpoint remove {} --all": "Remove-VMSnapshot -VMName {}",
     "checkpoint remove": "Remove-VMSnapshot",
     "checkpoint vm {}": "Checkpoint-VM {}",
-    "cut {} bus peers": "Disconnect-HvcLink {} bus, peers",
+    "cut {} bus": "Disconnect-HvcLink {} bus",
     "cut {} bus:A": "Disconnect-HvcLink {} bus:A",
     "get checkpoint": "Get-VMSnapshot",
     "get group {}": "Get-ClusterGroup {}",

@@ -62,7 +62,7 @@ class CoreGroup(Value):
 
 
 class NetworkSettings(Value):
-    """A heartbeat network. `clients` is the role ClusterAndClient, and a `metric` of None is AutoMetric."""
+    """A cluster network. `clients` is the role ClusterAndClient, and a `metric` of None is AutoMetric."""
 
     bus: str
     name: str
@@ -80,6 +80,13 @@ class NetworkSettings(Value):
         """The metric that was set, or else the automatic one. Windows prefers the lowest for cluster traffic."""
         automatic = (70384 if self.clients else 30384) + ord(self.bus) - ord("A")
         return automatic if self.metric is None else self.metric
+
+
+class NetworkOrder(Value):
+    """The cluster networks by their bus, most preferred first: for Raft and redirected I/O, and for live migration."""
+
+    cluster: tuple[str, ...] = ()
+    migration: tuple[str, ...] = ()
 
 
 class NodeSettings(Value):
@@ -119,6 +126,14 @@ class ClusterSettings(Value):
     def core_group(self, name: str) -> CoreGroup:
         """Return the core group with this exact name."""
         return next(group for group in self.core_groups if group.name == name)
+
+    def network_order(self) -> NetworkOrder:
+        """Return the networks by metric. Live migration avoids the one that carries cluster traffic, if it can.
+
+        Source: Microsoft, "Designating a Preferred Network for Cluster Shared Volumes Communication" (ff182335).
+        """
+        by_metric = [network.bus for network in sorted(self.networks, key=lambda network: network.effective_metric)]
+        return NetworkOrder(cluster=tuple(by_metric), migration=(*by_metric[1:], *by_metric[:1]))
 
     def network(self, bus: str) -> NetworkSettings:
         """Return the network of a bus."""

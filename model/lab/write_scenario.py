@@ -67,6 +67,8 @@ def _expectation(expect: Expectation) -> Iterator[str]:
         names = getattr(expect, name)
         if names:
             yield f"{name} = {format_value('all' if names == ('all',) else list(names))}"
+    if expect.logged:
+        yield f"logged = {format_value(list(expect.logged))}"
     if expect.lun is not None:
         yield f"lun = {expect.lun}"
     for name in ("migration", "storage_migration", "witness", "node", "state"):

@@ -1,4 +1,4 @@
-"""Reads and writes the names of links, such as `bus:A`, `peers:HyperV-2` and `array`."""
+"""Reads and writes the names of links, such as `bus:A`, `route:HyperV-2` and `array`."""
 
 from __future__ import annotations
 
@@ -16,9 +16,11 @@ from .units import describe_impairment
 
 _KINDS: Final = {kind.value: kind for kind in LinkKind} | {
     "buses": LinkKind.BUS,
+    "routes": LinkKind.ROUTE,
     "peer": LinkKind.PEERS,
     "san": LinkKind.ARRAY,
 }
+_SPELLINGS: Final = "bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness"
 
 
 def node_named(cluster: ClusterDefinition, name: str) -> NodeId:
@@ -34,7 +36,7 @@ def all_ends(cluster: ClusterDefinition, node: NodeId, kind: LinkKind) -> tuple[
     match kind:
         case LinkKind.BUS:
             return tuple(BUS_NAMES)
-        case LinkKind.PEERS:
+        case LinkKind.ROUTE | LinkKind.PEERS:
             return tuple(str(peer.id) for peer in cluster.nodes if peer.id != node)
         case LinkKind.ARRAY:
             return tuple(cluster.paths)
@@ -49,12 +51,12 @@ def parse_link(cluster: ClusterDefinition, node: NodeId, text: str) -> LinkRule:
     prefix, _, name = text.partition(":")
     kind = _KINDS.get(prefix.lower())
     if kind is None:
-        remedy = suggest(prefix, _KINDS) or "use bus[:A], peers[:NODE], array[:PATH], network[:NAME] or witness"
+        remedy = suggest(prefix, _KINDS) or f"use {_SPELLINGS}"
         raise Failure(Exit.USAGE, f"unknown link {text!r}", remedy)
     ends = all_ends(cluster, node, kind)
     if not name:
         return LinkRule(node, kind, ends)
-    if kind is LinkKind.PEERS:
+    if kind.ends_at_peer:
         name = str(node_named(cluster, name))
     elif kind is LinkKind.NETWORK:
         name = find("network", name, sorted({*cluster.networks, DEFAULT_LINK}))
@@ -85,8 +87,8 @@ def link_names(cluster: ClusterDefinition, rule: LinkRule) -> list[str]:
     """Return a rule's links as `parse_link` reads them."""
     if set(rule.ends) == set(all_ends(cluster, rule.node, rule.kind)):
         return [rule.kind.value]
-    if rule.kind is LinkKind.PEERS:
-        return [f"peers:{cluster.node_name(NodeId(int(end)))}" for end in rule.ends]
+    if rule.kind.ends_at_peer:
+        return [f"{rule.kind.value}:{cluster.node_name(NodeId(int(end)))}" for end in rule.ends]
     return [f"{rule.kind.value}:{end}" for end in rule.ends]
 
 

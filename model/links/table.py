@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from enum import Enum
+from functools import cache
+from itertools import chain
 from typing import Final, Literal, NamedTuple, TypeAlias
 
 from model.cluster.vocabulary import NodeId
@@ -17,13 +19,22 @@ Direction: TypeAlias = Literal["both", "out", "in"]
 
 
 class LinkKind(Enum):
-    """The kinds of link that connect a node to the rest of the lab."""
+    """The kinds of link that connect a node to the rest of the lab.
+
+    BUS is the node's cable to a cluster network. ROUTE carries everything between two nodes, on any network. PEERS is
+    the same without the heartbeats, so a cut of it acts as a firewall that blocks only the nodes' calls.
+    """
 
     BUS = "bus"
+    ROUTE = "route"
     PEERS = "peers"
     ARRAY = "array"
     WITNESS = "witness"
     NETWORK = "network"
+
+    @property
+    def ends_at_peer(self) -> bool:
+        return self in (LinkKind.ROUTE, LinkKind.PEERS)
 
 
 class Hop(NamedTuple):
@@ -39,7 +50,7 @@ class Hop(NamedTuple):
 
     def reverse(self) -> Hop:
         """Return the other direction of the link."""
-        if self.kind is LinkKind.PEERS:
+        if self.kind.ends_at_peer:
             return Hop(self.kind, NodeId(int(self.end)), str(self.node))
         return Hop(self.kind, self.node, self.end, not self.outward)
 
@@ -47,6 +58,22 @@ class Hop(NamedTuple):
 def way_back(hops: Sequence[Hop]) -> tuple[Hop, ...]:
     """Return the hops of a reply."""
     return tuple(hop.reverse() for hop in reversed(hops))
+
+
+@cache
+def heartbeat_hops(sender: NodeId, receiver: NodeId, network: str) -> tuple[Hop, ...]:
+    """Return the links that a heartbeat crosses on a cluster network. The first leads to the broker."""
+    return (
+        Hop(LinkKind.BUS, sender, network),
+        Hop(LinkKind.ROUTE, sender, str(receiver)),
+        Hop(LinkKind.BUS, receiver, network, outward=False),
+    )
+
+
+@cache
+def call_hops(sender: NodeId, receiver: NodeId, network: str) -> tuple[Hop, ...]:
+    """Return the links that Raft, a VM's memory and redirected I/O cross on a cluster network."""
+    return (*heartbeat_hops(sender, receiver, network), Hop(LinkKind.PEERS, sender, str(receiver)))
 
 
 class LinkRule(Value):
@@ -59,7 +86,7 @@ class LinkRule(Value):
     impairment: Impairment | None = None
 
     def __post_init__(self) -> None:
-        if self.kind is LinkKind.PEERS and not all(end.isdecimal() for end in self.ends):
+        if self.kind.ends_at_peer and not all(end.isdecimal() for end in self.ends):
             raise ValueError("a peer must be given by its id")
 
     def hops(self) -> Iterator[Hop]:
@@ -176,10 +203,14 @@ class LinkShaper:
     def impairs(self, hop: Hop) -> bool:
         return hop in self._impairments
 
-    def datagram_delays(self, hop: Hop, size: int) -> list[int]:
+    def datagram_delays(self, hops: Iterable[Hop], size: int) -> list[int]:
         """Return the delay in microseconds of each copy of a datagram that arrives."""
         now = self._clock()
-        return [arrival - now for arrival in self._cross(hop, Traffic.DATAGRAM, size, now)]
+        arrivals = [now]
+        for hop in filter(self.impairs, hops):
+            copies = (self._cross(hop, Traffic.DATAGRAM, size, at) for at in arrivals)
+            arrivals = list(chain.from_iterable(copies))
+        return [arrival - now for arrival in arrivals]
 
     def stream_delay(self, hops: Iterable[Hop], size: int, traffic: Traffic = Traffic.STREAM) -> int | None:
         """Return the delay in microseconds of a message of a stream, or None if it never arrives."""

@@ -46,6 +46,7 @@ class SetNetwork(Operation):
     """Change the name, role or metric of a cluster network.
 
     The Cluster IP Address fails while its network does not allow clients. Heartbeats always use both networks.
+    Cluster traffic takes the one with the lower metric, and live migration the other.
 
     Raises:
         NOT_FOUND: The lab has no such network.

@@ -22,9 +22,8 @@ from .faults import (
     ARRAY_LINKS,
     WITNESS_LINK,
     CutArray,
-    CutBuses,
     CutLinks,
-    CutPeers,
+    CutRoutes,
     CutWitness,
     Fault,
     HealLinks,
@@ -115,10 +114,8 @@ def _cut(cluster: ClusterDefinition, here: Domain, there: Domain | None) -> Iter
     """Yield the cuts between `here` and `there`, or between `here` and everything else if `there` is None."""
     beyond = tuple(node for node in cluster.nodes if node not in here.nodes) if there is None else there.nodes
     if beyond:
-        # A broker cannot be split, so one side leaves the buses. Its heartbeats use the direct links that remain.
-        yield from (CutBuses(node.name) for node in here.nodes)
         peers = tuple(node.name for node in beyond)
-        yield from (CutPeers(node.name, side=peers) for node in here.nodes)
+        yield from (CutRoutes(node.name, side=peers) for node in here.nodes)
     if there is None:
         witness_beyond = cluster.file_witness is not None and not has_witness(cluster, here)
         array_beyond = here.site not in cluster.array_sites

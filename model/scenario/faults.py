@@ -51,7 +51,7 @@ _Links: TypeAlias = Annotated[
     tuple[str, ...],
     Ref.LINK,
     Cli(metavar="[LINK...]"),
-    "A node's bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness; a site's site:NAME.",
+    "A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's site:NAME.",
 ]
 _Path: TypeAlias = Annotated[str, Ref.PATH, "One path to the array. Default: all paths."]
 _Effect: TypeAlias = Annotated[
@@ -119,7 +119,7 @@ def target_of(fault: Fault) -> str:
 
 def side_of(fault: Fault) -> tuple[str, ...]:
     """Return the nodes that a fault names besides its target."""
-    return fault.side if isinstance(fault, CutPeers | PartitionNodes) else ()
+    return fault.side if isinstance(fault, CutRoutes | CutPeers | PartitionNodes) else ()
 
 
 def request_key(kind: type[ActionValue], name: str) -> str:
@@ -432,6 +432,9 @@ class SlowTurnOff(TargetedFault):
 class CutLinks(TargetedFault):
     """Cut a node's links, or cut off a site or rack.
 
+    `bus` is the node's cable to each cluster network, and `route` is all traffic with other nodes. `peers` is that
+    traffic without the heartbeats, so the node stays a member that no other can call.
+
     A site or rack is cut off from everything else, unless one other site is given as the link. If the links are
     already cut, the message begins with "nothing changed".
 
@@ -455,8 +458,9 @@ class CutLinks(TargetedFault):
         "cut",
         {"target": "HyperV-3", "links": ["bus:A"]},
         usage=(
-            "hvc cut HyperV-1 bus:A                one heartbeat network: nothing moves",
-            "hvc cut HyperV-1 bus peers            isolate the node: its VMs fail over",
+            "hvc cut HyperV-1 bus:A                one cluster network: nothing moves",
+            "hvc cut HyperV-1 bus                  isolate the node: its VMs fail over",
+            "hvc cut HyperV-1 route:HyperV-2       only these two lose each other",
             "hvc cut HyperV-1 array                VMs move, except those on a CSV",
             "hvc cut HyperV-1 network              clients reach no VM on that node",
             "hvc cut HyperV-1 network:Production   VMs on that network migrate away",
@@ -501,7 +505,7 @@ class DegradeLinks(TargetedFault):
         {"target": "HyperV-3", "links": ["bus:A"], "delay": "20ms"},
         usage=(
             "hvc degrade HyperV-1 array --delay 200ms --for 30s",
-            "hvc degrade HyperV-1 bus peers --loss 100% --for 4s --every 6s",
+            "hvc degrade HyperV-1 bus --loss 100% --for 4s --every 6s",
             "hvc degrade site:Paris site:Rome --delay 20ms --rate 100Mbit",
         ),
     )
@@ -522,7 +526,7 @@ class DegradeLinks(TargetedFault):
 
     def _check_combination(self) -> None:
         if not self.links and ":" not in self.target:
-            raise usage("no link was named", "add bus, peers, array, network or witness")
+            raise usage("no link was named", "add bus, route, peers, array, network or witness")
         self.impairment().check()
 
 
@@ -554,16 +558,25 @@ class HealLinks(TargetedFault):
 
 
 class CutBuses(TargetedFault):
-    """Cut a node from the heartbeat networks."""
+    """Cut a node from the cluster networks."""
 
     direction: _Way = "both"
-    link: Annotated[str, Ref.BUS, "One heartbeat network: A or B. Default: both."] = ""
+    link: Annotated[str, Ref.BUS, "One cluster network: A or B. Default: both."] = ""
 
     NAME = "cut-buses"
 
 
+class CutRoutes(TargetedFault):
+    """Cut all traffic between a node and other nodes, on every network."""
+
+    direction: _Way = "both"
+    side: Annotated[tuple[str, ...], Ref.NODE, "The other nodes, by name or role. Default: all."] = ()
+
+    NAME = "cut-routes"
+
+
 class CutPeers(TargetedFault):
-    """Cut a node's direct connections to other nodes."""
+    """Block a node's calls to other nodes, as a firewall would. Its heartbeats still pass."""
 
     direction: _Way = "both"
     side: Annotated[tuple[str, ...], Ref.NODE, "The other nodes, by name or role. Default: all."] = ()
@@ -619,7 +632,7 @@ class PartitionNodes(Fault):
 
 
 class BusFault(TargetedFault):
-    """A fault of a heartbeat network's broker."""
+    """A fault of a cluster network's broker."""
 
     target: Annotated[str, Ref.BUS, "A or B."]
 
@@ -627,13 +640,13 @@ class BusFault(TargetedFault):
 
 
 class KillBus(BusFault):
-    """Kill a heartbeat network's broker."""
+    """Kill a cluster network's broker, which stands for its switch."""
 
     NAME = "bus-kill"
 
 
 class StartBus(BusFault):
-    """Start a heartbeat network's broker."""
+    """Start a cluster network's broker."""
 
     NAME = "bus-start"
 
@@ -716,7 +729,7 @@ class KillOrchestrator(Fault):
     IN_CAMPAIGNS = False
 
 
-LinkCut: TypeAlias = CutBuses | CutPeers | CutArray | CutWitness | CutNetwork
+LinkCut: TypeAlias = CutBuses | CutRoutes | CutPeers | CutArray | CutWitness | CutNetwork
 """A fault that cuts one kind of link at one node."""
 LINK_CUTS: Final[tuple[type[Fault], ...]] = get_args(LinkCut)
 FILE_WITNESS_FAULTS: Final = (KillWitness, StartWitness, CutWitness)

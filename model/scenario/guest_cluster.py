@@ -19,6 +19,7 @@ from .faults import (
     CutBuses,
     CutLinks,
     CutPeers,
+    CutRoutes,
     DegradeLinks,
     Fault,
     FreezeProcess,
@@ -39,6 +40,7 @@ GUEST_ACTIONS: Final[tuple[ActionKind, ...]] = (
     ThawProcess,
     CutBuses,
     CutPeers,
+    CutRoutes,
     CutArray,
     PartitionNodes,
     DegradeLinks,
@@ -97,4 +99,6 @@ def merge_observations(hosts: Observation, guests: Observation) -> Observation:
         silent=hosts.silent | guests.silent,
         witness=hosts.witness,
         witness_held=hosts.witness_held,
+        at_us=hosts.at_us,
+        logged_at_us=hosts.logged_at_us,
     )

@@ -19,6 +19,7 @@ from .faults import (
     CutLinks,
     CutNetwork,
     CutPeers,
+    CutRoutes,
     CutWitness,
     DegradeLinks,
     HealLinks,
@@ -114,9 +115,8 @@ def _parts(cluster: ClusterDefinition, fault: PartitionNodes | CutLinks | Degrad
     if isinstance(fault, HealLinks):
         return list(heals_of(cluster, fault))
     if isinstance(fault, PartitionNodes):
-        # A broker cannot be split, so one side leaves the buses.
-        others = [f"peers:{node.name}" for node in cluster.nodes if node.name not in fault.side]
-        return [CutLinks(name, ("bus", *others)) for name in fault.side]
+        others = tuple(node.name for node in cluster.nodes if node.name not in fault.side)
+        return [CutRoutes(name, side=others) for name in fault.side] if others else []
     return [part for part in expand(cluster, CutLinks(fault.target, fault.links)) if isinstance(part, LinkCut)]
 
 
@@ -124,6 +124,8 @@ def _as_cut_links(fault: LinkCut) -> CutLinks:
     match fault:
         case CutBuses():
             return CutLinks(fault.target, (f"bus:{fault.link}",), fault.direction)
+        case CutRoutes():
+            return CutLinks(fault.target, tuple(f"route:{peer}" for peer in fault.side or ("",)), fault.direction)
         case CutPeers():
             return CutLinks(fault.target, tuple(f"peers:{peer}" for peer in fault.side or ("",)), fault.direction)
         case CutArray():
@@ -140,8 +142,9 @@ def cuts_of(cluster: ClusterDefinition, rule: LinkRule) -> list[LinkCut]:
     match rule.kind:
         case LinkKind.BUS:
             return [CutBuses(node, rule.direction, end) for end in rule.ends]
-        case LinkKind.PEERS:
-            return [CutPeers(node, rule.direction, (cluster.node_name(NodeId(int(end))),)) for end in rule.ends]
+        case LinkKind.ROUTE | LinkKind.PEERS:
+            step = CutRoutes if rule.kind is LinkKind.ROUTE else CutPeers
+            return [step(node, rule.direction, (cluster.node_name(NodeId(int(end))),)) for end in rule.ends]
         case LinkKind.ARRAY:
             return [CutArray(node, rule.direction, end) for end in rule.ends]
         case LinkKind.WITNESS:

@@ -18,6 +18,7 @@ from model.errors import Failure
 from model.formats.suggestions import suggest
 from model.formats.toml_reader import Key, Report, Schema, Table
 from model.formats.wording import format_names
+from model.history.facts import FactKind
 from model.operations.definition import Field
 from model.storage.location import OrderState
 from model.values import replace
@@ -51,9 +52,9 @@ _REQUEST_KEYS: Final = ("via", "retry", "reply")
 _FAULT_KEYS: Final = ("target", "direction", "side", "link")
 """Keys that many faults have. Where one does not belong, it gets a more exact error than an unknown key."""
 _RENAMED: Final = {
-    "loss": 'do = "degrade" with links = ["bus", "peers"], direction = "in" and loss = "30%"; `heal` ends it',
+    "loss": 'do = "degrade" with links = "bus", direction = "in" and loss = "30%"; `heal` ends it',
     "duplication": 'do = "degrade" with links = "peers" and duplicate = "30%"; `heal` ends it',
-    "slowdown": 'do = "degrade" with links = ["bus", "peers"], direction = "in" and delay = "100ms"; `heal` ends it',
+    "slowdown": 'do = "degrade" with links = "bus", direction = "in" and delay = "100ms"; `heal` ends it',
     "san_slow": 'do = "degrade" with links = "array", direction = "out" and delay = "250ms"; `heal` ends it',
     "witness_slow": 'do = "degrade" with links = "witness", direction = "out" and delay = "250ms"; `heal` ends it',
     "drain": 'do = "pause" with `name` and drain = true',
@@ -71,7 +72,8 @@ _RENAMED: Final = {
 """What to write instead of the steps of earlier versions."""
 _VM_LISTS: Final = ("online", "stayed", "moved", "restarted", "down", "served", "unserved")
 _NODE_LISTS: Final = ("not_on", "off", "refused")
-_CONDITIONS: Final = (*_VM_LISTS, *_NODE_LISTS, "node", "state", "healthy", "witness", "answered")
+_CONDITIONS: Final = (*_VM_LISTS, *_NODE_LISTS, "node", "state", "healthy", "witness", "answered", "logged")
+_EVENT_IDS: Final = frozenset(kind.event_id for kind in FactKind if kind.event_id)
 _OF_ONLINE: Final = ("lun", "migration", "storage_migration")
 """Conditions on the VMs in `online`."""
 _WITNESS: Final = re.compile(rf"{NO_WITNESS}|disk(-only)?:[0-9]{{1,3}}|(file-share|cloud)(:[a-z0-9.-]+)?")
@@ -84,6 +86,7 @@ _EXPECT_KEYS: Final[Schema] = {
     "storage_migration": Key(str, "", choices=tuple(state.value for state in OrderState)),
     "witness": Key(str, "", pattern=(_WITNESS, "none, disk:LUN, disk-only:LUN, file-share[:NAME] or cloud[:NAME]")),
     "answered": Key(bool, False),
+    "logged": Key(int, (), many=True, or_one=True),
     "node": Key(str, ""),
     "state": Key(str, "", choices=tuple(NodeState.__members__)),
     **dict.fromkeys((*_VM_LISTS, *_NODE_LISTS), Key(str, (), many=True, or_one=True)),
@@ -460,6 +463,9 @@ def _read_expectation(table: Table, hosts: LabNames, guests: LabNames | None) ->
             values[key] = known
     for key in _NODE_LISTS:
         values[key] = table.get(key, choices=(*nodes, OTHER_SIDE) if key == "off" else nodes)
+    values["logged"] = table.get("logged")
+    for event_id in sorted(set(values["logged"]) - _EVENT_IDS):
+        table.error("logged", f"a scenario cannot expect event {event_id}", f"use one of {sorted(_EVENT_IDS)}")
     for key in _OF_ONLINE:
         if key in table and not table.values.get("online"):
             table.error(key, f"{key} applies to the VMs in `online`", 'add online = "VM"')

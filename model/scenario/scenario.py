@@ -51,7 +51,7 @@ class ScenarioError(ValueError):
 class Expectation:
     """Conditions that must become true within `within_s` or, if `hold` is set, stay true for that long.
 
-    Lists of VMs may be ("all",). `stayed`, `moved` and `restarted` are relative to the last `remember` step.
+    Lists of VMs may be ("all",). `stayed`, `moved`, `restarted` and `logged` are relative to the last `remember` step.
 
     - `online`: VMs that are online and run on exactly one node.
     - `lun`: the LUN that holds the disks of the VMs in `online`.
@@ -66,6 +66,7 @@ class Expectation:
     - `healthy`: `model.status.health` finds no problem.
     - `witness`: the cluster's witness in the form of `witness_label`. Unless it is NO_WITNESS, a node must hold it.
     - `answered`: every request of the steps so far has its reply.
+    - `logged`: ids of events that a running node of the host cluster has logged.
     """
 
     within_s: float
@@ -88,6 +89,7 @@ class Expectation:
     storage_migration: str = ""
     witness: str = ""
     answered: bool = False
+    logged: tuple[int, ...] = ()
 
 
 @dataclass(frozen=True, slots=True)
@@ -145,6 +147,9 @@ class Observation:
     witness_held: bool = False
     unanswered: tuple[int, ...] = ()
     """The numbers of the steps whose request has no reply yet."""
+    at_us: int = 0
+    logged_at_us: Mapping[int, int] = field(default_factory=dict)
+    """When each event id was last logged, on the clock of `at_us`. Empty unless an expectation asks for events."""
 
 
 def observation_of(cluster: ClusterView, online_reasons: Mapping[tuple[str, int], str]) -> Observation:
@@ -174,6 +179,11 @@ def observation_of(cluster: ClusterView, online_reasons: Mapping[tuple[str, int]
         witness="" if cluster.best is None else witness_label(cluster.best),
         witness_held=cluster.witness_holder is not None,
     )
+
+
+def with_events(seen: Observation, at_us: int, events: Iterable[tuple[int, int]]) -> Observation:
+    """Add the time of an observation, and the time and id of each event so far."""
+    return replace(seen, at_us=at_us, logged_at_us={event_id: logged_us for logged_us, event_id in sorted(events)})
 
 
 def with_clients(seen: Observation, lab: LabState) -> Observation:
@@ -252,6 +262,9 @@ def unmet(expect: Expectation, seen: Observation, remembered: Observation) -> st
     for node in expect.refused:
         if node not in seen.refused:
             return f"the array has not rejected any write from {node}"
+    for event_id in expect.logged:
+        if seen.logged_at_us.get(event_id, 0) <= remembered.at_us:
+            return f"no running node has logged event {event_id}"
     return ""
 
 

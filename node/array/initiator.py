@@ -11,7 +11,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from model.cluster.vocabulary import NO_NODE, US_PER_S, LunId, NodeId, PathName
-from model.links.table import Hop, LinkKind
+from model.links.table import Hop, LinkKind, call_hops
 from model.storage.scsi import Command, Transport
 from node.net.link_faults import DelayLine, LinkFaults
 from runtime.iscsi.chap import ChapCredentials
@@ -88,15 +88,14 @@ class Initiator:
                 self._tasks[name] = self._group.create_task(path.run(), name=f"path {name}")
             await asyncio.get_running_loop().create_future()  # until cancelled, even without any paths
 
-    def open(self, path: PathName, address: tuple[str, int], cut: PathDirection | None, carrier: NodeId) -> None:
-        """Open a redirected path through a peer. `run` must be running."""
+    def open(self, path: PathName, address: tuple[str, int], carrier: NodeId, network: str) -> None:
+        """Open a redirected path through a peer, on a cluster network. `run` must be running."""
         assert self._group is not None, "run() is not running"
         self.close(path)
         opened = self._paths[path] = self._make(path, address, Transport.FC)
-        opened.cut = cut
         # Only the carrier knows which of its paths it uses. It prefers the first.
         uplink = [Hop(LinkKind.ARRAY, carrier, first) for first in self._own[:1]]
-        opened.route_over(self.faults.shaper, (Hop(LinkKind.PEERS, self.faults.node, str(carrier)), *uplink))
+        opened.route_over(self.faults.shaper, (*call_hops(self.faults.node, carrier, network), *uplink))
         self._tasks[path] = self._group.create_task(opened.run(), name=f"path {path}")
 
     def close(self, path: PathName) -> None:

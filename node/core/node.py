@@ -29,7 +29,7 @@ from .interface.procedure import PREFIX
 from .interface.requests import Outcome, Request
 from .interface.saved_state import SavedState
 from .leader.waits import TIMER as GROUPS_TIMER
-from .membership.heartbeats import DIRECT, Peer
+from .membership.heartbeats import Peer
 from .membership.relayed_heartbeats import planning_inputs
 from .migration import handover
 from .migration.offline import downgrade_live_moves
@@ -188,6 +188,7 @@ class NodeCore(Parts):
         """Process a heartbeat. Return True if it may require further action."""
         known = self.beats.peers.get(beat.node)
         old = known.beat if known is not None else None
+        had_route = known is not None and bool(known.usable.cluster)
         peer = self.beats.receive(now, route, beat)
         if peer is None:
             return False
@@ -202,6 +203,8 @@ class NodeCore(Parts):
         elif state.followed[0] == beat.node and beat.leader != beat.node and _gave_up(old, beat, state.followed[1]):
             self.election.leader_lost(now, beat.node)
         if state.role is RaftRole.LEADER:
+            if not had_route:
+                self.replication.reconnected(peer.id, peer.store)
             self._follower_beat(now, peer, old, beat)
             return self._dirty or bool(self.beats.lost)
         return state.commit != commit or state.term != term or bool(self.beats.lost)
@@ -237,13 +240,12 @@ class NodeCore(Parts):
         sender, store, message = event.sender, event.store, event.message
         if sender not in self.beats.peers:
             return
+        self.beats.called_by(sender)
         term = msg.term_in(message)
-        if epoch_of(term) > epoch_of(self.state.term) and not isinstance(message, msg.Heartbeat):
+        if epoch_of(term) > epoch_of(self.state.term):
             self._steps_down(term, sender)
             return
         match message:
-            case msg.Heartbeat():
-                self._beat(now, DIRECT, message)
             case msg.AppendEntries():
                 self.replication.append(now, sender, message)
             case msg.AppendReply():
@@ -404,7 +406,7 @@ class NodeCore(Parts):
         state = self.state
         self.out.timer(TICK, now + self.timing.delay)
         self.beats.count_misses(now)
-        self.beats.check_routes(now)
+        self.beats.check_routes(now, self.replica.database.settings.network_order())
         if self.replica.applied == state.commit:
             # A node that restarts without quorum knows only its snapshot, which must tell whether it is in a cluster.
             is_outdated = self.replica.record_changed_at > state.log.snapshot_index

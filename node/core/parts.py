@@ -236,6 +236,7 @@ class Parts:
         self.redirection = Redirection(
             context,
             node_status=self.node_status,
+            beats=self.beats,
             direct=self.paths,
             settled=self.volumes.all_direct,
             carries=self.volumes.any_redirected,

@@ -32,7 +32,6 @@ from model.status.view import (
 from .database.database import Group, Member
 from .disk_status import checkpoint_views, disk_job_view, storage_move_view, vhd_view
 from .interface.messages import Heartbeat
-from .membership.heartbeats import DIRECT
 from .migration.handover import admitted
 from .migration.source import MigrationStage
 from .owner.groups import Phase, Run
@@ -296,6 +295,5 @@ def _routes(core: Parts, now: Instant) -> tuple[RouteView, ...]:
     for peer in core.beats.peers.values():
         for route in sorted({*peer.routes, *peer.missed_total}):
             up = peer.is_heard_on(route, now)
-            if up or route != DIRECT:
-                rows.append(RouteView(route, peer.id, up, peer.missed.get(route, 0), peer.missed_total.get(route)))
+            rows.append(RouteView(route, peer.id, up, peer.missed.get(route, 0), peer.missed_total.get(route)))
     return tuple(rows)

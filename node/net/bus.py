@@ -1,7 +1,8 @@
-"""Heartbeat networks: the `HeartbeatBus` protocol and its MQTT 3.1.1 implementation.
+"""The broker of a cluster network: the `HeartbeatBus` protocol and its MQTT 3.1.1 implementation.
 
 Each bus has one client, which reconnects forever. A broker can never block the event loop or the other bus. Messages
-published while disconnected are lost, except retained announcements, which are resent on reconnection.
+published while disconnected are lost, except the retained announcements and the latest heartbeat, which are sent on
+reconnection.
 
 Incoming messages go to a custom aiomqtt `queue_type` whose `put_nowait` delivers them immediately. This costs half as
 much as iterating over `MqttClient.messages`, which creates two tasks per message.
@@ -24,14 +25,14 @@ import aiomqtt
 from paho.mqtt.client import MQTTMessage, MQTTMessageInfo
 
 from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId
-from model.links.table import Hop, LinkKind
+from model.links.table import Hop, LinkKind, heartbeat_hops
 from node.core.interface.messages import Heartbeat
 from runtime.broker.client import MqttClient
 from runtime.broker.login import client_options
 from runtime.process.logs import Logger, OncePerSender
 from runtime.security import credentials
 
-from . import codec, fragments
+from . import codec
 from .codec import IgnoreReason, KnownNodes, Rejected
 from .link_faults import Direction, LinkFaults
 
@@ -49,6 +50,8 @@ MAX_READ: Final = 64
 """Limit on messages read in one loop iteration."""
 MAX_UNECHOED: Final = 10
 """A node warns after this many heartbeats that the broker did not send back. MQTT does not report a refused publish."""
+ADDRESS_EVERY: Final = 10
+"""An address is repeated after this many heartbeats, because a broker silently drops it for an evicted node."""
 MAX_RETAINED: Final = 2_048
 """Limit on a node's announcements, for itself and its VMs. A lab has at most a few hundred of them."""
 
@@ -67,8 +70,8 @@ class BusListener(Protocol):
 
     def will(self, bus: str, node: NodeId, incarnation: Incarnation) -> None: ...
 
-    def fragment(self, bus: str, message: bytes) -> None:
-        """Handle a fragment of a direct message from a peer (see `fragments`)."""
+    def address(self, bus: str, node: NodeId, host: str) -> None:
+        """Handle a peer's IP address on this network."""
 
 
 class HeartbeatBus(Protocol):
@@ -83,9 +86,6 @@ class HeartbeatBus(Protocol):
     def publish(self, heartbeat: bytes, to: NodeId) -> None:
         """Publish a heartbeat to one node or to all (NO_NODE). It may be lost."""
 
-    def send_fragment(self, node: NodeId, fragment: bytes) -> None:
-        """Publish a fragment of a direct message to one peer (see `fragments`). It may be lost."""
-
     def announce(self, kind: str, name: str, payload: bytes) -> None:
         """Publish a retained message for observers, now and after every reconnection."""
 
@@ -94,7 +94,10 @@ class HeartbeatBus(Protocol):
 
 
 class MqttBus:
-    """A HeartbeatBus on aiomqtt. `scale` is time_scale; `keepalive_s` limits the time to detect a silent broker."""
+    """A HeartbeatBus on aiomqtt. `scale` is time_scale; `keepalive_s` limits the time to detect a silent broker.
+
+    With `has_own_address`, the nodes tell each other the addresses from which they reach this broker.
+    """
 
     def __init__(
         self,
@@ -108,11 +111,13 @@ class MqttBus:
         log: Logger,
         scale: float = 1.0,
         keepalive_s: int = 1,
+        has_own_address: bool = False,
     ) -> None:
         assert not set("/+#") & set(membership.cluster_id), "the cluster id must be a single topic level"
         self._name = name
         self._address = address
         self._membership = membership
+        self._nodes = {str(node): node for node in membership.nodes}
         self._listener = listener
         self._cuts = cuts
         self._hop = Hop(LinkKind.BUS, cuts.node, name)
@@ -126,8 +131,10 @@ class MqttBus:
         self._own_beat = f"{self._beats}{membership.node}"
         self._own_will = f"{self._wills}{membership.node}"
         self._beats_to_us = f"{self._own_beat}/"
-        self._peers = self._root + "peer/"
-        self._for_us = f"{self._peers}{membership.node}/"
+        self._addresses = self._root + "address/"
+        self._own_address = f"{self._addresses}{membership.node}"
+        self._has_own_address = has_own_address
+        self._missed_beat: bytes | None = None
         self._incarnation: Incarnation | None = None
         self._identified = asyncio.Event()
         self._changed = asyncio.Event()
@@ -137,6 +144,7 @@ class MqttBus:
         self._logged = ""
         self._lookups = 0
         self._unechoed = 0
+        self._published = 0
         self.delivered = 0
         self.connections = 0  # total so far
         cuts.observe(self._cut_changed)
@@ -154,19 +162,23 @@ class MqttBus:
     def identify(self, incarnation: Incarnation) -> None:
         if incarnation != self._incarnation:
             self._incarnation = incarnation
+            self._missed_beat = None
             self._identified.set()
             self._changed.set()
 
     def publish(self, heartbeat: bytes, to: NodeId) -> None:
         """Publish a heartbeat, or drop it if the socket is congested: a late heartbeat is useless."""
         if self._cuts.shaper.rules:
-            self._cuts.send_datagram(self._hop, len(heartbeat), partial(self._publish, heartbeat, to))
+            self._cuts.send_datagram((self._hop,), len(heartbeat), partial(self._publish, heartbeat, to))
         else:
             self._publish(heartbeat, to)
 
     def _publish(self, heartbeat: bytes, to: NodeId) -> None:
         client = self._client
-        if client is None or self._cuts.loses(LinkKind.BUS, self._name, Direction.OUT):
+        if self._cuts.loses(LinkKind.BUS, self._name, Direction.OUT):
+            return
+        if client is None:
+            self._missed_beat = heartbeat
             return
         if client.writable():
             client.put(self._own_beat if to == NO_NODE else f"{self._beats}{to}/{self._membership.node}", heartbeat)
@@ -174,16 +186,11 @@ class MqttBus:
             if to == NO_NODE and self._unechoed == MAX_UNECHOED:
                 reason = "the broker does not let this node publish, or it is not responding"
                 self._log.warning("own heartbeats do not come back", bus=self._name, reason=reason)
+        self._published += 1
+        if self._own_address in self._retained and self._published % ADDRESS_EVERY == 0:
+            self._unsent[self._own_address] = self._retained[self._own_address]
         if self._unsent:
             self._flush()
-
-    def send_fragment(self, node: NodeId, fragment: bytes) -> None:
-        self._cuts.send_datagram(self._hop, len(fragment), partial(self._send_fragment, node, fragment))
-
-    def _send_fragment(self, node: NodeId, fragment: bytes) -> None:
-        client = self._client
-        if client is not None and not self._cuts.loses(LinkKind.BUS, self._name, Direction.OUT) and client.writable():
-            client.put(f"{self._peers}{node}/{self._membership.node}", fragment)
 
     def announce(self, kind: str, name: str, payload: bytes) -> None:
         topic = f"{self._root}{kind}/{name}"
@@ -236,18 +243,32 @@ class MqttBus:
             raise
         try:
             beats = [(self._beats + "+", 0), (self._beats_to_us + "+", 0)]
-            await client.subscribe([*beats, (self._wills + "+", 1), (self._for_us + "+", 0)])
+            addresses = [(self._addresses + "+", 0)] if self._has_own_address else []
+            await client.subscribe([*addresses, *beats, (self._wills + "+", 1)])
+            if self._has_own_address:
+                self._announce_address(client.local_host())
             self._client = client
             self._unechoed = 0
             self.connections += 1
             self._log_change("bus connected", "")
             self._unsent = dict(self._retained)
             self._flush()
+            self._publish_missed_beat()
             _raise_if_cancelled()
             await self._until_changed(client)
         finally:
             with contextlib.suppress(aiomqtt.MqttError):  # would mask the original error or cancellation
                 await client.__aexit__(None, None, None)
+
+    def _announce_address(self, host: str) -> None:
+        node = self._membership.node
+        self.announce("address", str(node), codec.address_bytes(self._membership.cluster_id, node, host))
+
+    def _publish_missed_beat(self) -> None:
+        """Let the peers hear this node at once. It has no route to them until they do, and they none to it."""
+        if self._missed_beat is not None:
+            self._publish(self._missed_beat, NO_NODE)
+            self._missed_beat = None
 
     async def _resolve(self) -> tuple[str, int]:
         """Resolve the broker's address, rotating through the results on successive calls.
@@ -286,14 +307,23 @@ class MqttBus:
         topic = message.topic
         if topic == self._own_beat:
             self._unechoed = 0
-        if topic in (self._own_beat, self._own_will) or self._cuts.loses(LinkKind.BUS, self._name, Direction.IN):
+        if topic in (self._own_beat, self._own_will):
+            return
+        hops = self._hops_from(topic) if self._cuts.table.rules else ()
+        if self._cuts.cuts_any(hops):
             return
         self.delivered += 1
         if self._cuts.shaper.rules:
-            receive = partial(self._receive_message, topic, message)
-            self._cuts.send_datagram(self._hop.reverse(), len(message.payload), receive)
+            self._cuts.send_datagram(hops, len(message.payload), partial(self._receive_message, topic, message))
         else:
             self._receive_message(topic, message)
+
+    def _hops_from(self, topic: str) -> tuple[Hop, ...]:
+        """Return the links between the broker and this node, for the sender that a topic ends with."""
+        if topic.startswith(self._addresses):
+            return ()  # it is needed as soon as the fault ends
+        sender = self._nodes.get(topic.rpartition("/")[2], NO_NODE)
+        return heartbeat_hops(sender, self._membership.node, self._name)[1:]
 
     def _receive_message(self, topic: str, message: MQTTMessage) -> None:
         try:
@@ -303,9 +333,14 @@ class MqttBus:
 
     def _read(self, topic: str, message: MQTTMessage) -> None:
         payload = bytes(message.payload)
-        if message.retain:
+        if topic.startswith(self._addresses):
+            node, host = codec.read_address(payload, self._membership)
+            if topic != f"{self._addresses}{node}":
+                raise Rejected(IgnoreReason.WRONG_TOPIC, topic, f"node {node}")
+            self._listener.address(self._name, node, host)
+        elif message.retain:
             raise Rejected(IgnoreReason.MALFORMED, "retained message of unknown age", topic)
-        if topic.startswith(self._beats):
+        elif topic.startswith(self._beats):
             beat = codec.read_heartbeat(payload, self._membership)
             if topic not in (f"{self._beats}{beat.node}", f"{self._beats_to_us}{beat.node}"):
                 raise Rejected(IgnoreReason.WRONG_TOPIC, topic, f"node {beat.node}")
@@ -315,10 +350,6 @@ class MqttBus:
             if topic != f"{self._wills}{node}":
                 raise Rejected(IgnoreReason.WRONG_TOPIC, topic, f"node {node}")
             self._listener.will(self._name, node, incarnation)
-        elif topic.startswith(self._for_us):
-            if topic != f"{self._for_us}{fragments.sender_of(payload)}":
-                raise Rejected(IgnoreReason.WRONG_TOPIC, topic, f"node {fragments.sender_of(payload)}")
-            self._listener.fragment(self._name, payload)
         else:
             raise Rejected(IgnoreReason.WRONG_TOPIC, topic, "the broker")
 
@@ -369,6 +400,13 @@ class _Client(MqttClient):
         state = select.poll()
         state.register(connection, select.POLLIN)  # errors, such as a reset, are always reported
         return bool(state.poll(0))
+
+    def local_host(self) -> str:
+        """Return the IP address of this end of the connection. Raises OSError if the connection is lost."""
+        connection = self._client.socket()
+        if not isinstance(connection, socket.socket):
+            raise ConnectionResetError("the connection was lost")
+        return str(connection.getsockname()[0])
 
     def writable(self) -> bool:
         """Return True unless too many messages are waiting to be written."""

@@ -6,6 +6,7 @@ An envelope names the sender, its identity and the receiver. Received bytes are 
 
 from __future__ import annotations
 
+import ipaddress
 import zlib
 from collections.abc import Iterable, Iterator, Sequence, Sized
 from dataclasses import dataclass
@@ -106,6 +107,22 @@ def read_will(payload: bytes, membership: KnownNodes) -> tuple[NodeId, Incarnati
     return NodeId(proto.node), Incarnation(number(proto.incarnation, "incarnation"))
 
 
+def address_bytes(cluster_id: str, node: NodeId, host: str) -> bytes:
+    """Encode a node's IP address on one network."""
+    return heartbeat_pb2.NetworkAddress(cluster_id=cluster_id, node=node, host=host).SerializeToString()
+
+
+def read_address(payload: bytes, membership: KnownNodes) -> tuple[NodeId, str]:
+    """Decode a node and its IP address on one network. Raises Rejected."""
+    try:
+        proto = heartbeat_pb2.NetworkAddress.FromString(payload)
+        host = str(ipaddress.ip_address(proto.host))
+    except (DecodeError, ValueError):
+        raise Rejected(IgnoreReason.MALFORMED, "not a NetworkAddress message with an IP address") from None
+    check_origin(proto.cluster_id, proto.node, membership)
+    return NodeId(proto.node), host
+
+
 def check_origin(cluster_id: str, sender: int, membership: KnownNodes) -> None:
     if cluster_id != membership.cluster_id:
         raise Rejected(
@@ -141,7 +158,7 @@ def heartbeat_to_proto(cluster_id: str, beat: m.Heartbeat) -> heartbeat_pb2.Hear
         proto.unheard.add(network=unheard.network, nodes=unheard.nodes)
     add = proto.hears.add
     for heard in beat.hears:
-        add(node=heard.node, incarnation=heard.incarnation, sequence=heard.sequence, on_bus=heard.on_bus)
+        add(node=heard.node, incarnation=heard.incarnation, sequence=heard.sequence, late=heard.late)
     return proto
 
 
@@ -186,7 +203,8 @@ class _LazyHeardList(Sequence[m.Heard]):
 
 def _heard(entry: heartbeat_pb2.Heard) -> Iterator[m.Heard]:
     if 1 <= entry.node <= MAX_NODES and max(entry.incarnation, entry.sequence) <= MAX_NUMBER:
-        yield m.Heard(NodeId(entry.node), Incarnation(entry.incarnation), entry.sequence, entry.on_bus)
+        late = tuple(entry.late) if entry.late else ()
+        yield m.Heard(NodeId(entry.node), Incarnation(entry.incarnation), entry.sequence, late)
 
 
 def heartbeat_from_proto(proto: heartbeat_pb2.Heartbeat, node: NodeId) -> m.Heartbeat:
@@ -278,7 +296,7 @@ def envelope_bytes(
         store=store,
         incarnation=incarnation,
         receiver=to,
-        **_envelope_field(message, membership.cluster_id),
+        **_envelope_field(message),
     )
     data = envelope.SerializeToString()
     if len(data) > MAX_ENVELOPE_BYTES:
@@ -333,7 +351,7 @@ def _delivery(envelope: consensus_pb2.Envelope, membership: KnownNodes) -> Deliv
     try:
         store = StoreId(number(envelope.store, "store"))
         incarnation = Incarnation(number(envelope.incarnation, "incarnation"))
-        return Delivery(NodeId(envelope.sender), store, incarnation, _message(envelope, membership))
+        return Delivery(NodeId(envelope.sender), store, incarnation, _message(envelope))
     except Rejected as error:
         return Rejected(error.reason, error.detail, sender)
 
@@ -356,23 +374,16 @@ _FIELD_OF_MESSAGE: Final[dict[type[m.Message], str]] = {
 _MESSAGE_OF_FIELD: Final = {field: kind for kind, field in _FIELD_OF_MESSAGE.items()}
 
 
-def _envelope_field(message: m.Message, cluster_id: str) -> dict[str, Any]:
-    if isinstance(message, m.Heartbeat):
-        return {"heartbeat": heartbeat_to_proto(cluster_id, message)}
+def _envelope_field(message: m.Message) -> dict[str, Any]:
     if type(message) in MIGRATION_MESSAGES:
         return {"migration": canonical_json.dump(message)}
     return {_FIELD_OF_MESSAGE[type(message)]: _CONVERTER.encode(message)}
 
 
-def _message(envelope: consensus_pb2.Envelope, membership: KnownNodes) -> m.Message:
+def _message(envelope: consensus_pb2.Envelope) -> m.Message:
     field = envelope.WhichOneof("message")
     if field is None:
         raise Rejected(IgnoreReason.MALFORMED, "the envelope is empty or has an unknown message type")
-    if field == "heartbeat":
-        beat = envelope.heartbeat
-        if beat.cluster_id != membership.cluster_id or beat.node != envelope.sender:
-            raise Rejected(IgnoreReason.MALFORMED, "the heartbeat does not match the envelope's sender")
-        return heartbeat_from_proto(beat, membership.node)
     try:
         if field == "migration":
             return _migration_from_bytes(envelope.migration)

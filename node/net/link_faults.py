@@ -1,8 +1,8 @@
 """The injected faults of this node's links. Adapters check them before sending or delivering.
 
 A cut is like a cable pulled at the switch: connections stay open, but traffic is dropped. Every node knows the whole
-lab's table, so the sender of a message to a peer applies the impairments of both ends. For a frame between two
-guests the receiver does, because only the switch knows where a frame goes.
+lab's table, so the sender of a message to a peer applies the faults of both ends. For a heartbeat or a frame between
+two guests the receiver does, because only the broker or the switch knows where it goes.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import random
 from collections import deque
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from enum import Flag
 from functools import partial
 from typing import Final, TypeAlias
@@ -54,11 +54,16 @@ class LinkFaults:
         self.cut_hops: set[Hop] = set()
         """The hops that the cuts of all nodes block."""
         self._observers: list[Observer] = []
+        self._table_observers: list[Callable[[], None]] = []
         self._delayed = 0
 
     def observe(self, observer: Observer) -> None:
-        """Call `observer` whenever a cut changes."""
+        """Call `observer` whenever a cut of this node's own links changes."""
         self._observers.append(observer)
+
+    def observe_table(self, observer: Callable[[], None]) -> None:
+        """Call `observer` whenever the faults of any node are replaced."""
+        self._table_observers.append(observer)
 
     def apply(self, table: LinkTable) -> None:
         """Replace all faults."""
@@ -77,6 +82,12 @@ class LinkFaults:
             if before.get(link) != self._cut.get(link):
                 for observer in self._observers:
                     observer(*link, self.of(*link))
+        for table_observer in self._table_observers:
+            table_observer()
+
+    def cuts_any(self, hops: Iterable[Hop]) -> bool:
+        """Return True if one of these hops is cut, at whichever node."""
+        return bool(self.cut_hops) and not self.cut_hops.isdisjoint(hops)
 
     def loses(self, link: LinkKind, name: str, direction: Direction) -> bool:
         """Return True if a cut drops traffic in `direction` (OUT or IN)."""
@@ -90,9 +101,9 @@ class LinkFaults:
         """Return the sorted names of the cut links of one kind."""
         return tuple(sorted(name for kind, name in self._cut if kind is link))
 
-    def send_datagram(self, hop: Hop, size: int, deliver: Callable[[], object]) -> None:
-        """Call `deliver` for each copy of a datagram that crosses a link. Without a delay, call it at once."""
-        for delay_us in self.shaper.datagram_delays(hop, size):
+    def send_datagram(self, hops: Iterable[Hop], size: int, deliver: Callable[[], object]) -> None:
+        """Call `deliver` for each copy of a datagram that crosses these links. Without a delay, call it at once."""
+        for delay_us in self.shaper.datagram_delays(hops, size):
             if not delay_us:
                 deliver()
             elif self._delayed < MAX_DELAYED:
@@ -200,27 +211,21 @@ class VmLinks:
         if not faults.table.rules:
             deliver(frames)
             return
-        hops = []
+        hops: list[Hop] = []
         if source_node not in (0, faults.node):
-            hops.append(Hop(LinkKind.PEERS, NodeId(source_node), str(faults.node)))
+            hops += [Hop(kind, NodeId(source_node), str(faults.node)) for kind in (LinkKind.ROUTE, LinkKind.PEERS)]
         if (network_hop := self.impaired_hop(vm, outward=outward)) is not None:
             hops.append(network_hop)
         unhindered = []
         for frame in frames:
             path = portal_path(frame, outward=outward)
             route = hops if path is None else [*hops, Hop(LinkKind.ARRAY, faults.node, path, outward)]
-            if not faults.cut_hops.isdisjoint(route):
+            if faults.cuts_any(route):
                 continue
             if any(map(faults.shaper.impairs, route)):
-                self._send_frame(frame, route, deliver)
+                size = max(0, len(frame) - ETHERNET_HEADER_BYTES)
+                faults.send_datagram(route, size, partial(deliver, (frame,)))
             else:
                 unhindered.append(frame)
         if unhindered:
             deliver(unhindered)
-
-    def _send_frame(self, frame: bytes, route: Sequence[Hop], deliver: _Deliver) -> None:
-        if route:
-            size = max(0, len(frame) - ETHERNET_HEADER_BYTES)
-            self._faults.send_datagram(route[0], size, partial(self._send_frame, frame, route[1:], deliver))
-        else:
-            deliver((frame,))

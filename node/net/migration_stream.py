@@ -1,54 +1,96 @@
-"""The live migration network: streams VM memory to peers in bounded chunks.
+"""Streams VM memory to peers in bounded chunks, on the best network for live migration.
 
 For a real VM, the bytes are QEMU's migration stream. For any other VM they are filler, and only their complete arrival
-matters. Each stream serves one SendMemory effect and ends with a response, a timeout or a cancellation by the core.
+matters. Each stream serves one SendMemory effect and ends with a response, a stall, the loss of its route or a
+cancellation by the core. A slow link only makes it slow.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import AsyncIterator, Callable, Iterator, Mapping
+from collections.abc import AsyncIterator, Callable, Iterator
 from typing import Any, Final, TypeAlias
 
 import grpc
 import grpc.aio
 
 from hvcluster.v1 import consensus_pb2, consensus_pb2_grpc
-from model.cluster.vocabulary import FencingToken, NodeId
+from model.cluster.vocabulary import US_PER_S, FencingToken, NodeId
 from model.formats import canonical_json
-from model.formats.wording import describe_size
 from model.links.impairment import HEADER_BYTES, Traffic
-from model.links.table import Hop, LinkKind
+from model.links.table import Hop, LinkKind, call_hops, way_back
 from model.vms.real_machine import RealMachine
 from node.core.interface.effects import SendMemory
+from node.core.interface.routes import NO_MIGRATION_NETWORK
 from node.guest.qemu_drives import SLOTS, PluggedDrive, QemuError
 from node.guest.qemu_migration import Arrivals, Departure
 from runtime.rpc import channels, guard
 from runtime.security.access import node_server_name
 
 from .codec import KnownNodes, Rejected, check_origin
-from .link_faults import Direction, LinkFaults, cross
+from .link_faults import Direction, LinkFaults
+from .routes import PeerRoutes
 
 CHUNK_BYTES: Final = 512 * 1024
 """The chunk size: small enough not to delay heartbeats, but large enough that per-message overhead is negligible."""
-STALL_S: Final = 2.0
+STALL_S: Final = 5.0
 """A peer that accepts no chunk for this long is considered unreachable."""
-MIN_BYTES_PER_S: Final = 4 << 20
-"""The minimum transfer rate. On a slower network, a VM would dirty its memory again before a copy round finished."""
+CHECK_EVERY_S: Final = 0.25
+"""How often a chunk that waits on a slow link checks whether the link was repaired or lost."""
 QEMU_STALL_S: Final = 30.0
 """A real VM's migration fails if it makes no progress for this long. The target's QEMU must also start in this time."""
 SERVICE: Final = consensus_pb2.DESCRIPTOR.services_by_name["Memory"].full_name
 
 _PAGES: Final = bytes(CHUNK_BYTES)
-_STALL_CAUSES: Final = "check that the target responds, and the network's bandwidth, packet loss and MTU"
+_STALL_CAUSES: Final = "check that the target responds, and the network's packet loss and MTU"
 
 _Call: TypeAlias = "grpc.aio.StreamUnaryCall[Any, Any] | grpc.aio.StreamStreamCall[Any, Any]"
 _Context: TypeAlias = "grpc.aio.ServicerContext[consensus_pb2.MemoryChunk, consensus_pb2.MemoryCopied]"
 
 
-class _LinkCut(Exception):
-    """The link that the stream uses was cut by fault injection."""
+class _RouteLost(Exception):
+    """The route that the stream uses is down or cut. The argument says which."""
+
+
+class _Route:
+    """The route of one stream. `stall` is its timeout, which moves with every chunk that crosses."""
+
+    def __init__(self, routes: PeerRoutes, cuts: LinkFaults, to: NodeId, *, stall_s: float) -> None:
+        self._routes = routes
+        self._cuts = cuts
+        self._to = to
+        self.network = routes.for_migration(to)
+        self._hops = call_hops(cuts.node, to, self.network)
+        self.stall_s = stall_s
+        self.stall = asyncio.timeout(stall_s)
+
+    async def write(self, call: _Call, chunk: consensus_pb2.MemoryChunk) -> None:
+        await self._cross(self._hops, len(chunk.data), Traffic.BULK)
+        await call.write(chunk)
+
+    async def round_trip(self) -> None:
+        """Wait for an impaired link's latency, which a transfer pays once and not for each chunk."""
+        await self._cross((*self._hops, *way_back(self._hops)), HEADER_BYTES, Traffic.STREAM)
+
+    async def _cross(self, hops: tuple[Hop, ...], size: int, traffic: Traffic) -> None:
+        self._progress()
+        rules = self._cuts.shaper.rules
+        delay_us = self._cuts.shaper.stream_delay(hops, size, traffic) if rules else 0
+        if delay_us is None:
+            await asyncio.Event().wait()  # until the timeout
+        loop = asyncio.get_running_loop()
+        arrival = loop.time() + (delay_us or 0) / US_PER_S
+        while loop.time() < arrival and rules == self._cuts.shaper.rules:
+            await asyncio.sleep(min(CHECK_EVERY_S, arrival - loop.time()))
+            self._progress()
+
+    def _progress(self) -> None:
+        if not self._routes.is_up(self._to, self.network):
+            raise _RouteLost(NO_MIGRATION_NETWORK)
+        if self._cuts.cuts_any((*self._hops, *way_back(self._hops))):
+            raise _RouteLost("the link is cut")
+        self.stall.reschedule(asyncio.get_running_loop().time() + self.stall_s)
 
 
 def _describe_error(error: grpc.aio.AioRpcError) -> str:
@@ -61,10 +103,10 @@ def _describe_error(error: grpc.aio.AioRpcError) -> str:
 
 
 class MemoryStreams:
-    """The outgoing memory streams of this node. `addresses` are the peers' gRPC addresses."""
+    """The outgoing memory streams of this node."""
 
-    def __init__(self, addresses: Mapping[NodeId, tuple[str, int]], membership: KnownNodes, cuts: LinkFaults) -> None:
-        self._addresses = dict(addresses)
+    def __init__(self, routes: PeerRoutes, membership: KnownNodes, cuts: LinkFaults) -> None:
+        self._routes = routes
         self._membership = membership
         self._cuts = cuts
         self._tasks: dict[int, asyncio.Task[None]] = {}
@@ -104,46 +146,46 @@ class MemoryStreams:
             raise
 
     async def _stream(self, effect: SendMemory, departure: Departure | None) -> tuple[bool, str]:
-        address = self._addresses.get(effect.to)
-        if address is None:
-            return False, f"no address is configured for node {effect.to}"
-        deadline_s = STALL_S + effect.size / MIN_BYTES_PER_S
+        route = _Route(self._routes, self._cuts, effect.to, stall_s=STALL_S if departure is None else QEMU_STALL_S)
+        if not route.network:
+            return False, NO_MIGRATION_NETWORK
+        address = self._routes.address(effect.to, route.network)
         channel = channels.channel(*address, node_server_name(self._membership.cluster_id, effect.to))
         try:
             stub = consensus_pb2_grpc.MemoryStub(channel)
             if departure is not None:
-                return True, f"{await self._migrate(stub.Migrate(), effect, departure)} bytes arrived"
+                return True, f"{await self._migrate(stub.Migrate(), route, effect, departure)} bytes arrived"
             # gRPC's own deadline would be reported as an internal error if it passed during a write.
-            async with asyncio.timeout(deadline_s):
-                copied = await self._copy(stub.Copy(), effect)
+            async with route.stall:
+                copied = await self._copy(stub.Copy(), route, effect)
         except grpc.aio.AioRpcError as error:
             return False, _describe_error(error)
-        except _LinkCut:
-            return False, "the link is cut"
+        except _RouteLost as error:
+            return False, str(error)
         except TimeoutError:
-            if departure is not None:
-                return False, f"the transfer made no progress for {QEMU_STALL_S:g} s ({_STALL_CAUSES})"
-            return False, f"{describe_size(effect.size)} did not arrive within {deadline_s:.1f} s ({_STALL_CAUSES})"
+            return False, f"the transfer made no progress for {route.stall_s:g} s ({_STALL_CAUSES})"
         except (QemuError, OSError) as error:
             return False, str(error)
         finally:
             await channel.close()
         return copied == effect.size, f"{copied} of {effect.size} bytes arrived"
 
-    async def _copy(self, call: grpc.aio.StreamUnaryCall[Any, consensus_pb2.MemoryCopied], effect: SendMemory) -> int:
+    async def _copy(
+        self, call: grpc.aio.StreamUnaryCall[Any, consensus_pb2.MemoryCopied], route: _Route, effect: SendMemory
+    ) -> int:
         """Send one round of filler, and return the number of bytes that arrived.
 
         The chunks are written here, because gRPC turns any error of a request iterator into a cancellation.
         """
         with contextlib.suppress(asyncio.InvalidStateError):  # the call has ended, and its result says why
             for chunk in self._chunks(effect):
-                await self._write(call, effect.to, chunk)
-            await self._round_trip(effect.to)
+                await route.write(call, chunk)
+            await route.round_trip()
             await call.done_writing()
         return (await call).bytes
 
     async def _migrate(
-        self, call: grpc.aio.StreamStreamCall[Any, Any], effect: SendMemory, departure: Departure
+        self, call: grpc.aio.StreamStreamCall[Any, Any], route: _Route, effect: SendMemory, departure: Departure
     ) -> int:
         """Send a real VM, and return the number of bytes once the target has loaded it."""
         first = self._first_chunk(effect)
@@ -151,37 +193,20 @@ class MemoryStreams:
         first.move = effect.move
         first.machine = canonical_json.dump(departure.machine)
         first.boot_failed = departure.boot_failed
-        async with asyncio.timeout(QEMU_STALL_S) as stall, contextlib.aclosing(departure.stream()) as stream:
+        async with route.stall, contextlib.aclosing(departure.stream()) as stream:
             for drive in await departure.drives():
                 first.drives.add(slot=drive.slot, disk=drive.disk, sectors=drive.sectors)
             with contextlib.suppress(asyncio.InvalidStateError):  # the call has ended, and the next read says why
                 await call.write(first)
                 await call.read()  # the target's QEMU is ready
                 async for data in stream:
-                    await self._write(call, effect.to, consensus_pb2.MemoryChunk(data=data))
-                    stall.reschedule(asyncio.get_running_loop().time() + QEMU_STALL_S)
-                await self._round_trip(effect.to)
+                    await route.write(call, consensus_pb2.MemoryChunk(data=data))
+                await route.round_trip()
                 await call.done_writing()
             loaded = await call.read()
         if not isinstance(loaded, consensus_pb2.MemoryCopied):
             raise QemuError("the target ended the transfer before it had loaded the VM")
         return loaded.bytes
-
-    async def _write(self, call: _Call, to: NodeId, chunk: consensus_pb2.MemoryChunk) -> None:
-        if self._cuts.loses(LinkKind.PEERS, str(to), Direction.OUT):
-            raise _LinkCut
-        if self._cuts.shaper.rules:
-            await self._cross((Hop(LinkKind.PEERS, self._cuts.node, str(to)),), len(chunk.data), Traffic.BULK)
-        await call.write(chunk)
-
-    async def _round_trip(self, to: NodeId) -> None:
-        """Wait for an impaired link's latency, which a transfer pays once and not for each chunk."""
-        hop = Hop(LinkKind.PEERS, self._cuts.node, str(to))
-        await self._cross((hop, hop.reverse()), HEADER_BYTES, Traffic.STREAM)
-
-    async def _cross(self, hops: tuple[Hop, ...], size: int, traffic: Traffic) -> None:
-        if not await cross(self._cuts.shaper, hops, size, traffic):
-            await asyncio.Event().wait()  # the transfer stalls until its timeout
 
     def _first_chunk(self, effect: SendMemory) -> consensus_pb2.MemoryChunk:
         return consensus_pb2.MemoryChunk(

@@ -1,11 +1,9 @@
-"""Direct messages between nodes: the Consensus service, a send queue per peer, and port probes.
+"""Messages between nodes: the Consensus service, a send queue per address of a peer, and port probes.
 
-Messages to a peer are sent in order, with one call in flight. Delivery is best effort: a message is dropped if its call
-fails or it waits longer than the call timeout. Replies are separate messages. Messages queued during a call are batched
-into the next one, because a call costs about 0.35 ms of CPU and concurrent calls are no faster.
-
-From the first failed call until one succeeds, messages are also sent over the buses. A node that is reachable only over
-the buses can therefore still lead, follow and own VMs. Heartbeats are not resent, as they already use the buses.
+A message takes the network that the core has chosen for its peer, and is dropped if there is none. Messages to an
+address are sent in order, with one call in flight. Delivery is best effort: a message is dropped if its call fails or
+it waits longer than the call timeout. Replies are separate messages. Messages queued during a call are batched into
+the next one, because a call costs about 0.35 ms of CPU and concurrent calls are no faster.
 """
 
 from __future__ import annotations
@@ -13,10 +11,10 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections import Counter, deque
-from collections.abc import Callable, Mapping
+from collections import Counter, defaultdict, deque
+from collections.abc import Callable
 from functools import partial
-from typing import Final, Protocol, TypeAlias
+from typing import Final, Protocol
 
 import grpc
 import grpc.aio
@@ -24,9 +22,9 @@ import grpc.aio
 from hvcluster.v1 import consensus_pb2
 from model.cluster.vocabulary import Incarnation, NodeId, StoreId
 from model.links.impairment import HEADER_BYTES
-from model.links.table import Hop, LinkKind
+from model.links.table import LinkKind, call_hops, way_back
 from node.core.interface.events import ProbeOutcome
-from node.core.interface.messages import Heartbeat, Message
+from node.core.interface.messages import Message
 from runtime.process.logs import Logger, OncePerSender
 from runtime.rpc import channels, guard
 from runtime.rpc.channels import CallOutcome
@@ -36,6 +34,7 @@ from runtime.security.credentials import is_locked_out
 from . import codec
 from .codec import MAX_ENVELOPE_BYTES, Delivery, IgnoreReason, KnownNodes, Rejected
 from .link_faults import Direction, LinkFaults
+from .routes import PeerRoutes
 
 MIN_DEADLINE_S: Final = 0.1
 """Minimum call timeout, so that a call survives a scheduling delay on a busy machine."""
@@ -52,13 +51,6 @@ MISADDRESSED: Final = (IgnoreReason.WRONG_RECEIVER, IgnoreReason.FOREIGN_CLUSTER
 DELIVERED: Final = consensus_pb2.Delivered().SerializeToString()
 
 
-ByBus: TypeAlias = Callable[[NodeId, bytes], None]
-
-
-def _discard(_: NodeId, __: bytes) -> None:
-    """Do nothing. This is the `by_bus` callback of a node without buses."""
-
-
 class Receiver(Protocol):
     """Receives messages from peers. It is called on the event loop's thread and must not raise."""
 
@@ -70,7 +62,7 @@ class Peers:
 
     def __init__(
         self,
-        addresses: Mapping[NodeId, tuple[str, int]],
+        routes: PeerRoutes,
         *,
         membership: KnownNodes,
         cuts: LinkFaults,
@@ -78,17 +70,18 @@ class Peers:
         log: Logger,
         deadline_s: float,
         probe_s: float = 0.0,
-        by_bus: ByBus = _discard,
     ) -> None:
-        """Create the queues. `probe_s`, if set, replaces `deadline_s` for probes. `by_bus` sends over the buses."""
+        """`probe_s`, if set, replaces `deadline_s` for probes."""
         self._membership = membership
         self._cuts = cuts
         self._ignored = ignored
         self._identity: tuple[StoreId, Incarnation] | None = None
         self._deadline_s = max(MIN_DEADLINE_S, deadline_s)
         self._probe_s = max(MIN_DEADLINE_S, probe_s or deadline_s)
-        self._addresses = dict(addresses)
-        self._queues = {node: _PeerQueue(node, self._deadline_s, log, by_bus) for node in addresses}
+        self._routes = routes
+        self._log = log
+        self._queues: dict[tuple[NodeId, tuple[str, int]], tuple[_PeerQueue, asyncio.Task[None]]] = {}
+        self._dropped: defaultdict[NodeId, Counter[str]] = defaultdict(Counter)
         self._tasks: asyncio.TaskGroup | None = None
 
     def identify(self, store: StoreId, incarnation: Incarnation) -> None:
@@ -97,25 +90,40 @@ class Peers:
 
     def send(self, to: NodeId, message: Message) -> None:
         """Queue a message to a peer; it may be lost."""
-        queue = self._queues.get(to)
-        if queue is None or self._identity is None:
-            self._ignored.report("no-address", f"node {to}", "the configuration has no address for it")
+        network = self._routes.for_cluster(to)
+        if not network or self._identity is None:
+            self._dropped[to]["no-route"] += 1
             return
-        if self._cuts.loses(LinkKind.PEERS, str(to), Direction.OUT) or is_locked_out(self._membership.cluster_id, to):
+        hops = call_hops(self._cuts.node, to, network)
+        if self._cuts.cuts_any(hops) or is_locked_out(self._membership.cluster_id, to):
             return
         try:
             envelope = codec.envelope_bytes(self._membership, *self._identity, to, message)
         except Rejected as error:
             self._ignored.report(f"unsendable-{error.reason.value}", error.sender, error.detail)
             return
-        on_buses = isinstance(message, Heartbeat)
+        queue = self._queue(to, self._routes.address(to, network))
         if self._cuts.shaper.rules:
-            self._cuts.send_datagram(self._hop(to), len(envelope), partial(queue.push, envelope, on_buses))
+            self._cuts.send_datagram(hops, len(envelope), partial(queue.push, envelope))
         else:
-            queue.push(envelope, on_buses)
+            queue.push(envelope)
 
-    def _hop(self, to: NodeId) -> Hop:
-        return Hop(LinkKind.PEERS, self._cuts.node, str(to))
+    def _queue(self, node: NodeId, address: tuple[str, int]) -> _PeerQueue:
+        """Return the queue for an address. Each has its own, so that a call on a dead network delays no other."""
+        if (node, address) not in self._queues:
+            assert self._tasks is not None, "run() is not running"
+            self._close_former_addresses()
+            queue = _PeerQueue(node, self._deadline_s, self._log, self._dropped[node])
+            server = node_server_name(self._membership.cluster_id, node)
+            task = self._tasks.create_task(queue.run(*address, server), name=f"messages to node {node}")
+            self._queues[node, address] = queue, task
+        return self._queues[node, address][0]
+
+    def _close_former_addresses(self) -> None:
+        for node, address in tuple(self._queues):
+            if not self._routes.has_address(node, address):
+                _, task = self._queues.pop((node, address))
+                task.cancel()
 
     def probe(self, node: NodeId, callback: Callable[[ProbeOutcome], None]) -> None:
         """Try to connect to a peer's port. `callback` is called exactly once, asynchronously."""
@@ -124,55 +132,48 @@ class Peers:
 
     def lost(self) -> dict[str, int]:
         """Return the number of dropped messages, by peer and reason."""
-        return {
-            f"node {node}: {reason}": count
-            for node, queue in self._queues.items()
-            for reason, count in sorted(queue.dropped.items())
-        }
+        lost: dict[str, int] = {}
+        for node, dropped in sorted(self._dropped.items()):
+            lost |= {f"node {node}: {reason}": count for reason, count in sorted(dropped.items())}
+        return lost
 
     async def run(self) -> None:
         """Send queued messages until cancelled."""
         async with asyncio.TaskGroup() as self._tasks:
-            for node, queue in self._queues.items():
-                server = node_server_name(self._membership.cluster_id, node)
-                self._tasks.create_task(queue.run(*self._addresses[node], server), name=f"messages to node {node}")
+            await asyncio.get_running_loop().create_future()
 
     async def _probe(self, node: NodeId, callback: Callable[[ProbeOutcome], None]) -> None:
-        address = self._addresses.get(node)
+        network = self._routes.for_cluster(node)
+        hops = call_hops(self._cuts.node, node, network)
+        is_blocked = self._cuts.cuts_any((*hops, *way_back(hops))) or self._cuts.shaper.blocks(hops, HEADER_BYTES)
         outcome = ProbeOutcome.UNKNOWN
-        blocked = self._cuts.shaper.blocks((self._hop(node),), HEADER_BYTES)
-        if address is not None and not blocked and not self._cuts.loses(LinkKind.PEERS, str(node), Direction.BOTH):
-            outcome = await probe_port(*address, self._probe_s)
+        if network and not is_blocked:
+            outcome = await probe_port(*self._routes.address(node, network), self._probe_s)
         callback(outcome)
 
 
 class _PeerQueue:
-    """A bounded send queue for one peer, and the task that drains it."""
+    """A bounded send queue for one address, and the task that drains it."""
 
-    def __init__(self, node: NodeId, deadline_s: float, log: Logger, by_bus: ByBus) -> None:
+    def __init__(self, node: NodeId, deadline_s: float, log: Logger, dropped: Counter[str]) -> None:
         self._node = node
         self._deadline_s = deadline_s
         self._log = log
-        self._by_bus = by_bus
-        self._queued: deque[tuple[float, bytes, bool]] = deque()  # (expiry, envelope, already sent on the buses)
-        self._for_buses: list[bytes] = []
+        self._queued: deque[tuple[float, bytes]] = deque()  # (expiry, envelope)
         self._wake = asyncio.Event()
         self._last = CallOutcome.OK
-        self.dropped: Counter[str] = Counter()
+        self.dropped = dropped
 
-    def push(self, envelope: bytes, on_buses: bool) -> None:
-        if self._last is not CallOutcome.OK and not on_buses:
-            self._queue_for_buses(envelope)
-            on_buses = True
+    def push(self, envelope: bytes) -> None:
         if len(self._queued) >= MAX_QUEUED:
             self._queued.popleft()
             self.dropped["queue-full"] += 1
-        self._queued.append((time.monotonic() + self._deadline_s, envelope, on_buses))
+        self._queued.append((time.monotonic() + self._deadline_s, envelope))
         self._wake.set()
 
     async def run(self, host: str, port: int, server: str) -> None:
         while True:
-            await self._wake.wait()  # connect lazily: most followers never call each other
+            await self._wake.wait()
             caller = channels.PeerClient(host, port, _deliver, server)
             try:
                 while await self._has_more():
@@ -193,45 +194,24 @@ class _PeerQueue:
     async def _call(self, caller: channels.PeerClient[grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]]) -> None:
         self._wake.clear()
         while batch := self._next_batch():
-            payload = codec.join([envelope for envelope, _ in batch])
+            payload = codec.join(batch)
             result = await caller.unary(lambda deliver: deliver, payload, self._deadline_s)
             if result.outcome is not CallOutcome.OK:
                 self.dropped[result.outcome.value] += len(batch)
-                self._fall_back_to_buses(batch)
             self._log_outcome(result.outcome, result.detail)
 
-    def _fall_back_to_buses(self, batch: list[tuple[bytes, bool]]) -> None:
-        """Send a failed batch, and the messages queued behind it, over the buses."""
-        unsent = [envelope for envelope, on_buses in batch if not on_buses]
-        unsent += [envelope for _, envelope, on_buses in self._queued if not on_buses]
-        self._queued = deque((expires, envelope, True) for expires, envelope, _ in self._queued)
-        for envelope in unsent:
-            self._queue_for_buses(envelope)
-
-    def _queue_for_buses(self, envelope: bytes) -> None:
-        """Collect the messages of one turn of the event loop. A late peer would fall further behind on single ones."""
-        if not self._for_buses:
-            asyncio.get_running_loop().call_soon(self._send_by_buses)
-        elif len(self._for_buses) >= MAX_BATCH or _joined_size([*self._for_buses, envelope]) > MAX_BATCH_BYTES:
-            self._send_by_buses()
-        self._for_buses.append(envelope)
-
-    def _send_by_buses(self) -> None:
-        self._by_bus(self._node, codec.join(self._for_buses))
-        self._for_buses = []
-
-    def _next_batch(self) -> list[tuple[bytes, bool]]:
+    def _next_batch(self) -> list[bytes]:
         """Dequeue the next batch, dropping expired messages."""
-        batch: list[tuple[bytes, bool]] = []
+        batch: list[bytes] = []
         size, now = 0, time.monotonic()
         while self._queued and len(batch) < MAX_BATCH:
-            expires, envelope, on_buses = self._queued[0]
+            expires, envelope = self._queued[0]
             if now > expires:
                 self.dropped["too-late"] += 1
             elif batch and size + len(envelope) > MAX_BATCH_BYTES:
                 break
             else:
-                batch.append((envelope, on_buses))
+                batch.append(envelope)
                 size += len(envelope) + JOIN_OVERHEAD_BYTES
             self._queued.popleft()
         return batch
@@ -241,10 +221,6 @@ class _PeerQueue:
         if outcome is not self._last:
             self._last = outcome
             self._log.debug("messages to peer", peer=self._node, outcome=outcome.value, detail=detail[:200])
-
-
-def _joined_size(envelopes: list[bytes]) -> int:
-    return sum(map(len, envelopes)) + JOIN_OVERHEAD_BYTES * len(envelopes)
 
 
 def _deliver(channel: grpc.aio.Channel) -> grpc.aio.UnaryUnaryMultiCallable[bytes, bytes]:

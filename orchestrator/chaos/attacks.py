@@ -29,10 +29,10 @@ KINDS: Final = {
     "kill": "kill a host",
     "freeze": "freeze a host",
     "isolate": "cut a node off from the other nodes",
-    "cut-link": "cut a host from one heartbeat network, or cut its direct links",
+    "cut-link": "cut a host from one cluster network",
     "cut-array": "cut a host from the array",
     "degrade": "make links of a host slow or lossy",
-    "kill-bus": "kill the broker of a heartbeat network",
+    "kill-bus": "kill the broker of a cluster network",
     "kill-witness": "kill the file share or cloud witness",
     "kill-array": "kill the array",
     "kill-site": "kill a site or rack",
@@ -129,9 +129,8 @@ def _on_hosts(cluster: ClusterView) -> Iterator[Attack]:
             slow = faults.DegradeLinks(name, (link,), delay="300ms", jitter="100ms")  # at Windows Server's timing
             yield Attack("degrade", name, slow, heal, detail=f"slow {link}")
         if len(names) > 1:
-            lossy = faults.DegradeLinks(name, ("bus", "peers"), loss="10%")
+            lossy = faults.DegradeLinks(name, ("bus",), loss="10%")
             yield Attack("degrade", name, lossy, heal, detail="10% loss to other nodes")
-            yield Attack("cut-link", name, faults.CutPeers(name), heal, detail="peers")
             for bus in BUS_NAMES:
                 yield Attack("cut-link", name, faults.CutBuses(name, link=bus), heal, detail=f"bus:{bus}")
 

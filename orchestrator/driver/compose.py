@@ -53,9 +53,8 @@ WINRM_FOLDER: Final = "/data"
 FIRST_WINRM_PORT: Final = 15985
 """The WinRM service's port for the first node. Further nodes use consecutive ports."""
 
-NETWORKS: Final = ("heartbeat-a", "heartbeat-b", "storage", "cluster")
-NODE_ALIAS: Final = "cluster"
-"""Peers reach node hyperv-1 as hyperv-1.cluster, which resolves only on the network `cluster`."""
+NETWORKS: Final = ("heartbeat-a", "heartbeat-b", "storage", "clients")
+"""The cluster networks A and B, the array's network, and the one on which the switch reaches the VMs."""
 
 
 def service_of(name: str, role: ProcessRole) -> str:
@@ -100,11 +99,15 @@ def _needed_networks(name: str, role: ProcessRole) -> tuple[str, ...]:
 
 def networks_of(links: LinkRule) -> tuple[str, ...]:
     """Return the Docker networks that these links need."""
-    if links.kind is LinkKind.BUS:
-        return tuple(f"heartbeat-{bus.lower()}" for bus in links.ends)
-    if links.kind is LinkKind.NETWORK:
-        return ()  # clients reach a VM on any network
-    return ("cluster",) if links.kind is LinkKind.PEERS else ("storage",)
+    match links.kind:
+        case LinkKind.BUS:
+            return tuple(f"heartbeat-{bus.lower()}" for bus in links.ends)
+        case LinkKind.NETWORK:
+            return ("clients",)
+        case LinkKind.ARRAY | LinkKind.WITNESS:
+            return ("storage",)
+        case LinkKind.ROUTE | LinkKind.PEERS:
+            return ()  # Docker cannot separate two containers on one network
 
 
 COMMAND_TIMEOUT_S: Final = 60.0
@@ -283,7 +286,7 @@ class Compose:
         return await self._engine.wipe(self.project, found)
 
     async def reconnect(self, links: Sequence[LinkRule]) -> bool:
-        """Undo `docker network disconnect` for the networks that these links need, with their aliases."""
+        """Undo `docker network disconnect` for the networks that these links need."""
         needed: dict[str, set[str]] = {}
         for rule in links:
             needed.setdefault(self.definition.node_name(rule.node), set()).update(networks_of(rule))
@@ -292,8 +295,7 @@ class Compose:
             for name, networks in needed.items():
                 found = await self._container(name)
                 for network in sorted(networks.difference(found.networks)):
-                    peers = [f"{found.service}.{network}"] if network == NODE_ALIAS else []
-                    await self._engine.connect(f"{self.project}_{network}", found.id, [found.service, *peers])
+                    await self._engine.connect(f"{self.project}_{network}", found.id, [found.service])
                     changed = True
         return changed
 

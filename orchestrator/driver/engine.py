@@ -28,7 +28,7 @@ SERVICE: Final = "com.docker.compose.service"
 """The labels that identify a container's compose project and service."""
 TIMEOUT_S: Final = 60.0
 """The request timeout. A busy engine can take several seconds per container."""
-PREFERRED: Final = ("cluster", "storage", "heartbeat-a", "heartbeat-b")
+PREFERRED: Final = ("clients", "storage", "heartbeat-a", "heartbeat-b")
 SOCKET: Final = "/var/run/docker.sock"
 """The Docker socket in the container `engine-proxy`."""
 PROXY_SOCKET: Final = "/run/engine-proxy/socket"

@@ -17,7 +17,7 @@ from urllib.parse import urlsplit
 from model.errors import Exit, Failure
 from model.formats.addresses import is_loopback
 from model.lab import blob_account
-from model.lab.lab import BUS_NAMES, Lab
+from model.lab.lab import BUS_NAMES, Lab, LabNode
 from model.values import replace
 from orchestrator.driver import compose
 from orchestrator.driver.project_record import definition_of, record_of, switch_of
@@ -118,6 +118,7 @@ def render(lab: Lab, options: ComposeOptions) -> str:
         added_choice=_added_choice(lab, options.port_offset),
         parts=[] if options.temporary else parts_of(lab, options.lab_file, swarm=options.swarm),
         hosts=[{"name": node.name, "service": node.name.lower(), "site": node.site} for node in lab.nodes],
+        second_broker=_second_broker(lab),
         guest_nodes=sorted(name.lower() for name in record_of(lab).guest_nodes),
         principals=_principals(lab),
         switches=switches_of(lab, options.port_offset),
@@ -143,9 +144,20 @@ def _added_choice(lab: Lab, offset: int) -> str:
     return f"${{HVC_ADDED_VM_PORTS-{added[0] + offset}-{added[-1] + offset}}}"
 
 
+def _second_broker(lab: Lab) -> int:
+    """Return the number of the machine for a swarm's second broker. A site or rack must not take both with it."""
+    first = lab.nodes[0]
+
+    def distance(node: LabNode) -> tuple[bool, bool, bool]:
+        return node.site != first.site, node.rack != first.rack, node is not first
+
+    return 1 + lab.nodes.index(max(lab.nodes, key=distance))
+
+
 def parts_of(lab: Lab, lab_file: Path, *, swarm: bool) -> list[str]:
     """Return the parts of a lab that need a service, port, network or mount. None of them contains a comma."""
     parts = [f"node {node.name}" for node in lab.nodes]
+    parts.append("network clients")  # files from earlier versions have a network `cluster` in its place
     for guest in lab.guests:
         parts += [f"guest node {guest.name}/{node.name}" for node in guest.nodes]
     parts += [f"published port {port.published}:{port.target}" for port in _fixed_guest_ports(lab)]

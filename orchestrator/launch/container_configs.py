@@ -59,6 +59,7 @@ def configs_of(lab: Lab, definition: Path, *, swarm: bool = False, has_data: boo
         iscsi_ports=tuple(compose.ISCSI_PORT + index for index in paths) if lab.uses_iscsi else (),
         client_ports=initial_ports(cluster),
         allow_chaos=True,
+        address_per_network=True,
         power_loss_safe=swarm,
         witness=witness,
         witness_server=HostPort(WITNESS_HOST, compose.WITNESS_PORT) if has_witness_server else None,
@@ -100,6 +101,7 @@ def _guest_configs(guest: Lab, hosts: Deployment) -> dict[str, ProcessConfig]:
         nodes=nodes,
         client_ports=initial_ports(cluster),
         in_vms=True,
+        address_per_network=False,
         power_loss_safe=True,
         witness=None,
         witness_server=None,
@@ -127,7 +129,7 @@ def _program_file(definition: Path, name: str) -> Path:
 
 def _location(service: str) -> NodeLocation:
     return NodeLocation(
-        address=HostPort(f"{service}.{compose.NODE_ALIAS}", compose.NODE_PORT),
+        address=HostPort(service, compose.NODE_PORT),
         advertise=service,
         data=_DATA,
         genesis_marker=Path("/genesis/marker"),

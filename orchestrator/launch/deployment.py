@@ -61,6 +61,7 @@ class Deployment:
     """
     in_vms: bool = False
     """Whether the nodes are guests. The hosts' switch then forwards a node's address to whichever port it picks."""
+    address_per_network: bool = False
     witness: HostPort | None = None
     """The server of the lab file's witness. It takes the place of an external account or directory."""
     witness_server: HostPort | None = None
@@ -91,6 +92,7 @@ class Deployment:
             advertise=location.advertise,
             peers={peer: other.address for peer, other in self.nodes.items() if peer != node.id},
             buses=dict(self.buses),
+            address_per_network=self.address_per_network,
             paths=paths,
             witness=self.witness,
             witness_account=lab.witness_account if self.witness is None else None,

@@ -24,8 +24,6 @@ _BY_KIND: Final = {
     "VOLUME_DIRECT": 5122,
     "MIGRATION_STARTED": 21300,
 }
-_FALLBACK_ROUTE: Final = "direct"
-"""Windows Server has no such route."""
 _REASSIGNED: Final = "the group is now assigned to"
 
 
@@ -37,7 +35,7 @@ def with_event_ids(facts: Iterable[RecordedFact]) -> Iterator[tuple[RecordedFact
         instance = (fact.node, fact.about.get("group", ""), fact.number("fencing_token"))
         event_id = fact.event_id or _BY_KIND.get(fact.kind, 0)
         match fact.kind:
-            case "ROUTE_UP" | "ROUTE_DOWN" if fact.about.get("route") != _FALLBACK_ROUTE:
+            case "ROUTE_UP" | "ROUTE_DOWN":
                 event_id = 1650
             case "VM_ONLINE" if fact.reason != VM_RESUMED_FROM_MEMORY:
                 event_id = 21119

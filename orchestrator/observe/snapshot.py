@@ -95,10 +95,7 @@ class Snapshot(ClusterView):
         return [row.lun for row in self.luns or () if row.has_data and row.lun in unused]
 
     def routes(self, node: NodeId) -> list[tuple[str, int, bool]]:
-        """Return (bus, peer, is_up) for each bus and each peer that is up or paused.
-
-        Direct gRPC calls, which replace a failed bus, are not listed as routes.
-        """
+        """Return (bus, peer, is_up) for each bus and each peer that is up or paused."""
         reply = self.replies.get(node)
         if reply is None:
             return []

@@ -96,7 +96,7 @@ async def _resolved(driver: Driver, fault: CutLinks | DegradeLinks | HealLinks) 
     else:
         fault = replace(fault, target=(await member(driver, fault.target, ProcessRole.NODE)).name)
     if isinstance(fault, CutLinks) and not fault.links:
-        remedy = f"to isolate it: `hvc cut {fault.target} bus peers`"
+        remedy = f"to isolate it: `hvc cut {fault.target} bus`"
         raise Failure(Exit.USAGE, f"no link of {fault.target} was named", remedy)
     if not isinstance(fault, HealLinks):
         require_links(driver.definition, fault)

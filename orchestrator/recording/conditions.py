@@ -64,7 +64,7 @@ def why_blocked(snapshot: Snapshot) -> str:
         if name in stopped:
             return f"{name} is {stopped[name].value}"
     if all(member.name in stopped for member in snapshot.members if member.role is ProcessRole.BUS):
-        return "no broker tells the switch where the VMs run"
+        return "no cluster network is left"
     if snapshot.replies and all(_lacks_storage(snapshot, node) for node in snapshot.replies):
         return "no node reaches the array"
     return ""

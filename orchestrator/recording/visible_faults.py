@@ -34,7 +34,7 @@ _PROCESS_IMPACTS: Final = {
     ProcessRole.WITNESS: FaultImpact.NONE,
 }
 _CUT_IMPACTS: Final = {LinkKind.NETWORK: FaultImpact.LASTING, LinkKind.WITNESS: FaultImpact.NONE}
-_LINK_OF_NETWORK: Final = {"cluster": "peers", "storage": "array", "heartbeat-a": "bus:A", "heartbeat-b": "bus:B"}
+_LINK_OF_NETWORK: Final = {"storage": "array", "heartbeat-a": "bus:A", "heartbeat-b": "bus:B"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -56,7 +56,7 @@ def process_faults(members: Iterable[LabMember]) -> Iterator[VisibleFault]:
             yield process_fault(member, "freeze" if member.state is ProcessState.FROZEN else "kill")
         for network in member.disconnected:
             text = f"disconnect {member.name} from {network}"
-            if member.role is ProcessRole.NODE:
+            if member.role is ProcessRole.NODE and network in _LINK_OF_NETWORK:
                 links = (_LINK_OF_NETWORK[network],)
                 cut = faults.CutLinks(member.name, links)
                 yield VisibleFault(

@@ -12,12 +12,14 @@ from model.scenario.scenario import (
     Observation,
     observation_of,
     with_clients,
+    with_events,
 )
 from model.values import replace
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.array_status import conflicts, is_write
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
+from runtime.process.link_store import wall_clock_us
 
 from .injector import LabFaultInjector, Orchestrator
 
@@ -43,13 +45,15 @@ class ClusterUnderTest:
         """Observe the cluster. Probe clients and read facts or the array's journal only if `expect` requires it."""
         check_clients = expect is not None and bool(expect.healthy or expect.served or expect.unserved)
         snapshot = await (self.observer.snapshot(retry=True) if check_clients else self.observer.poll_all())
-        facts = await self.observer.all_facts() if expect is not None and expect.migration else ()
+        needs_facts = expect is not None and (expect.migration or expect.logged)
+        facts = await self.observer.all_facts() if needs_facts else ()
         online = (fact for fact in facts if fact.kind == FactKind.VM_ONLINE.name)
         seen = replace(
             observation_of(snapshot, {(f.about["group"], f.number("fencing_token")): f.reason for f in online}),
             refused=await self._refused(snapshot) if expect is not None and expect.refused else frozenset(),
             silent=snapshot.silent,
         )
+        seen = with_events(seen, wall_clock_us(), ((fact.wall_us, fact.event_id) for fact in facts))
         if not check_clients:
             return seen
         return replace(with_clients(seen, snapshot.lab_state()), problems=tuple(snapshot.unhealthy()))

@@ -27,6 +27,7 @@ from model.scenario.faults import (
     CrashNode,
     CutArrayPower,
     CutPeers,
+    CutRoutes,
     DegradeLinks,
     Fault,
     FaultInVm,
@@ -225,7 +226,7 @@ class LabFaultInjector:
                     await self._apply(FreezeProcess(name))
             case ThawProcess():
                 await self._thaw(name)
-            case CutPeers():
+            case CutRoutes() | CutPeers():
                 side = [await self.resolve(target) for target in fault.side]
                 await self._apply(replace(fault, side=tuple(side)))
             case _:

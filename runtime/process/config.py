@@ -91,6 +91,8 @@ class NodeConfig(ProcessConfig, frozen=True, kw_only=True):
     """The host at which clients reach this node and its VMs."""
     peers: dict[NodeId, HostPort] = msgspec.field(default_factory=dict)
     buses: dict[str, HostPort] = msgspec.field(default_factory=dict)
+    address_per_network: bool = False
+    """Whether peers call this node at the address from which it reaches each broker, as in a container."""
     paths: dict[PathName, PathConfig] = msgspec.field(default_factory=dict)
     target: str = TARGET_NAME
     chap: Path | None = None

@@ -105,7 +105,7 @@ MQTT_TOPICS: Final = (
     TopicRule("heartbeat/{sender}", "a heartbeat to all nodes", OWNER | NODE),
     TopicRule("heartbeat/{receiver}/{sender}", "a heartbeat to one node", OWNER | NODE),
     TopicRule("will/{sender}", "the node has lost its connection", OWNER | NODE),
-    TopicRule("peer/{receiver}/{sender}", "votes and log entries, if direct calls fail", OWNER | NODE),
+    TopicRule("address/{sender}", "a container's address on the network", OWNER | NODE),
     TopicRule("node/{sender}", "the node's state", OWNER),
     TopicRule("vm/+", "the address of a VM or role", OWNER | SWITCH),
 )

@@ -20,6 +20,7 @@ from node.core.database.database import Group
 from node.core.disk.interface import ReadDisk, WriteDisk
 from node.core.interface.disk_tasks import DiskInstruction
 from node.core.interface.effects import CallResource, Reply, Save, Send
+from node.core.interface.messages import Heartbeat
 from node.core.node import NodeCore
 from san.core.interface import JournalEntry
 from sim.world.interface import MediumChange, Watcher
@@ -137,8 +138,8 @@ class ClusterChecker(Watcher):
     def message_sent(self, machine: NodeProcess, send: Send) -> None:
         self._raft.message_sent(machine, send)
 
-    def published(self, machine: NodeProcess, term: int) -> None:
-        self._raft.check_epoch_saved(machine, term)
+    def published(self, machine: NodeProcess, beat: Heartbeat) -> None:
+        self._raft.published(machine, beat)
 
     def started(self, machine: NodeProcess) -> None:
         self._raft.started(machine)

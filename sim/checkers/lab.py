@@ -1,9 +1,9 @@
 """A simulated lab with its invariant checkers attached, and two checks on quorum.
 
-- No node loses quorum in a fault-free lab. Without this check, a cluster that stopped its VMs at random would count
-  as safe.
-- No partition keeps running VMs long after it lost quorum. Two nodes are in the same partition if any link connects
-  them, even in one direction only.
+- No node loses quorum in a lab whose only faults are on a spare cluster network. Without this check, a cluster that
+  stopped its VMs at random would count as safe.
+- No partition keeps running VMs long after it lost quorum. Two nodes are in the same partition if heartbeats pass
+  between them, even in one direction only.
 """
 
 from __future__ import annotations
@@ -15,6 +15,7 @@ from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import Fact, FactKind
 from model.links.table import LinkKind
 from sim.world.interface import Watcher
+from sim.world.network import BETWEEN_NODES
 from sim.world.world import World
 
 from .cluster import ClusterChecker
@@ -45,10 +46,8 @@ class Disturbances:
         """Return the time at which the lab last became fault-free, or the current time if a fault is still active."""
         world, network = self._world, self._world.network
         wrong = (
-            network.bus_cut
-            or network.peer_cut
-            or world.shaper.worst_delay_us(LinkKind.BUS, LinkKind.PEERS, LinkKind.ARRAY)
-            or not any(network.buses.values())
+            not network.has_intact_bus()
+            or world.shaper.worst_delay_us(*BETWEEN_NODES, LinkKind.ARRAY)
             or not world.array.alive
             or not world.share.healthy
         )
@@ -129,8 +128,7 @@ class PartitionChecker:
         self._stopped = True
 
     def _update_partitions(self) -> None:
-        network = self._world.network
-        sides = self._sides() if network.bus_cut or network.peer_cut else []
+        sides = [] if self._world.network.has_intact_bus() else self._sides()
         self._since = {side: self._since.get(side, self._world.now) for side in sides if len(sides) > 1}
 
     def _poll(self) -> None:
@@ -164,10 +162,4 @@ class PartitionChecker:
 
     def _connected(self, sender: NodeId, receiver: NodeId) -> bool:
         network = self._world.network
-        if (sender, receiver) not in network.peer_cut:
-            return True
-        cut = network.bus_cut
-        return any(
-            up and (bus, sender, "out") not in cut and (bus, receiver, "in") not in cut
-            for bus, up in network.buses.items()
-        )
+        return any(network.passes_heartbeats(bus, sender, receiver) for bus in network.buses)

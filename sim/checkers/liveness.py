@@ -2,8 +2,7 @@
 
 - `MajorityChecker`: a healthy majority has a leader. Only fault-free nodes count as healthy, so a missing leader is a
   protocol bug regardless of what else is broken.
-- `JoinChecker`: a node joins within JOIN_US if it can reach a leader whose lease is valid, even if every bus is
-  down.
+- `JoinChecker`: a node joins within JOIN_US if it can reach a leader whose lease is valid, on any network.
 - `WitnessReleaseChecker`: a follower releases the witness so that its leader can take it.
 """
 
@@ -20,6 +19,7 @@ from model.links.table import LinkKind
 from node.core.quorum.force_quorum import Start, evicted
 from node.core.quorum.witness import HoldState
 from node.core.raft.state import RaftRole
+from sim.world.network import BETWEEN_NODES
 
 if TYPE_CHECKING:
     from sim.world.machine import Machine
@@ -115,11 +115,12 @@ class JoinChecker:
         return leader if any(map(partial(self._can_replicate, leader), leader.core.state.log.quorums)) else None
 
     def _can_replicate(self, leader: Machine, configuration: Configuration) -> bool:
-        """Return True if a quorum can acknowledge the leader's entries. Bus heartbeats can only renew the lease."""
-        cut, machines = self._world.network.peer_cut, self._world.machines
+        """Return True if a quorum can acknowledge the leader's entries. Heartbeats can only renew the lease."""
+        network = self._world.network
+        machines = self._world.machines
         voting = [v.node for v in configuration.voters if machines[v.node].core.state.store == v.store]
         running = [node for node in voting if machines[node].alive and not machines[node].frozen]
-        reachable = [node for node in running if (leader.node, node) not in cut and (node, leader.node) not in cut]
+        reachable = [node for node in running if node == leader.node or network.are_connected(leader.node, node)]
         witness = configuration.witness and reaches_witness(self._world, leader)
         return len(reachable) + witness >= configuration.quorum
 
@@ -132,12 +133,10 @@ class JoinChecker:
             return False
         if epoch_of(machine.core.state.term) != epoch_of(leader.core.state.term):
             return False
-        network = self._world.network
         delay_us = self._world.shaper.worst_delay_us
-        if delay_us(LinkKind.BUS, LinkKind.PEERS) > SLOW_US or delay_us(LinkKind.ARRAY) * COMMANDS > JOIN_US:
+        if delay_us(*BETWEEN_NODES) > SLOW_US or delay_us(LinkKind.ARRAY) * COMMANDS > JOIN_US:
             return False
-        links = ((machine.node, leader.node), (leader.node, machine.node))
-        return not any(link in network.peer_cut for link in links)
+        return machine is leader or self._world.network.are_connected(machine.node, leader.node)
 
 
 LED_EVERY_US: Final = US_PER_S
@@ -228,7 +227,7 @@ class MajorityChecker:
         """
         world, machine = self._world, self._world.machines[fact.node]
         nodes, users, _ = conditions = self._observe()
-        witness = users == nodes
+        witness = users == nodes and not self._is_witness_defended_against(nodes)
         if self._stopped or not self._calm or conditions != self._conditions or fact.node not in nodes:
             return
         last_contact = world.now - (machine.clock() - machine.core.quorum.evidence)
@@ -243,9 +242,18 @@ class MajorityChecker:
                 f"are healthy and have a majority of the last committed voter set, {votes}"
             )
 
+    def _is_witness_defended_against(self, nodes: frozenset[NodeId]) -> bool:
+        """Return True if another node holds the witness, and may have lost only its cables."""
+        for machine in self._world.machines.values():
+            if machine.node in nodes or not machine.alive or machine.frozen or machine.core.witness is None:
+                continue
+            if machine.core.witness.hold is HoldState.HELD:
+                return True
+        return False
+
     def _observe(self) -> _Conditions:
         network = self._world.network
-        if self._world.shaper.worst_delay_us(LinkKind.BUS, LinkKind.PEERS) or not any(network.buses.values()):
+        if self._world.shaper.worst_delay_us(*BETWEEN_NODES) or not any(network.buses.values()):
             return frozenset(), frozenset(), ()
         healthy = [machine for machine in self._world.machines.values() if self._is_healthy(machine)]
         epoch = epoch_of(healthy[0].saved.term) if healthy else 0
@@ -255,14 +263,14 @@ class MajorityChecker:
         reaching = [m.node for m in self._world.machines.values() if reaches_witness(self._world, m)]
         users = frozenset([m.node for m in healthy if m.node not in outside and m.node in reaching])
         states = [(m.run_id, m.alive, m.frozen, m.node in reaching) for m in self._world.machines.values()]
-        cuts = frozenset(network.bus_cut), frozenset(network.peer_cut)
+        cuts = frozenset(network.cuts), tuple(network.buses.values())
         return frozenset(machine.node for machine in healthy), users, (*states, *cuts, self._world.definition.witness)
 
     def _is_healthy(self, machine: Machine) -> bool:
-        """Return True if the node runs normally and none of its peer or bus links is cut."""
+        """Return True if the node runs normally and none of its links to other nodes is cut."""
         if not machine.alive or machine.frozen or machine.crash_in is not None or machine.core.leaving.host:
             return False
         if machine.core.start is not Start.NORMAL:
             return False
-        network, node = self._world.network, machine.node
-        return not any(cut[1] == node for cut in network.bus_cut) and not any(node in cut for cut in network.peer_cut)
+        cuts = self._world.network.cuts
+        return not any(machine.node in (hop.node, hop.reverse().node) for hop in cuts)

@@ -164,7 +164,7 @@ class RaftChecker:
     def message_sent(self, machine: NodeProcess, send: Send) -> None:
         """Check an outgoing message against the sender's saved state and the known leaders."""
         message = send.message
-        self.check_epoch_saved(machine, term_in(message))
+        self._check_epoch_saved(machine, term_in(message))
         if (machine.node, machine.run_id) in self._prevented_runs:
             self._prevented(machine, message)
         if isinstance(message, VoteReply):
@@ -193,9 +193,6 @@ class RaftChecker:
         elif isinstance(message, GroupReport):
             if message.outcome in ("FAILED", "OFFLINE"):
                 self._disks.ended(message.group, message.fencing_token)
-        elif isinstance(message, Heartbeat):
-            if message.quorum and message.leader == machine.node:
-                self._check_quorum_claim(machine, message)
         elif isinstance(message, PreVote):
             self.pre_votes.requested(machine, message.term, transfer=message.transfer)
         elif isinstance(message, PreVoteReply) and message.granted:
@@ -216,7 +213,13 @@ class RaftChecker:
                 return True
         return False
 
-    def check_epoch_saved(self, machine: NodeProcess, term: int) -> None:
+    def published(self, machine: NodeProcess, beat: Heartbeat) -> None:
+        """Check an outgoing heartbeat."""
+        self._check_epoch_saved(machine, beat.term)
+        if beat.quorum and beat.leader == machine.node:
+            self._check_quorum_claim(machine, beat)
+
+    def _check_epoch_saved(self, machine: NodeProcess, term: int) -> None:
         """Check that a node saved the force epoch of `term` before sending any message with that term."""
         if epoch_of(term) > epoch_of(machine.saved.term):
             raise self._violation(

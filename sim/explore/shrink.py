@@ -20,7 +20,16 @@ from model.lab.lab_document import lab_of
 from model.lab.scenario_file import Scenario
 from model.lab.short_form import cluster_name
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import OWNER_OF, CutArray, CutNetwork, CutPeers, PartitionNodes, RepairAll, target_of
+from model.scenario.faults import (
+    OWNER_OF,
+    CutArray,
+    CutNetwork,
+    CutPeers,
+    CutRoutes,
+    PartitionNodes,
+    RepairAll,
+    target_of,
+)
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
 from model.values import replace
 from sim.faults.labs import Plan
@@ -204,7 +213,7 @@ def _within(fault: Action, nodes: set[str], vms: set[str], paths: set[str], netw
         return None
     if isinstance(fault, CutNetwork) and fault.link not in networks:
         return None
-    if not isinstance(fault, CutPeers | PartitionNodes):
+    if not isinstance(fault, CutRoutes | CutPeers | PartitionNodes):
         return fault
     side = tuple(name for name in fault.side if name in nodes)
     if fault.side and (not side or len(side) == len(nodes)):

@@ -18,20 +18,19 @@ def slow_array(delay_ms: float) -> DegradeLinks:
     return DegradeLinks(links=("array",), direction="out", delay=f"{delay_ms:g}ms")
 
 
-def bad_network(chance: random.Random, cluster: ClusterDefinition) -> DegradeLinks:
+def bad_network(chance: random.Random) -> DegradeLinks:
     """Return a fault that loses, repeats and reorders the messages between all nodes."""
     delay = f"{chance.randrange(1, 110)}ms"
     loss = f"{chance.randrange(30)}%"
     duplicate = f"{chance.randrange(30)}%"
-    links = ("bus", "peers") if len(cluster.nodes) > 1 else ("bus",)
-    return DegradeLinks("", links, "in", delay=delay, jitter=delay, loss=loss, duplicate=duplicate)
+    return DegradeLinks("", ("bus",), "in", delay=delay, jitter=delay, loss=loss, duplicate=duplicate)
 
 
 def bad_link(chance: random.Random, cluster: ClusterDefinition, target: str) -> DegradeLinks:
     """Return any impairment of some links of one node."""
     choices: list[tuple[str, ...]] = [("bus",), ("bus:A",), ("network",)]
     if len(cluster.nodes) > 1:
-        choices += [("peers",), ("bus", "peers"), ("bus", "peers")]
+        choices += [("peers",), ("route",), ("bus:B",)]
     if cluster.paths:
         choices += [("array",), ("array",), (f"array:{chance.choice(cluster.paths)}",)]
     if cluster.file_witness is not None:

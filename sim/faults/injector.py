@@ -35,6 +35,7 @@ from model.scenario.faults import (
     CutBuses,
     CutNetwork,
     CutPeers,
+    CutRoutes,
     CutWitness,
     DegradeLinks,
     DriftClock,
@@ -267,9 +268,10 @@ class FaultInjector:
             case CutBuses():
                 for bus in network.buses if not fault.link else (fault.link,):
                     network.cut_bus(machine.node, bus, fault.direction)
-            case CutPeers():
+            case CutRoutes() | CutPeers():
                 others = [self.machine(name).node for name in fault.side] or list(self._world.machines)
-                network.cut_peers(machine.node, tuple(node for node in others if node != machine.node), fault.direction)
+                cut = network.cut_routes if isinstance(fault, CutRoutes) else network.cut_peers
+                cut(machine.node, [node for node in others if node != machine.node], fault.direction)
             case HoldPath():
                 self._effects += 1
                 for path, link in machine.links.items():
@@ -445,12 +447,8 @@ class FaultInjector:
         for rule in self._change_impairments(fault):
             machine = world.machines[rule.node]
             match rule.kind:
-                case LinkKind.BUS:
-                    world.network.bus_cut -= {
-                        (hop.end, hop.node, "out" if hop.outward else "in") for hop in rule.hops()
-                    }
-                case LinkKind.PEERS:
-                    world.network.peer_cut -= {(hop.node, NodeId(int(hop.end))) for hop in rule.hops()}
+                case LinkKind.BUS | LinkKind.ROUTE | LinkKind.PEERS:
+                    world.network.cuts.difference_update(rule.hops())
                 case LinkKind.WITNESS:
                     world.share.heal(rule.node)
                 case LinkKind.NETWORK:

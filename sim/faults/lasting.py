@@ -15,7 +15,7 @@ def lasting_faults(world: CheckedWorld) -> dict[str, object]:
     array = world.array
     share = world.share
     return {
-        "cuts": (dict(network.buses), set(network.bus_cut), set(network.peer_cut)),
+        "cuts": (dict(network.buses), set(network.cuts)),
         "impairments": set(world.shaper.rules),
         "array": (array.alive, array.crash_in if array.alive else None, array.unflushed_blocks),
         "disks": set(array.masked),

@@ -36,6 +36,7 @@ from model.scenario.faults import (
     CutLinks,
     CutNetwork,
     CutPeers,
+    CutRoutes,
     CutWitness,
     DegradeLinks,
     DriftClock,
@@ -49,6 +50,7 @@ from model.scenario.faults import (
     KillBus,
     KillProcess,
     KillWitness,
+    LinkCut,
     PartitionNodes,
     SlowTurnOff,
     StartAll,
@@ -186,7 +188,9 @@ def repair_of(fault: Action) -> Action | None:
             return StartProcess(fault.target)
         case FreezeProcess():
             return ThawProcess(fault.target)
-        case CutBuses() | CutPeers() | CutArray() | CutWitness() | CutNetwork() | CutLinks() | PartitionNodes():
+        case CutLinks() | PartitionNodes():
+            return HealLinks(target_of(fault))
+        case _ if isinstance(fault, LinkCut):
             return HealLinks(target_of(fault))
         case KillWitness():
             return StartWitness()
@@ -247,7 +251,7 @@ class _Draw:
             (4, lambda at: self._add(at, CrashArray(at_effect=self._random.randrange(1, 30)))),
             (2, lambda at: self._add(at, CutArrayPower())),
             (4, lambda at: self._add(at, slow_array(self._random.randrange(10, 4000)))),
-            (6, lambda at: self._add(at, bad_network(self._random, self._cluster))),
+            (6, lambda at: self._add(at, bad_network(self._random))),
             (2, self._kill_all),
             (4, lambda at: self._add(at, WipeNode(self._name()))),
             (16, self._move),
@@ -489,7 +493,8 @@ class _Draw:
     def _cut_peers(self, at: int) -> None:
         direction = self._random.choice(DIRECTIONS)
         side = (self._name(),) if self._random.random() < 0.5 else ()
-        self._add(at, CutPeers(self._target(), direction, side))
+        kind = CutRoutes if at % 2 else CutPeers  # the time is random too
+        self._add(at, kind(self._target(), direction, side))
 
     def _hold_path(self, at: int) -> None:
         """Stall a path. Some stalls outlast the command timeout, and some also block new logins."""

@@ -292,21 +292,21 @@ class GuestNetwork(SimulatedNetwork):
     def _awake(self, node: NodeId) -> list[GuestNode]:
         return [stale for stale in self._guests.stale_nodes if stale.node == node and stale.alive and not stale.frozen]
 
-    def _received(self, sender: NodeId, to: NodeId, event: ev.MessageReceived) -> None:
+    def _received(self, bus: str, to: NodeId, event: ev.MessageReceived) -> None:
         awake = self._awake(to) if self._guests.stale_nodes else []
         if awake and self._guests.random.random() < 0.5:
-            if (sender, to) not in self.peer_cut:
+            if self.passes_calls(bus, event.sender, to):
                 awake[-1].deliver(event)
         else:
-            super()._received(sender, to, event)
+            super()._received(bus, to, event)
 
     def _heartbeat_arrives(self, bus: str, sender: NodeId, beat: Heartbeat, to: NodeId) -> None:
         super()._heartbeat_arrives(bus, sender, beat, to)
         for stale in tuple(self._guests.stale_nodes):
             if to not in (NO_NODE, stale.node):
                 continue
-            cut = (bus, sender, "out") in self.bus_cut or (bus, stale.node, "in") in self.bus_cut
-            if self.buses[bus] and not cut and stale.alive and not stale.frozen and stale.node != sender:
+            passes = self.passes_heartbeats(bus, sender, stale.node)
+            if passes and stale.alive and not stale.frozen and stale.node != sender:
                 stale.deliver(ev.HeartbeatReceived(bus, beat))
 
 

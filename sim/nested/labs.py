@@ -18,6 +18,7 @@ from model.scenario.faults import (
     OWNER_OF,
     CutArray,
     CutPeers,
+    CutRoutes,
     FreezeProcess,
     KillWitness,
     PartitionNodes,
@@ -160,7 +161,7 @@ def _renamed_fault(scheduled: ScheduledAction, names: Mapping[str, str]) -> Sche
         action = replace(action.renamed(names, *op.Ref), via=names.get(action.via, action.via))
     if isinstance(action, TargetedFault):
         action = replace(action, target=names.get(action.target, action.target))
-    if isinstance(action, CutPeers | PartitionNodes):
+    if isinstance(action, CutRoutes | CutPeers | PartitionNodes):
         action = replace(action, side=tuple(names.get(name, name) for name in action.side))
     return replace(scheduled, action=action)
 

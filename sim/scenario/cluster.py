@@ -22,6 +22,7 @@ from model.scenario.scenario import (
     Observation,
     observation_of,
     with_clients,
+    with_events,
 )
 from model.status import health
 from model.status.cluster_view import ClusterView
@@ -55,7 +56,11 @@ class SimulatedCluster:
 
     def observe(self, expect: Expectation | None = None) -> Observation:
         """Observe the cluster. Check clients, which takes virtual time, only if `expect` requires it."""
-        seen = self._observe_nodes(expect)
+        world = self.world
+        facts = world.facts if expect is not None and expect.logged else ()
+        readable = (fact for fact in facts if not fact.hidden and world.machines[fact.node].alive)
+        events = ((fact.at, fact.kind.event_id) for fact in readable)
+        seen = with_events(self._observe_nodes(expect), world.now, events)
         if expect is None or not (expect.served or expect.unserved):
             return seen
         state = checked_state(self.world, self._run_until)

@@ -20,6 +20,7 @@ from node.core.guest.interface import GuestEvent
 from node.core.interface.disk_tasks import DiskInstruction
 from node.core.interface.effects import CallResource, Reply, Save, Send, StartVm
 from node.core.interface.events import Event
+from node.core.interface.messages import Heartbeat
 from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
 from san.core.interface import JournalEntry
@@ -148,7 +149,7 @@ class Watcher:
     def message_sent(self, machine: NodeProcess, send: Send) -> None:
         """Called when a node sends a message to a peer."""
 
-    def published(self, machine: NodeProcess, term: int) -> None:
+    def published(self, machine: NodeProcess, beat: Heartbeat) -> None:
         """Called when a node publishes a heartbeat."""
 
     def started(self, machine: NodeProcess) -> None:

@@ -20,6 +20,7 @@ from node.core.guest import interface as gio
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 from node.core.interface.effects import saved_after
+from node.core.interface.routes import RoutingTable
 from node.core.interface.saved_state import SavedState
 from node.core.node import NodeCore
 from node.core.quorum.force_quorum import Start
@@ -61,6 +62,7 @@ class Machine(SimulatedHost):
         """The number of nested events interrupted by a freeze. They finish before the enclosing event does."""
         self.guests = {}
         self.links = {}
+        self.routes = RoutingTable()
         self.redirection = RedirectedPaths(world, self)
         self.migrations = MigrationStreams(world, self)
         self.monitor = SimMonitor(world, self)
@@ -75,6 +77,7 @@ class Machine(SimulatedHost):
             ef.SetTimer: self._set_timer,
             ef.CancelTimer: self._cancel_timer,
             ef.Publish: self._publish,
+            ef.SetRoutes: self.routes.set,
             ef.Send: self._send,
             ef.Save: self._save,
             ef.CallWitness: self._ask_witness,
@@ -154,6 +157,7 @@ class Machine(SimulatedHost):
         self.guests = {}
         self.monitor.begin()
         self.migrations.streams = {}
+        self.routes.clear()
         self.core = NodeCore(self._world.initial, self.node, self.saved, how)
         self.redirection.end()
         self._world.watcher.started(self)
@@ -288,13 +292,15 @@ class Machine(SimulatedHost):
         self._performs[type(effect)](effect)
 
     def _publish(self, effect: ef.Publish) -> None:
-        self._world.watcher.published(self, effect.heartbeat.term)
+        self._world.watcher.published(self, effect.heartbeat)
         self._world.network.publish(self.node, effect.heartbeat, effect.to)
 
     def _send(self, effect: ef.Send) -> None:
         core = self.core
         self._world.watcher.message_sent(self, effect)
-        self._world.network.send(self.node, core.state.store, core.incarnation, effect.to, effect.message)
+        if bus := self.routes.for_cluster(effect.to):
+            event = ev.MessageReceived(self.node, core.state.store, core.incarnation, effect.message)
+            self._world.network.send(bus, effect.to, event)
 
     def _save(self, effect: ef.Save) -> None:
         self.saved = saved_after(self.saved, effect)
@@ -315,7 +321,7 @@ class Machine(SimulatedHost):
         self._world.clients.announced(effect.group, effect.fencing_token, self.node)
 
     def _probe(self, effect: ef.ProbePeer) -> None:
-        self._world.network.probe(self.node, effect.node)
+        self._world.network.probe(self.routes.for_cluster(effect.node), self.node, effect.node)
 
     def _reply(self, effect: ef.Reply) -> None:
         self.replies[effect.ticket] = effect

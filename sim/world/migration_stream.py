@@ -1,7 +1,7 @@
-"""The simulated live migration network. It models transfer time only; no bytes are copied.
+"""The simulated transfer of a VM's memory. It models time only; no bytes are copied.
 
 A chunk is transferred only while both machines and the links between them are up. A stream fails if it stalls for one
-second, just as a real call fails at its deadline.
+second, or if its route goes down. A slow link only makes it slow.
 """
 
 from __future__ import annotations
@@ -11,10 +11,11 @@ from typing import Any
 
 from model.cluster.vocabulary import US_PER_S
 from model.links.impairment import HEADER_BYTES, Traffic
-from model.links.table import Hop, LinkKind
+from model.links.table import LinkRule, call_hops, way_back
 from node.core.guest import interface as gio
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
+from node.core.interface.routes import NO_MIGRATION_NETWORK
 
 from .vm import Datacenter, SimulatedHost
 
@@ -22,7 +23,6 @@ BYTES_PER_S = 100 << 20  # 1 Gbit/s
 CHUNK_US = 20_000
 MIN_TRANSFER_US = 200  # minimum duration of a transfer
 STALL_US = US_PER_S
-MIN_BYTES_PER_S = 4 << 20  # as on real nodes, an impaired transfer fails below this rate
 
 
 class MemoryStream:
@@ -40,41 +40,52 @@ class MemoryStream:
         self._left_us = max(MIN_TRANSFER_US, effect.size * US_PER_S // BYTES_PER_S)
         self._stalled_us = 0
         self._over = False
-        self._hop = Hop(LinkKind.PEERS, machine.node, str(effect.to))
-        self._deadline = world.now + 2 * STALL_US + effect.size * US_PER_S // MIN_BYTES_PER_S
+        self._bus = machine.routes.for_migration(effect.to)
+        self._hops = call_hops(machine.node, effect.to, self._bus)
         self._next()
 
     def _next(self) -> None:
         part_us = min(CHUNK_US, self._left_us)
         added = self._impaired_us(part_us) if self._world.shaper.rules else 0
-        left_us = max(0, self._deadline - self._world.now)
-        if added is None or added > left_us:
-            self._world.after(left_us, self._time_out)
+        if added is None:
+            self._world.after(STALL_US, self._time_out)
         else:
-            self._world.after(max(part_us, added), self._moved, part_us)
+            self._wait(max(part_us, added), part_us, self._world.shaper.rules)
+
+    def _wait(self, left_us: int, part_us: int, rules: tuple[LinkRule, ...]) -> None:
+        """Wait for a part in steps. A link can be so slow that it is repaired or lost before the part arrives."""
+        if rules != self._world.shaper.rules or not self._machine.routes.is_up(self._to, self._bus):
+            self._world.after(CHUNK_US, self._moved, 0)
+        elif left_us <= STALL_US:
+            self._world.after(left_us, self._moved, part_us)
+        elif not self._over:
+            self._world.after(STALL_US, self._wait, left_us - STALL_US, part_us, rules)
 
     def _impaired_us(self, part_us: int) -> int | None:
         """Return how long a part takes on an impaired link, or None if it is lost. The last also waits for a reply."""
         shaper = self._world.shaper
-        sending = shaper.stream_delay((self._hop,), part_us * BYTES_PER_S // US_PER_S, Traffic.BULK)
+        sending = shaper.stream_delay(self._hops, part_us * BYTES_PER_S // US_PER_S, Traffic.BULK)
         if sending is None or part_us < self._left_us:
             return sending
-        round_trip = shaper.stream_delay((self._hop, self._hop.reverse()), HEADER_BYTES)
+        round_trip = shaper.stream_delay((*self._hops, *way_back(self._hops)), HEADER_BYTES)
         return None if round_trip is None else sending + round_trip
 
     def _time_out(self) -> None:
         if self._machine.run_id == self._run_id:
-            self.end(False, "the memory did not arrive in time (check the network's bandwidth, packet loss and MTU)")
+            self.end(False, "the transfer made no progress (check the network's packet loss and MTU)")
 
     def _moved(self, part_us: int) -> None:
         if self._over or self._machine.run_id != self._run_id:
             return
-        network, sender, target = self._world.network, self._machine, self._world.hosts[self._to]
-        ways = ((sender.node, self._to), (self._to, sender.node))
+        sender = self._machine
+        target = self._world.hosts[self._to]
         if not target.alive:
             self.end(False, "the connection was refused or lost")
             return
-        if sender.frozen or target.frozen or any(way in network.peer_cut for way in ways):
+        if not sender.routes.is_up(self._to, self._bus):
+            self.end(False, NO_MIGRATION_NETWORK)
+            return
+        if sender.frozen or target.frozen or not self._world.network.connects(self._bus, sender.node, self._to):
             self._stalled_us += CHUNK_US
             if self._stalled_us >= STALL_US and not sender.frozen:
                 self.end(False, "the transfer stalled for one second")

@@ -1,7 +1,7 @@
 """Simulated redirected I/O: paths to the array that go through another node, called the carrier.
 
-A redirected path adds a peer link and the carrier's process to a normal path. A frozen carrier queues commands and
-forwards them in order whenever it resumes. If the carrier dies, both ends lose the session.
+A redirected path adds a cluster network and the carrier's process to a normal path. A frozen carrier queues commands
+and forwards them in order whenever it resumes. If the carrier dies, both ends lose the session.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Callable
 from typing import Any, ClassVar
 
 from model.cluster.vocabulary import NodeId, PathName
-from model.links.table import Hop, LinkKind
+from model.links.table import Hop, LinkKind, call_hops
 from model.storage.scsi import Result
 from node.core.disk.interface import PathAllowed
 from node.core.interface import effects as ef
@@ -27,10 +27,11 @@ POLL_US = 20_000
 class RedirectedLink(ArrayPath):
     redirected: ClassVar[bool] = True
 
-    def __init__(self, world: Datacenter, machine: SimulatedHost, path: PathName, carrier: NodeId) -> None:
-        super().__init__(world, world.array, machine, path)
+    def __init__(self, world: Datacenter, machine: SimulatedHost, effect: ef.OpenRedirection) -> None:
+        super().__init__(world, world.array, machine, effect.path)
         self._datacenter = world
-        self._carrier = carrier
+        self._carrier = effect.carrier
+        self.bus = effect.network
         self._way: ArrayPath | None = None  # the carrier's direct path that this session uses
         self._stuck: list[tuple[int, Batch | None]] = []  # batches queued at a frozen carrier
 
@@ -38,8 +39,8 @@ class RedirectedLink(ArrayPath):
         own = (link for link in self._via.links.values() if not link.redirected and link.works)
         self._way = next(own, None)
         if self._way is not None:
-            to_carrier = Hop(LinkKind.PEERS, self.node, str(self._carrier))
-            self._hops = (to_carrier, Hop(LinkKind.ARRAY, self._carrier, self._way.path))
+            to_carrier = call_hops(self.node, self._carrier, self.bus)
+            self._hops = (*to_carrier, Hop(LinkKind.ARRAY, self._carrier, self._way.path))
         return super()._can_log_in() and not self._via.frozen and self._passes(out=True, back=True)
 
     @property
@@ -48,10 +49,12 @@ class RedirectedLink(ArrayPath):
 
     def _passes(self, *, out: bool = False, back: bool = False) -> bool:
         """Return True if the carrier forwards commands (`out`) and results (`back`)."""
-        cut, carrier = self._datacenter.network.peer_cut, self._via
-        if (out and (self.node, self._carrier) in cut) or (back and (self._carrier, self.node) in cut):
+        network = self._datacenter.network
+        if out and not network.passes_calls(self.bus, self.node, self._carrier):
             return False
-        return carrier.alive and self._way is not None and self._way.works
+        if back and not network.passes_calls(self.bus, self._carrier, self.node):
+            return False
+        return self._via.alive and self._way is not None and self._way.works
 
     def _answers_ping(self) -> bool:
         return super()._answers_ping() and not self._via.frozen and self._passes(out=True, back=True)
@@ -128,7 +131,7 @@ class RedirectedPaths:
 
     def _open(self, effect: ef.OpenRedirection) -> None:
         self._give_up(effect.path)
-        link = RedirectedLink(self._world, self._machine, effect.path, effect.carrier)
+        link = RedirectedLink(self._world, self._machine, effect)
         self._machine.links[effect.path] = link
         self._world.after(1000, link.connect)
 

@@ -24,6 +24,7 @@ from node.core.guest.health import InjectedFaults
 from node.core.interface import effects as ef
 from node.core.interface import events as ev
 from node.core.interface.disk_tasks import DiskFindings, DiskNews, DiskProgress, DiskTask
+from node.core.interface.routes import RoutingTable
 
 from .array import ArrayPath, SimArray
 from .interface import NodeProcess, VmInstance
@@ -71,6 +72,7 @@ class SimulatedHost(NodeProcess):
     guests: dict[str, SimGuest]
     links: dict[PathName, ArrayPath]
     cables: Cables
+    routes: RoutingTable
 
     @abstractmethod
     def in_world(self, at: int) -> int:

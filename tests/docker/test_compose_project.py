@@ -151,41 +151,42 @@ async def test_paused_owner_cannot_write_after_failover(lab: Lab) -> None:
     assert accepted(writes(rows, 2, initiator_name(name))) == []
 
 
-async def test_dead_buses_move_no_vm(lab: Lab) -> None:
+async def test_cluster_stops_without_both_buses_and_returns_with_one(lab: Lab) -> None:
     _, _, fencing_token = await lab.owner()
-    await faults.kill(lab.driver, "bus-A")
-    await lab.served()
     await faults.kill(lab.driver, "bus-B")
     await asyncio.sleep(DETECTION_S + 1.5)  # longer than failure detection, so that a failover would have begun
     await lab.served()
-    for bus in ("bus-A", "bus-B"):
-        await faults.start(lab.driver, bus)
-    await lab.stays(fencing_token)
+    assert (await lab.observer.until_online_after("D1", 0, WAIT_S)).groups[0].fencing_token == fencing_token
+    await faults.kill(lab.driver, "bus-A")
+    await lab.observer.until(lambda now: not any(view.quorum for view in now.replies.values()), "no quorum", WAIT_S)
+    await faults.start(lab.driver, "bus-B")
+    await lab.observer.until(lambda now: all(node.active for node in now.nodes) and now.best is not None, "all", WAIT_S)
+    await lab.served()
+    await faults.start(lab.driver, "bus-A")
 
 
-async def test_failover_works_over_bus_without_cluster_network(lab: Lab) -> None:
-    name, node, fencing_token = await lab.owner()
-    nodes = [node.name for node in lab.driver.definition.nodes]
-    await lab.observer.until(_on_every_bus, "every node on every bus", WAIT_S)
-    for host in nodes:
-        project = lab.driver.project
-        await docker("network", "disconnect", f"{project}_cluster", f"{project}-{host.lower()}-1")
-    await lab.served()
-    await faults.kill(lab.driver, name)
-    after = (await lab.moved(fencing_token)).group("D1")
-    assert after is not None
-    assert after.owner != node
-    await lab.served()
-    await faults.start(lab.driver, name)
-    await lab.observer.until(lambda snapshot: snapshot.replies.keys() == {1, 2, 3}, "every node", WAIT_S)
-    await lab.stays(after.fencing_token)  # the restarted node has joined
-    for host in nodes:
-        await faults.heal(lab.driver, host)
+async def test_failover_works_on_either_network_and_a_plain_connect_repairs_the_other(lab: Lab) -> None:
+    project = lab.driver.project
+    hosts = [f"{project}-{node.name.lower()}-1" for node in lab.driver.definition.nodes]
+    for bus in ("b", "a"):
+        name, _, fencing_token = await lab.owner()
+        await lab.observer.until(_on_every_bus, "every node on every bus", WAIT_S)
+        containers = [*hosts, f"{project}-bus-{bus}-1"]
+        for container in containers:
+            await docker("network", "disconnect", f"{project}_heartbeat-{bus}", container)
+        await faults.kill(lab.driver, name)
+        await lab.moved(fencing_token)
+        await lab.served()
+        await faults.start(lab.driver, name)
+        for container in reversed(containers):  # so that their addresses change
+            await docker("network", "connect", f"{project}_heartbeat-{bus}", container)
 
 
 async def test_a_disconnected_minority_stops_and_the_majority_runs_its_vm(lab: Lab) -> None:
     name, node, fencing_token = await lab.owner()
-    await faults.cut(lab.driver, name, ("bus", "peers"))
+    project = lab.driver.project
+    for network in ("heartbeat-a", "heartbeat-b"):
+        await docker("network", "disconnect", f"{project}_{network}", f"{project}-{name.lower()}-1")
     after = await lab.moved(fencing_token)
     assert after.group("D1") is not None
     await lab.served()
@@ -328,7 +329,6 @@ async def test_console_kills_owner_and_explains_failover(lab: Lab, console: aioh
 
 
 async def test_the_console_cuts_a_network_and_heals_it(lab: Lab, console: aiohttp.ClientSession) -> None:
-    """Peers can resolve the node's name again after the heal."""
     name, node, _ = await lab.owner()
     await _post(console, "cut", name=name, links=["peers", "bus:A"])
     await lab.observer.until(
@@ -423,7 +423,7 @@ async def main():
         proxy.containers("other"),
         proxy.control(outsider, "kill"),
         proxy.control(node, "delete"),
-        proxy.connect(f"{project}_cluster", outsider, []),
+        proxy.connect(f"{project}_clients", outsider, []),
         proxy.connect(f"{project}_admin", node, []),
         proxy.connect("bridge", node, []),
         proxy.wipe(project, engine.Container(outsider, "hyperv-1", "", engine.ProcessState.DEAD, {})),

@@ -27,6 +27,7 @@ SCENARIOS = (
     "even-split-file-share",  # two nodes disconnected at once, and a witness in a container of its own
     "late-write-refused",  # docker pause
     "degraded-link-outlasts-restart",  # through each node's chaos service; docker kill
+    "network-faults",  # docker kill of a broker
     "orchestrator-killed",  # docker kill of the orchestrator
     *nightly("slow-network", "site-cut-off", "demo-both", "node-killed", "minority-cut-off", "site-link-cut"),
 )

@@ -136,7 +136,10 @@ class World:
     def end_redirection(self, path: PathName) -> None:
         self.log.append(f"end {path}")
 
-    def end_redirections(self) -> None:
+    def set_routes(self, effect: fx.SetRoutes) -> None:
+        self.log.append(f"routes to {effect.peer}")
+
+    def end_routes(self) -> None:
         self.log.append("end redirections")
 
     def use_path(self, effect: fx.UsePath) -> None:

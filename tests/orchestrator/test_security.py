@@ -24,7 +24,6 @@ from hvcluster.v1 import (
     chaos_pb2_grpc,
     consensus_pb2,
     consensus_pb2_grpc,
-    heartbeat_pb2,
     san_pb2,
     san_pb2_grpc,
     share_pb2_grpc,
@@ -334,16 +333,15 @@ async def is_accepted(stream: Stream, node: str, port: str) -> bool:
 
 @pytest.mark.system
 async def test_node_cannot_speak_for_another_node(secure: Local) -> None:
-    """Node Two sends a heartbeat, a vote, log entries, memory and logins in the name of node Three."""
+    """Node Two sends a vote, log entries, memory and logins in the name of node Three."""
     two, cluster = of(secure, "node-two"), secure.definition.id
     header = consensus_pb2.Envelope(cluster_id=cluster, sender=3, receiver=1, store=1, incarnation=1)
     messages = [
-        consensus_pb2.Envelope(heartbeat=heartbeat_pb2.Heartbeat(cluster_id=cluster, node=3)),
         consensus_pb2.Envelope(request_vote=consensus_pb2.RequestVote(term=99)),
         consensus_pb2.Envelope(append_entries=consensus_pb2.AppendEntries(term=99)),
     ]
     async with undisturbed(secure), address(secure, "One", two).channel() as channel:
-        for message in messages * 4:  # the tenth is logged with its count
+        for message in messages * 5:  # the tenth is logged with its count
             message.MergeFrom(header)
             await consensus_pb2_grpc.ConsensusStub(channel).Deliver(message)
         await logged(secure, "One", '"detail": "a message in the name of node 3", "count": 10')

@@ -35,7 +35,7 @@ async def test_heal_undoes_the_cut_of_a_site_and_keeps_other_cuts(lab: Recording
     await faults.cut(driver, "B", ["network"])
     await faults.cut(driver, "site:New York")
     await faults.start(driver, "site:New York")
-    assert lab.faults_at("A1") == lab.faults_at("A2") == {"bus cut", "peers:B cut"}
+    assert lab.faults_at("A1") == lab.faults_at("A2") == {"route:B cut"}
     assert lab.faults_at("B") == {"witness cut", "array cut", "network cut"}
     await faults.heal(driver, "site:New York")
     assert [lab.faults_at(name) for name in ("A1", "A2", "B")] == [set(), set(), {"network cut"}]
@@ -43,7 +43,7 @@ async def test_heal_undoes_the_cut_of_a_site_and_keeps_other_cuts(lab: Recording
 
 async def test_link_between_sites_carries_storage_and_the_witness(lab: RecordingDriver) -> None:
     await faults.inject(DegradeLinks("site:rome", ("site:new york",), delay="5ms"), cast("Driver", lab))
-    assert lab.faults_at("B") == {f"{link} delay 5 ms (each way)" for link in ("bus", "peers", "array", "witness")}
+    assert lab.faults_at("B") == {f"{link} delay 5 ms (each way)" for link in ("route", "array", "witness")}
     assert not lab.faults_at("A1")
 
 

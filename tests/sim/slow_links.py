@@ -17,6 +17,5 @@ def delay_array(world: Simulation, delay_us: int) -> None:
 
 
 def slow_network(world: Simulation, factor: int) -> None:
-    """Add `factor` times the usual latency to heartbeats (0.3 to 3 ms) and direct messages (0.2 to 2 ms)."""
+    """Add `factor` times the usual latency to all messages between nodes (0.3 to 3 ms)."""
     degrade(world, DegradeLinks("", ("bus",), "out", delay=f"{1650 * factor}us", jitter=f"{1350 * factor}us"))
-    degrade(world, DegradeLinks("", ("peers",), "out", delay=f"{1100 * factor}us", jitter=f"{900 * factor}us"))

@@ -7,6 +7,7 @@ import pytest
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from node.core.interface.commands import ReportGroup
+from node.core.interface.events import MessageReceived
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
 from tests.sim.lab import leader, owners, running, since, wait
@@ -16,14 +17,14 @@ from tools.bench.limit import LargeLab
 
 NODES = 12
 THRESHOLDS = pytest.mark.parametrize("threshold", [5, 10])
-BUSES = pytest.mark.parametrize("buses", [True, False], ids=["buses", "no-bus"])
+BUSES = pytest.mark.parametrize("buses", [True, False], ids=["two-networks", "one-network"])
 
 
 def large(threshold: int, buses: bool = True) -> CheckedWorld:
     world = running(Plan(NODES, NODES, profile="ws2012r2", properties=(("same_subnet_threshold", threshold),)))
     began = world.now
     world.disturbances.disturbed()
-    world.network.buses.update(A=buses, B=buses)
+    world.network.buses.update(B=buses)
     wait(world, 20)
     assert since(world, began, FactKind.NODE_UNREACHABLE) == []
     return world
@@ -36,19 +37,25 @@ def test_idle_heartbeat_traffic_is_linear_in_node_count(nodes: int) -> None:
     counts, began, seconds = tapped(world), world.now, 2 * (nodes - 1)
     wait(world, seconds)
     assert 4 * (nodes - 1) <= counts["read"] / seconds <= 5 * nodes
-    assert counts["direct"] == 0
     assert since(world, began) == []
 
 
-def test_starting_nodes_do_not_contact_all_peers() -> None:
+def test_starting_nodes_do_not_contact_all_peers(monkeypatch: pytest.MonkeyPatch) -> None:
     """With real processes, each contacted peer costs a connection."""
     nodes = 2 * NODES
     world = CheckedWorld(Plan(nodes, 0).definition(), 1)
-    counts = tapped(world)
+    calls: set[tuple[NodeId, NodeId]] = set()
+    send = world.network.send
+
+    def counted(bus: str, to: NodeId, event: MessageReceived) -> None:
+        calls.add((event.sender, to))
+        send(bus, to, event)
+
+    monkeypatch.setattr(world.network, "send", counted)
     world.start()
     wait(world, 20)
     assert world.checker.problems() == []
-    assert counts["direct"] < nodes * (nodes - 1) / 2
+    assert 0 < len(calls) < nodes * (nodes - 1) / 2
 
 
 @THRESHOLDS
@@ -110,8 +117,8 @@ def test_repeated_report_is_proposed_once() -> None:
     assert [e.command.state.name for e in entries if isinstance(e.command, ReportGroup)] == ["FAILED", "ONLINE"]
 
 
-def test_follower_cut_off_from_buses_and_leader_still_reaches_other_followers() -> None:
-    """They switch to direct heartbeats. With a threshold of five, some of those would arrive too late."""
+def test_follower_cut_off_from_leader_still_reaches_other_followers() -> None:
+    """They send it their own heartbeats, because the leader no longer relays any."""
     threshold = 10
     world = large(threshold)
     head, began = leader(world).node, world.now

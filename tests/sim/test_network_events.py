@@ -6,7 +6,8 @@ import pytest
 
 from model.cluster.network_states import InterfaceState, NetworkState, interface_states, network_state
 from model.cluster.vocabulary import NodeId
-from model.scenario.faults import CutBuses, HealLinks, KillBus, KillProcess, StartBus, StartProcess
+from model.links.table import Direction
+from model.scenario.faults import CutBuses, CutRoutes, HealLinks, KillBus, KillProcess, StartBus, StartProcess
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -35,7 +36,7 @@ def follower_of(world: CheckedWorld) -> NodeId:
 @SIZES
 @pytest.mark.parametrize("direction", ["both", "in", "out"])
 @pytest.mark.parametrize("role", ["leader", "follower"])
-def test_pulled_cable_fails_one_interface_and_the_network_stays_up(nodes: int, direction: str, role: str) -> None:
+def test_pulled_cable_fails_one_interface_and_the_network_stays_up(nodes: int, direction: Direction, role: str) -> None:
     world, faults = lab(nodes)
     node = leader(world).node if role == "leader" else follower_of(world)
     world.network.cut_bus(node, "B", direction)
@@ -96,3 +97,12 @@ def test_states_follow_the_routes(unheard: list[tuple[NodeId, NodeId]], interfac
     states = interface_states([NodeId(node) for node in (1, 2, 3, 4)], unheard)
     assert list(states.values()) == [InterfaceState(name) for name in interfaces.split()]
     assert network_state(states.values()) is network
+
+
+def test_two_followers_that_lose_each_other_partition_the_networks() -> None:
+    world, faults = lab(3)
+    one, other = (machine for machine in world.machines.values() if machine is not leader(world))
+    faults.inject(CutRoutes(one.name, side=(other.name,)))
+    wait(world, NOTICED_S)
+    on_a = [event for event in events(world) if event[1] == "A"]
+    assert on_a == [(1126, "A", one.node), (1126, "A", other.node), (1129, "A", None)]

@@ -49,7 +49,6 @@ def problems(world: CheckedWorld) -> list[str]:
 @pytest.mark.parametrize(
     ("fault", "expected"),
     [
-        (CutBuses("HyperV-2"), "HyperV-2 has lost heartbeat networks A and B"),
         (CutBuses("HyperV-1", "in", link="A"), "HyperV-1 has lost heartbeat network A"),
         (CutBuses("HyperV-1", "out", link="B"), "HyperV-1 has lost heartbeat network B"),
         (CutArray("HyperV-2"), "HyperV-2 has no path to the array"),

@@ -13,6 +13,7 @@ from click.testing import CliRunner
 from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from node.core.fencing import disk_online
 from node.core.interface.commands import Configure
+from node.core.interface.events import MessageReceived
 from node.core.interface.messages import PreVote
 from node.core.interface.outbox import Outbox
 from node.core.interface.procedure import Steps
@@ -155,8 +156,8 @@ def test_message_order_distinguishes_states_only_within_one_link() -> None:
     def after(*sent: tuple[int, int, int]) -> bytes:
         world, _ = start(BY_NAME["nodes-loss"])
         for sender, to, term in sent:
-            message = PreVote(term, 1, 1)
-            world.network.send(NodeId(sender), StoreId(sender), Incarnation(1), NodeId(to), message)
+            event = MessageReceived(NodeId(sender), StoreId(sender), Incarnation(1), PreVote(term, 1, 1))
+            world.network.send("B", NodeId(to), event)
         return fingerprint(world, digests(world, {}, ()))
 
     assert after((2, 3, 8), (2, 3, 9)) != after((2, 3, 9), (2, 3, 8))

@@ -10,7 +10,6 @@ from typing import Any
 from frontends.api.metrics.route import Scrape
 from model.cluster.vocabulary import NO_NODE
 from node.core.interface.effects import Publish, Send
-from node.core.interface.messages import Heartbeat
 from node.net import codec
 from orchestrator.observe.observer import MAX_GROUP_ROWS
 from orchestrator.observe.snapshot import Snapshot
@@ -25,7 +24,7 @@ REST_S = 30
 
 
 def tapped(world: CheckedWorld) -> Counter[str]:
-    """Return live counters of heartbeats (`read`, `direct`) and of bytes sent (`heartbeat_bytes`, `other_bytes`)."""
+    """Return live counters of heartbeats (`read`) and of bytes sent (`heartbeat_bytes`, `other_bytes`)."""
     counts: Counter[str] = Counter()
     buses, cluster = len(world.network.buses), world.definition.id
 
@@ -33,8 +32,6 @@ def tapped(world: CheckedWorld) -> Counter[str]:
         if isinstance(effect, Publish):
             counts["read"] += buses * (len(world.machines) - 1 if effect.to == NO_NODE else 1)
             counts["heartbeat_bytes"] += buses * len(codec.heartbeat_bytes(cluster, effect.heartbeat))
-        elif isinstance(effect.message, Heartbeat):
-            counts["direct"] += 1
         else:
             sender = codec.KnownNodes(cluster, machine.node, frozenset())
             identity = machine.saved.store, machine.core.incarnation
@@ -67,7 +64,7 @@ def command(run: BenchRun, nodes: int, vms: int) -> None:
     snapshot = snapshot_of(lab)
     run.record(
         "idle",
-        heartbeats_read_per_s=(counts["read"] + counts["direct"]) / REST_S,
+        heartbeats_read_per_s=counts["read"] / REST_S,
         heartbeat_bytes_per_s=counts["heartbeat_bytes"] / REST_S,
         database_bytes=len(lab.leader.core.replica.database.encode()),
         status_bytes=sum(to_proto(view).ByteSize() for view in snapshot.replies.values()),

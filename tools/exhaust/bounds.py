@@ -77,7 +77,7 @@ def _definition(bound: Bound) -> ClusterDefinition:
 
 def start(bound: Bound) -> tuple[CheckedWorld, int]:
     """Return the world just before the first survivor requests pre-votes, and the end time of the search."""
-    seed = next(seed for seed in range(SEEDS) if _led_by_owner(_healthy(bound, seed)))
+    seed = next(seed for seed in range(SEEDS) if _suits(bound, seed))
     world = _after_failure(bound, seed)
     quiet = events = world.events
     while not _under_way(bound, world):
@@ -91,8 +91,18 @@ def start(bound: Bound) -> tuple[CheckedWorld, int]:
     return world, until
 
 
+def _suits(bound: Bound, seed: int) -> bool:
+    """Return True if the owner leads, and the search begins after its loss is detected but before the takeover."""
+    if not _led_by_owner(_healthy(bound, seed)):
+        return False
+    world = _after_failure(bound, seed)
+    _steps(world, lambda: _under_way(bound, world))
+    kinds = {fact.kind for fact in world.facts}
+    return FactKind.NODE_UNREACHABLE in kinds and FactKind.VM_ONLINE not in kinds
+
+
 def _healthy(bound: Bound, seed: int) -> CheckedWorld:
-    world = CheckedWorld(_definition(bound), seed, buses=("A",), append_every_us=4 * US_PER_S)
+    world = CheckedWorld(_definition(bound), seed, buses=("B",), append_every_us=4 * US_PER_S)
     world.lun_blocks, world.witness_blocks = OWN_LUN_ANCHOR + LUN_BLOCKS, WITNESS_BLOCKS
     world.start()
     world.run_until(HEALTHY_S * US_PER_S)

@@ -47,7 +47,7 @@ def link_of(entry: Due) -> Hashable:
     if name in ("_heartbeat_arrives", "_will_arrives"):
         return "bus", arguments[0], arguments[1]
     if name == "_received":
-        return "peer", arguments[0], arguments[1]
+        return "peer", arguments[0], arguments[2].sender, arguments[1]
     return entry.order
 
 
@@ -106,7 +106,8 @@ def describe(entry: Due) -> str:
         what = f"timer {arguments[0]}" if name == "_due" else name
         return f"VM {owner.group}, fencing token {owner.fencing_token}: {what}"
     if name == "_received":
-        return f"node {arguments[1]} receives {type(arguments[2].message).__name__} from node {arguments[0]}"
+        _, receiver, event = arguments
+        return f"node {receiver} receives {type(event.message).__name__} from node {event.sender}"
     if name == "_heartbeat_arrives":
         return f"all nodes receive a heartbeat from node {arguments[1]}"
     if name == "_append":

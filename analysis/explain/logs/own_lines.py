@@ -103,8 +103,6 @@ _PAIR: Final = re.compile(r"(\w+)=(.*?)(?= \w+=|$)")
 _SENDER: Final = re.compile(r"heartbeats from (\S+) on ")
 USE_KIND_DESCRIPTION: Final = frozenset({Kind.JOINED, Kind.ONLINE})
 """Kinds whose standard description is more specific than the recorded reason."""
-FALLBACK_ROUTE: Final = "direct"
-"""The fallback route that nodes use only while the heartbeat networks are down."""
 
 
 def to_event(line: Line) -> LogEvent | None:
@@ -113,8 +111,6 @@ def to_event(line: Line) -> LogEvent | None:
         at = line.text.find(f"{meaning.fact.meaning}: {meaning.reason}")
         tail = _ATTRIBUTES.search(line.text)
         attributes = dict(_PAIR.findall(tail[1])) if tail else {}
-        if attributes.get("route") == FALLBACK_ROUTE:
-            return None
         about = Fields({field: attributes.get(name, "") for field, name in meaning.fields.items()})
         about["reason"] = line.text[at + len(meaning.fact.meaning) + 2 : tail.start() if tail else None]
         if meaning.kind is Kind.GROUP_MOVED:

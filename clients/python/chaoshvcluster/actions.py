@@ -306,7 +306,7 @@ def cut(
 
     Args:
         name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-        links: A node's bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness; a site's
+        links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
             site:NAME.
         direction: `out` drops what a node sends, and `in` drops what it receives.
 
@@ -343,7 +343,7 @@ def degrade(
 
     Args:
         name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-        links: A node's bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness; a site's
+        links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
             site:NAME.
         direction: `out` affects what a node sends, and `in` what it receives.
         delay: The added latency, such as 200ms.
@@ -388,7 +388,7 @@ def heal(name: str, *, links: Sequence[str] = (), configuration: Configuration =
 
     Args:
         name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-        links: A node's bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness; a site's
+        links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
             site:NAME.
 
     Returns:

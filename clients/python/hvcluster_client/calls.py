@@ -848,13 +848,16 @@ class Calls(ABC):
     ) -> ActionResult:
         """Cut a node's links, or cut off a site or rack.
 
+        `bus` is the node's cable to each cluster network, and `route` is all traffic with other nodes. `peers` is
+        that traffic without the heartbeats, so the node stays a member that no other can call.
+
         A site or rack is cut off from everything else, unless one other site is given as the link. If the links are
         already cut, the message begins with "nothing changed".
 
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-            links: A node's bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness; a
-                site's site:NAME.
+            links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
+                site:NAME.
             direction: `out` drops what a node sends, and `in` drops what it receives.
 
         Returns:
@@ -899,8 +902,8 @@ class Calls(ABC):
 
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-            links: A node's bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness; a
-                site's site:NAME.
+            links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
+                site:NAME.
             direction: `out` affects what a node sends, and `in` what it receives.
             delay: The added latency, such as 200ms.
             jitter: The most by which the delay varies up or down.
@@ -955,8 +958,8 @@ class Calls(ABC):
 
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-            links: A node's bus, bus:A, peers, peers:NODE, array, array:PATH, network, network:NAME or witness; a
-                site's site:NAME.
+            links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
+                site:NAME.
 
         Returns:
             What happened, and a suggested next step.
@@ -2546,6 +2549,7 @@ class Calls(ABC):
         """Change the name, role or metric of a cluster network.
 
         The Cluster IP Address fails while its network does not allow clients. Heartbeats always use both networks.
+        Cluster traffic takes the one with the lower metric, and live migration the other.
 
         Args:
             name: The network's current name (case-insensitive).

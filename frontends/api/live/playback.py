@@ -286,7 +286,7 @@ class Playback:
         if is_last_running(self.scene, me):
             self._routes_down[me].clear()
         others = {node["id"] for name, node in self.scene["nodes"].items() if name != me}
-        buses = {route for route, _ in self._routes_down[me] if route != "direct"}
+        buses = {route for route, _ in self._routes_down[me]}
         silent = {bus for bus in buses if {peer for route, peer in self._routes_down[me] if route == bus} >= others}
         self.scene["nodes"][me]["cut"] = sorted({f"bus:{bus}" for bus in silent} | self._links_down[me])
 

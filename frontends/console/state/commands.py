@@ -201,7 +201,7 @@ def _node(lab: LiveLab, name: str) -> dict[str, list[Command]]:
     operable = stopped or _first((not cluster["quorum"], NO_QUORUM))
     cuts = {
         **{f"Cut network {bus}": (f"bus:{bus}",) for bus in BUS_NAMES},
-        "Cut from all nodes": ("bus", "peers"),
+        "Cut from all nodes": ("bus",),
         "Cut from the array": ("array",),
         **({"Cut from the witness": ("witness",)} if lab.definition.file_witness is not None else {}),
         **{f"Cut VM network {network}": (f"network:{network}",) for network in cluster["networks"]},

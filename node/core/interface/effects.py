@@ -10,6 +10,7 @@ from typing import Final, TypeAlias
 
 from model.cluster.definition import Extent, WitnessResource
 from model.cluster.resources import EntryPoint, ResourceDefinition
+from model.cluster.settings import NetworkOrder
 from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import Command as ScsiCommand
@@ -44,8 +45,15 @@ class Publish(Value):
     to: NodeId = NO_NODE
 
 
+class SetRoutes(Value):
+    """Set the networks that calls to a peer may use, best first. A new incarnation begins without any."""
+
+    peer: NodeId
+    networks: NetworkOrder
+
+
 class Send(Value):
-    """Send a message directly to a peer. Delivery is not guaranteed."""
+    """Send a message to a peer on its best route. Without a route it is dropped; it may also be lost."""
 
     to: NodeId
     message: Message
@@ -80,6 +88,7 @@ class OpenRedirection(Value):
 
     path: PathName
     carrier: NodeId
+    network: str
 
 
 class CloseRedirection(Value):
@@ -208,6 +217,7 @@ class RedirectVm(Value):
 class SendMemory(Value):
     """Copy part of a running VM's memory to a peer. Completes with MemorySent.
 
+    The copy takes the best route for live migration, and fails if that route goes down.
     A real VM is copied completely, regardless of `size`. From then on, whether the copy succeeds or not, its guest may
     be paused until ContinueVm.
     """
@@ -287,6 +297,7 @@ class EndProcess(Value):
 Effect: TypeAlias = (
     Save
     | Publish
+    | SetRoutes
     | Send
     | SetTimer
     | CancelTimer

@@ -144,12 +144,15 @@ MIGRATION_MESSAGES: tuple[type[MigrationMessage], ...] = (
 
 
 class Heard(Value):
-    """An acknowledgement inside a heartbeat: the highest sequence number received from a peer's incarnation."""
+    """An acknowledgement inside a heartbeat: the highest sequence number received from a peer's incarnation.
+
+    `late` names the networks on which that peer's heartbeats are missing or lag behind.
+    """
 
     node: NodeId
     incarnation: Incarnation
     sequence: int
-    on_bus: bool
+    late: tuple[str, ...] = ()
 
 
 class Unheard(Value):
@@ -313,8 +316,7 @@ class Forwarded(Value):
 
 
 Message: TypeAlias = (
-    Heartbeat
-    | PreVote
+    PreVote
     | PreVoteReply
     | RequestVote
     | VoteReply
@@ -337,7 +339,7 @@ def term_in(message: Message) -> int:
             return message.term - 1
         case PreVoteReply() | VoteReply():
             return message.own_term
-        case Heartbeat() | RequestVote() | AppendEntries() | AppendReply() | InstallSnapshot() | TimeoutNow():
+        case RequestVote() | AppendEntries() | AppendReply() | InstallSnapshot() | TimeoutNow():
             return message.term
         case Nominate():
             return message.entries.term

@@ -1,9 +1,12 @@
 """Heartbeats and failure detection.
 
-A route is a bus or the direct connection to a peer. A peer becomes unreachable when all its routes have been silent for
+A route leads to one peer over one cluster network. A peer becomes unreachable when all its routes have been silent for
 its detection time, which is longer for a peer in another subnet or site. If connection-loss detection is enabled, a
 peer also becomes unreachable when its bus connection drops and its port then refuses a probe; neither sign is enough
 alone.
+
+All other traffic to a peer uses only the routes that are up (decision 0074). It avoids a route as soon as heartbeats
+are late on it in either direction, because Raft would otherwise stall for the whole detection time.
 
 Source of the detection time (delay x threshold): Microsoft's Failover Clustering blog, "Tuning Failover Cluster Network
 Thresholds". Connection-loss detection is our addition.
@@ -11,24 +14,24 @@ Thresholds". Connection-loss detection is our addition.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Container, Iterable, Mapping
 
 from model.cluster.properties import Distance, Timing
-from model.cluster.vocabulary import BUS_NAMES, NO_NODE, Incarnation, Instant, NodeId, StoreId
+from model.cluster.settings import NetworkOrder
+from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.formats.counts import count
 from model.history.facts import NEAR_MISS, FactKind
-from node.core.interface.effects import ProbePeer, Publish
+from node.core.interface.effects import ProbePeer, Publish, SetRoutes
 from node.core.interface.messages import Heard, Heartbeat, Unheard
 from node.core.interface.outbox import Outbox
+from node.core.interface.routes import NO_ROUTES
 
-DIRECT = "direct"
 NEVER = Instant(-(10**15))
 PEER_TIMER = "peer:"
 PROBE_TIMER = "probe:"
 PROBE_PAUSE_US = 10_000  # doubles with each probe; a killed process closes its port within a few of these
 MAX_PROBES = 5
-QUIET_DELAYS = 2.5  # after this many heartbeat intervals of bus silence, we also send directly to the peer
-WANTED_DELAYS = 3  # for how many intervals we send directly to a peer that misses our bus heartbeats
+LATE_HEARTBEATS = 2  # a route is late when it lags this many heartbeats behind another
 LATE_DELAYS = 1.5  # a heartbeat counts as missed when it is half an interval late
 MAX_MISS_FACTS = 16  # per period; enough for every route of a node in a cluster of eight
 MISS_PERIOD_DELAYS = 60
@@ -44,14 +47,16 @@ class Peer:
         self.store = StoreId(0)
         self.beat: Heartbeat | None = None
         self.routes: dict[str, Instant] = {}
+        self.sequences: dict[str, int] = {}  # its highest sequence number on each network
+        self.late: tuple[str, ...] = ()  # the networks on which its heartbeats are late
+        self.ours_late: tuple[str, ...] = ()  # those on which it says that ours are
+        self.usable = NO_ROUTES  # as last given to the shell
         self.missed: dict[str, int] = {}  # the heartbeats missed in a row, by bus
         self.missed_total: dict[str, int] = {}  # by bus, over all its incarnations
         self.last_beat = NEVER  # when its last heartbeat arrived
         self.last_seen = NEVER  # when its last heartbeat arrived, directly or relayed by the leader
         self.relayed = 0  # its highest sequence number relayed by the leader
-        self.last_bus = NEVER
         self.echo = 0  # our highest sequence number that it has acknowledged
-        self.direct_wanted_until = NEVER
         self.unreachable = True
         self.reachable_since = NEVER  # when this incarnation last became reachable
         self.regrouping: str | None = None  # during the regroup delay, the reason why it is considered lost
@@ -69,6 +74,14 @@ class Peer:
     def storage(self) -> bool:
         """Whether the peer last reported a working path to the array."""
         return self.beat is not None and self.beat.storage
+
+
+def _usable(order: Iterable[str], *, up: Container[str], late: Collection[str]) -> tuple[str, ...]:
+    """Return the networks that are up in their order, but with the late ones last."""
+    usable = [network for network in order if network in up]
+    if late:
+        usable.sort(key=late.__contains__)
+    return tuple(usable)
 
 
 class Heartbeats:
@@ -92,8 +105,7 @@ class Heartbeats:
         self.peers: dict[NodeId, Peer] = {
             node: Peer(node, timing.detection_at[peers[node]]) for node in sorted(peers) if node != me
         }
-        self._quiet = int(timing.delay * QUIET_DELAYS)
-        self._wanted = timing.delay * WANTED_DELAYS
+        self._order = NO_ROUTES  # the first tick sets it, before any heartbeat arrives
         self.sequence = 0
         self._sent: dict[int, Instant] = {}
         self._miss_facts = 0  # the near misses recorded in this period
@@ -130,17 +142,19 @@ class Heartbeats:
 
     def acknowledgements(self, now: Instant, audience: NodeId = NO_NODE) -> tuple[Heard, ...]:
         """Return the acknowledgements for the next heartbeat. If it goes only to the leader, omit relayed peers."""
-        quiet = now - self._quiet
         since = NEVER if audience == NO_NODE else now - self._timing.shortest_detection
         return tuple(
-            Heard(peer.id, peer.incarnation, peer.beat.sequence, peer.last_bus > quiet)
+            Heard(peer.id, peer.incarnation, peer.beat.sequence, self._late_routes(peer))
             for peer in self.peers.values()
             if peer.last_beat > since and not peer.unreachable and peer.beat is not None
         )
 
+    def _late_routes(self, peer: Peer) -> tuple[str, ...]:
+        return peer.late
+
     def unheard(self, now: Instant) -> tuple[Unheard, ...]:
         """Return the peers from which no heartbeats arrive, for each network that has any."""
-        found = (Unheard(network, self._unheard_on(network, now)) for network in BUS_NAMES)
+        found = (Unheard(network, self._unheard_on(network, now)) for network in sorted(self._order.cluster))
         return tuple(unheard for unheard in found if unheard.nodes)
 
     def _unheard_on(self, network: str, now: Instant) -> tuple[NodeId, ...]:
@@ -169,15 +183,52 @@ class Heartbeats:
         return routes
 
     def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
-        """Publish a heartbeat, and also send it directly to peers that the buses do not reach."""
+        """Publish a heartbeat on every network."""
         self._out.add(Publish(beat, audience))
-        for node in self.wants_direct(now):
-            self._out.send(node, beat)
 
-    def wants_direct(self, now: Instant) -> list[NodeId]:
-        """Return the peers for which the buses are silent in either direction."""
-        quiet = now - self._quiet
-        return [p.id for p in self.peers.values() if p.last_bus <= quiet or p.direct_wanted_until > now]
+    def network_to(self, node: NodeId) -> str:
+        """Return the network that carries cluster traffic to a peer, or "" if there is no route."""
+        return next(iter(self.peers[node].usable.cluster), "")
+
+    def is_timely(self, node: NodeId, network: str) -> bool:
+        """Return True if the route to a peer on a network is up, and is not late in either direction."""
+        peer = self.peers[node]
+        return network in peer.usable.cluster and network not in peer.late + peer.ours_late
+
+    def called_by(self, node: NodeId) -> None:
+        """Let this node reply to a peer whose first heartbeat has not arrived yet, until the next interval.
+
+        A node that has just started would otherwise take an interval longer to join.
+        """
+        peer = self.peers[node]
+        if peer.last_beat == NEVER:
+            self._set_routes(peer, self._order)
+
+    def _choose_routes(self, peer: Peer) -> None:
+        late = peer.late + peer.ours_late
+        cluster = _usable(self._order.cluster, up=peer.routes, late=late)
+        migration = _usable(self._order.migration, up=peer.routes, late=late)
+        self._set_routes(peer, NetworkOrder(cluster, migration))
+
+    def _set_ours_late(self, peer: Peer, networks: tuple[str, ...]) -> None:
+        if networks != peer.ours_late:
+            peer.ours_late = networks
+            self._choose_routes(peer)
+
+    def _set_routes(self, peer: Peer, networks: NetworkOrder) -> None:
+        if networks != peer.usable:
+            peer.usable = networks
+            self._out.add(SetRoutes(peer.id, networks))
+
+    def _heard_on(self, now: Instant, peer: Peer, route: str, sequence: int) -> None:
+        is_new = not peer.is_heard_on(route, now)
+        peer.routes[route] = now
+        if sequence > peer.sequences.get(route, 0):
+            peer.sequences[route] = sequence
+        if is_new:
+            reason = f"receiving heartbeats from {self._out.name(peer.id)} on {route}"
+            self._out.fact(FactKind.ROUTE_UP, reason, peer=peer.id, route=route)
+            self._choose_routes(peer)
 
     def receive(self, now: Instant, route: str, beat: Heartbeat) -> Peer | None:
         """Process a heartbeat and return its sender. Return None if the heartbeat is a duplicate or stale."""
@@ -192,21 +243,14 @@ class Heartbeats:
             peer.echo = peer.relayed = 0
             peer.beat = old = None
             peer.routes.clear()
+            peer.sequences.clear()
+            peer.late = peer.ours_late = ()
             peer.unlinked = {}
             peer.reachable_since = now
         peer.store = beat.store
         peer.last_seen = peer.last_beat = now
-        if not peer.is_heard_on(route, now):
-            self._out.fact(
-                FactKind.ROUTE_UP,
-                f"receiving heartbeats from {self._out.name(peer.id)} on {route}",
-                peer=peer.id,
-                route=route,
-            )
-        peer.routes[route] = now
-        if route != DIRECT:
-            peer.last_bus = now
-            peer.missed.pop(route, None)
+        self._heard_on(now, peer, route, beat.sequence)
+        peer.missed.pop(route, None)
         peer.regrouping = None
         if peer.unreachable:
             peer.unreachable = False
@@ -225,9 +269,7 @@ class Heartbeats:
         return peer
 
     def _read_echo(self, now: Instant, peer: Peer, beat: Heartbeat) -> None:
-        echo = self._echo(peer, beat)
-        if echo is None or not echo.on_bus:
-            peer.direct_wanted_until = Instant(now + self._wanted)
+        self._echo(peer, beat)
 
     def _echo(self, peer: Peer, beat: Heartbeat) -> Heard | None:
         """Record and return the heartbeat's acknowledgement of this incarnation, if it has one."""
@@ -236,6 +278,7 @@ class Heartbeats:
                 if heard.incarnation != self._incarnation:
                     break
                 peer.echo = max(peer.echo, heard.sequence)
+                self._set_ours_late(peer, heard.late)
                 return heard
         return None
 
@@ -279,7 +322,7 @@ class Heartbeats:
         self._out.fact(FactKind.NODE_UNREACHABLE, reason, peer=peer.id, incarnation=peer.incarnation)
 
     def count_misses(self, now: Instant) -> None:
-        """Count a missed heartbeat on each silent bus route. Call this once per heartbeat interval.
+        """Count a missed heartbeat on each silent route. Call this once per heartbeat interval.
 
         Calls are counted instead of elapsed time, so a node that was itself frozen does not blame its peers.
         """
@@ -289,8 +332,6 @@ class Heartbeats:
                 peer.missed.clear()
                 continue
             for route, at in peer.routes.items():
-                if route == DIRECT:  # it is used only on demand
-                    continue
                 peer.missed_total.setdefault(route, 0)
                 if at <= late:
                     peer.missed_total[route] += 1
@@ -319,15 +360,25 @@ class Heartbeats:
             reason += f"; further reports are left out for {(self._miss_period_end - now) // 1000} ms"
         self._out.fact(FactKind.HEARTBEATS_MISSED, reason, peer=peer.id, route=route)
 
-    def check_routes(self, now: Instant) -> None:
-        """Record the failure of routes to peers that are still reachable on another route."""
+    def check_routes(self, now: Instant, order: NetworkOrder) -> None:
+        """Choose the routes to each peer again. Call this once per heartbeat interval."""
+        self._order = order
         for peer in self.peers.values():
-            if len(peer.routes) > 1 and any(now - at >= peer.detection for at in peer.routes.values()):
-                for route, at in tuple(peer.routes.items()):
-                    if now - at >= peer.detection:
-                        del peer.routes[route]
-                        reason = f"no heartbeats from {self._out.name(peer.id)} on {route}; another route is up"
-                        self._out.fact(FactKind.ROUTE_DOWN, reason, peer=peer.id, route=route)
+            if len(peer.routes) > 1:
+                self._drop_silent_routes(now, peer)
+            newest = max(peer.sequences.values(), default=0)
+            lags = {network: newest - peer.sequences.get(network, 0) for network in order.cluster}
+            peer.late = tuple(network for network in lags if lags[network] >= LATE_HEARTBEATS)
+            # A peer that has left gracefully keeps its routes for a while, because it may still await replies.
+            if peer.routes or now - peer.last_seen >= peer.detection:
+                self._choose_routes(peer)
+
+    def _drop_silent_routes(self, now: Instant, peer: Peer) -> None:
+        for route, at in tuple(peer.routes.items()):
+            if now - at >= peer.detection:
+                del peer.routes[route]
+                reason = f"no heartbeats from {self._out.name(peer.id)} on {route}; another route is up"
+                self._out.fact(FactKind.ROUTE_DOWN, reason, peer=peer.id, route=route)
 
     def on_last_will(self, node: NodeId, incarnation: Incarnation) -> None:
         """Probe a peer whose bus connection dropped, if connection-loss detection is enabled."""

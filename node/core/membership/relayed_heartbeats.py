@@ -9,13 +9,13 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Mapping
 from itertools import product
 
-from model.cluster.properties import Distance, Timing, timeout_factor
+from model.cluster.properties import Distance, Timing
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId
 from node.core.interface.effects import Publish
 from node.core.interface.messages import Heartbeat
 from node.core.interface.outbox import Outbox
 
-from .heartbeats import DIRECT, NEVER, Heartbeats, Peer
+from .heartbeats import NEVER, Heartbeats, Peer
 
 MAX_SMALL_CLUSTER = 8
 """The largest cluster in which every node receives every heartbeat."""
@@ -26,7 +26,7 @@ MIN_BROADCASTS = 2
 """The minimum number of broadcasts per detection period while the leader is silent."""
 MAX_BROADCAST_GAP = 4
 MAX_UNICASTS = 3
-"""The maximum number of peers that get an individual reply, or an unsolicited direct heartbeat, per interval."""
+"""The maximum number of peers that get an individual reply per interval."""
 
 
 def heartbeats_for(
@@ -67,14 +67,11 @@ class RelayedHeartbeats(Heartbeats):
         super().__init__(me, incarnation, peers, timing, connection_loss, out)
         longer = (min(MAX_BROADCAST_GAP, (timing.threshold - 1) // MIN_BROADCASTS) - 1) * timing.delay
         self._pause = longer + timing.delay // 2  # the minimum time between a follower's broadcasts
-        self._quiet = max(self._quiet + longer, timing.shortest_detection * 2 // 3)  # tolerate a slow bus
-        self._wanted += longer
         self._last_broadcast = NEVER
         self._audience = NO_NODE  # the recipient of our last heartbeat
         self._last_sent: Heartbeat | None = None
         self._broadcasts_due = 0  # the number of broadcasts still due because our status changed
         self._misses = False  # the leader hears from a peer that we do not
-        self._unacknowledged: dict[NodeId, Instant] = {}  # peers that do not acknowledge us, and since when
         self._missing_us: set[NodeId] = set()  # peers found to be missing our heartbeats since we last sent one
 
     def audience(self, now: Instant, leader: NodeId) -> NodeId:
@@ -106,29 +103,16 @@ class RelayedHeartbeats(Heartbeats):
                 self._broadcasts_due = max(1, self._broadcasts_due)
             for node in sorted({beat.leader, *(missing_us if len(missing_us) <= MAX_UNICASTS else ())} - {NO_NODE}):
                 self._out.add(Publish(beat, node))
-        for node in self._direct_recipients(now, beat.leader, audience, missing_us):
-            self._out.send(node, beat)
-
-    def _direct_recipients(
-        self, now: Instant, leader: NodeId, audience: NodeId, missing_us: set[NodeId]
-    ) -> list[NodeId]:
-        """Return the peers that get this heartbeat directly. Silent peers (as at startup) are tried in turn."""
-        wanted = self.wants_direct(now)
-        if audience != NO_NODE:
-            return [node for node in wanted if node == audience or node in missing_us]
-        silent = [node for node in wanted if self.peers[node].unreachable]
-        heard = [node for node in wanted if not self.peers[node].unreachable]
-        slowdown = timeout_factor(len(self.peers))
-        if self.sequence >= slowdown and all(now - peer.last_bus >= self._quiet for peer in self.peers.values()):
-            return heard + self._in_turn(silent, MAX_UNICASTS)
-        # A bus is working for this node, or may be soon. Peers without a bus will contact us directly.
-        some = self._in_turn([node for node in heard if self.peers[node].direct_wanted_until > now], MAX_SMALL_CLUSTER)
-        some += self._in_turn(heard, MAX_SMALL_CLUSTER // slowdown) + self._in_turn(silent, 1, every=slowdown**2)
-        return [node for node in wanted if node == leader or node in some]
 
     def _expects_every_heartbeat(self, peer: Peer) -> bool:
         """Return True for a leader and for this node's followers. Other peers skip heartbeats on purpose."""
         return peer.beat is not None and peer.beat.leader in (peer.id, self._me)
+
+    def _late_routes(self, peer: Peer) -> tuple[str, ...]:
+        """Tell all followers of either direction. A follower reports only its own, or a report would circle forever."""
+        if peer.ours_late and peer.beat is not None and peer.beat.leader == self._me:
+            return tuple(dict.fromkeys(peer.late + peer.ours_late))
+        return peer.late
 
     def _unheard_on(self, network: str, now: Instant) -> tuple[NodeId, ...]:
         """Leave out the peers that skip heartbeats on purpose, unless the network is wholly silent."""
@@ -146,21 +130,10 @@ class RelayedHeartbeats(Heartbeats):
             routes += product(sorted(cut_off), nodes)
         return routes
 
-    def _in_turn(self, nodes: list[NodeId], limit: int, every: int = 1) -> list[NodeId]:
-        turn, between = divmod(self.sequence + self._me, every)
-        return [] if between else [nodes[(limit * turn + at) % len(nodes)] for at in range(min(limit, len(nodes)))]
-
     def _read_echo(self, now: Instant, peer: Peer, beat: Heartbeat) -> None:
-        """Reply to a peer that has not acknowledged us: on the buses first, then directly if that fails."""
-        echo = self._echo(peer, beat)
-        if echo is None:
+        """Reply to a peer that has not acknowledged us."""
+        if self._echo(peer, beat) is None:
             self._missing_us.add(peer.id)
-            needs_call = now - self._unacknowledged.setdefault(peer.id, now) >= self._quiet
-        else:
-            self._unacknowledged.pop(peer.id, None)
-            needs_call = not echo.on_bus
-        if needs_call:
-            peer.direct_wanted_until = Instant(now + self._wanted)
         if beat.leader == beat.node:
             self._relayed(now, peer, beat)
         elif self._audience != NO_NODE and self._lacks_leader(beat):
@@ -174,9 +147,13 @@ class RelayedHeartbeats(Heartbeats):
         )
 
     def _relayed(self, now: Instant, leader: Peer, beat: Heartbeat) -> None:
-        """Update the last-seen time of the peers from which the leader has received newer heartbeats."""
+        """Update the peers from which the leader has received newer heartbeats.
+
+        Followers do not measure each other, so they use the networks on which both reach the leader.
+        """
         self._misses = False
-        buses = {route: at for route, at in leader.routes.items() if route != DIRECT}
+        late = leader.late + leader.ours_late
+        timely = [network for network in leader.routes if network not in late]
         for heard in beat.hears:
             peer = self.peers.get(heard.node)
             if peer is None or heard.incarnation < peer.incarnation:
@@ -190,8 +167,9 @@ class RelayedHeartbeats(Heartbeats):
                     self._misses = True
                 else:
                     peer.last_seen, peer.regrouping = now, None
-            if heard.on_bus and not peer.unreachable:
-                peer.last_bus = max(peer.last_bus, leader.last_bus)
-                for route, at in buses.items():
-                    if at > peer.routes.get(route, at):
-                        peer.routes[route] = at
+            if peer.unreachable:
+                continue
+            self._set_ours_late(peer, late + heard.late)
+            for network in timely:
+                if network not in heard.late:
+                    self._heard_on(now, peer, network, heard.sequence)

@@ -43,6 +43,8 @@ COMPRESSED = 2
 """The compression ratio of memory. The CPU cost is not modeled."""
 MAX_ROUNDS = 10
 """After this many rounds, a VM that changes memory faster than it can be copied is paused anyway (our assumption)."""
+MAX_PAUSE_DELAYS = 4
+"""If that pause would last more heartbeat intervals, the VM is taken to be slowed down, as by QEMU's auto-converge."""
 TIMEOUT_DELAYS = 10  # timeout for the target's reply and for the outstanding write, in heartbeat intervals
 MAX_WAIT_DELAYS = 2  # between repeats; short, because the VM may be paused or its clients waiting
 REDIRECT_DELAYS = 30  # how long requests are held for redirection to the new owner
@@ -208,15 +210,24 @@ class Migrations:
             self._enter(now, move, MigrationStage.GIVING)
             self._send_final(move)
         else:
-            move.rounds += 1
-            memory = move.memory_mb * MIB
-            move.size = min(memory, move.dirty_per_s * (now - move.since) // US_PER_S)
-            if not move.is_real and move.size > SMALL and move.rounds < MAX_ROUNDS:
-                move.since = now
-                self._copy(move, move.size)
-            else:
-                self._enter(now, move, MigrationStage.PAUSING)
-                self._out.add(PauseVm(move.group, move.fencing_token, move.move))
+            self._round_ended(now, move)
+
+    def _round_ended(self, now: Instant, move: Outgoing) -> None:
+        """Copy what the VM has changed during the round, or pause the VM if that takes little time."""
+        move.rounds += 1
+        took_us = now - move.since
+        copied = max(1, move.size)
+        move.size = min(move.memory_mb * MIB, move.dirty_per_s * took_us // US_PER_S)
+        is_pause_long = took_us * move.size // copied > MAX_PAUSE_DELAYS * self._timing.delay
+        may_converge = move.size > SMALL and move.rounds < MAX_ROUNDS
+        if move.is_real or not (may_converge or is_pause_long):
+            self._enter(now, move, MigrationStage.PAUSING)
+            self._out.add(PauseVm(move.group, move.fencing_token, move.move))
+            return
+        if not may_converge:
+            move.dirty_per_s //= 2
+        move.since = now
+        self._copy(move, move.size)
 
     def vm_paused(self, now: Instant, event: VmPaused) -> None:
         """Copy the remaining memory now that the VM has stopped writing."""

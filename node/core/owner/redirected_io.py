@@ -13,12 +13,14 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
+from model.cluster.settings import NetworkOrder
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId, PathName
 from model.history.facts import FactKind
 from model.storage.scsi import RELAY_PREFIX
 from node.core.database.context import NodeContext
 from node.core.database.database import Database
 from node.core.interface.effects import CloseRedirection, OpenRedirection
+from node.core.membership.heartbeats import Heartbeats
 from node.core.membership.node_status import NodeStatusTracker
 
 TIMEOUT_DELAYS: Final = 3
@@ -47,6 +49,7 @@ class Redirection:
         context: NodeContext,
         *,
         node_status: NodeStatusTracker,
+        beats: Heartbeats,
         direct: Callable[[], tuple[PathName, ...]],
         settled: Callable[[], bool],
         carries: Callable[[], bool],
@@ -58,7 +61,10 @@ class Redirection:
         self._direct = direct
         self._timeout_us = TIMEOUT_DELAYS * context.timing.delay
         self._out = context.out
+        self._beats = beats
         self._carrier = NO_NODE
+        self._network = ""  # that of the open path, or "" while the path is closed
+        self._order = NetworkOrder()  # the order of the networks when the path was opened
         self._chosen_at = Instant(0)  # when the carrier was chosen or was last seen working
         self._lost_at = Instant(0)  # since when no carrier has been working
         self._waits_until = Instant(0)
@@ -78,7 +84,7 @@ class Redirection:
 
     def changed(self, path: PathName, up: bool) -> bool:
         """Record that the redirected path is up or down. Return False if `path` is one that was already closed."""
-        if self._carrier == NO_NODE or path != path_through(self._carrier):
+        if not self._network or path != path_through(self._carrier):
             return False
         self.up = up
         return True
@@ -92,27 +98,46 @@ class Redirection:
         carrier = self._wanted(now)
         if carrier != self._carrier:
             self._change(now, carrier)
+        elif carrier != NO_NODE and not self._network:
+            self._open(now)
+        elif carrier != NO_NODE and self._must_change_network():
+            # The next update opens it again. The path keeps its name, so its users must first learn that it was down.
+            self._close("cluster traffic has moved to another network")
         still_trying = now - self._lost_at < CARRIERS_TRIED * self._timeout_us
         self._node_status.redirected = self._carrier != NO_NODE and (self.up or still_trying)
 
+    def _must_change_network(self) -> bool:
+        """Return True if the path's network is failing or the metrics have changed. Each change pauses the volumes."""
+        if self._network == self._beats.network_to(self._carrier):
+            return False
+        has_new_order = self._order != self._database().settings.network_order()
+        return has_new_order or not self._beats.is_timely(self._carrier, self._network)
+
     def _change(self, now: Instant, carrier: NodeId) -> None:
-        before, self._carrier = self._carrier, carrier
-        if self.up:
-            reason = (
-                "redirecting I/O through a different node"
-                if carrier != NO_NODE
-                else "the redirected path is no longer needed"
-            )
-            self._out.fact(FactKind.PATH_DOWN, reason, path=path_through(before))
-        if before == NO_NODE:
+        if self._carrier == NO_NODE:
             self._lost_at = now
-        self.up = False
-        if before != NO_NODE:
-            self._out.add(CloseRedirection(path_through(before)))
-            self._closed(path_through(before))
+        elif carrier == NO_NODE:
+            self._close("the redirected path is no longer needed")
+        else:
+            self._close("redirecting I/O through a different node")
+        self._carrier = carrier
         if carrier != NO_NODE:
-            self._chosen_at = now
-            self._out.add(OpenRedirection(path_through(carrier), carrier))
+            self._open(now)
+
+    def _open(self, now: Instant) -> None:
+        self._chosen_at = now
+        self._network = self._beats.network_to(self._carrier)
+        self._order = self._database().settings.network_order()
+        self._out.add(OpenRedirection(path_through(self._carrier), self._carrier, self._network))
+
+    def _close(self, reason: str) -> None:
+        path = path_through(self._carrier)
+        if self.up:
+            self._out.fact(FactKind.PATH_DOWN, reason, path=path)
+        self.up = False
+        self._network = ""
+        self._out.add(CloseRedirection(path))
+        self._closed(path)
 
     def _wanted(self, now: Instant) -> NodeId:
         database = self._database()
@@ -150,6 +175,7 @@ class Redirection:
             for m in database.members.values()
             if m.id != self._me
             and self._node_status.is_alive(m)
+            and self._beats.network_to(m.id)
             and not m.isolated
             and self._node_status.storage_of(m.id)[0]
         ]

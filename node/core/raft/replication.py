@@ -114,6 +114,10 @@ class Replication:
         entries = state.log.entries_from(progress.next, MAX_ENTRIES)
         self._out.send(node, AppendEntries(state.term, previous, previous_term, state.commit, entries, progress.probe))
 
+    def reconnected(self, node: NodeId, store: StoreId) -> None:
+        """Forget the request in flight to a follower that had no route, so that the next need not wait for a retry."""
+        self.follower(node, store).in_flight = None
+
     def _snapshot_message(self, probe: int) -> InstallSnapshot:
         snapshot = self.state.log.snapshot
         assert snapshot is not None, "compacted entries require a snapshot"

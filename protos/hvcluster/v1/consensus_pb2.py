@@ -22,65 +22,64 @@ _runtime_version.ValidateProtobufRuntimeVersion(
 _sym_db = _symbol_database.Default()
 
 
-from hvcluster.v1 import heartbeat_pb2 as hvcluster_dot_v1_dot_heartbeat__pb2
 from hvcluster.v1 import operations_pb2 as hvcluster_dot_v1_dot_operations__pb2
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1chvcluster/v1/consensus.proto\x12\x0chvcluster.v1\x1a\x1chvcluster/v1/heartbeat.proto\x1a\x1dhvcluster/v1/operations.proto\"\xdf\x01\n\x0bMemoryChunk\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0e\n\x06sender\x18\x02 \x01(\r\x12\x10\n\x08receiver\x18\x03 \x01(\r\x12\r\n\x05group\x18\x04 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x05 \x01(\x0c\x12\x15\n\rfencing_token\x18\x06 \x01(\x04\x12\x0c\n\x04move\x18\x07 \x01(\x04\x12,\n\x06\x64rives\x18\x0c \x03(\x0b\x32\x1c.hvcluster.v1.MigratingDrive\x12\x0f\n\x07machine\x18\r \x01(\x0c\x12\x13\n\x0b\x62oot_failed\x18\x0e \x01(\x08J\x04\x08\x08\x10\x0c\"=\n\x0eMigratingDrive\x12\x0c\n\x04slot\x18\x01 \x01(\r\x12\x0c\n\x04\x64isk\x18\x02 \x01(\x12\x12\x0f\n\x07sectors\x18\x03 \x01(\x04\"\x1d\n\x0cMemoryCopied\x12\r\n\x05\x62ytes\x18\x01 \x01(\x04\"\x0b\n\tDelivered\"\x90\x06\n\x08\x45nvelope\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0e\n\x06sender\x18\x02 \x01(\r\x12\r\n\x05store\x18\x03 \x01(\x04\x12\x13\n\x0bincarnation\x18\x04 \x01(\x04\x12\x10\n\x08receiver\x18\x05 \x01(\r\x12\x0c\n\x04more\x18\x06 \x03(\x0c\x12,\n\theartbeat\x18\n \x01(\x0b\x32\x17.hvcluster.v1.HeartbeatH\x00\x12)\n\x08pre_vote\x18\x0b \x01(\x0b\x32\x15.hvcluster.v1.PreVoteH\x00\x12\x34\n\x0epre_vote_reply\x18\x0c \x01(\x0b\x32\x1a.hvcluster.v1.PreVoteReplyH\x00\x12\x31\n\x0crequest_vote\x18\r \x01(\x0b\x32\x19.hvcluster.v1.RequestVoteH\x00\x12-\n\nvote_reply\x18\x0e \x01(\x0b\x32\x17.hvcluster.v1.VoteReplyH\x00\x12\x35\n\x0e\x61ppend_entries\x18\x0f \x01(\x0b\x32\x1b.hvcluster.v1.AppendEntriesH\x00\x12\x31\n\x0c\x61ppend_reply\x18\x10 \x01(\x0b\x32\x19.hvcluster.v1.AppendReplyH\x00\x12\x39\n\x10install_snapshot\x18\x11 \x01(\x0b\x32\x1d.hvcluster.v1.InstallSnapshotH\x00\x12/\n\x0btimeout_now\x18\x12 \x01(\x0b\x32\x18.hvcluster.v1.TimeoutNowH\x00\x12\x31\n\x0cgroup_report\x18\x13 \x01(\x0b\x32\x19.hvcluster.v1.GroupReportH\x00\x12(\n\x07\x66orward\x18\x14 \x01(\x0b\x32\x15.hvcluster.v1.ForwardH\x00\x12,\n\tforwarded\x18\x15 \x01(\x0b\x32\x17.hvcluster.v1.ForwardedH\x00\x12*\n\x08nominate\x18\x17 \x01(\x0b\x32\x16.hvcluster.v1.NominateH\x00\x12\x13\n\tmigration\x18\x16 \x01(\x0cH\x00\x42\t\n\x07message\"$\n\x05Voter\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\r\n\x05store\x18\x02 \x01(\x04\"W\n\rConfiguration\x12#\n\x06voters\x18\x01 \x03(\x0b\x32\x13.hvcluster.v1.Voter\x12\x0f\n\x07witness\x18\x02 \x01(\x08\x12\x10\n\x08resource\x18\x46 \x01(\x0c\"5\n\x05\x45ntry\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0f\n\x07\x63ommand\x18\x03 \x01(\x0c\"P\n\x07PreVote\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\x12\x11\n\tlast_term\x18\x03 \x01(\x04\x12\x10\n\x08transfer\x18\x04 \x01(\x08\"\x8e\x01\n\x0cPreVoteReply\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0f\n\x07granted\x18\x02 \x01(\x08\x12\x10\n\x08own_term\x18\x03 \x01(\x04\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x10\n\x08\x61\x62stains\x18\x06 \x01(\x08\x12\x12\n\nlast_index\x18\x07 \x01(\x04\x12\x11\n\tlast_term\x18\x08 \x01(\x04J\x04\x08\x05\x10\x06\"T\n\x0bRequestVote\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\x12\x11\n\tlast_term\x18\x03 \x01(\x04\x12\x10\n\x08transfer\x18\x04 \x01(\x08\"L\n\tVoteReply\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0f\n\x07granted\x18\x02 \x01(\x08\x12\x10\n\x08own_term\x18\x03 \x01(\x04\x12\x0e\n\x06reason\x18\x04 \x01(\t\"\x89\x01\n\rAppendEntries\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x12\n\nprev_index\x18\x02 \x01(\x04\x12\x11\n\tprev_term\x18\x03 \x01(\x04\x12\x0e\n\x06\x63ommit\x18\x04 \x01(\x04\x12$\n\x07\x65ntries\x18\x05 \x03(\x0b\x32\x13.hvcluster.v1.Entry\x12\r\n\x05probe\x18\x06 \x01(\x04\"J\n\x0b\x41ppendReply\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0f\n\x07success\x18\x02 \x01(\x08\x12\r\n\x05match\x18\x03 \x01(\x04\x12\r\n\x05probe\x18\x04 \x01(\x04\"\x9b\x01\n\x0fInstallSnapshot\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\x12\x11\n\tlast_term\x18\x03 \x01(\x04\x12\x32\n\rconfiguration\x18\x04 \x01(\x0b\x32\x1b.hvcluster.v1.Configuration\x12\x10\n\x08\x64\x61tabase\x18\x05 \x01(\x0c\x12\r\n\x05probe\x18\x06 \x01(\x04\"\x1a\n\nTimeoutNow\x12\x0c\n\x04term\x18\x01 \x01(\x04\"i\n\x08Nominate\x12,\n\x07\x65ntries\x18\x01 \x01(\x0b\x32\x1b.hvcluster.v1.AppendEntries\x12/\n\x08snapshot\x18\x02 \x01(\x0b\x32\x1d.hvcluster.v1.InstallSnapshot\"\xa6\x01\n\x0bGroupReport\x12\r\n\x05group\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\x12\x0f\n\x07outcome\x18\x03 \x01(\t\x12\r\n\x05\x63\x61use\x18\x04 \x01(\t\x12\x0e\n\x06reason\x18\x05 \x01(\t\x12\x10\n\x08revision\x18\x06 \x01(\x04\x12/\n\tresources\x18\x07 \x03(\x0b\x32\x1c.hvcluster.v1.ResourceReport\"-\n\x0eResourceReport\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05state\x18\x02 \x01(\t\":\n\x07\x46orward\x12/\n\x07request\x18\t \x01(\x0b\x32\x1e.hvcluster.v1.ForwardedRequest\"\x83\x01\n\x10\x46orwardedRequest\x12\x35\n\toperation\x18\x03 \x01(\x0b\x32\".hvcluster.v1.operations.Operation\x12\n\n\x02id\x18\x04 \x01(\t\x12\r\n\x05since\x18\x05 \x01(\x04\x12\r\n\x05\x65\x61rly\x18\x06 \x01(\x08\x12\x0e\n\x06wall_s\x18\x07 \x01(\x04\"M\n\tForwarded\x12\x0f\n\x07request\x18\x05 \x01(\t\x12/\n\x07outcome\x18\x06 \x01(\x0b\x32\x1e.hvcluster.v1.ForwardedOutcome\":\n\x10\x46orwardedOutcome\x12\n\n\x02ok\x18\x02 \x01(\x08\x12\x0c\n\x04\x63ode\x18\x03 \x01(\t\x12\x0c\n\x04text\x18\x04 \x01(\t2G\n\tConsensus\x12:\n\x07\x44\x65liver\x12\x16.hvcluster.v1.Envelope\x1a\x17.hvcluster.v1.Delivered2\x8f\x01\n\x06Memory\x12?\n\x04\x43opy\x12\x19.hvcluster.v1.MemoryChunk\x1a\x1a.hvcluster.v1.MemoryCopied(\x01\x12\x44\n\x07Migrate\x12\x19.hvcluster.v1.MemoryChunk\x1a\x1a.hvcluster.v1.MemoryCopied(\x01\x30\x01\x62\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1chvcluster/v1/consensus.proto\x12\x0chvcluster.v1\x1a\x1dhvcluster/v1/operations.proto\"\xdf\x01\n\x0bMemoryChunk\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0e\n\x06sender\x18\x02 \x01(\r\x12\x10\n\x08receiver\x18\x03 \x01(\r\x12\r\n\x05group\x18\x04 \x01(\t\x12\x0c\n\x04\x64\x61ta\x18\x05 \x01(\x0c\x12\x15\n\rfencing_token\x18\x06 \x01(\x04\x12\x0c\n\x04move\x18\x07 \x01(\x04\x12,\n\x06\x64rives\x18\x0c \x03(\x0b\x32\x1c.hvcluster.v1.MigratingDrive\x12\x0f\n\x07machine\x18\r \x01(\x0c\x12\x13\n\x0b\x62oot_failed\x18\x0e \x01(\x08J\x04\x08\x08\x10\x0c\"=\n\x0eMigratingDrive\x12\x0c\n\x04slot\x18\x01 \x01(\r\x12\x0c\n\x04\x64isk\x18\x02 \x01(\x12\x12\x0f\n\x07sectors\x18\x03 \x01(\x04\"\x1d\n\x0cMemoryCopied\x12\r\n\x05\x62ytes\x18\x01 \x01(\x04\"\x0b\n\tDelivered\"\xe8\x05\n\x08\x45nvelope\x12\x12\n\ncluster_id\x18\x01 \x01(\t\x12\x0e\n\x06sender\x18\x02 \x01(\r\x12\r\n\x05store\x18\x03 \x01(\x04\x12\x13\n\x0bincarnation\x18\x04 \x01(\x04\x12\x10\n\x08receiver\x18\x05 \x01(\r\x12\x0c\n\x04more\x18\x06 \x03(\x0c\x12)\n\x08pre_vote\x18\x0b \x01(\x0b\x32\x15.hvcluster.v1.PreVoteH\x00\x12\x34\n\x0epre_vote_reply\x18\x0c \x01(\x0b\x32\x1a.hvcluster.v1.PreVoteReplyH\x00\x12\x31\n\x0crequest_vote\x18\r \x01(\x0b\x32\x19.hvcluster.v1.RequestVoteH\x00\x12-\n\nvote_reply\x18\x0e \x01(\x0b\x32\x17.hvcluster.v1.VoteReplyH\x00\x12\x35\n\x0e\x61ppend_entries\x18\x0f \x01(\x0b\x32\x1b.hvcluster.v1.AppendEntriesH\x00\x12\x31\n\x0c\x61ppend_reply\x18\x10 \x01(\x0b\x32\x19.hvcluster.v1.AppendReplyH\x00\x12\x39\n\x10install_snapshot\x18\x11 \x01(\x0b\x32\x1d.hvcluster.v1.InstallSnapshotH\x00\x12/\n\x0btimeout_now\x18\x12 \x01(\x0b\x32\x18.hvcluster.v1.TimeoutNowH\x00\x12\x31\n\x0cgroup_report\x18\x13 \x01(\x0b\x32\x19.hvcluster.v1.GroupReportH\x00\x12(\n\x07\x66orward\x18\x14 \x01(\x0b\x32\x15.hvcluster.v1.ForwardH\x00\x12,\n\tforwarded\x18\x15 \x01(\x0b\x32\x17.hvcluster.v1.ForwardedH\x00\x12*\n\x08nominate\x18\x17 \x01(\x0b\x32\x16.hvcluster.v1.NominateH\x00\x12\x13\n\tmigration\x18\x16 \x01(\x0cH\x00\x42\t\n\x07messageJ\x04\x08\n\x10\x0b\"$\n\x05Voter\x12\x0c\n\x04node\x18\x01 \x01(\r\x12\r\n\x05store\x18\x02 \x01(\x04\"W\n\rConfiguration\x12#\n\x06voters\x18\x01 \x03(\x0b\x32\x13.hvcluster.v1.Voter\x12\x0f\n\x07witness\x18\x02 \x01(\x08\x12\x10\n\x08resource\x18\x46 \x01(\x0c\"5\n\x05\x45ntry\x12\r\n\x05index\x18\x01 \x01(\x04\x12\x0c\n\x04term\x18\x02 \x01(\x04\x12\x0f\n\x07\x63ommand\x18\x03 \x01(\x0c\"P\n\x07PreVote\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\x12\x11\n\tlast_term\x18\x03 \x01(\x04\x12\x10\n\x08transfer\x18\x04 \x01(\x08\"\x8e\x01\n\x0cPreVoteReply\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0f\n\x07granted\x18\x02 \x01(\x08\x12\x10\n\x08own_term\x18\x03 \x01(\x04\x12\x0e\n\x06reason\x18\x04 \x01(\t\x12\x10\n\x08\x61\x62stains\x18\x06 \x01(\x08\x12\x12\n\nlast_index\x18\x07 \x01(\x04\x12\x11\n\tlast_term\x18\x08 \x01(\x04J\x04\x08\x05\x10\x06\"T\n\x0bRequestVote\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\x12\x11\n\tlast_term\x18\x03 \x01(\x04\x12\x10\n\x08transfer\x18\x04 \x01(\x08\"L\n\tVoteReply\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0f\n\x07granted\x18\x02 \x01(\x08\x12\x10\n\x08own_term\x18\x03 \x01(\x04\x12\x0e\n\x06reason\x18\x04 \x01(\t\"\x89\x01\n\rAppendEntries\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x12\n\nprev_index\x18\x02 \x01(\x04\x12\x11\n\tprev_term\x18\x03 \x01(\x04\x12\x0e\n\x06\x63ommit\x18\x04 \x01(\x04\x12$\n\x07\x65ntries\x18\x05 \x03(\x0b\x32\x13.hvcluster.v1.Entry\x12\r\n\x05probe\x18\x06 \x01(\x04\"J\n\x0b\x41ppendReply\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x0f\n\x07success\x18\x02 \x01(\x08\x12\r\n\x05match\x18\x03 \x01(\x04\x12\r\n\x05probe\x18\x04 \x01(\x04\"\x9b\x01\n\x0fInstallSnapshot\x12\x0c\n\x04term\x18\x01 \x01(\x04\x12\x12\n\nlast_index\x18\x02 \x01(\x04\x12\x11\n\tlast_term\x18\x03 \x01(\x04\x12\x32\n\rconfiguration\x18\x04 \x01(\x0b\x32\x1b.hvcluster.v1.Configuration\x12\x10\n\x08\x64\x61tabase\x18\x05 \x01(\x0c\x12\r\n\x05probe\x18\x06 \x01(\x04\"\x1a\n\nTimeoutNow\x12\x0c\n\x04term\x18\x01 \x01(\x04\"i\n\x08Nominate\x12,\n\x07\x65ntries\x18\x01 \x01(\x0b\x32\x1b.hvcluster.v1.AppendEntries\x12/\n\x08snapshot\x18\x02 \x01(\x0b\x32\x1d.hvcluster.v1.InstallSnapshot\"\xa6\x01\n\x0bGroupReport\x12\r\n\x05group\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\x12\x0f\n\x07outcome\x18\x03 \x01(\t\x12\r\n\x05\x63\x61use\x18\x04 \x01(\t\x12\x0e\n\x06reason\x18\x05 \x01(\t\x12\x10\n\x08revision\x18\x06 \x01(\x04\x12/\n\tresources\x18\x07 \x03(\x0b\x32\x1c.hvcluster.v1.ResourceReport\"-\n\x0eResourceReport\x12\x0c\n\x04name\x18\x01 \x01(\t\x12\r\n\x05state\x18\x02 \x01(\t\":\n\x07\x46orward\x12/\n\x07request\x18\t \x01(\x0b\x32\x1e.hvcluster.v1.ForwardedRequest\"\x83\x01\n\x10\x46orwardedRequest\x12\x35\n\toperation\x18\x03 \x01(\x0b\x32\".hvcluster.v1.operations.Operation\x12\n\n\x02id\x18\x04 \x01(\t\x12\r\n\x05since\x18\x05 \x01(\x04\x12\r\n\x05\x65\x61rly\x18\x06 \x01(\x08\x12\x0e\n\x06wall_s\x18\x07 \x01(\x04\"M\n\tForwarded\x12\x0f\n\x07request\x18\x05 \x01(\t\x12/\n\x07outcome\x18\x06 \x01(\x0b\x32\x1e.hvcluster.v1.ForwardedOutcome\":\n\x10\x46orwardedOutcome\x12\n\n\x02ok\x18\x02 \x01(\x08\x12\x0c\n\x04\x63ode\x18\x03 \x01(\t\x12\x0c\n\x04text\x18\x04 \x01(\t2G\n\tConsensus\x12:\n\x07\x44\x65liver\x12\x16.hvcluster.v1.Envelope\x1a\x17.hvcluster.v1.Delivered2\x8f\x01\n\x06Memory\x12?\n\x04\x43opy\x12\x19.hvcluster.v1.MemoryChunk\x1a\x1a.hvcluster.v1.MemoryCopied(\x01\x12\x44\n\x07Migrate\x12\x19.hvcluster.v1.MemoryChunk\x1a\x1a.hvcluster.v1.MemoryCopied(\x01\x30\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
 _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'hvcluster.v1.consensus_pb2', _globals)
 if not _descriptor._USE_C_DESCRIPTORS:
   DESCRIPTOR._loaded_options = None
-  _globals['_MEMORYCHUNK']._serialized_start=108
-  _globals['_MEMORYCHUNK']._serialized_end=331
-  _globals['_MIGRATINGDRIVE']._serialized_start=333
-  _globals['_MIGRATINGDRIVE']._serialized_end=394
-  _globals['_MEMORYCOPIED']._serialized_start=396
-  _globals['_MEMORYCOPIED']._serialized_end=425
-  _globals['_DELIVERED']._serialized_start=427
-  _globals['_DELIVERED']._serialized_end=438
-  _globals['_ENVELOPE']._serialized_start=441
-  _globals['_ENVELOPE']._serialized_end=1225
-  _globals['_VOTER']._serialized_start=1227
-  _globals['_VOTER']._serialized_end=1263
-  _globals['_CONFIGURATION']._serialized_start=1265
-  _globals['_CONFIGURATION']._serialized_end=1352
-  _globals['_ENTRY']._serialized_start=1354
-  _globals['_ENTRY']._serialized_end=1407
-  _globals['_PREVOTE']._serialized_start=1409
-  _globals['_PREVOTE']._serialized_end=1489
-  _globals['_PREVOTEREPLY']._serialized_start=1492
-  _globals['_PREVOTEREPLY']._serialized_end=1634
-  _globals['_REQUESTVOTE']._serialized_start=1636
-  _globals['_REQUESTVOTE']._serialized_end=1720
-  _globals['_VOTEREPLY']._serialized_start=1722
-  _globals['_VOTEREPLY']._serialized_end=1798
-  _globals['_APPENDENTRIES']._serialized_start=1801
-  _globals['_APPENDENTRIES']._serialized_end=1938
-  _globals['_APPENDREPLY']._serialized_start=1940
-  _globals['_APPENDREPLY']._serialized_end=2014
-  _globals['_INSTALLSNAPSHOT']._serialized_start=2017
-  _globals['_INSTALLSNAPSHOT']._serialized_end=2172
-  _globals['_TIMEOUTNOW']._serialized_start=2174
-  _globals['_TIMEOUTNOW']._serialized_end=2200
-  _globals['_NOMINATE']._serialized_start=2202
-  _globals['_NOMINATE']._serialized_end=2307
-  _globals['_GROUPREPORT']._serialized_start=2310
-  _globals['_GROUPREPORT']._serialized_end=2476
-  _globals['_RESOURCEREPORT']._serialized_start=2478
-  _globals['_RESOURCEREPORT']._serialized_end=2523
-  _globals['_FORWARD']._serialized_start=2525
-  _globals['_FORWARD']._serialized_end=2583
-  _globals['_FORWARDEDREQUEST']._serialized_start=2586
-  _globals['_FORWARDEDREQUEST']._serialized_end=2717
-  _globals['_FORWARDED']._serialized_start=2719
-  _globals['_FORWARDED']._serialized_end=2796
-  _globals['_FORWARDEDOUTCOME']._serialized_start=2798
-  _globals['_FORWARDEDOUTCOME']._serialized_end=2856
-  _globals['_CONSENSUS']._serialized_start=2858
-  _globals['_CONSENSUS']._serialized_end=2929
-  _globals['_MEMORY']._serialized_start=2932
-  _globals['_MEMORY']._serialized_end=3075
+  _globals['_MEMORYCHUNK']._serialized_start=78
+  _globals['_MEMORYCHUNK']._serialized_end=301
+  _globals['_MIGRATINGDRIVE']._serialized_start=303
+  _globals['_MIGRATINGDRIVE']._serialized_end=364
+  _globals['_MEMORYCOPIED']._serialized_start=366
+  _globals['_MEMORYCOPIED']._serialized_end=395
+  _globals['_DELIVERED']._serialized_start=397
+  _globals['_DELIVERED']._serialized_end=408
+  _globals['_ENVELOPE']._serialized_start=411
+  _globals['_ENVELOPE']._serialized_end=1155
+  _globals['_VOTER']._serialized_start=1157
+  _globals['_VOTER']._serialized_end=1193
+  _globals['_CONFIGURATION']._serialized_start=1195
+  _globals['_CONFIGURATION']._serialized_end=1282
+  _globals['_ENTRY']._serialized_start=1284
+  _globals['_ENTRY']._serialized_end=1337
+  _globals['_PREVOTE']._serialized_start=1339
+  _globals['_PREVOTE']._serialized_end=1419
+  _globals['_PREVOTEREPLY']._serialized_start=1422
+  _globals['_PREVOTEREPLY']._serialized_end=1564
+  _globals['_REQUESTVOTE']._serialized_start=1566
+  _globals['_REQUESTVOTE']._serialized_end=1650
+  _globals['_VOTEREPLY']._serialized_start=1652
+  _globals['_VOTEREPLY']._serialized_end=1728
+  _globals['_APPENDENTRIES']._serialized_start=1731
+  _globals['_APPENDENTRIES']._serialized_end=1868
+  _globals['_APPENDREPLY']._serialized_start=1870
+  _globals['_APPENDREPLY']._serialized_end=1944
+  _globals['_INSTALLSNAPSHOT']._serialized_start=1947
+  _globals['_INSTALLSNAPSHOT']._serialized_end=2102
+  _globals['_TIMEOUTNOW']._serialized_start=2104
+  _globals['_TIMEOUTNOW']._serialized_end=2130
+  _globals['_NOMINATE']._serialized_start=2132
+  _globals['_NOMINATE']._serialized_end=2237
+  _globals['_GROUPREPORT']._serialized_start=2240
+  _globals['_GROUPREPORT']._serialized_end=2406
+  _globals['_RESOURCEREPORT']._serialized_start=2408
+  _globals['_RESOURCEREPORT']._serialized_end=2453
+  _globals['_FORWARD']._serialized_start=2455
+  _globals['_FORWARD']._serialized_end=2513
+  _globals['_FORWARDEDREQUEST']._serialized_start=2516
+  _globals['_FORWARDEDREQUEST']._serialized_end=2647
+  _globals['_FORWARDED']._serialized_start=2649
+  _globals['_FORWARDED']._serialized_end=2726
+  _globals['_FORWARDEDOUTCOME']._serialized_start=2728
+  _globals['_FORWARDEDOUTCOME']._serialized_end=2786
+  _globals['_CONSENSUS']._serialized_start=2788
+  _globals['_CONSENSUS']._serialized_end=2859
+  _globals['_MEMORY']._serialized_start=2862
+  _globals['_MEMORY']._serialized_end=3005
 # @@protoc_insertion_point(module_scope)

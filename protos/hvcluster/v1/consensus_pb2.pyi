@@ -7,7 +7,6 @@ from collections import abc as _abc
 from google.protobuf import descriptor as _descriptor
 from google.protobuf import message as _message
 from google.protobuf.internal import containers as _containers
-from hvcluster.v1 import heartbeat_pb2 as _heartbeat_pb2
 from hvcluster.v1 import operations_pb2 as _operations_pb2
 import builtins as _builtins
 import sys
@@ -145,7 +144,6 @@ class Envelope(_message.Message):
     INCARNATION_FIELD_NUMBER: _builtins.int
     RECEIVER_FIELD_NUMBER: _builtins.int
     MORE_FIELD_NUMBER: _builtins.int
-    HEARTBEAT_FIELD_NUMBER: _builtins.int
     PRE_VOTE_FIELD_NUMBER: _builtins.int
     PRE_VOTE_REPLY_FIELD_NUMBER: _builtins.int
     REQUEST_VOTE_FIELD_NUMBER: _builtins.int
@@ -170,8 +168,6 @@ class Envelope(_message.Message):
     def more(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]:
         """further encoded envelopes from the same sender, processed in order after this one"""
 
-    @_builtins.property
-    def heartbeat(self) -> _heartbeat_pb2.Heartbeat: ...
     @_builtins.property
     def pre_vote(self) -> Global___PreVote: ...
     @_builtins.property
@@ -205,7 +201,6 @@ class Envelope(_message.Message):
         incarnation: _builtins.int = ...,
         receiver: _builtins.int = ...,
         more: _abc.Iterable[_builtins.bytes] | None = ...,
-        heartbeat: _heartbeat_pb2.Heartbeat | None = ...,
         pre_vote: Global___PreVote | None = ...,
         pre_vote_reply: Global___PreVoteReply | None = ...,
         request_vote: Global___RequestVote | None = ...,
@@ -220,11 +215,11 @@ class Envelope(_message.Message):
         nominate: Global___Nominate | None = ...,
         migration: _builtins.bytes = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "append_reply", b"append_reply", "forward", b"forward", "forwarded", b"forwarded", "group_report", b"group_report", "heartbeat", b"heartbeat", "install_snapshot", b"install_snapshot", "message", b"message", "migration", b"migration", "nominate", b"nominate", "pre_vote", b"pre_vote", "pre_vote_reply", b"pre_vote_reply", "request_vote", b"request_vote", "timeout_now", b"timeout_now", "vote_reply", b"vote_reply"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "append_reply", b"append_reply", "forward", b"forward", "forwarded", b"forwarded", "group_report", b"group_report", "install_snapshot", b"install_snapshot", "message", b"message", "migration", b"migration", "nominate", b"nominate", "pre_vote", b"pre_vote", "pre_vote_reply", b"pre_vote_reply", "request_vote", b"request_vote", "timeout_now", b"timeout_now", "vote_reply", b"vote_reply"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "append_reply", b"append_reply", "cluster_id", b"cluster_id", "forward", b"forward", "forwarded", b"forwarded", "group_report", b"group_report", "heartbeat", b"heartbeat", "incarnation", b"incarnation", "install_snapshot", b"install_snapshot", "message", b"message", "migration", b"migration", "more", b"more", "nominate", b"nominate", "pre_vote", b"pre_vote", "pre_vote_reply", b"pre_vote_reply", "receiver", b"receiver", "request_vote", b"request_vote", "sender", b"sender", "store", b"store", "timeout_now", b"timeout_now", "vote_reply", b"vote_reply"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["append_entries", b"append_entries", "append_reply", b"append_reply", "cluster_id", b"cluster_id", "forward", b"forward", "forwarded", b"forwarded", "group_report", b"group_report", "incarnation", b"incarnation", "install_snapshot", b"install_snapshot", "message", b"message", "migration", b"migration", "more", b"more", "nominate", b"nominate", "pre_vote", b"pre_vote", "pre_vote_reply", b"pre_vote_reply", "receiver", b"receiver", "request_vote", b"request_vote", "sender", b"sender", "store", b"store", "timeout_now", b"timeout_now", "vote_reply", b"vote_reply"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
-    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["heartbeat", "pre_vote", "pre_vote_reply", "request_vote", "vote_reply", "append_entries", "append_reply", "install_snapshot", "timeout_now", "group_report", "forward", "forwarded", "nominate", "migration"]  # noqa: Y015
+    _WhichOneofReturnType_message: _TypeAlias = _typing.Literal["pre_vote", "pre_vote_reply", "request_vote", "vote_reply", "append_entries", "append_reply", "install_snapshot", "timeout_now", "group_report", "forward", "forwarded", "nominate", "migration"]  # noqa: Y015
     _WhichOneofArgType_message: _TypeAlias = _typing.Literal["message", b"message"]  # noqa: Y015
     def WhichOneof(self, oneof_group: _WhichOneofArgType_message) -> _WhichOneofReturnType_message | None: ...
 

@@ -5,10 +5,12 @@ from __future__ import annotations
 import random
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import permutations
 
 import pytest
 
+from analysis.assess import trial
 from analysis.assess.engine import Assessor, assess
 from analysis.assess.orders import search
 from analysis.assess.requirements import unmet
@@ -16,6 +18,7 @@ from analysis.assess.result import FailureCase, FailureKind, PairOrder, Verdict,
 from analysis.assess.verdicts import NO_GOOD_ORDER, TOO_CLOSE
 from model.cluster.vocabulary import NodeId
 from model.lab.lab_file import parse
+from sim.scenario.cluster import simulated_lab
 from tests.analysis.assess.brute_force import Rule, Tiny, Vm, endings, first_placements, random_tiny, without_owners
 from tests.analysis.assess.designs import case, design_text, result_of
 from tests.conftest import amount, nightly
@@ -99,12 +102,16 @@ def test_vm_without_an_owner_does_not_take_the_memory_of_one_that_has() -> None:
 
 
 def test_simulated_start_that_ignores_an_owner_changes_no_verdict(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The full simulation starts V2 on H2, so that V8 starts on H1 instead, and finds no host after H1 has failed."""
+    """With some delays, V2 starts on H2, so that V8 starts on H1 instead, and finds no host after H1 has failed."""
     monkeypatch.setattr(Assessor, "_computed", lambda _self, _case: [])
     tiny = without_owners(random_tiny(3810), random.Random(3810), 3)
-    assessor = Assessor(tiny.lab(HOSTS[:3], VMS))
-    assert assessor.runs(case("host H1"))[0].outcome.vms_down == ("V8",)
-    assert assessor.result(case("host H1")).verdict is Verdict.SURVIVES
+    vms_down = set()
+    for seed in range(1, 5):
+        monkeypatch.setattr(trial, "simulated_lab", partial(simulated_lab, seed=seed))
+        assessor = Assessor(tiny.lab(HOSTS[:3], VMS))
+        vms_down.add(assessor.runs(case("host H1"))[0].outcome.vms_down)
+        assert assessor.result(case("host H1")).verdict is Verdict.SURVIVES
+    assert ("V8",) in vms_down
 
 
 @pytest.mark.parametrize("batch", BATCHES)

@@ -28,6 +28,7 @@ from model.scenario.faults import (
     CutLinks,
     CutNetwork,
     CutPeers,
+    CutRoutes,
     CutWitness,
     FillDisk,
     FreezeProcess,
@@ -57,7 +58,7 @@ CAUSES: Final[dict[ActionKind, frozenset[str]]] = {
     FreezeProcess: frozenset({"stood-still"}),
     CutLinks: _NETWORK | _STORAGE | {"witness-lost"},  # a site can lose the array and the witness too
     **dict.fromkeys((op.Stop, op.Shutdown, op.RemoveNode), frozenset({"stopped-on-purpose"})),
-    **dict.fromkeys((PartitionNodes, CutPeers, CutBuses, KillBus), _NETWORK),
+    **dict.fromkeys((PartitionNodes, CutRoutes, CutPeers, CutBuses, KillBus), _NETWORK),
     **dict.fromkeys((KillArray, CrashArray, CutArrayPower, CutArray), _STORAGE),
     **dict.fromkeys((KillWitness, CutWitness), frozenset({"witness-lost"})),
     op.Pause: _REQUESTED,
@@ -72,7 +73,13 @@ CAUSES: Final[dict[ActionKind, frozenset[str]]] = {
 }
 """The cause names that match each fault. Other fault kinds are repairs or harmless on their own."""
 NO_TRACE: Final = frozenset(
-    {"flapping-cable", "leader-cannot-call", "dynamic-disk-returns-to-its-volume", "unnamed-network-cut"}
+    {
+        "flapping-cable",
+        "leader-cannot-call",
+        "dynamic-disk-returns-to-its-volume",
+        "unnamed-network-cut",
+        "two-followers-lose-each-other",
+    }
 )
 """Scenarios whose fault ends before any node notices it, or has no effect on the cluster."""
 UNSEEN_LOSS: Final = "stopped-node-forms-with-disk-witness"

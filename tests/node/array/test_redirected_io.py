@@ -90,7 +90,7 @@ class Pair:
         return await servers.serve(register, [redirected_io.SERVICE], ports.LOOPBACK, self.port)
 
     def redirect(self) -> None:
-        self.sender.open(VIA, (ports.LOOPBACK, self.port), None, NodeId(2))
+        self.sender.open(VIA, (ports.LOOPBACK, self.port), NodeId(2), "B")
 
     async def execute(self, command: Command) -> Result:
         return await _execute(self.sender, VIA, command)

@@ -94,7 +94,7 @@ class NodeHarness:
 
     def echo(self, node: int, *, term: int, leader: int) -> None:
         """Deliver a peer's heartbeat that acknowledges our latest one."""
-        heard = Heard(self.node, self.core.incarnation, self.core.beats.sequence, True)
+        heard = Heard(self.node, self.core.incarnation, self.core.beats.sequence)
         self.receive_heartbeat(node, leader=leader, term=term, hears=(heard,))
 
     def receive(self, sender: int, message: Message, store: StoreId | None = None) -> list[Effect]:

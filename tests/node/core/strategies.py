@@ -228,7 +228,6 @@ installs = st.builds(msg.InstallSnapshot, numbers, numbers, numbers, configurati
 
 messages: st.SearchStrategy[msg.Message] = st.one_of(
     of_migrations,
-    heartbeats,
     st.builds(msg.PreVote, numbers, numbers, numbers, st.booleans()),
     st.builds(msg.PreVoteReply, numbers, st.booleans(), numbers, texts, st.booleans(), numbers, numbers),
     st.builds(msg.RequestVote, numbers, numbers, numbers, st.booleans()),

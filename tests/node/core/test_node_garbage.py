@@ -62,7 +62,7 @@ starts = pytest.mark.parametrize("start", STARTS.values(), ids=STARTS)
 # Correct peers never do this, however late their messages are.
 
 
-def honest(harness: NodeHarness, message: Message) -> Message | None:
+def honest(harness: NodeHarness, message: Message | Heartbeat) -> Message | Heartbeat | None:
     """Return the message, or None if only a node that violates Raft could send it now."""
     state = harness.core.state
     if isinstance(message, AppendEntries | InstallSnapshot) and state.leads and message.term == state.term:
@@ -79,23 +79,26 @@ def honest(harness: NodeHarness, message: Message) -> Message | None:
 
 times = st.integers(0, 3_000_000)
 senders = st.integers(0, 6).map(NodeId)
+from_peers = some.messages | some.heartbeats
 
 
 @starts
 @MANY
-@given(st.lists(st.tuples(times, senders, some.stores, some.incarnations, some.messages), max_size=12))
+@given(
+    st.lists(st.tuples(times, senders, some.stores, some.incarnations, some.messages | some.heartbeats), max_size=12)
+)
 def test_core_survives_arbitrary_messages(
     start: Callable[[ClusterDefinition], NodeHarness],
-    received: list[tuple[int, NodeId, StoreId, Incarnation, Message]],
+    received: list[tuple[int, NodeId, StoreId, Incarnation, Message | Heartbeat]],
 ) -> None:
     harness = start(cluster(3, witness=True))
     for pause, sender, store, incarnation, message in received:
         harness.wait(pause)
         sent = honest(harness, message)
-        if sent is not None:
+        if isinstance(sent, Heartbeat):
+            harness.feed(ev.HeartbeatReceived("A", sent))
+        elif sent is not None:
             harness.feed(ev.MessageReceived(sender, store, incarnation, sent))
-            if isinstance(sent, Heartbeat) and honest(harness, sent) is not None:
-                harness.feed(ev.HeartbeatReceived("A", sent))
 
 
 @starts

@@ -1,12 +1,23 @@
-"""Sets the link faults of adapters that run without a node."""
+"""Sets the routes and link faults of adapters that run without a node."""
 
 from __future__ import annotations
 
-from model.cluster.vocabulary import US_PER_S
+from model.cluster.settings import ClusterSettings
+from model.cluster.vocabulary import US_PER_S, NodeId
 from model.links.impairment import Impairment
 from model.links.table import Direction, LinkKind, LinkRule, LinkTable
 from node.array.initiator import Initiator
+from node.core.interface.effects import SetRoutes
 from node.net.link_faults import LinkFaults
+from node.net.routes import PeerRoutes
+from runtime.process import ports
+
+
+def routes_to(peer: NodeId, port: int) -> PeerRoutes:
+    """Return routes on both networks to a peer on this machine."""
+    routes = PeerRoutes({peer: (ports.LOOPBACK, port)})
+    routes.set(SetRoutes(peer, ClusterSettings().network_order()))
+    return routes
 
 
 def set_fault(

@@ -24,7 +24,7 @@ from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from model.links.impairment import Impairment
 from model.links.table import LinkKind, LinkTable
 from node.core.interface.messages import Heartbeat
-from node.net import codec, fragments
+from node.net import codec
 from node.net.bus import MAX_UNECHOED, MqttBus
 from node.net.codec import KnownNodes
 from node.net.link_faults import LinkFaults
@@ -66,7 +66,7 @@ class Recorder:
     def __init__(self) -> None:
         self.beats: list[tuple[int, int]] = []
         self.wills: list[tuple[int, int]] = []
-        self.parts: list[bytes] = []
+        self.addresses: dict[int, str] = {}
 
     def heartbeat(self, bus: str, heartbeat: Heartbeat) -> None:
         self.beats.append((heartbeat.node, heartbeat.sequence))
@@ -74,15 +74,22 @@ class Recorder:
     def will(self, bus: str, node: NodeId, incarnation: Incarnation) -> None:
         self.wills.append((node, incarnation))
 
-    def fragment(self, bus: str, message: bytes) -> None:
-        self.parts.append(message)
+    def address(self, bus: str, node: NodeId, host: str) -> None:
+        self.addresses[node] = host
 
 
 class Node:
     """One node's bus client. If it stalls for longer than `keepalive_s`, it loses its connection."""
 
     def __init__(
-        self, number: int, port: int, cluster: str = "lab-1", host: str = ports.LOOPBACK, keepalive_s: int = 60
+        self,
+        number: int,
+        port: int,
+        cluster: str = "lab-1",
+        host: str = ports.LOOPBACK,
+        keepalive_s: int = 60,
+        *,
+        has_own_address: bool = False,
     ) -> None:
         self.recorder = Recorder()
         self.ignored = logs.OncePerSender(logs.get())
@@ -98,6 +105,7 @@ class Node:
             log=logs.get(),
             scale=0.1,
             keepalive_s=keepalive_s,
+            has_own_address=has_own_address,
         )
         self.bus.identify(Incarnation(1))
         self.cluster = cluster
@@ -159,17 +167,23 @@ async def test_addressed_heartbeat_reaches_only_its_receiver(broker: BrokerProce
         assert (1, 1) not in three.recorder.beats
 
 
-async def test_fragmented_message_reaches_only_its_receiver(broker: BrokerProcess) -> None:
+async def test_cut_route_drops_only_the_heartbeats_between_its_two_nodes(broker: BrokerProcess) -> None:
     one, two, three = (Node(number, broker.port) for number in (1, 2, 3))
-    payload = os.urandom(fragments.MAX_FRAGMENT_BYTES * 3 + 1)
-    receiver = fragments.Reassembler()
     async with on_bus(one, two, three):
-        for part in fragments.Fragmenter(NodeId(1)).split(payload):
-            one.bus.send_fragment(NodeId(2), part)
-        await until(lambda: len(two.recorder.parts) == 4)
-        assert [receiver.add("A", part) for part in two.recorder.parts] == [None, None, None, payload]
+        set_fault(two.cuts, LinkKind.ROUTE, "1", "in")
         await one.reaches(three, 1)
-        assert three.recorder.parts == []
+        await three.reaches(two, 2)
+        await two.reaches(one, 3)
+    assert {sender for sender, _ in two.recorder.beats} == {3}
+
+
+async def test_latest_heartbeat_is_published_as_soon_as_the_node_connects(broker: BrokerProcess) -> None:
+    one, two = Node(1, broker.port), Node(2, broker.port)
+    one.publish(1)
+    one.publish(2)
+    async with on_bus(two), on_bus(one):
+        await until(lambda: bool(two.recorder.beats))
+    assert two.recorder.beats == [(1, 2)]
 
 
 async def test_bus_reconnects_and_resends_announcements_after_broker_restart(broker: BrokerProcess) -> None:
@@ -282,15 +296,15 @@ async def test_invalid_messages_are_counted_and_ignored(broker: BrokerProcess) -
     assert reasons == ["foreign-cluster", "malformed", "oversized", "unknown-sender", "wrong-topic"]
 
 
-async def test_fragment_in_the_name_of_another_node_is_ignored(broker: BrokerProcess) -> None:
-    """The broker vouches only for the sender in the topic, so the sender in the fragment must be the same."""
-    one, two = Node(1, broker.port), Node(2, broker.port)
-    forged, own = (next(fragments.Fragmenter(NodeId(sender)).split(b"x")) for sender in (3, 2))
-    async with on_bus(one, two):
-        for fragment in (forged, own):
-            two.bus.send_fragment(NodeId(1), fragment)
-        await until(lambda: bool(one.recorder.parts))
-    assert one.recorder.parts == [own]
+async def test_late_node_learns_the_addresses_that_peers_announced_in_their_own_name(broker: BrokerProcess) -> None:
+    """The broker vouches only for the sender in the topic, so the node in the payload must be the same."""
+    one, two = (Node(number, broker.port, has_own_address=True) for number in (1, 2))
+    async with on_bus(two), on_bus(one):
+        await until(lambda: 2 in one.recorder.addresses)
+        two.bus.announce("address", "2", codec.address_bytes("lab-1", NodeId(3), "192.0.2.1"))
+        await until(lambda: bool(one.ignored.counts()))
+    assert one.recorder.addresses[2] == ports.LOOPBACK
+    assert 3 not in one.recorder.addresses
     assert [reason for reason, _ in one.ignored.counts()] == ["wrong-topic"]
 
 

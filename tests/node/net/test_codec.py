@@ -42,7 +42,7 @@ commands: st.SearchStrategy[Command] = st.one_of(
         numbers,
     ),
 )
-heard = st.builds(m.Heard, nodes, numbers.map(Incarnation), numbers, st.booleans())
+heard = st.builds(m.Heard, nodes, numbers.map(Incarnation), numbers, st.sampled_from([(), ("B",), ("B", "A")]))
 heartbeats = st.builds(
     m.Heartbeat,
     st.just(NodeId(2)),
@@ -72,7 +72,6 @@ def appends(draw: st.DrawFn) -> m.AppendEntries:
 snapshots = st.builds(m.InstallSnapshot, numbers, numbers, numbers, configurations, st.binary(max_size=99), numbers)
 outcomes = st.sampled_from(("ONLINE", "OFFLINE", "FAILED"))
 messages: st.SearchStrategy[m.Message] = st.one_of(
-    heartbeats,
     st.builds(m.PreVote, numbers, numbers, numbers, st.booleans()),
     st.builds(m.PreVoteReply, numbers, st.booleans(), numbers, texts, st.booleans(), numbers, numbers),
     st.builds(m.RequestVote, numbers, numbers, numbers, st.booleans()),

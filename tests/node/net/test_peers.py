@@ -1,4 +1,4 @@
-"""Direct messages between nodes on real sockets: ordering, loss, invalid senders and port probes."""
+"""Messages between nodes on real sockets: ordering, loss, invalid senders and port probes."""
 
 from __future__ import annotations
 
@@ -9,18 +9,20 @@ from collections.abc import AsyncIterator, Callable
 import grpc.aio
 import pytest
 
+from model.cluster.settings import NetworkOrder
 from model.cluster.vocabulary import Incarnation, NodeId, StoreId
 from model.links.impairment import Impairment
-from model.links.table import LinkKind, LinkTable
+from model.links.table import LinkKind, LinkRule, LinkTable
+from node.core.interface.effects import SetRoutes
 from node.core.interface.events import ProbeOutcome
-from node.core.interface.messages import Heartbeat, TimeoutNow
-from node.net import codec, fragments, peers
-from node.net.codec import Delivery, KnownNodes, Rejected
+from node.core.interface.messages import TimeoutNow
+from node.net import codec, peers
+from node.net.codec import Delivery, KnownNodes
 from node.net.link_faults import LinkFaults
 from node.net.peers import Peers
 from runtime.process import logs, ports
 from runtime.rpc import channels, servers
-from tests.node.net.link_faults import set_fault
+from tests.node.net.link_faults import routes_to, set_fault
 
 NODES = frozenset(map(NodeId, (1, 2)))
 DEADLINE_S = 20.0
@@ -33,28 +35,22 @@ LAST = 1_000
 class Node:
     """One node's peer client, with a server that can be stopped and restarted."""
 
-    def __init__(self, number: int, other_port: int, bus: Node | None = None) -> None:
-        """Create the node. `bus` is the node that receives messages sent over the buses."""
+    def __init__(self, number: int, other_port: int) -> None:
         self.membership = KnownNodes("lab-1", NodeId(number), NODES)
         other = NodeId(3 - number)
         self.cuts = LinkFaults(NodeId(number))
         self.ignored = logs.OncePerSender(logs.get())
         self.received: list[Delivery] = []
-        self.bus_payloads = 0
+        self.routes = routes_to(other, other_port)
         self.peers = Peers(
-            {other: (ports.LOOPBACK, other_port)},
+            self.routes,
             membership=self.membership,
             cuts=self.cuts,
             ignored=self.ignored,
             log=logs.get(),
             deadline_s=DEADLINE_S,
-            by_bus=lambda _, payload: bus.receive_from_bus(payload) if bus is not None else None,
         )
         self.peers.identify(StoreId(7), Incarnation(8))
-
-    def receive_from_bus(self, payload: bytes) -> None:
-        self.bus_payloads += 1
-        peers.deliver_payload(payload, "bus A", self.membership, self, self.cuts, self.ignored)
 
     def message(self, delivery: Delivery) -> None:
         self.received.append(delivery)
@@ -121,76 +117,60 @@ async def test_undeliverable_message_is_counted_and_link_recovers() -> None:
     assert 1 not in two.terms()
 
 
-async def test_messages_use_the_buses_while_direct_calls_fail() -> None:
+async def test_message_is_dropped_without_a_route_or_if_the_far_end_of_its_network_is_cut() -> None:
     here, there = ports.free(2)
-    two = Node(2, here)
-    one = Node(1, there, bus=two)
-    async with sending(one):
-        for term in range(5):
-            one.peers.send(NodeId(2), TimeoutNow(term))
-        await until(lambda: len(two.received) == 5)
-        one.peers.send(NodeId(2), TimeoutNow(5))
-        await asyncio.sleep(0)  # one turn of the event loop
-        assert two.terms() == [0, 1, 2, 3, 4, 5], "later messages must not wait for another failed call"
-        assert two.bus_payloads == 2, "messages of one turn share a payload"
-        beat = Heartbeat(
-            NodeId(1), StoreId(7), Incarnation(8), 1, True, 1, NodeId(1), True, 0, 0, True, False, (), (), False
-        )
-        one.peers.send(NodeId(2), beat)
-        served = await two.serve(there)
-        try:
+    one, two = Node(1, there), Node(2, here)
+    served = await two.serve(there)
+    try:
+        async with sending(one):
+            one.cuts.apply(LinkTable(1, (LinkRule(NodeId(2), LinkKind.BUS, ("B",), "in"),)))
+            one.peers.send(NodeId(2), TimeoutNow(1))
+            one.routes.clear()
+            one.peers.send(NodeId(2), TimeoutNow(2))
+            one.routes.set(SetRoutes(NodeId(2), NetworkOrder(cluster=("A",))))
+            one.peers.send(NodeId(2), TimeoutNow(3))
+            await until(lambda: 3 in two.terms())
+    finally:
+        await served.stop(0)
+    assert two.terms() == [3]
+    assert one.peers.lost() == {"node 2: no-route": 1}
 
-            def direct() -> bool:
-                one.peers.send(NodeId(2), beat)
-                return any(isinstance(delivery.message, Heartbeat) for delivery in two.received)
 
-            await until(direct)
-            await until(lambda: one.peers._queues[NodeId(2)]._last is channels.CallOutcome.OK)
-            two.received.clear()
-            one.peers.send(NodeId(2), TimeoutNow(6))
-            await until(lambda: 6 in two.terms())
-            await asyncio.sleep(0.1)
-            assert two.terms() == [6], "the buses must no longer be used"
-        finally:
-            await served.stop(0)
+async def test_message_goes_to_the_address_that_the_peer_has_on_its_network() -> None:
+    here, there = ports.free(2)
+    one, two = Node(1, there), Node(2, here)
+    served = await two.serve(there)
+    try:
+        async with sending(one):
+            one.routes.announced(NodeId(2), "B", "::1")  # the peer listens only on IPv4
+            one.peers.send(NodeId(2), TimeoutNow(1))
+            await until(lambda: one.peers.lost() == {"node 2: unavailable": 1})
+            one.routes.announced(NodeId(2), "B", ports.LOOPBACK)
+            one.peers.send(NodeId(2), TimeoutNow(2))
+            await until(lambda: two.terms() == [2])
+    finally:
+        await served.stop(0)
 
 
 async def test_wrong_node_at_a_peer_address_fails_the_call() -> None:
-    """The sender then uses the buses, so a peer with a new address can join immediately."""
     here, there = ports.free(2)
-    two = Node(2, here)
-    one, wrong_node = Node(1, there, bus=two), Node(1, here)
+    one, wrong_node = Node(1, there), Node(1, here)
     served = await wrong_node.serve(there)
     try:
         async with sending(one):
             one.peers.send(NodeId(2), TimeoutNow(1))
-            await until(lambda: two.terms() == [1])
+            await until(lambda: one.peers.lost() == {"node 2: unavailable": 1})
     finally:
         await served.stop(0)
-    assert one.peers.lost() == {"node 2: unavailable": 1}
     assert wrong_node.received == []
-
-
-async def test_reassembler_drops_duplicates_and_incomplete_payloads() -> None:
-    sender, receiver = fragments.Fragmenter(NodeId(1)), fragments.Reassembler()
-    long = bytes(fragments.MAX_FRAGMENT_BYTES + 1)
-    first, second = sender.split(long)
-    assert [receiver.add("A", first), receiver.add("B", second), receiver.add("B", first)] == [None, None, long]
-    assert receiver.add("A", second) is None
-    lost, _ = sender.split(long)
-    assert receiver.add("A", lost) is None
-    (short,) = sender.split(b"next")
-    assert receiver.add("A", short) == b"next"
-    for bad in (b"", short[:5], bytes(len(short)), next(fragments.Fragmenter(NodeId(1)).split(b""))[:-1]):
-        with pytest.raises(Rejected):
-            receiver.add("A", bad)
 
 
 async def test_send_queue_is_bounded() -> None:
     one = Node(1, ports.free(1)[0])
-    for term in range(peers.MAX_QUEUED + 10):
-        one.peers.send(NodeId(2), TimeoutNow(term))
-    assert one.peers.lost() == {"node 2: queue-full": 10}
+    async with sending(one):
+        for term in range(peers.MAX_QUEUED + 10):
+            one.peers.send(NodeId(2), TimeoutNow(term))
+        assert one.peers.lost() == {"node 2: queue-full": 10}
 
 
 async def test_invalid_and_foreign_payloads_are_counted_and_ignored() -> None:

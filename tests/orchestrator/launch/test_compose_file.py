@@ -147,3 +147,14 @@ def test_definition_service_sees_whether_a_cluster_has_used_the_array(tmp_path: 
     assert not container_configs.array_has_catalogs(tmp_path)
     (tmp_path / "lun-2.blocks").write_bytes(Label(lab_signature("lab"), LunId(2), shared=True).encode())
     assert container_configs.array_has_catalogs(tmp_path)
+
+
+def test_swarm_puts_its_brokers_in_different_sites(tmp_path: Path) -> None:
+    """The site that is left must still have a cluster network."""
+    file = LABS / "two-sites.toml"
+    lab = lab_file.load(file)
+    options = compose_file.ComposeOptions(lab_file=file, output=tmp_path / "stack.yaml", swarm=True)
+    services = yaml.safe_load(compose_file.render(lab, options))["services"]
+    sites = {node.site for node in lab.nodes if services[node.name.lower()]["deploy"] == services["bus-b"]["deploy"]}
+    assert services["bus-a"]["deploy"] == services[lab.nodes[0].name.lower()]["deploy"]
+    assert sites == {"West"}

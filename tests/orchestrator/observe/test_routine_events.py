@@ -50,6 +50,5 @@ def test_change_is_logged_once(scenario: str, event_id: int, kinds: list[str]) -
     assert [fact.kind for fact in logged(scenario, event_id)] == kinds
 
 
-def test_only_heartbeat_networks_log_their_routes() -> None:
-    assert "direct" in {fact.about.get("route") for fact in facts_of("both-buses-dead")}
+def test_each_network_logs_its_routes() -> None:
     assert {fact.about["route"] for fact in logged("both-buses-dead", 1650)} == {"A", "B"}

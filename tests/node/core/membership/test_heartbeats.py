@@ -5,17 +5,19 @@ from __future__ import annotations
 import pytest
 
 from model.cluster.properties import Distance, Timing, defaults
+from model.cluster.settings import ClusterSettings, NetworkOrder
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from model.values import replace
-from node.core.interface.effects import ProbePeer, RecordFact, SetTimer
+from node.core.interface.effects import ProbePeer, RecordFact, SetRoutes, SetTimer
 from node.core.interface.messages import Heard, Heartbeat
 from node.core.interface.outbox import Outbox
-from node.core.membership.heartbeats import DIRECT, Heartbeats, Peer
+from node.core.membership.heartbeats import Heartbeats, Peer
 from node.core.membership.relayed_heartbeats import heartbeats_for
 
 ME, PEER, OTHER = NodeId(1), NodeId(2), NodeId(3)
 TIMING = Timing.of(defaults("ws2012r2"))
+ORDER = ClusterSettings().network_order()
 PLAIN = Heartbeat(PEER, StoreId(2), Incarnation(5), 1, True, 1, NO_NODE, False, 1, 1, True, False, ())
 
 
@@ -34,6 +36,7 @@ class Monitor:
             self.out,
         )
         self._sequence = 0
+        self.beats.check_routes(self.now, ORDER)
 
     def receive(self, route: str = "A", **more: object) -> Peer | None:
         """Deliver the next heartbeat from node 2."""
@@ -46,6 +49,18 @@ class Monitor:
 
     def facts(self) -> list[FactKind]:
         return [effect.fact.kind for effect in self.out.take() if isinstance(effect, RecordFact)]
+
+    def interval(self, *routes: str, **more: object) -> None:
+        """Deliver one heartbeat on these routes, and let an interval pass."""
+        self._sequence += 1
+        for route in routes:
+            self.beats.receive(self.now, route, replace(PLAIN, sequence=self._sequence, **more))  # type: ignore[arg-type]
+        self.wait(TIMING.delay)
+        self.beats.check_routes(self.now, ORDER)
+
+    def routes(self) -> list[tuple[str, ...]]:
+        """Return each list of networks for cluster traffic that the shell was given since the last call."""
+        return [effect.networks.cluster for effect in self.out.take() if isinstance(effect, SetRoutes)]
 
     def due(self) -> None:
         """Fire the detection timer for node 2."""
@@ -61,25 +76,13 @@ def test_peer_is_unreachable_only_when_all_routes_are_silent() -> None:
     monitor.wait(1)
     monitor.due()
     assert monitor.beats.reachable(PEER)
-    monitor.beats.check_routes(monitor.now)
+    monitor.beats.check_routes(monitor.now, ORDER)
     assert FactKind.ROUTE_DOWN in monitor.facts()
     monitor.wait(TIMING.detection)
     monitor.due()
     assert not monitor.beats.reachable(PEER)
     assert monitor.beats.take_lost() == [PEER]
     assert FactKind.NODE_UNREACHABLE in monitor.facts()
-
-
-def test_direct_heartbeats_keep_peer_reachable() -> None:
-    """Losing both brokers must not move any VM."""
-    monitor = Monitor()
-    monitor.receive("A")
-    for _ in range(30):
-        monitor.wait(TIMING.delay)
-        monitor.receive(DIRECT)
-        monitor.due()
-    assert monitor.beats.reachable(PEER)
-    assert monitor.beats.take_lost() == []
 
 
 def test_detection_time_counts_from_last_heartbeat() -> None:
@@ -94,32 +97,53 @@ def test_detection_time_counts_from_last_heartbeat() -> None:
     assert SetTimer(f"peer:{PEER}", Instant(monitor.now + TIMING.detection - 10)) in monitor.out.take()
 
 
-def test_bus_silence_in_either_direction_enables_direct_heartbeats() -> None:
+def test_cluster_traffic_takes_the_lowest_metric_and_migration_the_other_network() -> None:
     monitor = Monitor()
-    echo = (Heard(ME, Incarnation(7), 1, True),)
-    monitor.receive(hears=echo)
-    assert monitor.beats.wants_direct(monitor.now) == [OTHER]
-    monitor.wait(3 * TIMING.delay)
-    assert monitor.beats.wants_direct(monitor.now) == [PEER, OTHER]
-    monitor.receive(hears=echo)
-    assert monitor.beats.wants_direct(monitor.now) == [OTHER]
-    monitor.receive(hears=(Heard(ME, Incarnation(7), 1, False),))
-    assert monitor.beats.wants_direct(monitor.now) == [PEER, OTHER], "the peer gets none of our heartbeats on a bus"
+    monitor.interval("A", "B")
+    assert monitor.beats.peers[PEER].usable == NetworkOrder(cluster=("B", "A"), migration=("A", "B"))
+    assert monitor.beats.network_to(OTHER) == "", "no heartbeat has come from it"
 
 
-def test_direct_heartbeats_stop_when_bus_recovers() -> None:
-    """If a direct heartbeat triggered a direct one in return, the exchange would never end."""
+def test_route_is_avoided_after_two_missed_heartbeats_and_dropped_after_the_threshold() -> None:
     monitor = Monitor()
-    monitor.receive("A")
-    monitor.wait(TIMING.detection - 1)
-    monitor.receive(DIRECT)
-    assert PEER in monitor.beats.wants_direct(monitor.now)
-    echo = (Heard(ME, Incarnation(7), 1, True),)
-    for _ in range(5):
-        monitor.wait(TIMING.delay)
-        monitor.receive(DIRECT, hears=echo)
-        monitor.receive("A", hears=echo)
-    assert PEER not in monitor.beats.wants_direct(monitor.now)
+    monitor.interval("A", "B")
+    monitor.routes()
+    monitor.interval("A")
+    assert monitor.routes() == []
+    monitor.interval("A")
+    assert monitor.routes() == [("A", "B")]
+    assert monitor.beats.acknowledgements(monitor.now)[0].late == ("B",)
+    for _ in range(TIMING.threshold):
+        monitor.interval("A")
+    assert monitor.routes() == [("A",)]
+    monitor.interval("A", "B")
+    assert monitor.routes()[-1] == ("B", "A")
+
+
+def test_route_is_avoided_when_the_peer_misses_our_heartbeats_on_it() -> None:
+    monitor = Monitor()
+    monitor.interval("A", "B", hears=(Heard(ME, Incarnation(7), 1, late=("B",)),))
+    assert monitor.beats.network_to(PEER) == "A"
+    monitor.interval("A", "B", hears=(Heard(ME, Incarnation(7), 2),))
+    assert monitor.beats.network_to(PEER) == "B"
+
+
+def test_silent_peer_cannot_be_called_even_if_it_calls() -> None:
+    monitor = Monitor()
+    monitor.interval("A", "B")
+    for _ in range(TIMING.threshold):
+        monitor.interval()
+    monitor.due()
+    monitor.beats.called_by(PEER)
+    assert monitor.beats.network_to(PEER) == ""
+
+
+def test_new_node_may_reply_for_one_interval_before_it_hears_the_caller() -> None:
+    monitor = Monitor()
+    monitor.beats.called_by(PEER)
+    assert monitor.routes() == [("B", "A")]
+    monitor.interval()
+    assert monitor.routes() == [()]
 
 
 def test_heartbeat_from_older_incarnation_is_ignored() -> None:
@@ -191,9 +215,9 @@ def test_last_will_is_ignored_without_connection_loss_detection() -> None:
 def test_echo_of_previous_incarnation_is_ignored() -> None:
     monitor = Monitor()
     sequence = monitor.beats.next_sequence(monitor.now)
-    monitor.receive(hears=(Heard(ME, Incarnation(6), 99, True),))
+    monitor.receive(hears=(Heard(ME, Incarnation(6), 99),))
     assert monitor.beats.peers[PEER].echo == 0
-    monitor.receive(hears=(Heard(ME, Incarnation(7), sequence, True),))
+    monitor.receive(hears=(Heard(ME, Incarnation(7), sequence),))
     assert monitor.beats.peers[PEER].echo == sequence
     assert monitor.beats.sent_at(sequence) == monitor.now
 
@@ -225,7 +249,7 @@ def test_only_new_relayed_heartbeats_keep_known_peer_reachable() -> None:
     last = 30
     for beat in range(1, last + TIMING.threshold + 1):
         assert large.reachable(OTHER)
-        hears = tuple(Heard(node, PLAIN.incarnation, min(beat, last), True) for node in (OTHER, NodeId(4)))
+        hears = tuple(Heard(node, PLAIN.incarnation, min(beat, last)) for node in (OTHER, NodeId(4)))
         large.receive(Instant(beat * TIMING.delay), "A", replace(PLAIN, leader=PEER, sequence=beat, hears=hears))
         large.detection_due(Instant(beat * TIMING.delay), OTHER)
         assert not large.reachable(NodeId(4))

@@ -197,7 +197,7 @@ def test_forced_leader_does_not_admit_old_incarnation_on_reply_from_new_one() ->
     epoch = epoch_of(harness.core.state.term)
 
     def is_admitted(incarnation: int, term: int) -> bool:
-        heard = (Heard(harness.node, harness.core.incarnation, harness.core.beats.sequence, True),)
+        heard = (Heard(harness.node, harness.core.incarnation, harness.core.beats.sequence),)
         harness.receive_heartbeat(2, leader=1, term=term, hears=heard, incarnation=Incarnation(incarnation))
         harness.receive(2, AppendReply(harness.core.state.term, True, harness.core.state.log.last_index, 1))
         member = harness.core.replica.database.members[NodeId(2)]

@@ -66,7 +66,7 @@ def test_echo_with_other_term_or_leader_does_not_count() -> None:
 def test_echo_from_wiped_voter_does_not_count() -> None:
     harness, term = leader()
     harness.fire("tick")
-    heard = Heard(harness.node, harness.core.incarnation, harness.core.beats.sequence, True)
+    heard = Heard(harness.node, harness.core.incarnation, harness.core.beats.sequence)
     harness.receive_heartbeat(2, leader=1, term=term, hears=(heard,), store=StoreId(4711), incarnation=Incarnation(9))
     assert not harness.core.quorum.has_lease(harness.now)
 
