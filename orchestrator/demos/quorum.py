@@ -184,7 +184,7 @@ async def restore_votes(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
 async def cut_sites(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     """Cut the link between two sites of equal size, and check that only one of them keeps running VMs."""
     definition, narrator = stage.hosts.driver.definition, stage.narrator
-    before = await stage.hosts.until(lambda now: now.has_leader, "a leader", TAKEOVER_S)
+    before = await _settled(stage)
     assert before.best is not None, "a leader has replied"
     sites: dict[int, str] = {node.id: node.site for node in definition.nodes}
     winner = sites[before.best.leader]
@@ -204,8 +204,12 @@ async def cut_sites(stage: Stage) -> AsyncGenerator[StepAnnouncement, None]:
     mark = max((row.sequence for row in await stage.hosts.journal()), default=0)
 
     def yielded(snapshot: Snapshot) -> bool:
-        replies = [snapshot.replies.get(node.id) for node in losers]
-        return all(reply is not None and not reply.quorum and not reply.runs for reply in replies)
+        # A node's view shows that its lease has expired up to a heartbeat before the node acts on it and restarts.
+        for node in losers:
+            reply = snapshot.replies.get(node.id)
+            if reply is None or reply.runs or reply.incarnation == before.replies[node.id].incarnation:
+                return False
+        return True
 
     await stage.hosts.until(yielded, f"the hosts in {losers[0].site} to stop their VMs", TAKEOVER_S)
     await _check_quorum_lost(stage, {node.name for node in losers}, recovery.fault_us)

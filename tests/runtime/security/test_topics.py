@@ -116,7 +116,7 @@ async def test_node_publishes_and_reads_only_its_own_topics(kind: str, tmp_path:
                 await node.publish(topic, b"x")
             await node.publish(LAST, b"last")
             assert await until_last(owner) == set(topics(1, 2))
-            assert await until_last(third) == {f"{ROOT}heartbeat/1", f"{ROOT}will/1"}
+            assert await until_last(third) == {f"{ROOT}heartbeat/1", f"{ROOT}will/1", f"{ROOT}address/1"}
         if kind == "embedded":  # Mosquitto logs this only at the level at which it logs every message
             await until_logged(broker, f"may not publish to {ROOT}heartbeat/2")
 
