@@ -94,9 +94,10 @@ def test_vm_at_its_failover_threshold_recovers_and_the_threshold_is_restored(lab
 
 
 def test_long_downtime_and_failing_commands_each_fail_the_run_and_its_replay(lab: Lab) -> None:
+    """A freeze takes seconds to detect. The failover after a kill can pass between two requests, or during a stall."""
     commands = ("--workload=exit 4", "--verify=echo 3 rows are missing; exit 3")
-    found = failures(lab, *ONE_ROUND, "--kind=kill", "--target=HyperV-1", "--max-downtime=0.05", *commands)
-    assert "kill HyperV-1" in found.pop(DOWNTIME)
+    found = failures(lab, *ONE_ROUND, "--kind=freeze", "--target=HyperV-1", "--max-downtime=0.5", *commands)
+    assert "freeze HyperV-1" in found.pop(DOWNTIME)
     assert found == {
         "--workload succeeds": "failed: it exited with status 4",
         "--verify succeeds": "failed: it exited with status 3: 3 rows are missing",
