@@ -122,7 +122,7 @@ services:
     environment:
       HVC_SECURE: ${HVC_SECURE:-}
       HVC_PROJECT: ${COMPOSE_PROJECT_NAME}
-      HVC_PARTS: "node HyperV-1,node HyperV-2,node HyperV-3,network clients"
+      HVC_PARTS: "format 2,node HyperV-1,node HyperV-2,node HyperV-3"
       HVC_TRUSTED_LAB: "${HVC_TRUSTED_LAB:-}" # the SHA-256 of the lab file, if it needs --trust
       HVC_REGENERATE: "hvc new compose compose/lab.toml -o compose.yaml --monitoring --port-offset=0 --force"
     command: [hvc, compose, definition, /lab.toml, /definition/cluster.json, --credentials=/credentials]

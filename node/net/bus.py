@@ -182,6 +182,7 @@ class MqttBus:
             return
         if client.writable():
             client.put(self._own_beat if to == NO_NODE else f"{self._beats}{to}/{self._membership.node}", heartbeat)
+            client.write_now()
             self._unechoed += to == NO_NODE
             if to == NO_NODE and self._unechoed == MAX_UNECHOED:
                 reason = "the broker does not let this node publish, or it is not responding"
@@ -415,14 +416,17 @@ class _Client(MqttClient):
         return len(self._unwritten) < MAX_UNWRITTEN
 
     def put(self, topic: str, payload: bytes, retain: bool = False) -> None:
-        """Send a QoS 0 message now if the socket takes it. On a busy node, the next loop iteration may be far off.
-
-        Does not raise if the connection is lost; the reader reports that.
-        """
+        """Queue a QoS 0 message. Does not raise if the connection is lost; the reader reports that."""
         info = self._client.publish(topic, payload, 0, retain)
         if info.rc == 0:
             self._unwritten.append(info)
-            self._client.loop_write()
+
+    def write_now(self) -> None:
+        """Write the queued messages if the socket takes them. On a busy node, the next loop iteration may be far off.
+
+        Each write wakes the broker, so announcements wait: a failover makes one for every VM.
+        """
+        self._client.loop_write()
 
     def abandon(self) -> None:
         """Close a connection that never received CONNACK. aiomqtt would leave its socket open."""

@@ -31,6 +31,8 @@ from .container_mounts import mounts_of
 
 BROKER_IMAGE: Final = "eclipse-mosquitto:2"
 CONSOLE_PORT: Final = 8088
+FORMAT_PART: Final = "format 2"
+"""Changes when the services no longer work with an earlier compose file, as when its networks get other uses."""
 MAX_PUBLISHED: Final = 64
 """Docker starts a process for each published port, so further VMs are published only if they have a `port`."""
 ADDED_PORTS: Final = 8
@@ -156,8 +158,7 @@ def _second_broker(lab: Lab) -> int:
 
 def parts_of(lab: Lab, lab_file: Path, *, swarm: bool) -> list[str]:
     """Return the parts of a lab that need a service, port, network or mount. None of them contains a comma."""
-    parts = [f"node {node.name}" for node in lab.nodes]
-    parts.append("network clients")  # files from earlier versions have a network `cluster` in its place
+    parts = [FORMAT_PART, *(f"node {node.name}" for node in lab.nodes)]
     for guest in lab.guests:
         parts += [f"guest node {guest.name}/{node.name}" for node in guest.nodes]
     parts += [f"published port {port.published}:{port.target}" for port in _fixed_guest_ports(lab)]
@@ -170,11 +171,14 @@ def parts_of(lab: Lab, lab_file: Path, *, swarm: bool) -> list[str]:
 
 def require_parts(needed: list[str], provided: list[str], regenerate: str) -> None:
     """Raise Failure (REFUSED) unless the lab file needs exactly the parts that the compose file provides."""
+    remedy = f"run `{regenerate}` in the compose file's folder"
+    if FORMAT_PART not in provided:
+        raise Failure(Exit.REFUSED, "another version of hvcluster wrote the compose file", remedy)
     changes = [f"{part} is only in the lab file" for part in needed if part not in provided]
     changes += [f"{part} is only in the compose file" for part in provided if part not in needed]
     if changes:
         text = "\n".join(["the lab file no longer matches the compose file:", *changes])
-        raise Failure(Exit.REFUSED, text, f"run `{regenerate}` in the compose file's folder")
+        raise Failure(Exit.REFUSED, text, remedy)
 
 
 def switches_of(lab: Lab, offset: int) -> list[SwitchService]:

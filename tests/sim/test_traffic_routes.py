@@ -115,6 +115,7 @@ def test_migration_on_a_very_slow_network_completes_with_a_short_pause() -> None
     (handed,) = since(world, began, FactKind.MIGRATION_HANDED)
     assert paused.at - began > 100 * US_PER_S
     assert handed.at - paused.at < 5 * US_PER_S
+    assert "assumed: the VM was slowed down" in paused.reason
     assert (owners(world), boots(world, "D1")) == ({"D1": 2}, 1)
 
 

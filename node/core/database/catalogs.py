@@ -43,6 +43,7 @@ class Catalogs:
         self._database = database
         self._virtual = virtual
         self._users = dict(image.users)
+        self._digested: dict[str, object] = {}  # what each user's digest was last computed from
         self.states = {state.lun: state for state in image.states}
         self.revision = image.revision
         self.mounter = image.mounter
@@ -136,8 +137,14 @@ class Catalogs:
         before = self._users.get(name, _NEVER_LISTED)
         if user is None or user.definition.resources:
             self._users.pop(name, None)
+            self._digested.pop(name, None)
             self.touch(before.luns)
             return
+        # A failover changes a group several times, but none of this.
+        sources = (user.definition, self._virtual.of(name), *map(self._virtual.found, user.definition.disks))
+        if sources == self._digested.get(name):
+            return
+        self._digested[name] = sources
         locations = self._virtual.locations(user)
         digest = hashlib.blake2b(dump((self.entries(user), locations)), digest_size=9).digest()
         if digest == before.digest:

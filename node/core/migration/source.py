@@ -80,6 +80,7 @@ class Outgoing:
         self.backoff = backoff  # of the message that the current stage repeats
         self.size = self.memory_mb * MIB  # bytes in the current round
         self.rounds = 0
+        self.throttled = False  # the pause would have been too long at the VM's own rate
         self.token = 0
         self.image: GuestImage | None = None
         self.holder = Incarnation(0)
@@ -226,6 +227,7 @@ class Migrations:
             return
         if not may_converge:
             move.dirty_per_s //= 2
+            move.throttled = True
         move.since = now
         self._copy(move, move.size)
 
@@ -246,6 +248,8 @@ class Migrations:
             return
         self._enter(now, move, MigrationStage.FINISHING)
         reason = f"{describe_size(move.size)} remain to be copied after {count(move.rounds, 'round')}"
+        if move.throttled:
+            reason += f"; assumed: the VM was slowed down to change {describe_size(move.dirty_per_s)} per second"
         self._fact(FactKind.MIGRATION_PAUSED, reason, move)
         self._copy(move, max(1, move.size))
 

@@ -101,6 +101,13 @@ def test_new_node_is_refused_with_a_command_that_repairs_the_file(
     assert "8388" in Path("compose.yaml").read_text()
 
 
+def test_file_of_another_version_is_refused(lab: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    file = Path("compose.yaml")
+    file.write_text(file.read_text().replace(f"{compose_file.FORMAT_PART},", ""))
+    assert define(lab) == Exit.REFUSED
+    assert "another version of hvcluster wrote the compose file" in capsys.readouterr().err
+
+
 def test_new_vm_needs_no_new_compose_file(lab: Path) -> None:
     lab.write_text(lab.read_text() + VM)
     assert define(lab) == Exit.OK
