@@ -55,7 +55,7 @@ windows-zip: setup-dev ## Build dist/hvcluster-*-windows-x64.zip, which needs no
 ##@ Test
 
 .PHONY: test
-test: setup-dev ## Lint, types, unit tests, the simulator and a smoke set with real parts (about six minutes)
+test: setup-dev ## Lint, types, unit tests, the simulator and a smoke set with real parts (about five minutes)
 	$(BIN)/python -m pytest -n $(TEST_JOBS) -W error -W ignore::ResourceWarning -m "smoke or not (system or nightly)" $(PYTEST_ARGS)
 
 PARTS := test-lab test-containers test-qemu test-powershell test-browser

@@ -31,7 +31,7 @@ class NetworkState(Enum):
 
 
 def interface_states(
-    nodes: Collection[NodeId], unheard: Iterable[tuple[NodeId, NodeId]]
+    nodes: Collection[NodeId], unheard: Collection[tuple[NodeId, NodeId]]
 ) -> dict[NodeId, InterfaceState]:
     """Return the state of each node's interface to one network.
 
@@ -39,6 +39,8 @@ def interface_states(
         nodes: The nodes that are up. Routes to other nodes are ignored.
         unheard: Pairs of a receiver and a sender whose heartbeats do not arrive on this network.
     """
+    if not unheard:
+        return dict.fromkeys(nodes, InterfaceState.UP)
     missed: dict[NodeId, set[NodeId]] = {node: set() for node in nodes}
     for receiver, sender in unheard:
         if receiver != sender and receiver in missed and sender in missed:

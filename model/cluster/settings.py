@@ -6,6 +6,7 @@ Each is a field of its object, and ends with that object.
 from __future__ import annotations
 
 from collections.abc import Mapping
+from functools import lru_cache
 from typing import Final, Literal, TypeAlias
 
 from model.values import Value, replace
@@ -89,6 +90,12 @@ class NetworkOrder(Value):
     migration: tuple[str, ...] = ()
 
 
+@lru_cache
+def _order_by_metric(networks: tuple[NetworkSettings, ...]) -> NetworkOrder:
+    by_metric = [network.bus for network in sorted(networks, key=lambda network: network.effective_metric)]
+    return NetworkOrder(cluster=tuple(by_metric), migration=(*by_metric[1:], *by_metric[:1]))
+
+
 class NodeSettings(Value):
     """The settings of a member, which end with its eviction. Its interfaces are named by their bus."""
 
@@ -132,8 +139,7 @@ class ClusterSettings(Value):
 
         Source: Microsoft, "Designating a Preferred Network for Cluster Shared Volumes Communication" (ff182335).
         """
-        by_metric = [network.bus for network in sorted(self.networks, key=lambda network: network.effective_metric)]
-        return NetworkOrder(cluster=tuple(by_metric), migration=(*by_metric[1:], *by_metric[:1]))
+        return _order_by_metric(self.networks)
 
     def network(self, bus: str) -> NetworkSettings:
         """Return the network of a bus."""

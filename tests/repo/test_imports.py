@@ -7,7 +7,8 @@ import re
 import subprocess
 import sys
 import tomllib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
+from functools import cache
 from importlib import metadata
 from pathlib import Path
 from typing import Final
@@ -57,7 +58,7 @@ def test_every_imported_package_is_declared() -> None:
     extras = project["project"]["optional-dependencies"]
     run = project["project"]["dependencies"] + [line for extra in extras.values() for line in extra]
     dev = project["dependency-groups"]["dev"]
-    provided_by = metadata.packages_distributions()
+    provided_by = _distributions_by_package()
     for_product = {canonicalize_name(Requirement(line).name) for line in run}
     for_tools = for_product | {canonicalize_name(Requirement(line).name) for line in dev}
     broken = []
@@ -74,7 +75,7 @@ def test_every_imported_package_is_declared() -> None:
 def test_every_dependency_is_imported() -> None:
     project = tomllib.loads((tree.ROOT / "pyproject.toml").read_text(encoding="utf-8"))["project"]
     lines = project["dependencies"] + [line for extra in project["optional-dependencies"].values() for line in extra]
-    provided_by = metadata.packages_distributions()
+    provided_by = _distributions_by_package()
     used: set[str] = set()
     for path in tree.product_files():
         late = re.findall(r'import_module\("(\w+)', path.read_text(encoding="utf-8"))
@@ -131,6 +132,11 @@ def test_parent_package_of_a_core_has_no_imports(package: str) -> None:
     """Importing `node.core` runs `node/__init__.py` first."""
     init = tree.ROOT / package / "__init__.py"
     assert not list(imports(package, init)), f"{tree.relative(init)} imports something"
+
+
+@cache
+def _distributions_by_package() -> Mapping[str, list[str]]:
+    return metadata.packages_distributions()
 
 
 def _modules() -> Iterator[tuple[Path, str]]:

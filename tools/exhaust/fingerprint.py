@@ -16,10 +16,14 @@ from collections.abc import Callable, Container, Iterable
 from enum import Enum
 from typing import Any, Final, TypeAlias
 
-from model.cluster.definition import ClusterDefinition
+from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.properties import Properties, Timing
+from model.cluster.settings import ClusterSettings
+from model.cluster.votes import Configuration
 from model.values import is_record
-from node.core.interface.messages import Entry
+from node.core.database.database import DatabaseImage
+from node.core.database.records import DiskUse, Group, KnownDisk
+from node.core.interface.messages import Entry, Heartbeat
 from node.core.interface.outbox import Outbox
 from node.core.interface.saved_state import RaftSnapshot
 from sim.checkers.cluster import ClusterChecker
@@ -35,8 +39,10 @@ Plain: TypeAlias = Any
 """Nested tuples of numbers, strings, bytes and None, which `marshal` serializes deterministically."""
 
 _ATOMS: Final = frozenset({int, str, bytes, bool, float, type(None)})
-_UNCHANGING: Final = frozenset({Entry, RaftSnapshot})
-"""Large immutable types shared by many worlds. Their encoding is cached."""
+UNCHANGING: Final = frozenset(
+    {Entry, RaftSnapshot, DatabaseImage, Group, Role, DiskUse, KnownDisk, ClusterSettings, Configuration, Heartbeat}
+)
+"""Large immutable types shared by many worlds. Their digests are cached."""
 
 _NAMED: Final[dict[type, Callable[[Any], Plain]]] = {
     CheckedWorld: lambda _: "world",
@@ -57,7 +63,9 @@ _NAMED: Final[dict[type, Callable[[Any], Plain]]] = {
 _PAST: Final = frozenset({"counts", "refused", "replies", "request_count", "acknowledged_count"})
 _TABLES: Final = frozenset({"_performs", "_handlers"})
 _TIMES: Final = frozenset({"_arrival", "_return"})
-_DERIVED: Final = frozenset({"group_index", "definitions", "layout", "_current", "_bonds_for", "_last_read", "_sorted"})
+_DERIVED: Final = frozenset(
+    {"group_index", "definitions", "layout", "_current", "_bonds_for", "_last_read", "_sorted", "_digested"}
+)
 _IGNORED: Final = _PAST | _TABLES | _TIMES | _DERIVED
 """Omitted attributes: statistics, constant tables, arrival times (which the search chooses) and caches."""
 
@@ -143,7 +151,7 @@ def plain(value: Any, memo: dict[int, int]) -> Plain:
 
 @functools.cache
 def _encoder_for(kind: type) -> Callable[[Any, dict[int, int]], Plain]:
-    if kind in _UNCHANGING:
+    if kind in UNCHANGING:
         return lambda value, _: _unchanging(value)
     if kind in _NAMED:
         named = _NAMED[kind]
@@ -167,7 +175,7 @@ def _part(value: Any, memo: dict[int, int]) -> Plain:
 
 @functools.lru_cache(maxsize=100_000)
 def _unchanging(value: Any) -> Plain:
-    return _fields(value, {})
+    return _digest(_serialize(_fields(value, {})))
 
 
 def _all(items: Iterable[Any], memo: dict[int, int]) -> list[Plain]:

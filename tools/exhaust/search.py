@@ -19,15 +19,13 @@ from typing import Any, Final, TypeAlias
 from model.cluster.definition import ClusterDefinition
 from model.cluster.properties import Properties, Timing
 from model.values import replace
-from node.core.interface.messages import Entry
-from node.core.interface.saved_state import RaftSnapshot
 from sim.checkers.lab import CheckedWorld
 from sim.world.interface import InvariantViolation
 
-from .fingerprint import Digests, digests, fingerprint
+from .fingerprint import UNCHANGING, Digests, digests, fingerprint
 from .steps import FaultBudget, Fixed, Transition, apply, changes, describe_choice, left, options, perform, quiet, tidy
 
-_SHARED: Final = frozenset({ClusterDefinition, Properties, Timing, Entry, RaftSnapshot})
+_SHARED: Final = UNCHANGING | {ClusterDefinition, Properties, Timing}
 
 
 class UnfinishedSteps(Exception):

@@ -14,7 +14,8 @@ Thresholds". Connection-loss detection is our addition.
 
 from __future__ import annotations
 
-from collections.abc import Collection, Container, Iterable, Mapping
+from collections.abc import Collection, Mapping
+from functools import lru_cache
 
 from model.cluster.properties import Distance, Timing
 from model.cluster.settings import NetworkOrder
@@ -70,18 +71,26 @@ class Peer:
         """Return True if its heartbeats arrive on a route."""
         return now - self.routes.get(route, NEVER) < self.detection
 
+    def lagging(self, networks: tuple[str, ...]) -> tuple[str, ...]:
+        """Return the networks on which its heartbeats are LATE_HEARTBEATS behind those on another."""
+        behind = max(self.sequences.values(), default=0) - LATE_HEARTBEATS
+        late = [network for network in networks if self.sequences.get(network, 0) <= behind]
+        return tuple(late)
+
     @property
     def storage(self) -> bool:
         """Whether the peer last reported a working path to the array."""
         return self.beat is not None and self.beat.storage
 
 
-def _usable(order: Iterable[str], *, up: Container[str], late: Collection[str]) -> tuple[str, ...]:
-    """Return the networks that are up in their order, but with the late ones last."""
-    usable = [network for network in order if network in up]
-    if late:
-        usable.sort(key=late.__contains__)
-    return tuple(usable)
+@lru_cache
+def _usable(order: NetworkOrder, up: tuple[str, ...], late: tuple[str, ...]) -> NetworkOrder:
+    """Return the networks that are up in their order, but with the late ones last. Every tick asks this per peer."""
+
+    def usable(networks: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(sorted((network for network in networks if network in up), key=late.__contains__))
+
+    return NetworkOrder(usable(order.cluster), usable(order.migration))
 
 
 class Heartbeats:
@@ -154,11 +163,16 @@ class Heartbeats:
 
     def unheard(self, now: Instant) -> tuple[Unheard, ...]:
         """Return the peers from which no heartbeats arrive, for each network that has any."""
-        found = (Unheard(network, self._unheard_on(network, now)) for network in sorted(self._order.cluster))
-        return tuple(unheard for unheard in found if unheard.nodes)
+        found = []
+        for network in sorted(self._order.cluster):
+            nodes = self._unheard_on(network, now)
+            if nodes:
+                found.append(Unheard(network, nodes))
+        return tuple(found)
 
     def _unheard_on(self, network: str, now: Instant) -> tuple[NodeId, ...]:
-        return tuple(peer.id for peer in self.peers.values() if not peer.is_heard_on(network, now))
+        unheard = [peer.id for peer in self.peers.values() if not peer.is_heard_on(network, now)]
+        return tuple(unheard)
 
     def steady_peers(self, now: Instant) -> list[NodeId]:
         """Return the peers whose silence on a network says something about that network.
@@ -172,7 +186,7 @@ class Heartbeats:
                 steady.append(peer.id)
         return steady
 
-    def unheard_routes(self, now: Instant, network: str, nodes: Collection[NodeId]) -> Iterable[tuple[NodeId, NodeId]]:
+    def unheard_routes(self, now: Instant, network: str, nodes: Collection[NodeId]) -> list[tuple[NodeId, NodeId]]:
         """Return each (receiver, sender) without heartbeats on a network, as this leader and `nodes` report them."""
         routes = [(self._me, sender) for sender in self._unheard_on(network, now)]
         for peer in self.peers.values():
@@ -205,10 +219,7 @@ class Heartbeats:
             self._set_routes(peer, self._order)
 
     def _choose_routes(self, peer: Peer) -> None:
-        late = peer.late + peer.ours_late
-        cluster = _usable(self._order.cluster, up=peer.routes, late=late)
-        migration = _usable(self._order.migration, up=peer.routes, late=late)
-        self._set_routes(peer, NetworkOrder(cluster, migration))
+        self._set_routes(peer, _usable(self._order, tuple(peer.routes), peer.late + peer.ours_late))
 
     def _set_ours_late(self, peer: Peer, networks: tuple[str, ...]) -> None:
         if networks != peer.ours_late:
@@ -366,9 +377,7 @@ class Heartbeats:
         for peer in self.peers.values():
             if len(peer.routes) > 1:
                 self._drop_silent_routes(now, peer)
-            newest = max(peer.sequences.values(), default=0)
-            lags = {network: newest - peer.sequences.get(network, 0) for network in order.cluster}
-            peer.late = tuple(network for network in lags if lags[network] >= LATE_HEARTBEATS)
+            peer.late = peer.lagging(order.cluster)
             # A peer that has left gracefully keeps its routes for a while, because it may still await replies.
             if peer.routes or now - peer.last_seen >= peer.detection:
                 self._choose_routes(peer)

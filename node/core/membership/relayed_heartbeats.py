@@ -6,7 +6,7 @@ So a follower sends most heartbeats only to its leader, whose own heartbeat tell
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Mapping
+from collections.abc import Collection, Mapping
 from itertools import product
 
 from model.cluster.properties import Distance, Timing
@@ -121,9 +121,9 @@ class RelayedHeartbeats(Heartbeats):
             return unheard
         return tuple(node for node in unheard if self._expects_every_heartbeat(self.peers[node]))
 
-    def unheard_routes(self, now: Instant, network: str, nodes: Collection[NodeId]) -> Iterable[tuple[NodeId, NodeId]]:
+    def unheard_routes(self, now: Instant, network: str, nodes: Collection[NodeId]) -> list[tuple[NodeId, NodeId]]:
         """Followers do not measure each other, so one that has lost the leader is assumed to have lost them all."""
-        routes = list(super().unheard_routes(now, network, nodes))
+        routes = super().unheard_routes(now, network, nodes)
         ends = {node for route in routes if self._me in route for node in route}
         cut_off = ends.intersection(nodes) - {self._me}
         if len(cut_off) < len(nodes) - 1:  # otherwise the fault may be the leader's own
