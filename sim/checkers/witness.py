@@ -92,6 +92,7 @@ class DiskWitnessChecker:
         self._violation = violation
         self._header: Header | None = None
         self._last = (0, 0)  # term and index of the newest entry
+        self._split = (0, 0)  # the block after the last append, and the bytes of its last record that are still to come
         self._stored: dict[int, dict[int, int]] = {}  # force epoch -> index -> term, for every entry ever stored
         self._snapshot_index: dict[int, int] = {}  # by force epoch
         self._given_up: dict[Nexus, int] = {}  # failed path -> time it failed
@@ -121,7 +122,7 @@ class DiskWitnessChecker:
             if medium.read(lba, len(data) // BLOCK_BYTES) != data:
                 raise self._violation(f"image {self._header.epoch} of the witness, which is in use, was overwritten")
         elif self._header is not None and self._header.log_start <= lba < self._header.end:
-            self._appended(self._header, data)
+            self._appended(self._header, lba, data)
 
     def executed(self, now: int, nexus: Nexus) -> None:
         """Check that a write on an abandoned path is never executed after a newer write (decision 0006)."""
@@ -169,9 +170,10 @@ class DiskWitnessChecker:
         self._last = last
         self._snapshot_index[force_epoch] = max(self._snapshot_index.get(force_epoch, 0), snapshot.index)
 
-    def _appended(self, header: Header, data: bytes) -> None:
-        """Check records appended to the current image. A write that starts inside a record is ignored."""
-        offset = 0
+    def _appended(self, header: Header, lba: int, data: bytes) -> None:
+        """Check records appended to the current image. A long append takes several writes, which can split a record."""
+        next_lba, rest = self._split
+        offset = rest if lba == next_lba else 0
         entries = self._entries(epoch_of(header.term))
         while (found := _record(data, offset)) is not None:
             epoch, index, term, size = found
@@ -185,6 +187,7 @@ class DiskWitnessChecker:
                 raise self._violation(f"entry {index} on the witness was overwritten by another")
             entries[index] = term
             offset += size
+        self._split = (lba + len(data) // BLOCK_BYTES, max(0, offset - len(data)))
 
 
 class WitnessCheckers:
