@@ -18,8 +18,8 @@
 #
 # `hvc` injects the same faults with --compose: hvc kill --compose HyperV-1, hvc cut --compose HyperV-1 array.
 #
-# heartbeat-a and heartbeat-b are the cluster networks. They carry all traffic between nodes, so `docker network
-# disconnect` pulls a cable, and `docker network connect` plugs it in again. Killing bus-a or bus-b fails the network.
+# The heartbeat-* networks are the hosts' adapters, which carry all traffic between nodes. `docker network disconnect`
+# pulls an adapter's cables, and `docker network connect` plugs them in again. Killing a bus-* fails its cluster network.
 name: "hvcluster"
 x-lab-file: "./compose/lab.toml"
 
@@ -76,16 +76,18 @@ x-node: &node
     start_period: 30s
 
 services:
-  bus-a:
+  # The broker of Cluster Network A.
+  "bus-a":
     <<: *bus
-    hostname: bus-a # unlike the name of the service, this still resolves after `docker network connect`
-    networks: {heartbeat-a: {}}
+    hostname: "bus-a" # unlike the name of the service, this still resolves after `docker network connect`
+    networks: {"heartbeat-a": {}}
     volumes: ["bus-a-credentials:/credentials:ro"]
 
-  bus-b:
+  # The broker of Cluster Network B.
+  "bus-b":
     <<: *bus
-    hostname: bus-b
-    networks: {heartbeat-b: {}}
+    hostname: "bus-b" # unlike the name of the service, this still resolves after `docker network connect`
+    networks: {"heartbeat-b": {}}
     volumes: ["bus-b-credentials:/credentials:ro"]
 
   # Docker creates these volumes for root. This service gives them to the user of the other services, then exits.
@@ -122,7 +124,7 @@ services:
     environment:
       HVC_SECURE: ${HVC_SECURE:-}
       HVC_PROJECT: ${COMPOSE_PROJECT_NAME}
-      HVC_PARTS: "format 2,node HyperV-1,node HyperV-2,node HyperV-3"
+      HVC_PARTS: "format 2,node HyperV-1,node HyperV-2,node HyperV-3,bus A on heartbeat-a,bus B on heartbeat-b"
       HVC_TRUSTED_LAB: "${HVC_TRUSTED_LAB:-}" # the SHA-256 of the lab file, if it needs --trust
       HVC_REGENERATE: "hvc new compose compose/lab.toml -o compose.yaml --monitoring --port-offset=0 --force"
     command: [hvc, compose, definition, /lab.toml, /definition/cluster.json, --credentials=/credentials]
@@ -139,7 +141,7 @@ services:
     environment: {HVC_INSIDE: /definition/cluster.json, HVC_CREDENTIALS: /credentials/owner, HVC_TIMEOUT: "${HVC_TIMEOUT:-}"}
     volumes_from: [definition]
     command: [hvc, compose, ready, /lab.toml]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: {}}
 
   # Renews the certificates of a secure lab before they expire.
   renewal:
@@ -169,8 +171,8 @@ services:
     <<: *node
     command: [hvc, --module, node, "--config=/definition/processes/hyperv-1.json"]
     networks:
-      heartbeat-a: {}
-      heartbeat-b: {}
+      "heartbeat-a": {}
+      "heartbeat-b": {}
       storage: {}
       clients: {}
     volumes:
@@ -183,8 +185,8 @@ services:
     <<: *node
     command: [hvc, --module, node, "--config=/definition/processes/hyperv-2.json"]
     networks:
-      heartbeat-a: {}
-      heartbeat-b: {}
+      "heartbeat-a": {}
+      "heartbeat-b": {}
       storage: {}
       clients: {}
     volumes:
@@ -197,8 +199,8 @@ services:
     <<: *node
     command: [hvc, --module, node, "--config=/definition/processes/hyperv-3.json"]
     networks:
-      heartbeat-a: {}
-      heartbeat-b: {}
+      "heartbeat-a": {}
+      "heartbeat-b": {}
       storage: {}
       clients: {}
     volumes:
@@ -214,7 +216,7 @@ services:
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8081}:8081" # D1
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18081-18088}:18081-18088" # added VMs, and the guests of VMs with an image
-    networks: {heartbeat-a: {}, heartbeat-b: {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: {}}
     volumes: ["definition:/definition:ro", "switch-data:/data", "switch-credentials:/credentials:ro"]
 
   # Prints the cluster log. The cluster does not depend on it. You can also run commands in it:
@@ -228,7 +230,7 @@ services:
       HVC_PUBLISHED: *published
     volumes_from: [definition]
     command: [sh, -c, "case $$HVC_LOG_FORMAT in text) exec hvc log --follow --brief;; *) exec hvc log --follow --json;; esac"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: {}}
     volumes: ["definition:/definition:ro"]
 
   # The web console and HTTP API, at http://127.0.0.1:8088. The cluster does not depend on it.
@@ -254,8 +256,8 @@ services:
     networks:
       admin: {aliases: [console.admin]}
       watch: {aliases: [console.watch]}
-      heartbeat-a: {}
-      heartbeat-b: {}
+      "heartbeat-a": {}
+      "heartbeat-b": {}
       storage: {}
       clients: {}
     working_dir: /files # where commands write reports and exported disks
@@ -305,8 +307,8 @@ services:
     ports: ["127.0.0.1:${HVC_WINRM_PORTS:-15985-15987}:15985-15987"]
     networks:
       access: {aliases: [winrm.access]}
-      heartbeat-a: {}
-      heartbeat-b: {}
+      "heartbeat-a": {}
+      "heartbeat-b": {}
       storage: {}
       clients: {}
     volumes:
@@ -354,8 +356,8 @@ networks:
   access: {}
   admin: {}
   watch: {}
-  heartbeat-a: {}
-  heartbeat-b: {}
+  "heartbeat-a": {}
+  "heartbeat-b": {}
   storage: {}
   clients: {}
 

@@ -19,7 +19,7 @@ x-ours: &ours
   environment: &environment
     HVC_CREDENTIALS: /credentials
     HVC_LOG_FORMAT: ${HVC_LOG_FORMAT:-text} # or json
-    HVC_PARTS: "format 2,node HyperV-1,node HyperV-2,node HyperV-3"
+    HVC_PARTS: "format 2,node HyperV-1,node HyperV-2,node HyperV-3,bus A on heartbeat-a,bus B on heartbeat-b"
     HVC_REGENERATE: "hvc new compose lab.toml -o stack.yaml --swarm --port-offset=0 --force"
   logging: &logging {driver: json-file, options: {max-size: 16m, max-file: "2"}}
   image: "${HVC_IMAGE:-hvcluster:latest}"
@@ -55,24 +55,24 @@ x-bus: &bus
   command: [mosquitto, -c, /credentials/mosquitto.conf]
 
 services:
-  bus-a:
+  "bus-a":
     <<: *bus
     secrets:
       - {<<: *secret, source: ca, target: /credentials/ca.pem}
-      - {<<: *secret, source: bus-a-certificate, target: /credentials/certificate.pem}
-      - {<<: *secret, source: bus-a-acl, target: /credentials/mosquitto.acl}
-      - {<<: *secret, source: bus-a-config, target: /credentials/mosquitto.conf}
-    networks: {heartbeat-a: {}}
+      - {<<: *secret, source: "bus-a-certificate", target: /credentials/certificate.pem}
+      - {<<: *secret, source: "bus-a-acl", target: /credentials/mosquitto.acl}
+      - {<<: *secret, source: "bus-a-config", target: /credentials/mosquitto.conf}
+    networks: {"heartbeat-a": {}}
     deploy: *on-1
 
-  bus-b:
+  "bus-b":
     <<: *bus
     secrets:
       - {<<: *secret, source: ca, target: /credentials/ca.pem}
-      - {<<: *secret, source: bus-b-certificate, target: /credentials/certificate.pem}
-      - {<<: *secret, source: bus-b-acl, target: /credentials/mosquitto.acl}
-      - {<<: *secret, source: bus-b-config, target: /credentials/mosquitto.conf}
-    networks: {heartbeat-b: {}}
+      - {<<: *secret, source: "bus-b-certificate", target: /credentials/certificate.pem}
+      - {<<: *secret, source: "bus-b-acl", target: /credentials/mosquitto.acl}
+      - {<<: *secret, source: "bus-b-config", target: /credentials/mosquitto.conf}
+    networks: {"heartbeat-b": {}}
     deploy: *on-2
 
   array:
@@ -95,7 +95,7 @@ services:
       - {<<: *secret, source: "node-hyperv-1-identity", target: "/credentials/identity.json"}
       - {<<: *secret, source: "node-hyperv-1-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, --module, node, "--config=/tmp/processes/hyperv-1.json"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: {}}
     deploy: *on-1
     volumes:
       - "hyperv-1-data:/data"
@@ -109,7 +109,7 @@ services:
       - {<<: *secret, source: "node-hyperv-2-identity", target: "/credentials/identity.json"}
       - {<<: *secret, source: "node-hyperv-2-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, --module, node, "--config=/tmp/processes/hyperv-2.json"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: {}}
     deploy: *on-2
     volumes:
       - "hyperv-2-data:/data"
@@ -123,7 +123,7 @@ services:
       - {<<: *secret, source: "node-hyperv-3-identity", target: "/credentials/identity.json"}
       - {<<: *secret, source: "node-hyperv-3-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, --module, node, "--config=/tmp/processes/hyperv-3.json"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: {}}
     deploy: *on-3
     volumes:
       - "hyperv-3-data:/data"
@@ -138,7 +138,7 @@ services:
       - {<<: *secret, source: "switch-identity", target: "/credentials/identity.json"}
       - {<<: *secret, source: "switch-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, --module, orchestrator.switch, "--config=/tmp/processes/switch.json"]
-    networks: {heartbeat-a: {}, heartbeat-b: {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: {}}
     ports:
       - {target: 8081, published: "${HVC_VM_PORT:-8081}", mode: host} # D1
     deploy: *on-array
@@ -155,7 +155,7 @@ services:
       - {<<: *secret, source: "owner-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, log, --follow]
     environment: {<<: *environment, HVC_INSIDE: /tmp/cluster.json}
-    networks: {heartbeat-a: {}, heartbeat-b: {}, storage: {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: {}}
     working_dir: /files # where commands write reports and exported disks
     deploy: *on-array
     volumes:
@@ -231,8 +231,8 @@ secrets: # a swarm cannot change a secret, so each issue of the credentials need
     file: "${HVC_STACK_CREDENTIALS:-./credentials}/owner/identity.json"
 
 networks:
-  heartbeat-a: {}
-  heartbeat-b: {}
+  "heartbeat-a": {}
+  "heartbeat-b": {}
   storage: {}
   clients: {}
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Final
 from analysis.assess.start_state import StartState
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, initiator_name
+from model.cluster.networks import BUS_LETTERS
 from model.cluster.policy import Priority
 from model.cluster.properties import with_changes, with_values
 from model.cluster.vocabulary import BLOCK_BYTES, GroupState, NodeId, NodeState
@@ -15,7 +16,7 @@ from model.errors import Exit, Failure
 from model.formats.wording import listed
 from model.lab.embedded import at_time_scale
 from model.lab.guest_clusters import combine_labs
-from model.lab.lab import BUS_NAMES, Assumption, Lab, LabNode
+from model.lab.lab import Assumption, Lab, LabNode
 from model.lab.lab_document import lab_of
 from model.lab.scenario_file import Scenario
 from model.links.names import describe_links
@@ -35,7 +36,7 @@ if TYPE_CHECKING:
     from orchestrator.chaos.run import ChaosResult
 
 SERVICE_FAULTS: Final = {
-    **{f"bus-{bus}": KillBus(bus) for bus in BUS_NAMES},
+    **{f"bus-{bus}": KillBus(bus) for bus in BUS_LETTERS},
     "witness": KillWitness(),
     "san": KillArray(),
 }

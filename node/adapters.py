@@ -24,6 +24,7 @@ from model.cluster.vocabulary import (
     VmHealth,
 )
 from model.history.facts import Fact, FactKind
+from model.links.bandwidth import MigrationBandwidth
 from model.links.table import Hop, LinkKind, LinkTable, call_hops, way_back
 from model.storage.damage import CAUGHT
 from model.storage.scsi import UNKNOWN, Command, Result
@@ -121,7 +122,7 @@ class Adapters:
             deadline_s=call_s,
             probe_s=probe_s,
         )
-        self.memory = MemoryStreams(self._routes, self.membership, self.cuts)
+        self.memory = MemoryStreams(self._routes, self.membership, self.cuts, MigrationBandwidth(definition))
         self.initiator = Initiator(
             initiator_name(definition.node_name(node)),
             addresses.paths,
@@ -232,11 +233,12 @@ class Adapters:
         for bus in self.buses:
             bus.identify(incarnation)
 
-    def publish(self, heartbeat: Heartbeat, to: NodeId) -> None:
-        """Publish a heartbeat on every bus, addressed to one node or to all (NO_NODE)."""
-        payload = codec.heartbeat_bytes(self._definition.id, heartbeat)
+    def publish(self, effect: fx.Publish) -> None:
+        """Publish a heartbeat on every bus in use."""
+        payload = codec.heartbeat_bytes(self._definition.id, effect.heartbeat)
         for bus in self.buses:
-            bus.publish(payload, to)
+            if bus.name not in effect.unused:
+                bus.publish(payload, effect.to)
 
     def set_routes(self, effect: fx.SetRoutes) -> None:
         self._routes.set(effect)

@@ -33,7 +33,7 @@ from .core.interface import effects as fx
 from .core.interface import events as ev
 from .core.interface.effects import Effect, Reply
 from .core.interface.events import Event, ProbeOutcome
-from .core.interface.messages import Heartbeat, Message
+from .core.interface.messages import Message
 from .core.interface.requests import Request
 from .core.interface.saved_state import SavedState
 from .core.node import TICK
@@ -87,7 +87,7 @@ class EffectHandler(Protocol):
 
     def identify(self, store: StoreId, incarnation: Incarnation) -> None: ...
 
-    def publish(self, heartbeat: Heartbeat, to: NodeId) -> None: ...
+    def publish(self, effect: fx.Publish) -> None: ...
 
     def set_routes(self, effect: fx.SetRoutes) -> None: ...
 
@@ -315,8 +315,8 @@ class ClusterService:
             match effect:
                 case fx.Save():
                     self._save(saves)
-                case fx.Publish(heartbeat, to):
-                    handler.publish(heartbeat, to)
+                case fx.Publish():
+                    handler.publish(effect)
                 case fx.Send(to, message):
                     handler.send(to, message)
                 case fx.SetRoutes():

@@ -11,11 +11,12 @@ from typing import Final
 
 from model.cluster.definition import FileWitnessKind
 from model.cluster.hardware import incompatibilities
+from model.cluster.networks import DEFAULT_NETWORKS
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import US_PER_S
 from model.formats.counts import count
 from model.formats.wording import describe_size, listed
-from model.lab.lab import Assumption, Lab, NetworkRole
+from model.lab.lab import Assumption, Lab
 from model.values import replace
 from node.core.migration.offline import SAVED_MB_PER_S
 from sim.world.migration_stream import BYTES_PER_S
@@ -86,7 +87,7 @@ def _unset_keys(lab: Lab, case: FailureCase, topics: Collection[str]) -> Iterato
         if not all(node.memory_mb for node in lab.nodes):
             yield "A host has room for any number of VMs. To limit them, set `memory` in [[node]]."
     networks = {part.target for part in case.parts if part.kind is FailureKind.NETWORK}
-    if networks and not lab.cluster_networks and networks - {vm.role.vm.network for vm in lab.vms}:
+    if networks and lab.cluster_networks == DEFAULT_NETWORKS and networks - {vm.role.vm.network for vm in lab.vms}:
         yield "Two independent networks carry heartbeats. To confirm, list each as a [[cluster_network]]."
     if FailureKind.SITE in topics or FailureKind.LINK in topics:
         if not lab.array_sites and lab.pool is None:
@@ -153,10 +154,10 @@ def _other_gaps(lab: Lab, case: FailureCase) -> Iterator[str]:
             if any(lun in vm.unsized_luns for vm in lab.vms):
                 yield f"The sizes of some data disks on {part.target} are unknown. Set `size` in each [[vm.disk]]."
         if part.kind is FailureKind.PATH:
-            for network in (
-                network for network in lab.cluster_networks if network.failed and network.role is NetworkRole.NONE
-            ):
-                yield f"{network.name} is down, and may carry a storage path. If it does not, delete it from the file."
+            for network in lab.cluster_networks:
+                if network.bus in lab.failed_buses and not network.is_enabled:
+                    name = network.name
+                    yield f"{name} is down, and may carry a storage path. If it does not, delete it from the file."
 
 
 def assumptions_of(lab: Lab) -> tuple[str, ...]:

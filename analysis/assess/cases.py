@@ -8,13 +8,13 @@ from typing import Final, TypeAlias
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.lab.lab import BUS_NAMES, Lab, NetworkRole
+from model.lab.lab import Lab
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import RACK, SITE, domains, expand
 from model.scenario.faults import CutArray, CutLinks, CutNetwork, Fault, HideLun, KillArray, KillBus, KillProcess
 from model.storage.space import initial_space
 
-from .real_cluster import consequences, failed_parts, witness_fault, witness_name
+from .real_cluster import consequences, failed_parts, network_failures, witness_fault, witness_name
 from .result import FailureCase, FailureKind, PairOrder, SingleFailure
 
 Catalogue: TypeAlias = Mapping[SingleFailure, tuple[Action, ...]]
@@ -81,13 +81,8 @@ def _failures(lab: Lab) -> Iterator[tuple[FailureKind, str, Iterable[Action]]]:
             # If the volume has room for its disks at their full size, growth is a case without any fault.
             faults = [Submit(op.FillVolume(volume.name))] if space.overcommitted else []
             yield FailureKind.GROWTH, volume.name, faults
-    if not lab.cluster_networks:
-        for bus in BUS_NAMES:
-            yield FailureKind.NETWORK, f"Cluster Network {bus}", [KillBus(bus)]
-    for real in lab.cluster_networks:
-        if real.role is not NetworkRole.NONE:
-            # One bus stands for any real network. If no other network remains, `consequences` isolates the hosts.
-            yield FailureKind.NETWORK, real.name, [KillBus(BUS_NAMES[0])]
+    for name, buses in network_failures(lab).items():
+        yield FailureKind.NETWORK, name, map(KillBus, buses)
     for network in cluster.networks:
         yield FailureKind.NETWORK, network, (CutNetwork(host, link=network) for host in hosts)
     if lab.pool is None:
@@ -139,8 +134,6 @@ def _pairs(cluster: ClusterDefinition, catalogue: Catalogue) -> Iterator[Failure
             drains.append(failure)
         elif failure.kind is not FailureKind.GROWTH:
             faults_of[failure] = set(elementary(cluster, faults))
-            if failure.kind is FailureKind.NETWORK:  # real networks may share a bus, but none contains another
-                faults_of[failure].add(CutNetwork("", link=failure.target))
 
     def one_contains_other(first: SingleFailure, second: SingleFailure) -> bool:
         return faults_of[first] <= faults_of[second] or faults_of[second] <= faults_of[first]

@@ -7,7 +7,6 @@ from dataclasses import dataclass, field
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.lab.lab import BUS_NAMES
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import expand
 from model.scenario.faults import (
@@ -90,7 +89,7 @@ class ClusterDamage:
                 return [fault] if fault.lun == self.cluster.witness_lun else []
             case KillBus():
                 self.buses.add(fault.target)
-                return [KillBus(bus) for bus in BUS_NAMES] if self.all_buses_lost else []
+                return [KillBus(bus) for bus in self.cluster.enabled_buses] if self.all_buses_lost else []
             case CutRoutes() | CutWitness():
                 self.cuts.append(fault)
             case CutArray() if fault.link in self.cluster.paths:
@@ -110,7 +109,7 @@ class ClusterDamage:
     @property
     def all_buses_lost(self) -> bool:
         """True if no heartbeat network is left."""
-        return self.buses.issuperset(BUS_NAMES)
+        return self.buses.issuperset(self.cluster.enabled_buses)
 
     @property
     def splits(self) -> bool:

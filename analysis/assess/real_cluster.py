@@ -8,11 +8,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from model import operations as op
-from model.cluster.settings import NETWORK_PREFIX
-from model.lab.lab import BUS_NAMES, Lab, LabNode, NetworkRole
+from model.cluster.networks import DEFAULT_NETWORKS, ClusterNetwork, buses_of, by_adapter
+from model.lab.lab import Lab, LabNode
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import RACK, SITE, domains
-from model.scenario.faults import CutRoutes, Fault, HideLun, KillArray, KillProcess, KillWitness
+from model.scenario.faults import Fault, HideLun, KillArray, KillBus, KillProcess, KillWitness
 from model.values import replace
 
 from .result import FailureKind, SingleFailure
@@ -29,6 +29,7 @@ def with_failed_parts(lab: Lab, start: StartState | None) -> StartState | None:
         faults.append(witness_fault(lab))
     faults += [KillProcess(name) for name in failed_hosts]
     faults += [HideLun(lun=lun) for lun in lab.failed_luns]
+    faults += [KillBus(bus) for bus in lab.failed_buses]
     faults += consequences(lab, ())
     if not faults:
         return None
@@ -52,7 +53,18 @@ def failed_parts(lab: Lab) -> list[SingleFailure]:
     if lab.witness_failed:
         found.append(SingleFailure(FailureKind.WITNESS, witness_name(lab)))
     found += [SingleFailure(FailureKind.VOLUME, volume.name) for volume in lab.volumes if volume.lun in lab.failed_luns]
-    found += [SingleFailure(FailureKind.NETWORK, network.name) for network in lab.cluster_networks if network.failed]
+    failed_networks = (network for network in lab.cluster_networks if network.bus in lab.failed_buses)
+    found += [SingleFailure(FailureKind.NETWORK, network.name) for network in failed_networks]
+    return found
+
+
+def network_failures(lab: Lab) -> dict[str, tuple[str, ...]]:
+    """Return the buses that fail with each enabled network, and with each adapter that has several on one cable."""
+    enabled = [network for network in lab.cluster_networks if network.is_enabled]
+    found: dict[str, tuple[str, ...]] = {network.name: (network.bus,) for network in enabled}
+    for adapter, networks in by_adapter(enabled).items():
+        if adapter.cables == 1 and len(networks) > 1:
+            found[f"adapter {adapter.name}"] = buses_of(networks)
     return found
 
 
@@ -72,14 +84,7 @@ def consequences(lab: Lab, failures: Sequence[SingleFailure]) -> Iterator[Fault]
     """Yield the faults of everything that depends on the parts in `failures` and on those that have failed already."""
     if lab.witness_server and not killed_by(lab, failures).isdisjoint(witness_hosts(lab)):
         yield KillWitness()
-    if isolates_hosts(lab, failures):
-        names = tuple(node.name for node in _working_hosts(lab))
-        for at in range(1, len(names)):  # each pair of hosts is cut once
-            yield CutRoutes(names[at], side=names[:at])
-    # The hosts reach a file share or cloud witness through a client network.
-    had_route = any(network.role is NetworkRole.CLUSTER_AND_CLIENT for network in lab.cluster_networks)
-    lost_route = had_route and not _has_network(lab, failures, NetworkRole.CLUSTER_AND_CLIENT)
-    if lab.file_witness is not None and lost_route:
+    if lab.file_witness is not None and _loses_client_networks(lab, failures):
         yield KillWitness()
     if lab.pool is not None and lab.pool.redundancy is not None:
         # A pool may keep its copies in different racks or sites, so their hosts do not count here.
@@ -90,19 +95,25 @@ def consequences(lab: Lab, failures: Sequence[SingleFailure]) -> Iterator[Fault]
 
 def isolates_hosts(lab: Lab, failures: Sequence[SingleFailure]) -> bool:
     """Return True if none of the lab's networks carries heartbeats after `failures`."""
-    if not lab.cluster_networks:
-        return _targets(failures, FailureKind.NETWORK).issuperset(NETWORK_PREFIX + bus for bus in BUS_NAMES)
-    return not _has_network(lab, failures, NetworkRole.CLUSTER, NetworkRole.CLUSTER_AND_CLIENT)
+    return not any(network.is_enabled for network in _working_networks(lab, failures))
 
 
-def _has_network(lab: Lab, failures: Sequence[SingleFailure], *roles: NetworkRole) -> bool:
-    """Return True if a network with one of these roles still works after `failures`."""
-    lost = _targets(failures, FailureKind.NETWORK)
-    for network in lab.cluster_networks:
-        works = not network.failed and network.name not in lost
-        if works and network.role in roles:
-            return True
-    return False
+def _loses_client_networks(lab: Lab, failures: Sequence[SingleFailure]) -> bool:
+    """Return True if the networks through which the hosts reach a file share or cloud witness have all failed.
+
+    The default networks stand for any two independent ones, so neither is taken to be the only way there.
+    """
+    if lab.cluster_networks == DEFAULT_NETWORKS or not any(network.allows_clients for network in lab.cluster_networks):
+        return False
+    return not any(network.allows_clients for network in _working_networks(lab, failures))
+
+
+def _working_networks(lab: Lab, failures: Sequence[SingleFailure]) -> list[ClusterNetwork]:
+    lost = set(lab.failed_buses)
+    known = network_failures(lab)
+    for name in _targets(failures, FailureKind.NETWORK):
+        lost.update(known.get(name, ()))
+    return [network for network in lab.cluster_networks if network.bus not in lost]
 
 
 def pool_tolerance(lab: Lab) -> int:

@@ -14,12 +14,13 @@ from typing import Any, Final, TypeAlias
 
 from model.cluster.definition import FileWitnessKind
 from model.cluster.hardware import lacks_processors
+from model.cluster.networks import MAX_NETWORKS, NetworkRole, only_heartbeat_adapter, own_network
 from model.cluster.policy import Policy
 from model.cluster.properties import defaults, supports_sites
 from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.formats.counts import count
 from model.formats.wording import format_size, listed
-from model.lab.lab import Lab, LabNetwork, LabNode, NetworkRole
+from model.lab.lab import Lab, LabNode
 from model.storage.space import initial_space
 from model.values import replace
 
@@ -131,36 +132,35 @@ def _repair(problem: Problem) -> Iterator[Change]:
     if volumes := tuple(volume.name for volume in lab.volumes if volume.lun in lab.failed_luns):
         parts += volumes
         edits.append(LabEdit("[[volume]]", {"failed": None}, volumes))
-    if networks := tuple(network.name for network in lab.cluster_networks if network.failed):
+    if networks := tuple(network.name for network in lab.cluster_networks if network.bus in lab.failed_buses):
         parts += networks
         edits.append(LabEdit("[[cluster_network]]", {"failed": None}, networks))
     if not parts:
         return
 
     repaired = with_nodes(lab, nodes, lambda node: replace(node, failed=False, paused=False))
-    working = tuple(replace(network, failed=False) for network in lab.cluster_networks)
     yield Change(
         f"Bring {listed(parts)} back into service",
         "The cluster has already lost part of its redundancy.",
         Effort.REPAIR,
         (*cmdlets, *resumes),
         tuple(edits),
-        replace(repaired, witness_failed=False, failed_luns=(), cluster_networks=working),
+        replace(repaired, witness_failed=False, failed_luns=(), failed_buses=()),
     )
 
 
 def _second_network(problem: Problem) -> Iterator[Change]:
     lab = problem.lab
-    carrying = [network.name for network in lab.cluster_networks if network.role is not NetworkRole.NONE]
-    if len(carrying) == 1 and problem.involves(FailureKind.NETWORK):
-        added = LabNetwork(f"{carrying[0]} 2", NetworkRole.CLUSTER)
+    adapter = only_heartbeat_adapter(lab.cluster_networks)
+    if adapter is not None and len(lab.cluster_networks) < MAX_NETWORKS and problem.involves(FailureKind.NETWORK):
+        added = own_network(len(lab.cluster_networks), f"{adapter.name} 2", NetworkRole.CLUSTER)
         yield Change(
             "Add a second cluster network",
-            f"All heartbeats use {carrying[0]}. Connect the hosts through another switch as well.",
+            f"All heartbeats use {adapter.name}. Connect the hosts through another switch as well.",
             Effort.UPGRADE,
             (),
             (LabEdit("[[cluster_network]]", {"name": added.name, "role": "cluster"}),),
-            replace(lab, cluster_networks=(*lab.cluster_networks, added)),
+            replace(lab, cluster_networks=(*lab.cluster_networks, added), bus_ports=()),
         )
 
 

@@ -60,7 +60,7 @@ async def _computers(lab: LiveLab) -> dict[NodeId, Computer]:
             name=member.name,
             cluster="" if definition.bare else definition.name,
             domain=definition.domain,
-            address=identity.node_address(identity.CLIENT_BUS, member.node),
+            address=identity.node_address(definition.settings.client_bus, member.node),
             version=".".join(map(str, VERSIONS[definition.properties.profile])),
             running=member.state is ProcessState.RUNNING,
             drives=[drive.letter for drive in local_drives(declared, member.name)],

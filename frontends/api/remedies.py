@@ -5,6 +5,8 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from model.cluster.networks import BUS_LETTERS
+
 COMMANDS: Final = {
     "add cluster {}": "New-Cluster {}",
     "add disk {}": "Add-ClusterDisk",
@@ -51,7 +53,8 @@ COMMANDS: Final = {
     "set vm": "Set-VM",
     "start {} --clear-quarantine": "Start-ClusterNode {} -ClearQuarantine",
     "start {} --force-quorum": "Start-ClusterNode {} -ForceQuorum",
-    **{f"start {name}": f"Start-HvcProcess {name}" for name in ("san", "witness", "switch", "bus-A", "bus-B")},
+    **{f"start {name}": f"Start-HvcProcess {name}" for name in ("san", "witness", "switch")},
+    **{f"start bus-{bus}": f"Start-HvcProcess bus-{bus}" for bus in BUS_LETTERS},
     "start {}": "Start-ClusterNode {}",
     "status": "Get-ClusterNode",
     "storage format {}": "Clear-Disk {} -RemoveData",

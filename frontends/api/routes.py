@@ -24,7 +24,6 @@ from model.errors import Exit, Failure, find
 from model.formats.control_characters import escape_controls
 from model.history.facts import FactKind
 from model.history.recorded import RecordedFact
-from model.lab.lab import BUS_NAMES
 from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole
@@ -63,9 +62,9 @@ class OwnedResource(json_models.Resource):
 
 
 class Network(TypedDict):
-    """A heartbeat network."""
+    """A cluster network."""
 
-    name: Annotated[str, Doc("A or B.")]
+    name: Annotated[str, Doc("Its letter: A, B and so on.")]
     state: Annotated[str, Doc("Up, Partitioned, Down or Unavailable.")]
 
 
@@ -203,13 +202,13 @@ def _add_infrastructure_routes(api: APIRouter, monitor: LabMonitor) -> None:
 
     @api.get("/networks", tags=["read"])
     async def networks() -> list[Network]:
-        """List the heartbeat networks.
+        """List the cluster networks.
 
         Returns:
-            The networks A and B.
+            The networks, in the order of the lab file.
         """
         snapshot = await monitor.require_lab().observer.poll()
-        return [{"name": bus, "state": snapshot.network_state(bus).value} for bus in BUS_NAMES]
+        return [{"name": bus, "state": snapshot.network_state(bus).value} for bus in snapshot.definition.buses]
 
     @api.get("/why/{group}", tags=["read"])
     async def why(

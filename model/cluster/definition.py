@@ -16,6 +16,7 @@ from typing import Final
 from model.values import Value, replace
 
 from .guest_setup import GuestSetup
+from .networks import ClusterNetwork, buses_of
 from .policy import AffinityRule, GroupSet, Policy
 from .properties import Distance, Properties, Timing
 from .resources import ResourceDefinition, disk_name
@@ -427,6 +428,21 @@ class ClusterDefinition:
     def real_vms(self) -> frozenset[str]:
         """The names of the VMs that run a real operating system."""
         return frozenset(group.name for group in self.groups if group.vm.is_real)
+
+    @property
+    def cluster_networks(self) -> tuple[ClusterNetwork, ...]:
+        """The networks between the hosts, whatever their roles."""
+        return self.settings.networks
+
+    @property
+    def buses(self) -> tuple[str, ...]:
+        """The letters of the `cluster_networks`. Each has a broker."""
+        return buses_of(self.cluster_networks)
+
+    @property
+    def enabled_buses(self) -> tuple[str, ...]:
+        """The letters of the networks that carry heartbeats."""
+        return buses_of(network for network in self.cluster_networks if network.is_enabled)
 
     @property
     def networks(self) -> tuple[str, ...]:

@@ -4,7 +4,7 @@ A VM, volume or disk is identified by its name and its id. The objects of the la
 database gives each later one an id that it has never used. A GUID follows from both, so it stays the same through moves
 and renaming, and an object that is removed and created again gets a new one.
 
-The addresses are from the documentation ranges of RFC 5737: nothing listens on them.
+The addresses are from the documentation ranges of RFC 5737, and then from that of RFC 2544. Nothing listens on them.
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from collections.abc import Iterable, Iterator
 from typing import Final
 
 from .definition import ClusterDefinition, Role, VirtualDisk, VolumeDefinition
+from .networks import BUS_LETTERS
 from .vocabulary import LunId
 
 VOLUMES_ROOT: Final = "C:\\ClusterStorage"
@@ -27,9 +28,7 @@ ADMIN_SHARE_PATH: Final = re.compile(r"\\\\([\w.-]+)\\([A-Za-z])\$(\\.*)")
 """The groups are the host, its drive's letter, and the path on that drive."""
 GUID: Final = re.compile(r"[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}")
 SUBNET_MASK: Final = "255.255.255.0"
-CLIENT_BUS: Final = "A"
-"""The network that has the cluster's own address."""
-_PREFIXES: Final = {"A": "192.0.2", "B": "198.51.100"}
+_PREFIXES: Final = ("192.0.2", "198.51.100", "203.0.113")
 _FIRST_NODE: Final = 10
 _CLUSTER_HOST: Final = 200
 
@@ -45,19 +44,24 @@ def vm_guid(definition: ClusterDefinition, vm: Role) -> str:
     return vm.vm_id or guid(definition, "vm", vm.key)
 
 
+def _prefix(bus: str) -> str:
+    position = BUS_LETTERS.index(bus)
+    return _PREFIXES[position] if position < len(_PREFIXES) else f"198.18.{position}"
+
+
 def network_address(bus: str) -> str:
-    """Return the address of a heartbeat network."""
-    return f"{_PREFIXES[bus]}.0"
+    """Return the address of a cluster network."""
+    return f"{_prefix(bus)}.0"
 
 
 def node_address(bus: str, node: int) -> str:
-    """Return a node's address on a heartbeat network."""
-    return f"{_PREFIXES[bus]}.{_FIRST_NODE + node}"
+    """Return a node's address on a cluster network."""
+    return f"{_prefix(bus)}.{_FIRST_NODE + node}"
 
 
 def cluster_address(definition: ClusterDefinition) -> str:
     """Return the address of the Cluster IP Address resource."""
-    return definition.record.address or f"{_PREFIXES[CLIENT_BUS]}.{_CLUSTER_HOST}"
+    return definition.record.address or f"{_prefix(definition.settings.client_bus)}.{_CLUSTER_HOST}"
 
 
 def disk_path(definition: ClusterDefinition, lun: int) -> str:

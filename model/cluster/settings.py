@@ -1,4 +1,4 @@
-"""The settings that the cluster stores for scripts and operators, but that play no part in a failover.
+"""The settings that the cluster stores for scripts and operators. Only the networks play a part in a failover.
 
 Each is a field of its object, and ends with that object.
 """
@@ -6,11 +6,11 @@ Each is a field of its object, and ends with that object.
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import lru_cache
-from typing import Final, Literal, TypeAlias
+from typing import Final, TypeAlias
 
 from model.values import Value, replace
 
+from .networks import DEFAULT_NETWORKS, ClusterNetwork, NetworkOrder, by_adapter, order_of
 from .parameters import StoredParameter
 from .vocabulary import NO_NODE, NodeId
 
@@ -18,8 +18,6 @@ CORE_GROUP: Final = "Cluster Group"
 AVAILABLE_STORAGE: Final = "Available Storage"
 CLUSTER_NAME: Final = "Cluster Name"
 CLUSTER_ADDRESS: Final = "Cluster IP Address"
-NETWORK_PREFIX: Final = "Cluster Network "
-"""The initial name of a heartbeat network is this prefix followed by the bus letter."""
 
 Descriptions: TypeAlias = tuple[tuple[str, str], ...]
 """Sorted pairs of a name and a description that is not empty."""
@@ -62,40 +60,6 @@ class CoreGroup(Value):
         return NodeId(max(ranks, key=ranks.__getitem__).node) if ranks else NO_NODE
 
 
-class NetworkSettings(Value):
-    """A cluster network. `clients` is the role ClusterAndClient, and a `metric` of None is AutoMetric."""
-
-    bus: str
-    name: str
-    clients: bool
-    metric: int | None = None
-    description: str = ""
-
-    @property
-    def role(self) -> Literal["Cluster", "ClusterAndClient"]:
-        """The name of the network's role in Windows Server."""
-        return "ClusterAndClient" if self.clients else "Cluster"
-
-    @property
-    def effective_metric(self) -> int:
-        """The metric that was set, or else the automatic one. Windows prefers the lowest for cluster traffic."""
-        automatic = (70384 if self.clients else 30384) + ord(self.bus) - ord("A")
-        return automatic if self.metric is None else self.metric
-
-
-class NetworkOrder(Value):
-    """The cluster networks by their bus, most preferred first: for Raft and redirected I/O, and for live migration."""
-
-    cluster: tuple[str, ...] = ()
-    migration: tuple[str, ...] = ()
-
-
-@lru_cache
-def _order_by_metric(networks: tuple[NetworkSettings, ...]) -> NetworkOrder:
-    by_metric = [network.bus for network in sorted(networks, key=lambda network: network.effective_metric)]
-    return NetworkOrder(cluster=tuple(by_metric), migration=(*by_metric[1:], *by_metric[:1]))
-
-
 class NodeSettings(Value):
     """The settings of a member, which end with its eviction. Its interfaces are named by their bus."""
 
@@ -109,16 +73,16 @@ class ClusterSettings(Value):
 
     `share_path` is the path of the file share witness as the operator wrote it, or "". `witness_description` is that of
     a file share or cloud witness. `added_vm_networks` are the VM networks that operators have created.
+    `declared_networks` are the `networks` as the lab file has them. `roles_version` rises with every change of a role.
     """
 
     description: str = ""
     share_path: str = ""
     witness_description: str = ""
     core_groups: tuple[CoreGroup, ...] = (CoreGroup(AVAILABLE_STORAGE), CoreGroup(CORE_GROUP))
-    networks: tuple[NetworkSettings, ...] = (
-        NetworkSettings("A", f"{NETWORK_PREFIX}A", True),
-        NetworkSettings("B", f"{NETWORK_PREFIX}B", False),
-    )
+    networks: tuple[ClusterNetwork, ...] = DEFAULT_NETWORKS
+    declared_networks: tuple[ClusterNetwork, ...] = DEFAULT_NETWORKS
+    roles_version: int = 0
     nodes: tuple[NodeSettings, ...] = ()
     added_vm_networks: tuple[str, ...] = ()
     parameters: tuple[StoredParameter, ...] = ()
@@ -135,13 +99,30 @@ class ClusterSettings(Value):
         return next(group for group in self.core_groups if group.name == name)
 
     def network_order(self) -> NetworkOrder:
-        """Return the networks by metric. Live migration avoids the one that carries cluster traffic, if it can.
+        """Return the enabled networks in the order in which traffic takes them."""
+        return order_of(self.networks)
 
-        Source: Microsoft, "Designating a Preferred Network for Cluster Shared Volumes Communication" (ff182335).
-        """
-        return _order_by_metric(self.networks)
+    @property
+    def client_bus(self) -> str:
+        """The network that has the cluster's own address: the first for clients in the lab file, or else the first."""
+        return min(self.declared_networks, key=lambda network: not network.allows_clients).bus
 
-    def network(self, bus: str) -> NetworkSettings:
+    def interface_name(self, bus: str) -> str:
+        """Return the name of a host's interface to a network. On a shared adapter, that is a virtual adapter."""
+        network = next(network for network in self.declared_networks if network.bus == bus)
+        is_shared = len(by_adapter(self.declared_networks)[network.adapter]) > 1
+        return f"vEthernet ({network.name})" if is_shared else network.adapter.name
+
+    def without_cluster(self) -> ClusterSettings:
+        """Return what the hosts keep when their cluster is removed: their networks and their switches."""
+        return ClusterSettings(
+            networks=self.declared_networks,
+            declared_networks=self.declared_networks,
+            roles_version=self.roles_version + (self.networks != self.declared_networks),
+            added_vm_networks=self.added_vm_networks,
+        )
+
+    def network(self, bus: str) -> ClusterNetwork:
         """Return the network of a bus."""
         return next(network for network in self.networks if network.bus == bus)
 
@@ -149,15 +130,15 @@ class ClusterSettings(Value):
         """Return the settings of a node."""
         return next((settings for settings in self.nodes if settings.node == node), NodeSettings(NodeId(node)))
 
-    def with_object(self, new: CoreGroup | NetworkSettings | NodeSettings) -> ClusterSettings:
+    def with_object(self, new: CoreGroup | ClusterNetwork | NodeSettings) -> ClusterSettings:
         """Return a copy with other settings for one core group, network or node."""
         match new:
             case CoreGroup():
                 return replace(self, core_groups=tuple(new if g.name == new.name else g for g in self.core_groups))
-            case NetworkSettings():
-                return replace(
-                    self, networks=tuple(new if network.bus == new.bus else network for network in self.networks)
-                )
+            case ClusterNetwork():
+                networks = tuple(new if network.bus == new.bus else network for network in self.networks)
+                has_new_role = new.role is not self.network(new.bus).role
+                return replace(self, networks=networks, roles_version=self.roles_version + has_new_role)
             case NodeSettings():
                 nodes = sorted({**{node.node: node for node in self.nodes}, new.node: new}.items())
                 return replace(

@@ -54,8 +54,6 @@ OWN_LUN_OVERHEAD: Final = OWN_LUN_ANCHOR + HEADER_BLOCKS + TRAILER_BLOCKS  # wha
 WITNESS_MAGIC: Final = b"HVWITN01"  # the start of a disk witness
 MAX_LUN_BLOCKS: Final = MAX_LUN_BYTES // BLOCK_BYTES
 
-BUS_NAMES: Final = ("A", "B")
-"""The heartbeat networks of every cluster."""
 
 US_PER_MS: Final = 1_000
 US_PER_S: Final = 1_000_000

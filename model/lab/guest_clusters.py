@@ -18,7 +18,7 @@ from model.formats.wording import format_size
 from model.storage.scsi import Transport
 from model.values import replace
 
-from .lab import BUS_NAMES, Lab, LabVm
+from .lab import Lab, LabVm
 from .schema import CLUSTER_KEYS, GUEST_MEMBER_KEYS, LAB_KEYS, NODE_KEYS
 from .storage import vm_noun
 
@@ -107,12 +107,12 @@ def combine_labs(hosts: Lab, guests: Sequence[Lab]) -> Lab:
         unscaled = min(LIMITS["pending_timeout_ms"][1], properties.pending_timeout_ms / properties.time_scale)
         properties = replace(properties, pending_timeout_ms=round(unscaled))
     vms = tuple(_with_class(vm, cluster_of[vm.name]) if vm.name in cluster_of else vm for vm in hosts.vms)
-    return replace(
-        hosts,
-        properties=properties,
-        vms=vms,
-        guests=tuple(replace(guest, bind=hosts.bind, secure=hosts.secure) for guest in guests),
+    # The guests' heartbeats go through the hosts' brokers.
+    beside = (
+        replace(guest, bind=hosts.bind, secure=hosts.secure, cluster_networks=hosts.cluster_networks)
+        for guest in guests
     )
+    return replace(hosts, properties=properties, vms=vms, guests=tuple(beside))
 
 
 def _with_class(vm: LabVm, name: str) -> LabVm:
@@ -123,7 +123,7 @@ def _with_class(vm: LabVm, name: str) -> LabVm:
 def _check_ports(top: Table, lab: Lab, users: dict[int, str]) -> None:
     """Report each of the lab's ports that is already taken in `users`, and add the remaining ports to `users`."""
     ports: list[tuple[KeyPath, int, str]] = [
-        *((("buses", "ports", at), port, f"bus {BUS_NAMES[at]}") for at, port in enumerate(lab.bus_ports)),
+        *((("buses", "ports", at), port, f"bus {bus}") for at, (bus, port) in enumerate(lab.buses.items())),
         *((("san", "ports", at), port, "the array") for at, port in enumerate(lab.san_ports)),
         (("san", "metrics_port"), lab.metrics_port, "the array's metrics"),
         (("witness", "port"), lab.witness_port, "the witness"),

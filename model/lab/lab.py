@@ -7,11 +7,9 @@ from __future__ import annotations
 
 import re
 from dataclasses import dataclass, field
-from enum import Enum
 from pathlib import Path
 from typing import Any, Final, Literal
 
-from model.cluster import vocabulary
 from model.cluster.definition import (
     DEFAULT_DOMAIN,
     ClusterDefinition,
@@ -23,6 +21,7 @@ from model.cluster.definition import (
     initiator_name,
 )
 from model.cluster.guest_setup import GuestSetup
+from model.cluster.networks import BUS_LETTERS, DEFAULT_NETWORKS, ClusterNetwork, buses_of
 from model.cluster.policy import AffinityRule, GroupSet
 from model.cluster.properties import Properties
 from model.cluster.resources import SERVICES
@@ -36,7 +35,6 @@ from .readiness import ReadinessProbe
 
 BusKind = Literal["auto", "mosquitto", "embedded"]
 BUS_KINDS: Final[tuple[BusKind, ...]] = ("auto", "mosquitto", "embedded")
-BUS_NAMES: Final = vocabulary.BUS_NAMES
 TIMINGS: Final = ("windows", "lab")
 LAB_TIME_SCALE: Final = 0.1
 TOPICS: Final = (
@@ -54,8 +52,9 @@ DEFAULT_RESERVE_MB: Final = 2048
 
 DNS_NAME: Final = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]{0,252}")
 UNC_PATH: Final = re.compile(r"\\\\[^\\\x00-\x1f]+\\[^\x00-\x1f]+")
-RESERVED_NODE_NAMES: Final = ("array", "san", "witness", "first-witness", "switch", "console", "bus-a", "bus-b")
+RESERVED_NODE_NAMES: Final = ("array", "san", "witness", "first-witness", "switch", "console")
 """Names that nodes cannot have, because the lab's other processes use them for records, logs and data directories."""
+BROKER_NAMES: Final = tuple(f"bus-{bus.lower()}" for bus in BUS_LETTERS)
 
 
 def default_reserve_mb(memory_mb: int) -> int:
@@ -180,23 +179,6 @@ class LabVm:
         return max(self.role.vm.memory_mb, self.startup_memory_mb)
 
 
-class NetworkRole(Enum):
-    """What a cluster network carries. The values are those of `Get-ClusterNetwork`."""
-
-    NONE = 0
-    CLUSTER = 1
-    CLUSTER_AND_CLIENT = 3
-
-
-@dataclass(frozen=True, slots=True)
-class LabNetwork:
-    """A network of the real cluster."""
-
-    name: str
-    role: NetworkRole = NetworkRole.CLUSTER_AND_CLIENT
-    failed: bool = False
-
-
 @dataclass(frozen=True, slots=True)
 class LabPool:
     """A Storage Spaces Direct pool. `redundancy` is the number of hosts that it can lose, or None if unknown."""
@@ -227,7 +209,9 @@ class Lab:
     sets: tuple[GroupSet, ...] = ()
     preferred_site: str = ""
     bus_kind: BusKind = "auto"
-    bus_ports: tuple[int, ...] = (0, 0)
+    bus_ports: tuple[int, ...] = ()
+    """A port for each of the `cluster_networks`, or none."""
+    cluster_networks: tuple[ClusterNetwork, ...] = DEFAULT_NETWORKS
     san_ports: tuple[int, ...] = (0,)
     metrics_port: int = 0
     """The port of the array's Prometheus metrics; 0 disables them."""
@@ -267,7 +251,7 @@ class Lab:
     witness_server: str = ""
     """The VM, role or host of this cluster that serves the file share witness, or ""."""
     failed_luns: tuple[LunId, ...] = ()
-    cluster_networks: tuple[LabNetwork, ...] = ()
+    failed_buses: tuple[str, ...] = ()
     pool: LabPool | None = None
     assumptions: tuple[Assumption, ...] = ()
     unknowns: tuple[Assumption, ...] = ()
@@ -277,6 +261,12 @@ class Lab:
         """The kind of witness that the lab runs as a process, if any."""
         elsewhere = self.witness_account is not None or self.witness_directory is not None
         return None if elsewhere else self.file_witness
+
+    @property
+    def buses(self) -> dict[str, int]:
+        """The port of each network's broker, by the network's letter."""
+        ports = self.bus_ports or (0,) * len(self.cluster_networks)
+        return dict(zip(buses_of(self.cluster_networks), ports, strict=True))
 
     @property
     def paths(self) -> tuple[PathName, ...]:
@@ -372,19 +362,20 @@ class Lab:
             witness_site=self.witness_site,
             array_sites=self.array_sites,
             domain=self.domain,
-            settings=ClusterSettings(share_path=self.witness_path),
+            settings=ClusterSettings(
+                share_path=self.witness_path, networks=self.cluster_networks, declared_networks=self.cluster_networks
+            ),
             record=ClusterRecord(exists=not self.bare),
             witness_server=self.witness_server,
             omitted_keys=self._omitted_keys(),
         )
 
     def _omitted_keys(self) -> tuple[str, ...]:
-        failed = self.witness_failed or self.failed_luns or any(node.failed for node in self.nodes)
+        failed = self.witness_failed or self.failed_luns or self.failed_buses or any(node.failed for node in self.nodes)
         used = {
             "`failed`": failed,
             "`paused`": any(node.paused for node in self.nodes),
             "`startup_memory`": any(vm.startup_memory_mb for vm in self.vms),
-            "[[cluster_network]]": self.cluster_networks,
             "[pool]": self.pool,
             "[[assumption]]": any(not assumption.confirmed for assumption in self.assumptions),
             "[[unknown]]": self.unknowns,

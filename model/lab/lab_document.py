@@ -28,6 +28,7 @@ from model.vms.guest_network import FloatingAddress
 
 from .guest_keys import written_guest_keys
 from .lab import MIN_LUN_BYTES, Lab, LabLun, LabNode, LabVm
+from .networks import network_tables
 from .real_cluster import cluster_tables
 from .schema import VHD_NAME
 from .short_form import LARGE_LUN_BYTES, Document
@@ -104,7 +105,8 @@ def document_of(lab: Lab) -> Document:
         table["role"] = table.pop("vm")
         table["node"] = [node | vms.pop(node["name"]) for node in table["node"]]
         document["guest_cluster"].append(_without_empty(table.pop("cluster") | table))
-    return _without_empty(document | {"vm": list(vms.values()), "windows": lab.windows}) | cluster_tables(lab)
+    document = _without_empty(document | {"vm": list(vms.values()), "windows": lab.windows})
+    return document | network_tables(lab) | cluster_tables(lab)
 
 
 def _cluster(lab: Lab) -> Document:

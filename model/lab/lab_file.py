@@ -20,7 +20,8 @@ from model.values import replace
 
 from . import groups, guest_clusters, sites, storage
 from .guest_network import read_guest_network
-from .lab import BUS_NAMES, LAB_TIME_SCALE, RESERVED_NODE_NAMES, Lab, LabNode, default_reserve_mb
+from .lab import BROKER_NAMES, LAB_TIME_SCALE, RESERVED_NODE_NAMES, Lab, LabNode, default_reserve_mb
+from .networks import read_networks
 from .real_cluster import read_real_cluster
 from .schema import LAB_KEYS
 from .vm_disks import VmDiskReader
@@ -116,6 +117,7 @@ def _read_cluster(top: Table, *, in_scenario: bool) -> Lab:
     rules, sets = read_rules_and_sets(top, [*(vm.name for vm in vms), *(role.name for role in roles)])
     san_ports = _read_san_ports(san, 0 if in_scenario else 1)
     storage.check_transports(top, nodes, len(san_ports), roles)
+    networks = read_networks(top)
     lab = Lab(
         name=cluster.get("name"),
         nodes=tuple(sorted(nodes, key=lambda node: node.id)),
@@ -128,7 +130,8 @@ def _read_cluster(top: Table, *, in_scenario: bool) -> Lab:
         domain=cluster.get("domain"),
         preferred_site=cluster.get("preferred_site"),
         bus_kind=top.table("buses").get("kind"),
-        bus_ports=_read_bus_ports(top.table("buses")),
+        bus_ports=_read_bus_ports(top.table("buses"), len(networks)),
+        cluster_networks=networks,
         san_ports=san_ports,
         metrics_port=san.get("metrics_port") or 0,
         aptpl=san.get("aptpl"),
@@ -167,8 +170,8 @@ def _read_nodes(top: Table) -> list[LabNode]:
     nodes: list[LabNode] = []
     for table, number in zip(tables, ids, strict=True):
         name = table.get("name")
-        if name.lower() in RESERVED_NODE_NAMES:
-            remedy = f"choose a name other than {', '.join(RESERVED_NODE_NAMES)}"
+        if name.lower() in (*RESERVED_NODE_NAMES, *BROKER_NAMES):
+            remedy = f"choose a name other than {', '.join(RESERVED_NODE_NAMES)}, bus-a, bus-b and so on"
             table.error("name", f"{name!r} is reserved for another process of the lab", remedy)
         if name.isdecimal():
             table.error("name", f"{name!r} would be mistaken for a node id", "add a letter")
@@ -213,12 +216,13 @@ def _check_node_references(top: Table, properties: Properties, nodes: list[LabNo
         table.error(key, f"there is no node {tie_breaker}", remedy)
 
 
-def _read_bus_ports(buses: Table) -> tuple[int, ...]:
+def _read_bus_ports(buses: Table, networks: int) -> tuple[int, ...]:
     ports = buses.get("ports")
-    if ports is not None and len(ports) != len(BUS_NAMES):
-        buses.error("ports", f"{len(ports)} ports for {len(BUS_NAMES)} buses", "list two; 0 picks a free port")
+    if ports is not None and len(ports) != networks:
+        text = f"{count(len(ports), 'port')} for {count(networks, 'cluster network')}"
+        buses.error("ports", text, "list one port per network; 0 picks a free port")
         ports = None
-    return ports or (0,) * len(BUS_NAMES)
+    return ports or ()
 
 
 def _read_san_ports(san: Table, min_paths: int) -> tuple[int, ...]:

@@ -7,14 +7,13 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from model.cluster.networks import DEFAULT_NETWORKS
 from model.formats.suggestions import suggest
-from model.formats.toml_groups import to_toml
 from model.formats.toml_reader import Table
 from model.values import replace
 
-from .lab import Assumption, Lab, LabNetwork, LabNode, LabPool, LabVm, NetworkRole
+from .lab import Assumption, Lab, LabNode, LabPool, LabVm
 from .short_form import Document
-from .storage import check_unique
 
 
 def read_real_cluster(top: Table, lab: Lab) -> Lab:
@@ -24,6 +23,7 @@ def read_real_cluster(top: Table, lab: Lab) -> Lab:
     if witness.get("failed") and lab.witness_lun is None and lab.file_witness is None:
         witness.error("failed", "the cluster has no witness", "set kind or lun, or remove failed")
     server = _read_witness_server(witness, lab)
+    networks = zip(lab.buses, top.tables("cluster_network"), strict=False)
     return replace(
         lab,
         nodes=tuple(_read_node(nodes[node.name], node) for node in lab.nodes),
@@ -32,7 +32,7 @@ def read_real_cluster(top: Table, lab: Lab) -> Lab:
         witness_server=server,
         witness_site=lab.witness_site or _site_of(server, lab),
         failed_luns=tuple(table.get("lun") for table in top.tables("volume") if table.get("failed")),
-        cluster_networks=_read_networks(top),
+        failed_buses=tuple(bus for bus, table in networks if table.get("failed")),
         pool=_read_pool(top),
         assumptions=tuple(_read_assumption(table, table.get("confirmed")) for table in top.tables("assumption")),
         unknowns=tuple(_read_assumption(table, False) for table in top.tables("unknown")),
@@ -70,15 +70,6 @@ def _site_of(name: str, lab: Lab) -> str:
     return next((node.site for node in lab.nodes if node.name == name or node.id == owners.get(name)), "")
 
 
-def _read_networks(top: Table) -> tuple[LabNetwork, ...]:
-    tables = top.tables("cluster_network")
-    check_unique(tables, "name", "network name")
-    networks = tuple(LabNetwork(table.get("name"), table.get("role"), table.get("failed")) for table in tables)
-    if networks and all(network.role is NetworkRole.NONE for network in networks):
-        tables[0].error("role", "no network carries heartbeats", 'give one the role "cluster" or "cluster-and-client"')
-    return networks
-
-
 def _read_pool(top: Table) -> LabPool | None:
     if "pool" not in top:
         return None
@@ -97,12 +88,7 @@ def cluster_tables(lab: Lab) -> Document:
     def stated(assumption: Assumption) -> Document:
         return {"text": assumption.text, "affects": list(assumption.affects)}
 
-    networks = [
-        {"name": network.name, "role": to_toml(network.role), "failed": network.failed}
-        for network in lab.cluster_networks
-    ]
     tables: Document = {
-        "cluster_network": networks,
         "assumption": [stated(assumption) | {"confirmed": assumption.confirmed} for assumption in lab.assumptions],
         "unknown": [stated(unknown) for unknown in lab.unknowns],
     }
@@ -120,12 +106,12 @@ def not_emulated(lab: Lab) -> list[str]:
 def _ignored(lab: Lab) -> Iterator[str]:
     parts = [node.name for node in lab.nodes if node.failed or node.paused]
     parts += [volume.name for volume in lab.volumes if volume.lun in lab.failed_luns]
-    parts += [network.name for network in lab.cluster_networks if network.failed]
+    parts += [network.name for network in lab.cluster_networks if network.bus in lab.failed_buses]
     parts += ["the witness"] * lab.witness_failed
     if parts:
         yield f"`failed` and `paused`; the lab starts with these in working order: {', '.join(parts)}"
-    if lab.cluster_networks:
-        yield "[[cluster_network]]; the lab has two heartbeat networks, A and B"
+    if lab.file_witness is not None and lab.cluster_networks != DEFAULT_NETWORKS:
+        yield "the witness behind the client networks; the lab's hosts reach it whichever networks fail"
     if any(vm.startup_memory_mb for vm in lab.vms):
         yield "`startup_memory_mb`; each VM starts with its `memory_mb`"
     if lab.witness_server:

@@ -12,6 +12,7 @@ from typing import Any, Final
 from model.cluster.definition import DEFAULT_DOMAIN, MAX_GUEST_PORTS, MAX_VMS, FileWitnessKind
 from model.cluster.guest_setup import ADAPTER_MODELS, DISK_BUSES, VIRTIO
 from model.cluster.hardware import VENDORS
+from model.cluster.networks import MAX_CABLES, MAX_METRIC, MAX_NETWORKS, NetworkRole
 from model.cluster.vocabulary import MAX_LUNS, MAX_NODES
 from model.formats.json_schema import json_schema
 from model.formats.sizes import SIZE
@@ -41,7 +42,6 @@ from .lab import (
     TIMINGS,
     TOPICS,
     UNC_PATH,
-    NetworkRole,
 )
 from .names import COMPUTER, OBJECT
 from .readiness import READINESS_KEYS
@@ -427,7 +427,7 @@ _BUS_KEYS: Final[Schema] = {
     "ports": Key(
         int,
         None,
-        "The two TCP ports, one for each network; 0 picks a free port.",
+        "One TCP port for each cluster network; 0 picks a free port.",
         _PORTS,
         many=True,
         default_text="free ports",
@@ -492,17 +492,45 @@ _NETWORK_KEYS: Final[Schema] = {
     "secure": Key(bool, False, "Gives each process a certificate and uses mutual TLS, as `hvc up --secure` does."),
 }
 _CLUSTER_NETWORK_KEYS: Final[Schema] = {
-    "name": replace(_GROUP_NAME, description="The network's name, which must be unique."),
+    "name": Key(str, "", "The network's name, which must be unique.", pattern=NOT_BLANK, required=True),
     "role": Key(
         str,
         NetworkRole.CLUSTER_AND_CLIENT,
         (
-            "As in `Get-ClusterNetwork`. Every role except `none` carries heartbeats. A file share or cloud witness is "
-            "reached through the `cluster-and-client` networks."
+            "As in `Get-ClusterNetwork`. Every role except `none` carries heartbeats. `hvc assess` assumes that a file "
+            "share or cloud witness is reached through the `cluster-and-client` networks."
         ),
         choices=enum_choices(NetworkRole),
     ),
-    "failed": Key(bool, False, "The network is already down."),
+    "metric": Key(
+        int,
+        None,
+        "Cluster traffic and redirected I/O take the working network with the lowest metric.",
+        (0, MAX_METRIC),
+        default_text="by role and speed",
+    ),
+    "adapter": Key(str, "", "The `[[adapter]]` that it lies on.", default_text="one of its own"),
+    "live_migration": Key(bool, True, "Whether live migration may use it."),
+    "migration_rank": Key(
+        int,
+        0,
+        "Its place among the networks for live migration, from 1. Those with 0 follow, with the lowest metric last.",
+        (0, MAX_NETWORKS),
+    ),
+    "migration_limit": Key(
+        str, "", 'The most that a host\'s live migrations send on it, such as "500Mbit".', default_text="no limit"
+    ),
+    "failed": _assessed(bool, False, "The network is already down."),
+}
+_ADAPTER_KEYS: Final[Schema] = {
+    "name": Key(str, "", "The adapter's name, which must be unique.", pattern=NOT_BLANK, required=True),
+    "speed": Key(
+        str,
+        "",
+        'The speed of each cable, such as "10Gbit". The live migrations that a host sends share it.',
+        default_text="not limited",
+    ),
+    "cables": Key(int, 1, "More than one makes it a team, which no single failure takes down.", (1, MAX_CABLES)),
 }
 _POOL_KEYS: Final[Schema] = {
     "redundancy": Key(
@@ -608,12 +636,22 @@ LAB_KEYS: Final[Schema] = {
     "pool": _assessed(
         dict, None, "If present, the volumes are in a Storage Spaces Direct pool on the hosts.", keys=_POOL_KEYS
     ),
-    "cluster_network": _assessed(
+    "cluster_network": Key(
         dict,
         (),
-        "A network of the real cluster. Without any, two independent heartbeat networks are assumed.",
+        (
+            "A network between the hosts. Each has a broker, and a letter by its position: A, B and so on. Without "
+            "any, the lab has A for the cluster and its clients, and B for the cluster alone."
+        ),
         many=True,
         keys=_CLUSTER_NETWORK_KEYS,
+    ),
+    "adapter": Key(
+        dict,
+        (),
+        "A network adapter that every host has. The cluster networks on it fail together and share its speed.",
+        many=True,
+        keys=_ADAPTER_KEYS,
     ),
     "assumption": _assessed(
         dict,
@@ -629,7 +667,7 @@ LAB_KEYS: Final[Schema] = {
         many=True,
         keys=_UNKNOWN_KEYS,
     ),
-    "buses": Key(dict, None, "The two heartbeat networks, A and B.", keys=_BUS_KEYS),
+    "buses": Key(dict, None, "The brokers of the cluster networks.", keys=_BUS_KEYS),
     "san": Key(
         dict, None, "The SAN array. This table may also be written as `[array]`.", keys=_SAN_KEYS, aliases=("array",)
     ),

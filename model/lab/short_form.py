@@ -31,7 +31,7 @@ SPARE_BYTES: Final = 64 << 20
 
 _CLUSTER: Final = ("profile", "preferred_site")
 _SAN: Final = ("paths", "aptpl")
-_AS_WRITTEN: Final = ("properties", "affinity", "set")
+_AS_WRITTEN: Final = ("properties", "affinity", "set", "cluster_network", "adapter")
 _DOMAINS: Final = {"sites": "site", "racks": "rack", "chassis": "chassis"}
 _CAPACITY: Final = {"node_memory_mb": "memory_mb", "node_processors": "processors"}
 SHORT_KEYS: Final[Schema] = {

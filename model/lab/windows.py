@@ -76,7 +76,6 @@ WINDOWS_KEYS: Final[Schema] = {
         many=True,
         default_text="none",
     ),
-    "link_speed_gbps": Key(int, 10, "The speed that network adapters report. It limits nothing.", (1, 1600)),
     "processor_mhz": Key(int, 2000, "The speed that processors report. It limits nothing.", (1, 100_000)),
     "drive": _entries(
         "A further local drive of the hosts. Each host has its own files on it.",

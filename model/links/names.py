@@ -6,7 +6,8 @@ from collections.abc import Iterable
 from typing import Final
 
 from model.cluster.definition import DEFAULT_LINK, ClusterDefinition
-from model.cluster.vocabulary import BUS_NAMES, NodeId
+from model.cluster.networks import buses_of, by_adapter
+from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure, find, not_emulated
 from model.formats.suggestions import suggest
 from model.formats.wording import listed
@@ -14,13 +15,15 @@ from model.formats.wording import listed
 from .table import WITNESS_END, LinkKind, LinkRule
 from .units import describe_impairment
 
+_ADAPTER: Final = "adapter"
 _KINDS: Final = {kind.value: kind for kind in LinkKind} | {
     "buses": LinkKind.BUS,
+    _ADAPTER: LinkKind.BUS,
     "routes": LinkKind.ROUTE,
     "peer": LinkKind.PEERS,
     "san": LinkKind.ARRAY,
 }
-_SPELLINGS: Final = "bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness"
+_SPELLINGS: Final = "bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness"
 
 
 def node_named(cluster: ClusterDefinition, name: str) -> NodeId:
@@ -31,11 +34,19 @@ def node_named(cluster: ClusterDefinition, name: str) -> NodeId:
     return ids[find("node", name, ids)]
 
 
+def bus_named(cluster: ClusterDefinition, name: str) -> str:
+    """Return the letter of the cluster network with this letter or name (in any case). Raises Failure NOT_FOUND."""
+    if name.upper() in cluster.buses:
+        return name.upper()
+    buses = {bus: bus for bus in cluster.buses} | {network.name: network.bus for network in cluster.cluster_networks}
+    return buses[find("bus", name, buses)]
+
+
 def all_ends(cluster: ClusterDefinition, node: NodeId, kind: LinkKind) -> tuple[str, ...]:
     """Return the far ends of a node's links of one kind."""
     match kind:
         case LinkKind.BUS:
-            return tuple(BUS_NAMES)
+            return cluster.buses
         case LinkKind.ROUTE | LinkKind.PEERS:
             return tuple(str(peer.id) for peer in cluster.nodes if peer.id != node)
         case LinkKind.ARRAY:
@@ -56,7 +67,12 @@ def parse_link(cluster: ClusterDefinition, node: NodeId, text: str) -> LinkRule:
     ends = all_ends(cluster, node, kind)
     if not name:
         return LinkRule(node, kind, ends)
-    if kind.ends_at_peer:
+    if prefix.lower() == _ADAPTER:
+        adapters = {adapter.name: networks for adapter, networks in by_adapter(cluster.cluster_networks).items()}
+        return LinkRule(node, kind, buses_of(adapters[find(_ADAPTER, name, adapters)]))
+    if kind is LinkKind.BUS:
+        name = bus_named(cluster, name)
+    elif kind.ends_at_peer:
         name = str(node_named(cluster, name))
     elif kind is LinkKind.NETWORK:
         name = find("network", name, sorted({*cluster.networks, DEFAULT_LINK}))

@@ -57,6 +57,12 @@ def read_bytes_per_s(text: str) -> int:
     return round(_read("rate", text.removesuffix("/s"), _RATES, (125, 100 * _BITS["Gbit"]), expected))
 
 
+def format_rate(bytes_per_s: int) -> str:
+    """Return a bandwidth as `read_bytes_per_s` reads it, or "" for 0."""
+    unit = next((unit for unit in reversed(_BITS) if _BITS[unit] <= bytes_per_s), "")
+    return unit and f"{bytes_per_s / _BITS[unit]:.12g}{unit}"
+
+
 def _time(us: int) -> str:
     return f"{us / US_PER_MS:g} ms" if us < US_PER_S else f"{us / US_PER_S:g} s"
 

@@ -1,14 +1,13 @@
-"""Operations on the settings that play no part in a failover: descriptions, networks and stored parameters."""
+"""Operations on the settings of a cluster: descriptions, networks and stored parameters."""
 
 from __future__ import annotations
 
-from typing import Annotated, Final
+from typing import Annotated
 
+from model.cluster.networks import MAX_METRIC, MAX_NETWORKS, RoleName
 from model.cluster.parameters import DISK_PARAMETER, PARAMETERS, ParameterName
 
 from .definition import Operation, Ref, Spec, usage
-
-MAX_METRIC: Final = 0xFFFFFFFF
 
 
 class SetDescription(Operation):
@@ -43,22 +42,25 @@ class SetDescription(Operation):
 
 
 class SetNetwork(Operation):
-    """Change the name, role or metric of a cluster network.
+    """Change the name, role or metric of a cluster network, or its use for live migration.
 
-    The Cluster IP Address fails while its network does not allow clients. Heartbeats always use both networks.
-    Cluster traffic takes the one with the lower metric, and live migration the other.
+    Heartbeats take every network whose role is not `none`, and cluster traffic the one with the lowest metric. Live
+    migration takes the networks by rank, and then by metric with the lowest last. The Cluster IP Address fails while
+    its network does not allow clients.
 
     Raises:
         NOT_FOUND: The lab has no such network.
-        REFUSED: The other network has that name, or the cluster has no quorum.
+        REFUSED: Another network has that name, no network would carry heartbeats, or the cluster has no quorum.
         USAGE: No setting was given, or a value is invalid.
     """
 
     name: Annotated[str, Ref.CLUSTER_NETWORK, "The network's current name (case-insensitive)."]
     new_name: Annotated[str | None, Ref.NEW, "Its new name."] = None
-    clients: Annotated[bool | None, "Whether it allows clients: the role ClusterAndClient instead of Cluster."] = None
+    role: Annotated[RoleName | None, "What it carries."] = None
     metric: Annotated[int | None, "Its metric. Setting it turns `auto_metric` off."] = None
-    auto_metric: Annotated[bool | None, "Whether the metric follows from the role."] = None
+    auto_metric: Annotated[bool | None, "Whether the metric follows from the role and the speed."] = None
+    live_migration: Annotated[bool | None, "Whether live migration may use it."] = None
+    migration_rank: Annotated[int | None, "Its place among the networks for live migration, from 1; 0 for none."] = None
 
     SPEC = Spec("cluster", "set network", {"name": "Cluster Network B", "metric": 900})
 
@@ -69,6 +71,8 @@ class SetNetwork(Operation):
             raise usage(f"a network cannot be named {self.new_name!r}", "use printable characters")
         if self.metric is not None and not 0 <= self.metric <= MAX_METRIC:
             raise usage(f"{self.metric} is not a valid metric", f"use 0 to {MAX_METRIC}")
+        if self.migration_rank is not None and not 0 <= self.migration_rank <= MAX_NETWORKS:
+            raise usage(f"{self.migration_rank} is not a valid rank", f"use 0 to {MAX_NETWORKS}")
 
 
 class SetParameter(Operation):

@@ -37,12 +37,12 @@ StartOption: TypeAlias = Literal["normal", "rejoin-empty", "force-quorum", "prev
 
 _Way: TypeAlias = Annotated[Direction, Cli("--way"), "`out` drops what a node sends, and `in` drops what it receives."]
 _Process: TypeAlias = Annotated[
-    str, Ref.PROCESS, "A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive)."
+    str, Ref.PROCESS, "A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive)."
 ]
 _ProcessOrDomain: TypeAlias = Annotated[
     str,
     Ref.PROCESS_OR_DOMAIN,
-    "A node's name or id, san, witness, bus-A, bus-B, switch, site:NAME or rack:NAME (case-insensitive).",
+    "A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME (case-insensitive).",
 ]
 _NodeOrDomain: TypeAlias = Annotated[
     str, Ref.NODE_OR_DOMAIN, "A node's name or id, site:NAME or rack:NAME (case-insensitive)."
@@ -51,7 +51,8 @@ _Links: TypeAlias = Annotated[
     tuple[str, ...],
     Ref.LINK,
     Cli(metavar="[LINK...]"),
-    "A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's site:NAME.",
+    "A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; "
+    "a site's site:NAME.",
 ]
 _Path: TypeAlias = Annotated[str, Ref.PATH, "One path to the array. Default: all paths."]
 _Effect: TypeAlias = Annotated[
@@ -68,7 +69,7 @@ class StepTarget(Enum):
     DOMAIN = "A site or rack."
     VM = "A VM."
     RESOURCE = "A resource of a role."
-    BUS = "A heartbeat network: A or B."
+    BUS = "The letter of a cluster network."
 
 
 FAULTS: Final[dict[str, type[Fault]]] = {}
@@ -432,8 +433,9 @@ class SlowTurnOff(TargetedFault):
 class CutLinks(TargetedFault):
     """Cut a node's links, or cut off a site or rack.
 
-    `bus` is the node's cable to each cluster network, and `route` is all traffic with other nodes. `peers` is that
-    traffic without the heartbeats, so the node stays a member that no other can call.
+    `bus` is the node's interface to a cluster network, by letter or name. `adapter` is all networks on one adapter,
+    and `route` is all traffic with other nodes. `peers` is that traffic without the heartbeats, so the node stays a
+    member that no other can call.
 
     A site or rack is cut off from everything else, unless one other site is given as the link. If the links are
     already cut, the message begins with "nothing changed".
@@ -561,7 +563,7 @@ class CutBuses(TargetedFault):
     """Cut a node from the cluster networks."""
 
     direction: _Way = "both"
-    link: Annotated[str, Ref.BUS, "One cluster network: A or B. Default: both."] = ""
+    link: Annotated[str, Ref.BUS, "The letter of one cluster network. Default: all."] = ""
 
     NAME = "cut-buses"
 
@@ -634,7 +636,7 @@ class PartitionNodes(Fault):
 class BusFault(TargetedFault):
     """A fault of a cluster network's broker."""
 
-    target: Annotated[str, Ref.BUS, "A or B."]
+    target: Annotated[str, Ref.BUS, "The letter of the network."]
 
     TARGET = StepTarget.BUS
 

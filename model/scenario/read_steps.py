@@ -45,7 +45,6 @@ from .link_changes import require_links, selected_links
 from .scenario import ANY_REPLY, MIGRATIONS, NO_WITNESS, OK, Expectation, ScenarioStep
 
 MAX_STEPS: Final = 10_000
-BUSES: Final = ("A", "B")
 _SECONDS: Final = (0, 1e7)
 _KINDS: Final = {name.replace("_", gap): kind for gap in "_- " for name, kind in KINDS.items()}
 _REQUEST_KEYS: Final = ("via", "retry", "reply")
@@ -386,7 +385,8 @@ def _read_field(step: Table, kind: type[Fault], field: Field, names: LabNames) -
         return _read_target(step, kind.TARGET, names)
     if field.name == "side" and (field.required or "side" in step):
         return _read_side(step, names, len(names.nodes) - (kind is PartitionNodes))
-    links = {op.Ref.BUS: BUSES, op.Ref.NETWORK: names.definition.vm_links, op.Ref.PATH: names.definition.paths}
+    cluster = names.definition
+    links = {op.Ref.BUS: cluster.buses, op.Ref.NETWORK: cluster.vm_links, op.Ref.PATH: cluster.paths}
     if field.ref in links:
         return step.get(field.name, choices=links[field.ref])
     value = step.values.get(field.name)
@@ -422,7 +422,7 @@ def _read_domain_fault(step: Table, kind: type[Fault], definition: ClusterDefini
 
 def _read_target(step: Table, expected: StepTarget, names: LabNames) -> str:
     choices = {
-        StepTarget.BUS: BUSES,
+        StepTarget.BUS: names.definition.buses,
         StepTarget.VM: names.vms,
         StepTarget.RESOURCE: names.of_ref(op.Ref.RESOURCE),
         StepTarget.NAMED_NODE: names.nodes,

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
-from model.cluster.vocabulary import BUS_NAMES, NodeId, ServiceState
+from model.cluster.vocabulary import NodeId, ServiceState
 from model.formats.wording import name_list
 
 from .cluster_view import ClusterView
@@ -32,7 +32,8 @@ def lost_links(cluster: ClusterView, stopped: Collection[str]) -> list[Redundanc
         view = cluster.replies.get(node.id)
         if node.active and view is not None and view.service is ServiceState.UP:
             views[node.id] = view
-    found = list(_lost_networks(cluster, views, [bus for bus in BUS_NAMES if f"bus-{bus}" not in stopped]))
+    buses = [bus for bus in cluster.definition.enabled_buses if f"bus-{bus}" not in stopped]
+    found = list(_lost_networks(cluster, views, buses))
     if "san" not in stopped:
         found += _lost_paths(cluster, views)
     return found
@@ -78,17 +79,18 @@ def _lost_networks(cluster: ClusterView, views: Mapping[NodeId, View], buses: li
         return
     lost: dict[NodeId, list[str]] = {node: [] for node in views}
     for bus in buses:
+        title = cluster.definition.settings.network(bus).short_title
         heard = {node: _heard_on(bus, view) & views.keys() for node, view in views.items()}
         senders = set[NodeId]().union(*heard.values())
         if not senders:
-            yield RedundancyLoss(f"bus-{bus}", f"no node receives heartbeats on network {bus}")
+            yield RedundancyLoss(f"bus-{bus}", f"no node receives heartbeats on network {title}")
             continue
         leader = cluster.best.leader
         if heard.get(leader):  # in a large cluster, only the leader receives every heartbeat
             senders &= {leader, *heard[leader]}
         for node in views:
             if not heard[node] or node not in senders:
-                lost[node].append(bus)
+                lost[node].append(title)
     for node, networks in lost.items():
         if networks:
             name = cluster.node_name(node)

@@ -406,9 +406,10 @@ class NodeCore(Parts):
         state = self.state
         self.out.timer(TICK, now + self.timing.delay)
         self.beats.count_misses(now)
-        self.beats.check_routes(now, self.replica.database.settings.network_order())
+        self.beats.check_routes(now, self.definition.settings)
         if self.replica.applied == state.commit:
-            # A node that restarts without quorum knows only its snapshot, which must tell whether it is in a cluster.
+            # A node that restarts without quorum knows only its snapshot, which must tell whether it is in a cluster,
+            # and on which networks.
             is_outdated = self.replica.record_changed_at > state.log.snapshot_index
             entries = 0 if is_outdated else self.definition.properties.snapshot_entries
             self.replication.compact(self.replica.database.encode, entries)

@@ -19,7 +19,8 @@ from google.protobuf.message import DecodeError
 
 from hvcluster.v1 import consensus_pb2, heartbeat_pb2
 from model.cluster.definition import WitnessResource
-from model.cluster.vocabulary import BUS_NAMES, MAX_NODES, NO_NODE, Incarnation, NodeId, ResourceState, StoreId
+from model.cluster.networks import MAX_NETWORKS
+from model.cluster.vocabulary import MAX_NODES, NO_NODE, Incarnation, NodeId, ResourceState, StoreId
 from model.errors import Failure
 from model.formats import canonical_json
 from node.core.interface import messages as m
@@ -154,6 +155,7 @@ def heartbeat_to_proto(cluster_id: str, beat: m.Heartbeat) -> heartbeat_pb2.Hear
         storage_age_us=beat.storage_age_us,
     )
     proto.unlinked.extend(beat.unlinked)
+    proto.roles_version = beat.roles_version
     for unheard in beat.unheard:
         proto.unheard.add(network=unheard.network, nodes=unheard.nodes)
     add = proto.hears.add
@@ -237,11 +239,12 @@ def heartbeat_from_proto(proto: heartbeat_pb2.Heartbeat, node: NodeId) -> m.Hear
         proto.redirected,
         min(proto.storage_age_us, MAX_NUMBER),
         _unheard(proto) if proto.unheard else (),
+        min(proto.roles_version, MAX_NUMBER),
     )
 
 
 def _unheard(proto: heartbeat_pb2.Heartbeat) -> tuple[m.Unheard, ...]:
-    if len(proto.unheard) > len(BUS_NAMES) or any(len(unheard.nodes) > MAX_NODES for unheard in proto.unheard):
+    if len(proto.unheard) > MAX_NETWORKS or any(len(unheard.nodes) > MAX_NODES for unheard in proto.unheard):
         raise Rejected(IgnoreReason.OUT_OF_RANGE, "the heartbeat lists too many silent routes", f"node {proto.node}")
     return tuple(m.Unheard(unheard.network, tuple(map(NodeId, unheard.nodes))) for unheard in proto.unheard)
 

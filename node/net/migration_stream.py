@@ -18,6 +18,7 @@ import grpc.aio
 from hvcluster.v1 import consensus_pb2, consensus_pb2_grpc
 from model.cluster.vocabulary import US_PER_S, FencingToken, NodeId
 from model.formats import canonical_json
+from model.links.bandwidth import MigrationBandwidth
 from model.links.impairment import HEADER_BYTES, Traffic
 from model.links.table import Hop, LinkKind, call_hops, way_back
 from model.vms.real_machine import RealMachine
@@ -56,7 +57,10 @@ class _RouteLost(Exception):
 class _Route:
     """The route of one stream. `stall` is its timeout, which moves with every chunk that crosses."""
 
-    def __init__(self, routes: PeerRoutes, cuts: LinkFaults, to: NodeId, *, stall_s: float) -> None:
+    def __init__(
+        self, routes: PeerRoutes, cuts: LinkFaults, bandwidth: MigrationBandwidth, to: NodeId, *, stall_s: float
+    ) -> None:
+        self._bandwidth = bandwidth
         self._routes = routes
         self._cuts = cuts
         self._to = to
@@ -80,7 +84,8 @@ class _Route:
         if delay_us is None:
             await asyncio.Event().wait()  # until the timeout
         loop = asyncio.get_running_loop()
-        arrival = loop.time() + (delay_us or 0) / US_PER_S
+        queued_us = self._bandwidth.reserve(self.network, size, round(loop.time() * US_PER_S))
+        arrival = loop.time() + max(delay_us or 0, queued_us) / US_PER_S
         while loop.time() < arrival and rules == self._cuts.shaper.rules:
             await asyncio.sleep(min(CHECK_EVERY_S, arrival - loop.time()))
             self._progress()
@@ -105,8 +110,11 @@ def _describe_error(error: grpc.aio.AioRpcError) -> str:
 class MemoryStreams:
     """The outgoing memory streams of this node."""
 
-    def __init__(self, routes: PeerRoutes, membership: KnownNodes, cuts: LinkFaults) -> None:
+    def __init__(
+        self, routes: PeerRoutes, membership: KnownNodes, cuts: LinkFaults, bandwidth: MigrationBandwidth
+    ) -> None:
         self._routes = routes
+        self._bandwidth = bandwidth
         self._membership = membership
         self._cuts = cuts
         self._tasks: dict[int, asyncio.Task[None]] = {}
@@ -146,7 +154,8 @@ class MemoryStreams:
             raise
 
     async def _stream(self, effect: SendMemory, departure: Departure | None) -> tuple[bool, str]:
-        route = _Route(self._routes, self._cuts, effect.to, stall_s=STALL_S if departure is None else QEMU_STALL_S)
+        stall_s = STALL_S if departure is None else QEMU_STALL_S
+        route = _Route(self._routes, self._cuts, self._bandwidth, effect.to, stall_s=stall_s)
         if not route.network:
             return False, NO_MIGRATION_NETWORK
         address = self._routes.address(effect.to, route.network)

@@ -15,7 +15,6 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.policy import RestartAction
-from model.cluster.vocabulary import BUS_NAMES
 from model.errors import Exit, Failure, find
 from model.scenario import faults
 from model.scenario.actions import Action, Submit
@@ -44,6 +43,7 @@ KINDS: Final = {
 """What each kind of attack does."""
 NO_MAJORITY: Final = "it leaves no majority of the votes"
 NO_ARRAY: Final = "it takes away the only array"
+NO_NETWORK: Final = "it takes away the only cluster network"
 AIMED_SHARE: Final = 0.8
 """The share of single faults that follow the VMs. Otherwise most would hit the hosts that earlier faults emptied."""
 BRIEF_SHARE: Final = 0.25
@@ -72,6 +72,8 @@ class Attack:
     @property
     def impact(self) -> FaultImpact:
         """The outage that the attack accounts for. Losing one of two redundant parts accounts for none."""
+        if self.risk == NO_NETWORK:
+            return FaultImpact.LASTING
         if isinstance(self.action, faults.KillBus | faults.CutBuses | faults.KillWitness):
             return FaultImpact.NONE
         return FaultImpact.LASTING if isinstance(self.action, faults.DegradeLinks) else FaultImpact.FAILOVER
@@ -118,6 +120,7 @@ def _quorum_risk(cluster: ClusterView, lost: Collection[str], *, with_witness: b
 
 
 def _on_hosts(cluster: ClusterView) -> Iterator[Attack]:
+    buses = cluster.definition.enabled_buses
     names = _members(cluster)
     for name in names:
         risk = _quorum_risk(cluster, [name])
@@ -131,13 +134,15 @@ def _on_hosts(cluster: ClusterView) -> Iterator[Attack]:
         if len(names) > 1:
             lossy = faults.DegradeLinks(name, ("bus",), loss="10%")
             yield Attack("degrade", name, lossy, heal, detail="10% loss to other nodes")
-            for bus in BUS_NAMES:
+            for bus in buses if len(buses) > 1 else ():  # without a spare, this is `isolate`
                 yield Attack("cut-link", name, faults.CutBuses(name, link=bus), heal, detail=f"bus:{bus}")
 
 
 def _on_services(cluster: ClusterView) -> Iterator[Attack]:
-    for bus in BUS_NAMES:
-        yield Attack("kill-bus", f"bus-{bus}", faults.KillBus(bus), faults.StartBus(bus))
+    buses = cluster.definition.enabled_buses
+    for bus in buses:
+        risk = NO_NETWORK if len(buses) == 1 and len(_members(cluster)) > 1 else ""
+        yield Attack("kill-bus", f"bus-{bus}", faults.KillBus(bus), faults.StartBus(bus), risk)
     if cluster.definition.file_witness is not None:
         risk = _quorum_risk(cluster, [], with_witness=True)
         yield Attack("kill-witness", "witness", faults.KillWitness(), faults.StartWitness(), risk)

@@ -162,7 +162,7 @@ class ChaosRun:
 def _is_settled(snapshot: Snapshot) -> bool:
     """Return True if a lab is healthy, or has a leader and will stay degraded until someone repairs it."""
     problems = health.problems(snapshot.lab_state())
-    has_faults = bool(snapshot.link_faults) or any(process_faults(snapshot.members))
+    has_faults = bool(snapshot.link_faults) or any(process_faults(snapshot.definition, snapshot.members))
     is_paused = any(node.state is NodeState.PAUSED for node in snapshot.nodes)
     needs_operator = any(problem.needs_operator for problem in problems)
     return snapshot.has_leader and (not problems or has_faults or is_paused or needs_operator)

@@ -13,14 +13,14 @@ import contextlib
 import functools
 import os
 import signal
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
+from model.cluster.networks import ClusterNetwork, buses_of, by_adapter
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
-from model.lab.lab import BUS_NAMES
 from model.links.table import LinkKind, LinkRule
 from model.values import replace
 from orchestrator.waiting import waiting_for
@@ -53,8 +53,13 @@ WINRM_FOLDER: Final = "/data"
 FIRST_WINRM_PORT: Final = 15985
 """The WinRM service's port for the first node. Further nodes use consecutive ports."""
 
-NETWORKS: Final = ("heartbeat-a", "heartbeat-b", "storage", "clients")
-"""The cluster networks A and B, the array's network, and the one on which the switch reaches the VMs."""
+
+def heartbeat_networks(networks: Iterable[ClusterNetwork]) -> dict[str, str]:
+    """Return the Docker network of each bus. It stands for an adapter, so disconnecting it fails all buses on that."""
+    found: dict[str, str] = {}
+    for on_adapter in by_adapter(networks).values():
+        found |= dict.fromkeys(buses_of(on_adapter), f"heartbeat-{on_adapter[0].bus.lower()}")
+    return dict(sorted(found.items()))
 
 
 def service_of(name: str, role: ProcessRole) -> str:
@@ -77,7 +82,7 @@ def port_of(role: ProcessRole) -> int:
 
 def processes_of(definition: ClusterDefinition, record: ProjectRecord) -> tuple[tuple[str, ProcessRole, int], ...]:
     """Return (name, role, node id) for every process of the lab."""
-    buses = tuple((f"bus-{name}", ProcessRole.BUS, 0) for name in BUS_NAMES)
+    buses = tuple((f"bus-{name}", ProcessRole.BUS, 0) for name in definition.buses)
     is_external = record.external_witness and definition.witness == record.cluster.witness
     witness = () if definition.file_witness is None or is_external else ((WITNESS_SERVICE, ProcessRole.WITNESS, 0),)
     nodes = tuple((node.name, ProcessRole.NODE, int(node.id)) for node in definition.nodes)
@@ -85,23 +90,26 @@ def processes_of(definition: ClusterDefinition, record: ProjectRecord) -> tuple[
     return (*buses, ("san", ProcessRole.SAN, 0), *witness, *nodes, ("switch", ProcessRole.SWITCH, 0), *guests)
 
 
-def _needed_networks(name: str, role: ProcessRole) -> tuple[str, ...]:
+def _needed_networks(definition: ClusterDefinition, name: str, role: ProcessRole) -> tuple[str, ...]:
+    of_bus = heartbeat_networks(definition.cluster_networks)
+    heartbeats = dict.fromkeys(of_bus.values())
     match role:
         case ProcessRole.NODE:
-            return NETWORKS
+            return (*heartbeats, "storage", "clients")
         case ProcessRole.BUS:
-            return (name.lower().replace("bus", "heartbeat"),)
+            return (of_bus[name.removeprefix("bus-")],)
         case ProcessRole.SWITCH:
-            return tuple(network for network in NETWORKS if network != "storage")
+            return (*heartbeats, "clients")
         case _:
             return ("storage",)
 
 
-def networks_of(links: LinkRule) -> tuple[str, ...]:
+def networks_of(definition: ClusterDefinition, links: LinkRule) -> tuple[str, ...]:
     """Return the Docker networks that these links need."""
     match links.kind:
         case LinkKind.BUS:
-            return tuple(f"heartbeat-{bus.lower()}" for bus in links.ends)
+            of_bus = heartbeat_networks(definition.cluster_networks)
+            return tuple(of_bus[bus] for bus in links.ends)
         case LinkKind.NETWORK:
             return ("clients",)
         case LinkKind.ARRAY | LinkKind.WITNESS:
@@ -190,7 +198,8 @@ class Compose:
             if found is None or found.state is ProcessState.DEAD:
                 members.append(LabMember(name, role, ProcessState.DEAD, NodeId(node)))
             else:
-                missing = tuple(network for network in _needed_networks(name, role) if network not in found.networks)
+                needed = _needed_networks(self.initial_definition, name, role)
+                missing = tuple(network for network in needed if network not in found.networks)
                 members.append(LabMember(name, role, found.state, NodeId(node), disconnected=missing))
         return tuple(members)
 
@@ -289,7 +298,8 @@ class Compose:
         """Undo `docker network disconnect` for the networks that these links need."""
         needed: dict[str, set[str]] = {}
         for rule in links:
-            needed.setdefault(self.definition.node_name(rule.node), set()).update(networks_of(rule))
+            docker_networks = networks_of(self.initial_definition, rule)
+            needed.setdefault(self.definition.node_name(rule.node), set()).update(docker_networks)
         changed = False
         async with self._network_lock:
             for name, networks in needed.items():

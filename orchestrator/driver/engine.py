@@ -14,6 +14,7 @@ from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Final, Literal, Protocol
 
+from model.cluster.networks import BUS_LETTERS
 from model.errors import Exit, Failure
 
 from .state import ProcessState
@@ -28,7 +29,8 @@ SERVICE: Final = "com.docker.compose.service"
 """The labels that identify a container's compose project and service."""
 TIMEOUT_S: Final = 60.0
 """The request timeout. A busy engine can take several seconds per container."""
-PREFERRED: Final = ("clients", "storage", "heartbeat-a", "heartbeat-b")
+LAB_NETWORKS: Final = ("clients", "storage", *(f"heartbeat-{bus.lower()}" for bus in BUS_LETTERS))
+"""The networks that a lab's processes can be on, in the order in which commands prefer their addresses."""
 SOCKET: Final = "/var/run/docker.sock"
 """The Docker socket in the container `engine-proxy`."""
 PROXY_SOCKET: Final = "/run/engine-proxy/socket"
@@ -52,7 +54,7 @@ class Container:
 
     def address(self) -> str | None:
         """Return the container's IP address on any network that it is still connected to."""
-        return next((self.networks[name] for name in PREFERRED if self.networks.get(name)), None)
+        return next((self.networks[name] for name in LAB_NETWORKS if self.networks.get(name)), None)
 
 
 ContainerAction = Literal["kill", "start", "stop", "pause", "unpause"]

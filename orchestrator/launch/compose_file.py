@@ -10,6 +10,7 @@ import os
 import shlex
 from collections.abc import Iterator
 from dataclasses import dataclass
+from itertools import cycle
 from pathlib import Path
 from typing import Final
 from urllib.parse import urlsplit
@@ -17,7 +18,7 @@ from urllib.parse import urlsplit
 from model.errors import Exit, Failure
 from model.formats.addresses import is_loopback
 from model.lab import blob_account
-from model.lab.lab import BUS_NAMES, Lab, LabNode
+from model.lab.lab import Lab, LabNode
 from model.values import replace
 from orchestrator.driver import compose
 from orchestrator.driver.project_record import definition_of, record_of, switch_of
@@ -105,6 +106,7 @@ def render(lab: Lab, options: ComposeOptions) -> str:
     mounts = [] if options.temporary else mounts_of(options.lab_file)
     if not options.swarm:  # a swarm mounts the same absolute path on every machine
         mounts = [replace(mount, source=Path(options.relative(mount.source))) for mount in mounts]
+    of_bus = compose.heartbeat_networks(lab.cluster_networks)
     return render_template(
         "stack.yaml.j2" if options.swarm else "compose.yaml.j2",
         lab=lab,
@@ -120,7 +122,10 @@ def render(lab: Lab, options: ComposeOptions) -> str:
         added_choice=_added_choice(lab, options.port_offset),
         parts=[] if options.temporary else parts_of(lab, options.lab_file, swarm=options.swarm),
         hosts=[{"name": node.name, "service": node.name.lower(), "site": node.site} for node in lab.nodes],
-        second_broker=_second_broker(lab),
+        broker_machines=_broker_machines(lab),
+        buses={bus.lower(): network for bus, network in of_bus.items()},
+        heartbeats=list(dict.fromkeys(of_bus.values())),
+        cluster_networks=lab.cluster_networks,
         guest_nodes=sorted(name.lower() for name in record_of(lab).guest_nodes),
         principals=_principals(lab),
         switches=switches_of(lab, options.port_offset),
@@ -146,19 +151,21 @@ def _added_choice(lab: Lab, offset: int) -> str:
     return f"${{HVC_ADDED_VM_PORTS-{added[0] + offset}-{added[-1] + offset}}}"
 
 
-def _second_broker(lab: Lab) -> int:
-    """Return the number of the machine for a swarm's second broker. A site or rack must not take both with it."""
+def _broker_machines(lab: Lab) -> list[int]:
+    """Return the number of the machine for each broker of a swarm. A site or rack must not take all that are in use."""
     first = lab.nodes[0]
 
     def distance(node: LabNode) -> tuple[bool, bool, bool]:
         return node.site != first.site, node.rack != first.rack, node is not first
 
-    return 1 + lab.nodes.index(max(lab.nodes, key=distance))
+    machines = cycle((1, 1 + lab.nodes.index(max(lab.nodes, key=distance))))
+    return [next(machines) if network.is_enabled else 1 for network in lab.cluster_networks]
 
 
 def parts_of(lab: Lab, lab_file: Path, *, swarm: bool) -> list[str]:
     """Return the parts of a lab that need a service, port, network or mount. None of them contains a comma."""
     parts = [FORMAT_PART, *(f"node {node.name}" for node in lab.nodes)]
+    parts += [f"bus {bus} on {network}" for bus, network in compose.heartbeat_networks(lab.cluster_networks).items()]
     for guest in lab.guests:
         parts += [f"guest node {guest.name}/{node.name}" for node in guest.nodes]
     parts += [f"published port {port.published}:{port.target}" for port in _fixed_guest_ports(lab)]
@@ -236,7 +243,7 @@ def free_offset(lab: Lab) -> int:
 
 def _principals(lab: Lab) -> dict[str, str]:
     """Return the principal of each service and guest node."""
-    services = [authority.bus(name).name for name in BUS_NAMES]
+    services = [authority.bus(name).name for name in lab.buses]
     services += [compose.SAN_SERVICE, compose.WITNESS_SERVICE, *(switch.service for switch in switches_of(lab, 0))]
     principals = {service: service for service in services}
     for cluster in (lab, *lab.guests):

@@ -11,7 +11,7 @@ import msgspec
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.formats import canonical_json
-from model.lab.lab import BUS_NAMES, Lab
+from model.lab.lab import Lab
 from model.storage.catalog import CatalogError
 from model.storage.catalog_format import Label
 from model.values import replace
@@ -52,7 +52,7 @@ def configs_of(lab: Lab, definition: Path, *, swarm: bool = False, has_data: boo
     deployment = Deployment(
         definition=definition,
         bind=_ALL_NETWORKS,
-        buses={name: HostPort(f"bus-{name.lower()}", compose.BUS_PORT) for name in BUS_NAMES},
+        buses={name: HostPort(f"bus-{name.lower()}", compose.BUS_PORT) for name in lab.buses},
         nodes={node.id: _location(node.name.lower()) for node in lab.nodes},
         array_host=ARRAY_HOST,
         array_ports=tuple(compose.SAN_PORT + index for index in paths),

@@ -5,7 +5,6 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Final
 
-from model.lab.lab import BUS_NAMES
 from orchestrator.driver import compose, compose_credentials, owner
 from orchestrator.driver.project_record import ProjectRecord, switch_of
 from runtime.broker import launch
@@ -24,7 +23,7 @@ def are_secure(root: Path) -> bool:
 
 def issue(root: Path, record: ProjectRecord, *, secure: bool) -> None:
     """Write a folder of credentials for each service below `root`, with the brokers' configuration. Raises Failure."""
-    issuer, buses = authority.Authority(root), [authority.bus(name) for name in BUS_NAMES]
+    issuer, buses = authority.Authority(root), [authority.bus(name) for name in record.cluster.buses]
     # While a node is down, `orchestrator` probes every port twice a second, which would flood the brokers' logs.
     config = launch.mosquitto_config(
         compose.BUS_PORT, "0.0.0.0", Path(compose_credentials.ROOT), secure=secure, log_connections=False

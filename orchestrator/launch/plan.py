@@ -18,7 +18,7 @@ from pathlib import Path
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition, WitnessResource
-from model.lab.lab import BUS_NAMES, Lab
+from model.lab.lab import Lab
 from model.values import replace
 from orchestrator.driver import owner, stored
 from orchestrator.driver.state import LabDir, ProcessRecord, ProcessRole, ProcessSpec, Runtime, Unreadable, VmPort, labs
@@ -47,7 +47,7 @@ def _command(directory: LabDir, name: str, process: ProcessConfig, principal: st
 
 def _issue_credentials(lab: Lab, directory: LabDir, definition: ClusterDefinition) -> None:
     principals = [
-        *map(authority.bus, BUS_NAMES),
+        *map(authority.bus, lab.buses),
         authority.ARRAY,
         authority.WITNESS,
         *authority.principals_of(definition),
@@ -182,7 +182,7 @@ def ports_of_other_labs(directory: LabDir) -> set[int]:
 def _choose_ports(lab: Lab, avoid: set[int], added_witnesses: int = 0) -> LabPorts:
     portals = len(lab.san_ports) if lab.uses_iscsi else 0
     wanted = [
-        *((f"bus {BUS_NAMES[at]}", port) for at, port in enumerate(lab.bus_ports)),
+        *((f"bus {bus}", port) for bus, port in lab.buses.items()),
         *((f"array port {at}", port) for at, port in enumerate(lab.san_ports)),
         *((f"node {node.name}", 0) for node in lab.nodes),
         *((f"VM {vm.name}", vm.port) for vm in lab.vms),
@@ -214,7 +214,7 @@ def _choose_ports(lab: Lab, avoid: set[int], added_witnesses: int = 0) -> LabPor
 
     return LabPorts(
         host=lab.bind,
-        buses=take(len(lab.bus_ports)),
+        buses=take(len(lab.buses)),
         san=take(len(lab.san_ports)),
         nodes=take(len(lab.nodes)),
         switch=take(len(lab.vms) + len(lab.services)),
@@ -228,7 +228,7 @@ def _choose_ports(lab: Lab, avoid: set[int], added_witnesses: int = 0) -> LabPor
 
 def _buses(lab: Lab, directory: LabDir, assigned: LabPorts, definition: ClusterDefinition) -> list[ProcessSpec]:
     specs = []
-    for name, port in zip(BUS_NAMES, assigned.buses, strict=True):
+    for name, port in zip(lab.buses, assigned.buses, strict=True):
         process = f"bus-{name}"
         file = directory.path / f"{process}.conf"
         folder = directory.authority.folder(authority.bus(name).name)
@@ -259,7 +259,7 @@ def _deployment(lab: Lab, directory: LabDir, assigned: LabPorts, chaos: bool) ->
     return Deployment(
         definition=directory.definition,
         bind=host,
-        buses={name: HostPort(host, port) for name, port in zip(BUS_NAMES, assigned.buses, strict=True)},
+        buses={name: HostPort(host, port) for name, port in zip(lab.buses, assigned.buses, strict=True)},
         nodes=nodes,
         array_host=host,
         array_ports=assigned.san,

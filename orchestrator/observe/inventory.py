@@ -14,11 +14,10 @@ from model.cluster.definition import Role
 from model.cluster.policy import FaultDomain
 from model.cluster.properties import Properties, with_changes
 from model.cluster.resources import PHYSICAL_DISK, SERVICES, disk_name
-from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP, NETWORK_PREFIX, Tenure
+from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP, Tenure
 from model.cluster.vocabulary import BLOCK_BYTES, DrainStatus, LunId, NodeState, ResourceState
 from model.errors import Exit, Failure
 from model.formats.toml_groups import policy_values
-from model.lab.lab import BUS_NAMES
 from model.status.view import GroupView, PathView
 from model.vms import vm_settings
 from orchestrator.driver.driver import Addresses
@@ -182,7 +181,8 @@ def core_resources(snapshot: Snapshot) -> list[Row]:
     As in Windows Server, the address fails if its network does not allow clients.
     """
     owner = core_owner(snapshot)
-    allowed = snapshot.definition.settings.network(identity.CLIENT_BUS).clients
+    settings = snapshot.definition.settings
+    allowed = settings.network(settings.client_bus).allows_clients
     found = [
         (CLUSTER_ADDRESS, "IP Address", "Offline" if owner is None else "Online" if allowed else "Failed"),
         (CLUSTER_NAME, "Network Name", "Online" if owner and allowed else "Offline"),
@@ -370,7 +370,10 @@ def _networks(snapshot: Snapshot, _: Addresses) -> list[Row]:
         {
             "Name": network.name,
             "State": snapshot.network_state(network.bus).value,
-            "Role": network.role,
+            "Role": network.role.windows_name,
+            "Metric": network.effective_metric,
+            "Bus": network.bus,
+            "Adapter": network.adapter.name,
             "Address": identity.network_address(network.bus),
             "AddressMask": identity.SUBNET_MASK,
             "Broker": snapshot.broker(network.bus).value,
@@ -380,17 +383,17 @@ def _networks(snapshot: Snapshot, _: Addresses) -> list[Row]:
 
 
 def _interfaces(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    states = {bus: snapshot.interface_states(bus) for bus in BUS_NAMES}
+    states = {bus: snapshot.interface_states(bus) for bus in snapshot.definition.buses}
     return [
         {
-            "Name": f"{node.name} - {NETWORK_PREFIX}{bus}",
+            "Name": f"{node.name} - {snapshot.definition.settings.interface_name(bus)}",
             "Node": node.name,
             "Network": snapshot.definition.settings.network(bus).name,
             "State": states[bus][node.id].value,
             "Address": identity.node_address(bus, node.id),
         }
         for node in members(snapshot)
-        for bus in BUS_NAMES
+        for bus in states
     ]
 
 
@@ -547,7 +550,9 @@ NOUNS: Final[dict[str, Noun]] = {
         ("QuorumHeld", "Votes", "VotesNeeded", "WitnessDynamicWeight", "WitnessOwner", "Leader", "Term"),
         _quorum,
     ),
-    "network": Noun(("Name", "State"), ("Role", "Address", "AddressMask", "Broker"), _networks),
+    "network": Noun(
+        ("Name", "State"), ("Role", "Metric", "Address", "AddressMask", "Adapter", "Bus", "Broker"), _networks
+    ),
     "networkinterface": Noun(("Name", "Node", "Network", "State"), ("Address",), _interfaces),
     "faultdomain": Noun(("Name", "Type", "ParentName", "ChildrenNames"), (), _domains),
     "affinityrule": Noun(("Name", "RuleType", "Groups"), ("SoftAntiAffinity",), _rules),

@@ -21,7 +21,6 @@ from model.cluster.vocabulary import NodeId
 from model.history.brief import with_node_names
 from model.history.event_ids import LOG_LEVEL, Level, WindowsEvent, event_of, level_of
 from model.history.recorded import RecordedFact
-from model.lab.lab import BUS_NAMES
 
 from . import json_models
 from .json_views import fact_attributes
@@ -103,7 +102,7 @@ def _sections(facts: Iterable[RecordedFact], definition: ClusterDefinition, node
         disks = [disk_name(disk.lun) for disk in group.disks if disk.extent is None]
         yield f"{group.name},{';'.join((*disks, *others))}"
     yield from ("", "[=== Networks ===]", "name")
-    yield from (f"Cluster Network {name}" for name in BUS_NAMES)
+    yield from (network.name for network in definition.cluster_networks)
     yield from ("", "[=== System ===]")
     for fact in facts:
         if fact.event_id:

@@ -59,6 +59,7 @@ def _misses(snapshot: Snapshot, listeners: list[NodeId], routes: list[RouteView]
     receivers = name_list([snapshot.node_name(node) for node in listeners])
     senders = name_list([snapshot.node_name(peer) for peer in sorted({route.peer for route in routes})])
     buses = sorted({route.bus for route in routes})
-    networks = f"{'network' if len(buses) == 1 else 'networks'} {name_list(buses)}"
+    titles = [snapshot.definition.settings.network(bus).short_title for bus in buses]
+    networks = f"{'network' if len(buses) == 1 else 'networks'} {name_list(titles)}"
     missed = min(route.missed for route in routes)
     return f"{receivers} missed the last {missed} heartbeats from {senders} on {networks}"

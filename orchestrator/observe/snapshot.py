@@ -13,8 +13,7 @@ from model.cluster.definition import initiator_name
 from model.cluster.network_states import InterfaceState, NetworkState
 from model.cluster.vocabulary import LunId, NodeId, PathName, ReservationKey
 from model.formats.wording import name_list
-from model.lab.lab import BUS_NAMES
-from model.links.table import AttackRecord, LinkRule
+from model.links.table import AttackRecord, LinkKind, LinkRule
 from model.status import health, served
 from model.status.cluster_view import ClusterView
 from model.status.view import RunPhase
@@ -95,13 +94,13 @@ class Snapshot(ClusterView):
         return [row.lun for row in self.luns or () if row.has_data and row.lun in unused]
 
     def routes(self, node: NodeId) -> list[tuple[str, int, bool]]:
-        """Return (bus, peer, is_up) for each bus and each peer that is up or paused."""
+        """Return (bus, peer, is_up) for each enabled network and each peer that is up or paused."""
         reply = self.replies.get(node)
         if reply is None:
             return []
         up = {(route.bus, route.peer) for route in reply.routes if route.up}
         peers = [row.id for row in self.nodes if row.id != node and row.active]
-        return [(bus, peer, (bus, peer) in up) for bus in BUS_NAMES for peer in peers]
+        return [(bus, peer, (bus, peer) in up) for bus in self.definition.enabled_buses for peer in peers]
 
     def broker(self, bus: str) -> ProcessState:
         """Return the state of a network's broker. If the driver does not list it, assume that it is running."""
@@ -115,12 +114,17 @@ class Snapshot(ClusterView):
         for node in self.replies:
             routes = {NodeId(peer): is_up for name, peer, is_up in self.routes(node) if name == bus}
             unheard += [(node, peer) for peer, is_up in routes.items() if not is_up]
-            # This is all that is known of a host that is no member, or is the only one.
-            works = any(routes.values()) if routes else self.broker(bus) is ProcessState.RUNNING
+            works = any(routes.values()) if routes else self._has_link(node, bus)
             states[node] = InterfaceState.UP if works else InterfaceState.FAILED
-        if len(active) > 1:
+        if len(active) > 1 and bus in self.definition.enabled_buses:
             states |= network_states.interface_states(active, unheard)
         return states
+
+    def _has_link(self, node: NodeId, bus: str) -> bool:
+        """Return what is known without heartbeats: of a host that is alone or no member, or a disabled network."""
+        cuts = (rule for rule in self.link_faults if rule.kind is LinkKind.BUS and rule.impairment is None)
+        is_cut = any(rule.node == node and bus in rule.ends for rule in cuts)
+        return not is_cut and self.broker(bus) is ProcessState.RUNNING
 
     def network_state(self, bus: str) -> NetworkState:
         """Return the state of a network among the hosts that are not outside the cluster."""

@@ -17,6 +17,7 @@ from typing import Final, Literal
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, DiskDefinition, Role, WitnessResource
+from model.cluster.networks import ROLE_NAMES, ClusterNetwork
 from model.cluster.policy import AffinityRule, GroupSet
 from model.cluster.properties import CHANGEABLE, Changes, Properties
 from model.cluster.settings import ClusterSettings, CoreGroup
@@ -333,10 +334,26 @@ def _descriptions(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
 
 
 def _networks(backup: Backup, now: Backup) -> Iterator[RestoreStep]:
-    for saved, current in zip(backup.settings.networks, now.settings.networks, strict=False):
-        if replace(saved, description=current.description) != current:
-            operation = op.SetNetwork(current.name, saved.name, saved.clients, saved.metric, saved.metric is None)
-            yield RestoreStep(f"restore the name, role and metric of {saved.name}", operation)
+    pairs = zip(backup.settings.networks, now.settings.networks, strict=False)
+    # The last enabled network cannot be disabled, so the others are enabled first.
+    for saved, current in sorted(pairs, key=lambda pair: not pair[0].is_enabled):
+        if _network_change(saved, saved.name) != _network_change(current, saved.name):
+            yield RestoreStep(
+                f"restore the name, role and metric of {saved.name}", _network_change(saved, current.name)
+            )
+
+
+def _network_change(wanted: ClusterNetwork, name: str) -> op.SetNetwork:
+    """Return the operation that gives the network `name` the settings of `wanted`."""
+    return op.SetNetwork(
+        name,
+        new_name=wanted.name,
+        role=ROLE_NAMES[wanted.role],
+        metric=wanted.metric,
+        auto_metric=wanted.metric is None,
+        live_migration=wanted.live_migration,
+        migration_rank=wanted.migration_rank,
+    )
 
 
 def _stops(backup: Backup, now: Backup) -> Iterator[RestoreStep]:

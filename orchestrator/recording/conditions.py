@@ -63,7 +63,7 @@ def why_blocked(snapshot: Snapshot) -> str:
     for name in ("san", "switch"):
         if name in stopped:
             return f"{name} is {stopped[name].value}"
-    if all(member.name in stopped for member in snapshot.members if member.role is ProcessRole.BUS):
+    if all(f"bus-{bus}" in stopped for bus in snapshot.definition.enabled_buses):
         return "no cluster network is left"
     if snapshot.replies and all(_lacks_storage(snapshot, node) for node in snapshot.replies):
         return "no node reaches the array"

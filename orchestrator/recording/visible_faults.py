@@ -8,7 +8,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import BUS_NAMES
+from model.cluster.networks import BUS_LETTERS
 from model.links.impairment import Impairment
 from model.links.names import describe_effect, describe_links, link_names
 from model.links.table import LinkKind, LinkRule
@@ -16,6 +16,8 @@ from model.scenario import faults
 from model.scenario.actions import Action, Submit
 from model.scenario.link_changes import cuts_of
 from model.status.view import GroupView
+from model.values import replace
+from orchestrator.driver import compose
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.verdict.records import FaultImpact
@@ -26,7 +28,7 @@ SEVERE_LOSS: Final = 0.1
 _SERVICES: Final[dict[str, tuple[str, Action, Action]]] = {
     "san": ("array", faults.KillArray(), faults.StartArray()),
     "witness": ("witness", faults.KillWitness(), faults.StartWitness()),
-    **{f"bus-{bus}": ("bus", faults.KillBus(bus), faults.StartBus(bus)) for bus in BUS_NAMES},
+    **{f"bus-{bus}": ("bus", faults.KillBus(bus), faults.StartBus(bus)) for bus in BUS_LETTERS},
 }
 _PROCESS_IMPACTS: Final = {
     ProcessRole.NODE: FaultImpact.FAILOVER,
@@ -34,7 +36,6 @@ _PROCESS_IMPACTS: Final = {
     ProcessRole.WITNESS: FaultImpact.NONE,
 }
 _CUT_IMPACTS: Final = {LinkKind.NETWORK: FaultImpact.LASTING, LinkKind.WITNESS: FaultImpact.NONE}
-_LINK_OF_NETWORK: Final = {"storage": "array", "heartbeat-a": "bus:A", "heartbeat-b": "bus:B"}
 
 
 @dataclass(frozen=True, slots=True)
@@ -49,21 +50,31 @@ class VisibleFault:
     client: str = ""
 
 
-def process_faults(members: Iterable[LabMember]) -> Iterator[VisibleFault]:
+def process_faults(cluster: ClusterDefinition, members: Iterable[LabMember]) -> Iterator[VisibleFault]:
     """Yield the processes that are dead or frozen, and the networks from which Docker has disconnected them."""
     for member in members:
         if member.state is not ProcessState.RUNNING and member.is_needed:
-            yield process_fault(member, "freeze" if member.state is ProcessState.FROZEN else "kill")
+            fault = process_fault(member, "freeze" if member.state is ProcessState.FROZEN else "kill")
+            is_only_bus = [member.name] == [f"bus-{bus}" for bus in cluster.enabled_buses]
+            yield replace(fault, impact=FaultImpact.LASTING) if is_only_bus else fault
         for network in member.disconnected:
             text = f"disconnect {member.name} from {network}"
-            if member.role is ProcessRole.NODE and network in _LINK_OF_NETWORK:
-                links = (_LINK_OF_NETWORK[network],)
+            links = _links_on(cluster, network)
+            if member.role is ProcessRole.NODE and links:
                 cut = faults.CutLinks(member.name, links)
                 yield VisibleFault(
                     "disconnect", text, FaultImpact.FAILOVER, (cut,), faults.HealLinks(member.name, links)
                 )
             else:
                 yield VisibleFault("disconnect", text, _PROCESS_IMPACTS.get(member.role, FaultImpact.LASTING))
+
+
+def _links_on(cluster: ClusterDefinition, docker_network: str) -> tuple[str, ...]:
+    """Return the links that a node loses with a Docker network, if a step can cut them."""
+    if docker_network == "storage":
+        return ("array",)
+    networks = compose.heartbeat_networks(cluster.cluster_networks)
+    return tuple(f"bus:{bus}" for bus, network in networks.items() if network == docker_network)
 
 
 def process_fault(member: LabMember, verb: str) -> VisibleFault:
@@ -91,7 +102,7 @@ def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
     heal = faults.HealLinks(node, links)
     if rule.impairment is None:
         kind = "cut-array" if rule.kind is LinkKind.ARRAY else "cut-link"
-        has_spare = rule.kind is LinkKind.BUS and len(rule.ends) < len(BUS_NAMES)
+        has_spare = rule.kind is LinkKind.BUS and not set(rule.ends).issuperset(cluster.enabled_buses)
         impact = FaultImpact.NONE if has_spare else _CUT_IMPACTS.get(rule.kind, FaultImpact.FAILOVER)
         return VisibleFault(kind, text, impact, tuple(cuts_of(cluster, rule)), heal)
     unscaled = rule.impairment.scaled(1 / cluster.properties.time_scale)

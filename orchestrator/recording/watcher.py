@@ -95,13 +95,14 @@ class FaultWatcher:
             self._notice_recovery()
 
     def _visible(self, members: Sequence[LabMember]) -> Iterator[VisibleFault]:
-        yield from process_faults(members)
+        yield from process_faults(self._recorder.clusters[rec.HOSTS].snapshot.definition, members)
         for cluster in self._recorder.clusters:
             snapshot = cluster.snapshot
             for rule in unexpired(cluster.observer.driver.link_store.read().rules, wall_clock_us()):
                 yield link_fault(snapshot.definition, rule)
             if cluster.number != rec.HOSTS:
-                for fault in process_faults(member for member in snapshot.members if member.node):
+                nodes = (member for member in snapshot.members if member.node)
+                for fault in process_faults(snapshot.definition, nodes):
                     yield VisibleFault(GUEST_NODE, f"guest node: {fault.text}", fault.impact)
             for followed in cluster.clients.groups.values():
                 group = snapshot.group(followed.role.name)

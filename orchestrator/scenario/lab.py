@@ -42,7 +42,7 @@ def _temporary(lab: Lab) -> Lab:
         luns=tuple(replace(lun, size_bytes=max(lun.size_bytes, minimum.get(lun.id, LUN_BYTES))) for lun in lab.luns),
         vms=tuple(replace(vm, port=0, publish=()) for vm in lab.vms),
         floating_addresses=tuple(replace(floating, publish=()) for floating in lab.floating_addresses),
-        bus_ports=(0,) * len(lab.bus_ports),
+        bus_ports=(),
         san_ports=(0,) * len(lab.san_ports),
         metrics_port=0,
         witness_port=0,

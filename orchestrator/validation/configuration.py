@@ -5,16 +5,16 @@ Each test returns the lines of its report. Evicted nodes are not tested.
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from itertools import combinations
 
 from model.cluster import properties
 from model.cluster.definition import initiator_name
 from model.cluster.network_states import InterfaceState
+from model.cluster.networks import ClusterNetwork, only_heartbeat_adapter, order_of
 from model.cluster.policy import placement_problems
-from model.cluster.settings import NETWORK_PREFIX
 from model.cluster.vocabulary import GroupState, NodeId, ResourceState, ServiceState
-from model.formats.wording import format_size
-from model.lab.lab import BUS_NAMES
+from model.formats.wording import format_size, name_list
 from model.status.view import View
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.json_views import UNUSED, lun_for, lun_use, members
@@ -123,12 +123,12 @@ def communication(snapshot: Snapshot) -> list[ReportLine]:
     lines: list[ReportLine] = []
     for one, two in combinations(nodes, 2):
         reached = 0
-        for bus in BUS_NAMES:
+        for bus in snapshot.definition.enabled_buses:
             for receiver, sender in ((one, two), (two, one)):
                 received = (bus, sender.id) in up[receiver.id]
                 reached += received
                 verb = "receives heartbeats" if received else "receives no heartbeats"
-                text = f"{receiver.name} {verb} from {sender.name} on {NETWORK_PREFIX}{bus}"
+                text = f"{receiver.name} {verb} from {sender.name} on {snapshot.definition.settings.network(bus).name}"
                 lines.append(ok(text) if received else warning(text))
         if not reached:
             lines.append(failed(f"{one.name} and {two.name} cannot communicate on any network"))
@@ -137,20 +137,39 @@ def communication(snapshot: Snapshot) -> list[ReportLine]:
 
 
 def networks(snapshot: Snapshot) -> list[ReportLine]:
-    """Check that both heartbeat networks are up. A single network is a single point of failure."""
-    states = {bus: snapshot.network_state(bus).value for bus in BUS_NAMES}
+    """Check that the enabled networks are up, and that no single cable or migration can stop all heartbeats."""
+    enabled = [network for network in snapshot.definition.cluster_networks if network.is_enabled]
+    states = {network: snapshot.network_state(network.bus).value for network in enabled}
     lines = [
-        ok(f"{NETWORK_PREFIX}{bus} is up") if state == "Up" else warning(f"{NETWORK_PREFIX}{bus} is {state.lower()}")
-        for bus, state in states.items()
+        ok(f"{network.name} is up") if state == "Up" else warning(f"{network.name} is {state.lower()}")
+        for network, state in states.items()
     ]
-    for bus, state in states.items():
+    for network, state in states.items():
         if state == "Up":  # which it stays beside a failed interface
-            interfaces = snapshot.interface_states(bus)
+            interfaces = snapshot.interface_states(network.bus)
             cut_off = [node.name for node in members(snapshot) if interfaces[node.id] is InterfaceState.FAILED]
-            lines += [warning(f"the interface of {name} to {NETWORK_PREFIX}{bus} has failed") for name in cut_off]
+            lines += [warning(f"the interface of {name} to {network.name} has failed") for name in cut_off]
     if not any(state in ("Up", "Partitioned") for state in states.values()):
         lines.append(failed("no heartbeat network is up"))
+    if len(members(snapshot)) > 1:
+        lines += map(warning, _network_design_flaws(enabled))
     return lines
+
+
+def _network_design_flaws(enabled: list[ClusterNetwork]) -> Iterator[str]:
+    if not order_of(tuple(enabled)).migration:
+        yield "no network allows live migration; change that with `hvc set network NAME --live-migration`"
+    adapter = only_heartbeat_adapter(enabled)
+    if adapter is None:
+        return
+    if adapter.cables == 1:
+        yield f"all heartbeats share the one cable of {adapter.name}; add a cable, or a network on another adapter"
+    unlimited = [network.name for network in enabled if network.live_migration and not network.migration_bytes_per_s]
+    if unlimited:
+        yield (
+            f"all heartbeats share {adapter.name} with unlimited live migrations, which can crowd them out on real "
+            f"hosts (not emulated); set `migration_limit` for {name_list(unlimited)}"
+        )
 
 
 def paths(snapshot: Snapshot) -> list[ReportLine]:

@@ -162,4 +162,4 @@ class PartitionChecker:
 
     def _connected(self, sender: NodeId, receiver: NodeId) -> bool:
         network = self._world.network
-        return any(network.passes_heartbeats(bus, sender, receiver) for bus in network.buses)
+        return any(network.passes_heartbeats(bus, sender, receiver) for bus in network.permitted_buses())

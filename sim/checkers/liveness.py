@@ -253,7 +253,8 @@ class MajorityChecker:
 
     def _observe(self) -> _Conditions:
         network = self._world.network
-        if self._world.shaper.worst_delay_us(*BETWEEN_NODES) or not any(network.buses.values()):
+        working = tuple(bus for bus in network.agreed_buses() if network.buses[bus])
+        if self._world.shaper.worst_delay_us(*BETWEEN_NODES) or not working:
             return frozenset(), frozenset(), ()
         healthy = [machine for machine in self._world.machines.values() if self._is_healthy(machine)]
         epoch = epoch_of(healthy[0].saved.term) if healthy else 0
@@ -263,7 +264,7 @@ class MajorityChecker:
         reaching = [m.node for m in self._world.machines.values() if reaches_witness(self._world, m)]
         users = frozenset([m.node for m in healthy if m.node not in outside and m.node in reaching])
         states = [(m.run_id, m.alive, m.frozen, m.node in reaching) for m in self._world.machines.values()]
-        cuts = frozenset(network.cuts), tuple(network.buses.values())
+        cuts = frozenset(network.cuts), working
         return frozenset(machine.node for machine in healthy), users, (*states, *cuts, self._world.definition.witness)
 
     def _is_healthy(self, machine: Machine) -> bool:

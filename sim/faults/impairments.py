@@ -28,9 +28,9 @@ def bad_network(chance: random.Random) -> DegradeLinks:
 
 def bad_link(chance: random.Random, cluster: ClusterDefinition, target: str) -> DegradeLinks:
     """Return any impairment of some links of one node."""
-    choices: list[tuple[str, ...]] = [("bus",), ("bus:A",), ("network",)]
+    choices: list[tuple[str, ...]] = [("bus",), (f"bus:{cluster.buses[0]}",), ("network",)]
     if len(cluster.nodes) > 1:
-        choices += [("peers",), ("route",), ("bus:B",)]
+        choices += [("peers",), ("route",), (f"bus:{cluster.buses[-1]}",)]
     if cluster.paths:
         choices += [("array",), ("array",), (f"array:{chance.choice(cluster.paths)}",)]
     if cluster.file_witness is not None:

@@ -21,9 +21,11 @@ from model.cluster.definition import (
     on_volume,
     resource_group,
 )
+from model.cluster.networks import DEFAULT_NETWORKS, GBIT_BYTES, Adapter, ClusterNetwork, NetworkRole, own_network
 from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RestartAction, RuleKind
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES, defaults, supports_sites, with_values
 from model.cluster.resources import ResourceDefinition, ResourcePolicy, disk_name
+from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import LunId, MoveKind, NodeId, OfflineAction, PathName
 from model.lab.embedded import at_time_scale
 from model.lab.lab import Lab, LabLun
@@ -98,6 +100,8 @@ HOSTS_DIFFER: Final = 0.15
 """Fraction of labs whose hosts differ in their processors, switches and local files."""
 RESILIENCY_MS: Final = (0, 5_000, 20_000, 60_000, 240_000)
 STORAGE_MS: Final = (0, 30_000, 600_000)
+OWN_NETWORKS: Final = 0.6
+"""Fraction of random labs that list their cluster networks."""
 FAULT_EVERY_S: Final = (5.0, 10.0, 20.0, 40.0, 90.0)
 
 
@@ -121,6 +125,7 @@ class Plan:
         real_vms: Number of VMs, from the last one down, that have an image. They overwrite sectors and keep no journal.
         disk_work: Whether two operators use every operation on virtual disks. The lab must have a volume.
         creation: Whether operators create and remove clusters.
+        networks: Seed for one to four cluster networks; 0 gives the default ones.
         lab: The lab file to use instead of a generated lab; see `with_lab`.
     """
 
@@ -150,6 +155,7 @@ class Plan:
     real_vms: int = 0
     disk_work: bool = False
     creation: bool = False
+    networks: int = 0
 
     def with_lab(self, lab: Lab) -> Plan:
         """Return a plan that runs a lab file at Windows Server's own timing, with this plan's duration and faults."""
@@ -222,6 +228,7 @@ class Plan:
             **dict(self.properties),
         }
         paths = tuple(PathName(chr(ord("A") + n)) for n in range(self.paths))
+        networks = _networks(self.networks) if self.networks else DEFAULT_NETWORKS
         return ClusterDefinition(
             name="sim",
             id="sim",
@@ -236,6 +243,7 @@ class Plan:
             file_witness=self.file_witness if self.witness else None,
             volumes=volumes,
             aptpl=self.aptpl,
+            settings=ClusterSettings(networks=networks, declared_networks=networks),
         )
 
     def _rack_and_chassis(self, node: int, *, split: bool) -> tuple[str, str]:
@@ -272,11 +280,33 @@ class Plan:
             parts.append("created and removed clusters")
         if self.hardware:
             parts.append(f"hosts that differ ({self.hardware})")
+        if self.networks:
+            parts.append(f"{len(_networks(self.networks))} cluster networks ({self.networks})")
         if not self.aptpl:
             parts.append("an array without APTPL")
         if self.connection_loss_detection:
             parts.append("connection-loss detection")
         return ", ".join(parts)
+
+
+def _networks(seed: int) -> tuple[ClusterNetwork, ...]:
+    """Generate one to four cluster networks. The first is enabled, and some share a team."""
+    draw = random.Random(f"{seed}/cluster networks")
+    team = Adapter("Team", draw.choice((0, 1, 10)) * GBIT_BYTES, cables=2)
+    networks = []
+    for position in range(draw.randint(1, 4)):
+        roles = [role for role in NetworkRole if position or role is not NetworkRole.NONE]
+        network = own_network(position, f"Net{position + 1}", draw.choice(roles))
+        networks.append(
+            replace(
+                network,
+                adapter=draw.choice((team, network.adapter)),
+                metric=draw.choice((None, None, 100 - position)),
+                live_migration=not position or draw.random() < 0.7,
+                migration_rank=draw.choice((0, 0, 1, 2)),
+            )
+        )
+    return tuple(networks)
 
 
 def _with_image(group: Role) -> Role:
@@ -386,6 +416,8 @@ def random_plan(seed: int, wanted: Plan) -> Plan:
     plan = replace(plan, properties=tuple(properties), policies=policies, aptpl=aptpl, layout_changes=changes)
     if plan.vms and random.Random(f"{seed}/hardware").random() < HOSTS_DIFFER:
         plan = replace(plan, hardware=1 + seed)
+    if random.Random(f"{seed}/own networks").random() < OWN_NETWORKS:
+        plan = replace(plan, networks=1 + seed)
     return _with_checkpoints(seed, _with_volumes(seed, _with_roles(seed, plan)))
 
 

@@ -147,7 +147,6 @@ LIVE: Final = 0.6
 """Fraction of moves that are live migrations."""
 QUICK: Final = 0.25
 """Fraction of moves that are quick migrations."""
-BUSES: Final = ("A", "B")
 
 
 @dataclass(frozen=True, slots=True)
@@ -240,7 +239,7 @@ class _Draw:
             (10, lambda at: self._at_effect(at, CrashNode)),
             (8, lambda at: self._add(at, FreezeProcess(self._target()))),
             (5, lambda at: self._at_effect(at, FreezeProcess)),
-            (10, lambda at: self._cut(at, CutBuses, BUSES)),
+            (10, lambda at: self._cut(at, CutBuses, cluster.buses)),
             (6, self._cut_peers),
             (10, lambda at: self._cut(at, CutArray, self._paths)),
             (4, self._hold_path),
@@ -512,7 +511,10 @@ class _Draw:
         self._add(at, PartitionNodes(side=tuple(sorted(names[: self._random.randrange(1, len(names))]))))
 
     def _bus(self, at: int) -> None:
-        for bus in BUSES if self._random.random() < 0.4 else BUSES[:1]:
+        buses = self._cluster.buses
+        if self._random.random() >= 0.4:
+            buses = (random.Random(f"{self._seed}/{at}/bus").choice(buses),)
+        for bus in buses:
             self._add(at, KillBus(bus))
 
     def _slow_witness(self, at: int) -> None:

@@ -285,8 +285,8 @@ class GuestNode(Machine):
 class GuestNetwork(SimulatedNetwork):
     """The guest cluster's network. A message to a node may reach the node's stale copy, if that copy is running."""
 
-    def __init__(self, world: GuestWorld, buses: tuple[str, ...]) -> None:
-        super().__init__(world, world.machines, buses)
+    def __init__(self, world: GuestWorld) -> None:
+        super().__init__(world, world.machines)
         self._guests = world
 
     def _awake(self, node: NodeId) -> list[GuestNode]:
@@ -324,7 +324,7 @@ class GuestWorld(CheckedWorld):
         for node in definition.nodes:
             machine = GuestNode(self, node.id, founded(definition, node.id, images_written=True), write)
             self.machines[node.id] = self.nodes[node.name] = machine
-        self.network = GuestNetwork(self, tuple(self.network.buses))
+        self.network = GuestNetwork(self)
 
     def at(self, when: int, run: Callable[..., None], *arguments: Any) -> None:
         self._hosts.at(when, self._run, run, arguments)

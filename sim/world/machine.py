@@ -293,7 +293,7 @@ class Machine(SimulatedHost):
 
     def _publish(self, effect: ef.Publish) -> None:
         self._world.watcher.published(self, effect.heartbeat)
-        self._world.network.publish(self.node, effect.heartbeat, effect.to)
+        self._world.network.publish(self.node, effect.heartbeat, effect.to, effect.unused)
 
     def _send(self, effect: ef.Send) -> None:
         core = self.core

@@ -10,6 +10,7 @@ from collections.abc import Callable
 from typing import Any
 
 from model.cluster.vocabulary import US_PER_S
+from model.links.bandwidth import MigrationBandwidth
 from model.links.impairment import HEADER_BYTES, Traffic
 from model.links.table import LinkRule, call_hops, way_back
 from node.core.guest import interface as gio
@@ -29,8 +30,14 @@ class MemoryStream:
     """One `SendMemory` effect in progress."""
 
     def __init__(
-        self, world: Datacenter, machine: SimulatedHost, effect: ef.SendMemory, streams: dict[int, MemoryStream]
+        self,
+        world: Datacenter,
+        machine: SimulatedHost,
+        effect: ef.SendMemory,
+        streams: dict[int, MemoryStream],
+        bandwidth: MigrationBandwidth,
     ) -> None:
+        self._bandwidth = bandwidth
         self._streams = streams
         self._world = world
         self._machine = machine
@@ -50,7 +57,12 @@ class MemoryStream:
         if added is None:
             self._world.after(STALL_US, self._time_out)
         else:
-            self._wait(max(part_us, added), part_us, self._world.shaper.rules)
+            self._wait(max(self._sending_us(part_us), added), part_us, self._world.shaper.rules)
+
+    def _sending_us(self, part_us: int) -> int:
+        """Return how long a part takes to send. `part_us` is that time on an adapter whose speed is not stated."""
+        queued_us = self._bandwidth.reserve(self._bus, part_us * BYTES_PER_S // US_PER_S, self._world.now)
+        return max(1, queued_us) if self._bandwidth.has_speed(self._bus) else max(part_us, queued_us)
 
     def _wait(self, left_us: int, part_us: int, rules: tuple[LinkRule, ...]) -> None:
         """Wait for a part in steps. A link can be so slow that it is repaired or lost before the part arrives."""
@@ -114,6 +126,7 @@ class MigrationStreams:
         self._world = world
         self._machine = machine
         self.streams: dict[int, MemoryStream] = {}
+        self._bandwidth = MigrationBandwidth(world.initial)
 
     def performs(self) -> dict[type, Callable[[Any], None]]:
         """Return the handler for each effect type."""
@@ -141,7 +154,7 @@ class MigrationStreams:
         self._world.clients.redirected(effect.group)
 
     def _send(self, effect: ef.SendMemory) -> None:
-        self.streams[effect.token] = MemoryStream(self._world, self._machine, effect, self.streams)
+        self.streams[effect.token] = MemoryStream(self._world, self._machine, effect, self.streams, self._bandwidth)
 
     def _cancel(self, effect: ef.CancelMemory) -> None:
         stream = self.streams.get(effect.token)

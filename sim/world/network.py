@@ -32,10 +32,10 @@ def _estimated_bytes(message: Message) -> int:
 
 
 class SimulatedNetwork:
-    def __init__(self, world: Simulation, machines: Mapping[NodeId, NodeProcess], buses: tuple[str, ...]) -> None:
+    def __init__(self, world: Simulation, machines: Mapping[NodeId, NodeProcess]) -> None:
         self._machines = machines
         self._world = world
-        self.buses = dict.fromkeys(buses, True)
+        self.buses = dict.fromkeys(world.initial.buses, True)
         self.cuts: set[Hop] = set()
         self._shaper = world.shaper
 
@@ -54,22 +54,34 @@ class SimulatedNetwork:
         """Return True if a network carries calls between two nodes in both directions."""
         return self.passes_calls(bus, one, other) and self.passes_calls(bus, other, one)
 
+    def _enabled_buses(self) -> list[set[str]]:
+        running = (machine.core for machine in self._machines.values() if machine.alive)
+        return [set(core.definition.settings.network_order().cluster) for core in running]
+
+    def agreed_buses(self) -> list[str]:
+        """Return the networks that every running node has enabled. The nodes must be able to rely on these."""
+        return sorted(set(self.buses).intersection(*self._enabled_buses()))
+
+    def permitted_buses(self) -> list[str]:
+        """Return the networks that some running node has enabled. The nodes must use no other."""
+        return sorted(set[str]().union(*self._enabled_buses()))
+
     def are_connected(self, one: NodeId, other: NodeId) -> bool:
-        return any(self.connects(bus, one, other) for bus in self.buses)
+        return any(self.connects(bus, one, other) for bus in self.agreed_buses())
 
     def has_intact_bus(self) -> bool:
         """Return True if one network connects all nodes, whatever has happened to the others."""
         if any(hop.kind.ends_at_peer for hop in self.cuts):
             return False
         cut = {hop.end for hop in self.cuts}
-        return any(is_up and bus not in cut for bus, is_up in self.buses.items())
+        return any(self.buses[bus] and bus not in cut for bus in self.agreed_buses())
 
     # Heartbeats
 
-    def publish(self, sender: NodeId, beat: Heartbeat, to: NodeId = NO_NODE) -> None:
-        """Publish a heartbeat on every working bus, to one node or to all (NO_NODE)."""
+    def publish(self, sender: NodeId, beat: Heartbeat, to: NodeId = NO_NODE, unused: tuple[str, ...] = ()) -> None:
+        """Publish a heartbeat on every working bus but the `unused` ones, to one node or to all (NO_NODE)."""
         for bus, is_up in self.buses.items():
-            if not is_up or (self.cuts and Hop(LinkKind.BUS, sender, bus) in self.cuts):
+            if not is_up or bus in unused or (self.cuts and Hop(LinkKind.BUS, sender, bus) in self.cuts):
                 continue
             delays: Sequence[int] = AT_ONCE
             if self._shaper.rules:

@@ -22,14 +22,13 @@ class World(Datacenter):
         definition: ClusterDefinition,
         seed: int,
         *,
-        buses: tuple[str, ...] = ("A", "B"),
         append_every_us: int = 5 * US_PER_S,
     ) -> None:
         super().__init__(definition, seed)
         self.machines: dict[NodeId, Machine] = {}
         self.hosts = self.machines
         self.watcher = self.watch()
-        self.network = SimulatedNetwork(self, self.machines, buses)
+        self.network = SimulatedNetwork(self, self.machines)
         self.array = SimArray(self)
         self.share = SimShare(self)
         for node in definition.nodes:

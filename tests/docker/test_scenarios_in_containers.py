@@ -28,6 +28,7 @@ SCENARIOS = (
     "late-write-refused",  # docker pause
     "degraded-link-outlasts-restart",  # through each node's chaos service; docker kill
     "network-faults",  # docker kill of a broker
+    "network-roles-changed",  # three brokers
     "orchestrator-killed",  # docker kill of the orchestrator
     *nightly("slow-network", "site-cut-off", "demo-both", "node-killed", "minority-cut-off", "site-link-cut"),
 )

@@ -77,7 +77,7 @@ class World:
     def identify(self, store: StoreId, incarnation: Incarnation) -> None:
         self.log.append(f"identify {incarnation}")
 
-    def publish(self, heartbeat: Heartbeat, to: NodeId) -> None:
+    def publish(self, effect: fx.Publish) -> None:
         self.log.append("publish")
 
     def send(self, to: NodeId, message: Message) -> None:

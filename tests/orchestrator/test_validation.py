@@ -11,7 +11,9 @@ import pytest
 
 from hvcluster.v1 import san_pb2
 from model.cluster.definition import initiator_name
+from model.cluster.networks import DEFAULT_NETWORKS, Adapter
 from model.cluster.properties import Properties
+from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import GroupState, NodeId, NodeState, PathName
 from model.errors import Failure
 from model.lab import lab_file
@@ -316,3 +318,19 @@ def test_hosts_that_differ_get_warnings_with_remedies() -> None:
     switch, processor = (line.text for line in hyper_v.virtual_machines(snapshot))
     assert "New-VMSwitch" in switch
     assert "Set-VMProcessor" in processor
+
+
+@pytest.mark.parametrize(
+    ("adapter", "limit", "flaws"),
+    [
+        (Adapter("NIC"), 0, ["share the one cable of NIC", "with unlimited live migrations"]),
+        (Adapter("NIC", cables=2), 0, ["with unlimited live migrations"]),
+        (Adapter("NIC", cables=2), 10**8, []),
+    ],
+)
+def test_heartbeats_on_one_adapter_get_a_warning(adapter: Adapter, limit: int, flaws: list[str]) -> None:
+    networks = tuple(replace(network, adapter=adapter, migration_bytes_per_s=limit) for network in DEFAULT_NETWORKS)
+    converged = replace(HEALTHY.definition, settings=ClusterSettings(networks=networks, declared_networks=networks))
+    lines = configuration.networks(replace(HEALTHY, definition=converged))
+    warnings = [line.text for line in lines if line.outcome is CheckStatus.WARNING]
+    assert all(flaw in text for flaw, text in zip(flaws, warnings, strict=True))

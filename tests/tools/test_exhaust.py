@@ -157,7 +157,7 @@ def test_message_order_distinguishes_states_only_within_one_link() -> None:
         world, _ = start(BY_NAME["nodes-loss"])
         for sender, to, term in sent:
             event = MessageReceived(NodeId(sender), StoreId(sender), Incarnation(1), PreVote(term, 1, 1))
-            world.network.send("B", NodeId(to), event)
+            world.network.send("A", NodeId(to), event)
         return fingerprint(world, digests(world, {}, ()))
 
     assert after((2, 3, 8), (2, 3, 9)) != after((2, 3, 9), (2, 3, 8))

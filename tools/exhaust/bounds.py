@@ -11,7 +11,9 @@ from dataclasses import dataclass
 from heapq import heappop
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, VirtualDisk
+from model.cluster.networks import DEFAULT_NETWORKS
 from model.cluster.properties import defaults, with_values
+from model.cluster.settings import ClusterSettings
 from model.cluster.vm import Vm
 from model.cluster.vocabulary import OWN_LUN_ANCHOR, US_PER_S, Instant, LunId, NodeId, PathName
 from model.history.facts import FactKind
@@ -72,7 +74,9 @@ def _definition(bound: Bound) -> ClusterDefinition:
     groups = (Role("D1", VirtualDisk(LunId(2)), vm=Vm(boot_delay_ms=0)),)
     witness = LunId(1) if bound.witness else None
     properties = with_values(defaults("ws2012r2"), {"snapshot_entries": 4, "disk_arb_interval_ms": 1000})
-    return ClusterDefinition("sim", "sim", nodes, groups, witness, (PathName("A"),), properties)
+    networks = DEFAULT_NETWORKS[:1]  # a second one would only repeat every heartbeat
+    settings = ClusterSettings(networks=networks, declared_networks=networks)
+    return ClusterDefinition("sim", "sim", nodes, groups, witness, (PathName("A"),), properties, settings=settings)
 
 
 def start(bound: Bound) -> tuple[CheckedWorld, int]:
@@ -102,7 +106,7 @@ def _suits(bound: Bound, seed: int) -> bool:
 
 
 def _healthy(bound: Bound, seed: int) -> CheckedWorld:
-    world = CheckedWorld(_definition(bound), seed, buses=("B",), append_every_us=4 * US_PER_S)
+    world = CheckedWorld(_definition(bound), seed, append_every_us=4 * US_PER_S)
     world.lun_blocks, world.witness_blocks = OWN_LUN_ANCHOR + LUN_BLOCKS, WITNESS_BLOCKS
     world.start()
     world.run_until(HEALTHY_S * US_PER_S)

@@ -170,7 +170,8 @@ def kill(name: str, configuration: Configuration = None) -> dict[str, Any]:
     """Kill a process, site or rack (SIGKILL) to simulate a power failure.
 
     Args:
-        name: A node's name or id, san, witness, bus-A, bus-B, switch, site:NAME or rack:NAME (case-insensitive).
+        name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
+            (case-insensitive).
 
     Returns:
         The fields of `ActionResult`.
@@ -195,7 +196,8 @@ def start(
     """Restart a dead process, site or rack.
 
     Args:
-        name: A node's name or id, san, witness, bus-A, bus-B, switch, site:NAME or rack:NAME (case-insensitive).
+        name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
+            (case-insensitive).
         mode: How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from its
             database alone, `prevent-quorum` only joins, and `ignore-persistent-state` leaves groups offline if it
             forms the cluster.
@@ -218,7 +220,7 @@ def freeze(name: str, configuration: Configuration = None) -> dict[str, Any]:
     """Freeze a process (SIGSTOP) to simulate a stalled machine.
 
     Args:
-        name: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
+        name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
 
     Returns:
         The fields of `ActionResult`.
@@ -238,7 +240,7 @@ def thaw(name: str, configuration: Configuration = None) -> dict[str, Any]:
     """Resume a frozen process (SIGCONT).
 
     Args:
-        name: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
+        name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
 
     Returns:
         The fields of `ActionResult`.
@@ -306,8 +308,8 @@ def cut(
 
     Args:
         name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-        links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
-            site:NAME.
+        links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
+            witness; a site's site:NAME.
         direction: `out` drops what a node sends, and `in` drops what it receives.
 
     Returns:
@@ -343,8 +345,8 @@ def degrade(
 
     Args:
         name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-        links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
-            site:NAME.
+        links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
+            witness; a site's site:NAME.
         direction: `out` affects what a node sends, and `in` what it receives.
         delay: The added latency, such as 200ms.
         jitter: The most by which the delay varies up or down.
@@ -388,8 +390,8 @@ def heal(name: str, *, links: Sequence[str] = (), configuration: Configuration =
 
     Args:
         name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-        links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
-            site:NAME.
+        links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
+            witness; a site's site:NAME.
 
     Returns:
         The fields of `ActionResult`.
@@ -1695,19 +1697,23 @@ def set_network(
     name: str,
     *,
     new_name: str | None = None,
-    clients: bool | None = None,
+    role: Literal["none", "cluster", "cluster-and-client"] | None = None,
     metric: int | None = None,
     auto_metric: bool | None = None,
+    live_migration: bool | None = None,
+    migration_rank: int | None = None,
     configuration: Configuration = None,
 ) -> dict[str, Any]:
-    """Change the name, role or metric of a cluster network.
+    """Change the name, role or metric of a cluster network, or its use for live migration.
 
     Args:
         name: The network's current name (case-insensitive).
         new_name: Its new name.
-        clients: Whether it allows clients: the role ClusterAndClient instead of Cluster.
+        role: What it carries.
         metric: Its metric. Setting it turns `auto_metric` off.
-        auto_metric: Whether the metric follows from the role.
+        auto_metric: Whether the metric follows from the role and the speed.
+        live_migration: Whether live migration may use it.
+        migration_rank: Its place among the networks for live migration, from 1; 0 for none.
 
     Returns:
         The fields of `ActionResult`.
@@ -1722,7 +1728,13 @@ def set_network(
     """
     return asdict(
         lab(configuration).set_network(
-            name=name, new_name=new_name, clients=clients, metric=metric, auto_metric=auto_metric
+            name=name,
+            new_name=new_name,
+            role=role,
+            metric=metric,
+            auto_metric=auto_metric,
+            live_migration=live_migration,
+            migration_rank=migration_rank,
         )
     )
 

@@ -137,10 +137,10 @@ class Calls(ABC):
         return self._send(Quorum, "GET", "/quorum")
 
     def networks(self) -> list[Network]:
-        """List the heartbeat networks.
+        """List the cluster networks.
 
         Returns:
-            The networks A and B.
+            The networks, in the order of the lab file.
 
         Raises:
             LabTimeoutError: The result did not arrive in time.
@@ -682,7 +682,8 @@ class Calls(ABC):
         the array is at no other site.
 
         Args:
-            name: A node's name or id, san, witness, bus-A, bus-B, switch, site:NAME or rack:NAME (case-insensitive).
+            name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
+                (case-insensitive).
 
         Returns:
             What happened, and a suggested next step.
@@ -720,7 +721,8 @@ class Calls(ABC):
         automatically, start them with prevented quorum.
 
         Args:
-            name: A node's name or id, san, witness, bus-A, bus-B, switch, site:NAME or rack:NAME (case-insensitive).
+            name: A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME
+                (case-insensitive).
             mode: How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from
                 its database alone, `prevent-quorum` only joins, and `ignore-persistent-state` leaves groups offline
                 if it forms the cluster.
@@ -750,7 +752,7 @@ class Calls(ABC):
         """Freeze a process (SIGSTOP) to simulate a stalled machine.
 
         Args:
-            name: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
+            name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
 
         Returns:
             What happened, and a suggested next step.
@@ -773,7 +775,7 @@ class Calls(ABC):
         """Resume a frozen process (SIGCONT).
 
         Args:
-            name: A node's name or id, san, witness, bus-A, bus-B or switch (case-insensitive).
+            name: A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive).
 
         Returns:
             What happened, and a suggested next step.
@@ -848,16 +850,17 @@ class Calls(ABC):
     ) -> ActionResult:
         """Cut a node's links, or cut off a site or rack.
 
-        `bus` is the node's cable to each cluster network, and `route` is all traffic with other nodes. `peers` is
-        that traffic without the heartbeats, so the node stays a member that no other can call.
+        `bus` is the node's interface to a cluster network, by letter or name. `adapter` is all networks on one
+        adapter, and `route` is all traffic with other nodes. `peers` is that traffic without the heartbeats, so the
+        node stays a member that no other can call.
 
         A site or rack is cut off from everything else, unless one other site is given as the link. If the links are
         already cut, the message begins with "nothing changed".
 
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-            links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
-                site:NAME.
+            links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
+                witness; a site's site:NAME.
             direction: `out` drops what a node sends, and `in` drops what it receives.
 
         Returns:
@@ -902,8 +905,8 @@ class Calls(ABC):
 
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-            links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
-                site:NAME.
+            links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
+                witness; a site's site:NAME.
             direction: `out` affects what a node sends, and `in` what it receives.
             delay: The added latency, such as 200ms.
             jitter: The most by which the delay varies up or down.
@@ -958,8 +961,8 @@ class Calls(ABC):
 
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
-            links: A node's bus[:A], route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; a site's
-                site:NAME.
+            links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
+                witness; a site's site:NAME.
 
         Returns:
             What happened, and a suggested next step.
@@ -2542,28 +2545,34 @@ class Calls(ABC):
         name: str,
         *,
         new_name: str | None = None,
-        clients: bool | None = None,
+        role: Literal["none", "cluster", "cluster-and-client"] | None = None,
         metric: int | None = None,
         auto_metric: bool | None = None,
+        live_migration: bool | None = None,
+        migration_rank: int | None = None,
     ) -> ActionResult:
-        """Change the name, role or metric of a cluster network.
+        """Change the name, role or metric of a cluster network, or its use for live migration.
 
-        The Cluster IP Address fails while its network does not allow clients. Heartbeats always use both networks.
-        Cluster traffic takes the one with the lower metric, and live migration the other.
+        Heartbeats take every network whose role is not `none`, and cluster traffic the one with the lowest metric.
+        Live migration takes the networks by rank, and then by metric with the lowest last. The Cluster IP Address
+        fails while its network does not allow clients.
 
         Args:
             name: The network's current name (case-insensitive).
             new_name: Its new name.
-            clients: Whether it allows clients: the role ClusterAndClient instead of Cluster.
+            role: What it carries.
             metric: Its metric. Setting it turns `auto_metric` off.
-            auto_metric: Whether the metric follows from the role.
+            auto_metric: Whether the metric follows from the role and the speed.
+            live_migration: Whether live migration may use it.
+            migration_rank: Its place among the networks for live migration, from 1; 0 for none.
 
         Returns:
             What happened, and a suggested next step.
 
         Raises:
             NotFoundError: The lab has no such network.
-            RefusedError: The other network has that name, or the cluster has no quorum.
+            RefusedError: Another network has that name, no network would carry heartbeats, or the cluster has no
+                quorum.
             LabTimeoutError: The result did not arrive in time.
             UnreachableError: The API, or a process that it needs, does not respond.
             LabError: No setting was given, or a value is invalid.
@@ -2575,7 +2584,15 @@ class Calls(ABC):
             ActionResult,
             "POST",
             "/set-network",
-            body={"name": name, "new_name": new_name, "clients": clients, "metric": metric, "auto_metric": auto_metric},
+            body={
+                "name": name,
+                "new_name": new_name,
+                "role": role,
+                "metric": metric,
+                "auto_metric": auto_metric,
+                "live_migration": live_migration,
+                "migration_rank": migration_rank,
+            },
         )
 
     def set_parameter(
@@ -3726,16 +3743,26 @@ class AsyncCalls(ABC):
         name: str,
         *,
         new_name: str | None = None,
-        clients: bool | None = None,
+        role: Literal["none", "cluster", "cluster-and-client"] | None = None,
         metric: int | None = None,
         auto_metric: bool | None = None,
+        live_migration: bool | None = None,
+        migration_rank: int | None = None,
     ) -> ActionResult:
         """See `Lab.set_network`."""
         return await self._send(
             ActionResult,
             "POST",
             "/set-network",
-            body={"name": name, "new_name": new_name, "clients": clients, "metric": metric, "auto_metric": auto_metric},
+            body={
+                "name": name,
+                "new_name": new_name,
+                "role": role,
+                "metric": metric,
+                "auto_metric": auto_metric,
+                "live_migration": live_migration,
+                "migration_rank": migration_rank,
+            },
         )
 
     async def set_parameter(

@@ -379,10 +379,10 @@ class OwnedResource:
 
 @dataclass(frozen=True, slots=True)
 class Network:
-    """A heartbeat network.
+    """A cluster network.
 
     Attributes:
-        name: A or B.
+        name: Its letter: A, B and so on.
         state: Up, Partitioned, Down or Unavailable.
     """
 

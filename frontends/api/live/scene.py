@@ -12,7 +12,6 @@ from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.network_states import InterfaceState
 from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.cluster.votes import majority
-from model.lab.lab import BUS_NAMES
 from model.storage.space import initial_space
 from orchestrator.observe import json_models, json_views
 from orchestrator.observe.snapshot import Snapshot
@@ -20,6 +19,14 @@ from orchestrator.observe.snapshot import Snapshot
 UNKNOWN = "unknown"
 GUEST_NODE = "guest node"
 """The value of `kind` for a VM that is a node of a guest cluster."""
+
+
+class SceneNetwork(TypedDict):
+    """A cluster network. `bus` is its letter, and `use` says what it carries."""
+
+    bus: str
+    title: str
+    use: str
 
 
 class ClusterSummary(TypedDict):
@@ -45,6 +52,7 @@ class ClusterSummary(TypedDict):
     array_sites: list[str]
     paths: list[str]
     networks: list[str]
+    cluster_networks: list[SceneNetwork]
 
 
 class SceneLinkFault(TypedDict):
@@ -144,6 +152,14 @@ def empty(definition: ClusterDefinition) -> Scene:
             "array_sites": [*definition.array_sites],
             "paths": [*definition.paths],
             "networks": [*definition.networks],
+            "cluster_networks": [
+                {
+                    "bus": network.bus,
+                    "title": network.title,
+                    "use": "heartbeats" if network.is_enabled else "no cluster traffic",
+                }
+                for network in definition.cluster_networks
+            ],
         },
         "nodes": {
             node.name: {
@@ -176,7 +192,7 @@ def empty(definition: ClusterDefinition) -> Scene:
             for group in definition.groups
         },
         "luns": _luns(definition),
-        "processes": dict.fromkeys(("san", *(f"bus-{bus}" for bus in BUS_NAMES)), UNKNOWN),
+        "processes": dict.fromkeys(("san", *(f"bus-{bus}" for bus in definition.buses)), UNKNOWN),
     }
 
 
@@ -214,13 +230,13 @@ def from_snapshot(snapshot: Snapshot, status: json_models.Status) -> Scene:
         cluster["witness_holder"] = quorum["witness_holder"] or ""
     for node in status["nodes"]:
         scene["nodes"][node["name"]]["process"] = states.get(node["name"], UNKNOWN)
-    interfaces = {bus: snapshot.interface_states(bus) for bus in BUS_NAMES}
+    interfaces = {bus: snapshot.interface_states(bus) for bus in snapshot.definition.buses}
     for node in status["nodes"]:
         view = scene["nodes"][node["name"]]
         view["vote"] = node["vote"] or 0
         for fault in node["link_faults"]:
             view["injected"].append({"links": fault["links"], "cut": fault["cut"], "effect": fault["effect"]})
-        buses = () if is_last_running(scene, node["name"]) else BUS_NAMES
+        buses = () if is_last_running(scene, node["name"]) else interfaces
         cut = (bus for bus in buses if interfaces[bus][NodeId(node["id"])] is InterfaceState.FAILED)
         view["cut"] = sorted([*(f"bus:{bus}" for bus in cut), *(f"array:{path}" for path in node["paths_down"])])
     for lun in status["luns"] or ():

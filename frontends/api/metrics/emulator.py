@@ -9,10 +9,8 @@ from typing import Final
 from prometheus_client.core import CounterMetricFamily, GaugeMetricFamily, HistogramMetricFamily, Metric
 
 from model.cluster.definition import ClusterDefinition
-from model.cluster.settings import NETWORK_PREFIX
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, VolumeState
 from model.history.facts import FactKind
-from model.lab.lab import BUS_NAMES
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.inventory import volume_state
 from orchestrator.observe.json_views import members
@@ -63,7 +61,9 @@ def _nodes(snapshot: Snapshot) -> Iterator[Metric]:
         if reply is not None and best is not None:
             lag.add_metric((node.name,), max(0, best.commit - reply.commit))
         for bus, peer, is_up in snapshot.routes(node.id):
-            routes.add_metric((node.name, snapshot.node_name(peer), f"{NETWORK_PREFIX}{bus}"), int(is_up))
+            routes.add_metric(
+                (node.name, snapshot.node_name(peer), snapshot.definition.settings.network(bus).name), int(is_up)
+            )
     yield from (leads, lag, routes)
 
 
@@ -84,7 +84,8 @@ def _missed_heartbeats(snapshot: Snapshot) -> Metric:
     for node, view in sorted(snapshot.replies.items()):
         for route in view.routes:
             if route.missed_total is not None:
-                labels = (snapshot.node_name(node), snapshot.node_name(route.peer), f"{NETWORK_PREFIX}{route.bus}")
+                network = snapshot.definition.settings.network(route.bus)
+                labels = (snapshot.node_name(node), snapshot.node_name(route.peer), network.name)
                 missed.add_metric(labels, route.missed_total)
     return missed
 
@@ -148,8 +149,8 @@ def from_counters(counters: FactCounters, definition: ClusterDefinition) -> Iter
     help_text = "Heartbeats from the node that were missed in a row, causing a route to go down."
     missed = _counter("heartbeats_missed", help_text, "network")
     for node in definition.nodes:
-        for bus in BUS_NAMES:
-            missed.add_metric((node.name, f"{NETWORK_PREFIX}{bus}"), counters.missed[node.id, bus])
+        for network in definition.cluster_networks:
+            missed.add_metric((node.name, network.name), counters.missed[node.id, network.bus])
     yield from (elections, failovers, disks, missed)
     phases = HistogramMetricFamily(
         f"{PREFIX}_failover_phase_seconds", "Duration of each failover phase.", labels=("phase",)

@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 
 from prometheus_client.core import GaugeMetricFamily
 
-from frontends.api.windows.enums import GROUP_TYPES, NETWORK_ROLES, NETWORK_STATES, NONE, UNKNOWN, UNKNOWN_TYPE
+from frontends.api.windows.enums import GROUP_TYPES, NETWORK_STATES, NONE, UNKNOWN, UNKNOWN_TYPE
 from frontends.api.windows.properties import RECOVER, VERSIONS, property_name, property_values, resource_policy
 from model.cluster.properties import supports_sites
 from model.cluster.resources import PHYSICAL_DISK, ResourcePolicy
@@ -60,7 +60,7 @@ def families(snapshot: Snapshot) -> Iterator[GaugeMetricFamily]:
 def _networks(snapshot: Snapshot) -> Iterator[tuple[Labels, Values]]:
     for network in snapshot.definition.settings.networks:
         state = NETWORK_STATES[snapshot.network_state(network.bus).value]
-        role = NETWORK_ROLES[network.role]
+        role = network.role.value
         yield {"name": network.name}, {"characteristics": 0, "flags": 0, "role": role, "state": state}
 
 

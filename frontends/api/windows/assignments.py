@@ -7,6 +7,7 @@ from typing import Any, Final
 
 from frontends.api.script_session import report_difference
 from model import operations as op
+from model.cluster.networks import ROLE_NAMES, NetworkRole
 from model.cluster.policy import Priority, RestartAction
 from model.cluster.properties import CHANGEABLE, WINDOWS_NAMES
 from model.cluster.resources import VIRTUAL_MACHINE
@@ -16,10 +17,10 @@ from model.formats.toml_groups import to_toml
 from orchestrator.operate import faults
 
 from .differences.actions import perform_reporting, reporting
-from .enums import NETWORK_ROLES, NONE
+from .enums import NONE
 from .host.software import CLUSTER_SERVICE, RUNNING, START_TYPES, STOPPED, change_service
 from .hyperv import INTEGRATION_SERVICES
-from .parameters import STORED
+from .parameters import EXCLUDED_NETWORKS, NETWORK_ORDER, STORED
 from .view import Object, WindowsView
 
 Converters = Mapping[str, tuple[str, Callable[[Any], Any]]]
@@ -42,10 +43,10 @@ def _text(value: Any) -> str:
     return "" if value is None else str(value)
 
 
-def _allows_clients(role: Any) -> bool:
-    if int(role) == NETWORK_ROLES["None"]:
-        raise not_emulated("a network without cluster traffic", "use `hvc cut NODE bus:A` to take a network away")
-    return {NETWORK_ROLES["Cluster"]: False, NETWORK_ROLES["ClusterAndClient"]: True}[int(role)]
+def _ids(value: Any) -> list[str]:
+    """Return the GUIDs in a list that semicolons separate."""
+    ids = (text.strip().strip("{}").lower() for text in _text(value).split(";"))
+    return list(dict.fromkeys(filter(None, ids)))
 
 
 _GROUP: Final[Converters] = {
@@ -74,10 +75,11 @@ _VM_RESOURCE: Final[Converters] = {
 _CLUSTER: Final[Converters] = {name: (ours, int) for name, (ours, _) in WINDOWS_NAMES.items() if ours in CHANGEABLE}
 _STORED: Final[Converters] = {name: (name, int) for name in STORED}
 _DISK_NAME: Final[Converters] = {"Name": ("new_name", str)}
+_MIGRATION: Final[Converters] = {name: (name, _ids) for name in (EXCLUDED_NETWORKS, NETWORK_ORDER)}
 _NODE: Final[Converters] = {"NodeWeight": ("weight", _flag)}
 _NETWORK: Final[Converters] = {
     "Name": ("new_name", str),
-    "Role": ("clients", _allows_clients),
+    "Role": ("role", lambda value: ROLE_NAMES[NetworkRole(int(value))]),
     "Metric": ("metric", int),
     "AutoMetric": ("auto_metric", _flag),
 }
@@ -137,6 +139,7 @@ async def assign(view: WindowsView, collection: str, target: Object, values: Map
         return
     values = dict(values)
     stored = _convert(target, _take(values, _STORED), _STORED)
+    migration = _convert(target, _take(values, _MIGRATION), _MIGRATION)
     disk = str(target["lun"]) if "lun" in target else None
     renamed = _convert(target, _take(values, _DISK_NAME), _DISK_NAME) if disk else {}
     descriptions = [key for key in values if key.lower() == "description" and collection in _DESCRIBED]
@@ -145,6 +148,7 @@ async def assign(view: WindowsView, collection: str, target: Object, values: Map
     names = {field: now[name] for field, name in _DESCRIBED.get(collection, {}).items()}
     operations = [*filter(None, [change]), *(op.SetDescription(_text(values[key]), **names) for key in descriptions)]
     operations += [op.SetParameter(STORED[name], value, disk) for name, value in stored.items()]
+    operations += _migration_changes(view, migration)
     if disk and renamed:
         operations.append(op.RenameDisk(disk, **renamed))
     for operation in operations:
@@ -153,6 +157,26 @@ async def assign(view: WindowsView, collection: str, target: Object, values: Map
         await perform_reporting(view.lab, operation)
     for name in stored:
         report_difference("cluster-parameter-stored", name)
+
+
+def _migration_changes(view: WindowsView, lists: Mapping[str, list[str]]) -> list[op.SetNetwork]:
+    """Return the changes that make the networks match these values of the lists in `_MIGRATION`."""
+    networks = {view.guid("network", network.bus): network for network in view.definition.cluster_networks}
+    for name, ids in lists.items():
+        if unknown := [network_id for network_id in ids if network_id not in networks]:
+            text = f"{name} has {unknown[0]!r}, which is not the id of a cluster network"
+            raise Failure(Exit.USAGE, text, "use the Id of each network from Get-ClusterNetwork")
+    changes = []
+    for network_id, network in networks.items():
+        is_allowed = network.live_migration
+        rank = network.migration_rank
+        if EXCLUDED_NETWORKS in lists:
+            is_allowed = network_id not in lists[EXCLUDED_NETWORKS]
+        if NETWORK_ORDER in lists:
+            rank = lists[NETWORK_ORDER].index(network_id) + 1 if network_id in lists[NETWORK_ORDER] else 0
+        if (is_allowed, rank) != (network.live_migration, network.migration_rank):
+            changes.append(op.SetNetwork(network.name, live_migration=is_allowed, migration_rank=rank))
+    return changes
 
 
 def _take(values: dict[str, Any], converters: Converters) -> dict[str, Any]:

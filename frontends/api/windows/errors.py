@@ -65,6 +65,12 @@ _BY_CODE: Final = {
         "The requested operation can not be completed because a resource has locked status",
     ),
     "exists": ("", "ResourceExists", 5010, "The object already exists"),
+    "last-network": (
+        "",
+        "NotSpecified",
+        5066,
+        "The cluster network is the only one for internal cluster communication",
+    ),
     "in-use": ("", "ResourceBusy", 170, "The requested resource is in use"),
     "cancelled": ("", "OperationStopped", 1223, "The operation was canceled by the user"),
     "io-error": ("", "WriteError", 1117, "The request could not be performed because of an I/O device error"),

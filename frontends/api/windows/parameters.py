@@ -23,7 +23,17 @@ STORED: Final[Mapping[str, ParameterName]] = {
 }
 """The stored parameter for each name that it has in some version of Windows Server."""
 _DNS_DEFAULTS: Final = {"HostRecordTTL": 1200, "PublishPTRRecords": 0, "RegisterAllProvidersIP": 0}
-WRITABLE: Final = ("CheckHeartbeat", "OfflineAction", "DefaultMoveType", "MoveTypeThreshold", *STORED)
+EXCLUDED_NETWORKS: Final = "MigrationExcludeNetworks"
+NETWORK_ORDER: Final = "MigrationNetworkOrder"
+WRITABLE: Final = (
+    "CheckHeartbeat",
+    "OfflineAction",
+    "DefaultMoveType",
+    "MoveTypeThreshold",
+    EXCLUDED_NETWORKS,
+    NETWORK_ORDER,
+    *STORED,
+)
 MISSING: Final = {
     VIRTUAL_MACHINE: "MigrationFailureReason MigrationProgress MigrationState ShutdownAction StartMemory "
     "VirtualNumaCount VmState",
@@ -54,7 +64,12 @@ def of_type(view: WindowsView, kind: str) -> list[dict[str, Any]]:
     """Return the private properties of a resource type."""
     if kind != VIRTUAL_MACHINE:
         return []
-    networks = {"MigrationExcludeNetworks": "", "MigrationNetworkOrder": ""}  # migrations may use any network
+    ids = {network: view.guid("network", network.bus) for network in view.definition.cluster_networks}
+    ranked = sorted((network for network in ids if network.migration_rank), key=lambda network: network.migration_rank)
+    networks = {
+        EXCLUDED_NETWORKS: ";".join(ids[network] for network in ids if not network.live_migration),
+        NETWORK_ORDER: ";".join(ids[network] for network in ranked),
+    }
     return _listed({"MoveTypeThreshold": view.properties.move_type_threshold, **networks})
 
 

@@ -140,7 +140,7 @@ def _resolve(definition: ClusterDefinition, name: str | None, code: str) -> Node
     """Return the node with this name or address, or NO_NODE for the cluster's own. Raises Failure with `code`."""
     host = (name or definition.name).lower().removesuffix(f".{definition.domain.lower()}")
     for node in definition.nodes:
-        if host in (node.name.lower(), identity.node_address(identity.CLIENT_BUS, node.id)):
+        if host in (node.name.lower(), identity.node_address(definition.settings.client_bus, node.id)):
             return node.id
     if definition.bare and name is None:
         raise Failure(Exit.UNREACHABLE, "the hosts are not in a cluster", CREATE_REMEDY, code=code)

@@ -121,12 +121,12 @@ def engine_proxy(project: str, ready_file: Path) -> None:
     """Let the console control only the containers of PROJECT. Creates READY_FILE once the proxy is ready."""
 
     from orchestrator.driver import engine
-    from orchestrator.driver.compose import NETWORKS
     from orchestrator.driver.engine_proxy import EngineProxy
 
     async def serve() -> None:
         if engine.accepts_connections(engine.SOCKET):
-            await EngineProxy(engine.Engine(), project, NETWORKS).serve(Path(engine.PROXY_SOCKET), ready_file.touch)
+            proxy = EngineProxy(engine.Engine(), project, engine.LAB_NETWORKS)
+            await proxy.serve(Path(engine.PROXY_SOCKET), ready_file.touch)
         else:  # keep running: `docker compose up --wait` fails if a service exits
             click.echo("there is no Docker socket; the console cannot kill, freeze or start containers")
             ready_file.touch()

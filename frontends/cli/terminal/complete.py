@@ -42,7 +42,7 @@ def processes(ctx: click.Context, param: click.Parameter, incomplete: str) -> li
 
 def links(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:
     """Return the kinds of link that start with `incomplete`."""
-    return _matching(("bus", "route", "peers", "array", "network", "witness"), incomplete)
+    return _matching(("bus", "adapter", "route", "peers", "array", "network", "witness"), incomplete)
 
 
 def labs(ctx: click.Context, param: click.Parameter, incomplete: str) -> list[str]:

@@ -191,9 +191,8 @@ export default {
       const rail = (kind, name, title, stub, links, note) => ({
         kind, name, title, stub, links, note, item: `${kind} ${name}`, process: kind === "process" && processes[name],
       });
-      const buses = Object.keys(processes).filter((name) => name.startsWith("bus-")).map((name) => name.slice(4));
       return [
-        ...buses.map((bus) => rail("process", `bus-${bus}`, `Cluster Network ${bus}`, bus, [`bus:${bus}`], "heartbeats")),
+        ...cluster.cluster_networks.map(({ bus, title, use }) => rail("process", `bus-${bus}`, title, bus, [`bus:${bus}`], use)),
         ...cluster.networks.map((name) => rail("network", name, name, name, [`network:${name}`], "VM network")),
         rail("process", "san", "SAN array", "SAN", cluster.paths.map((path) => `array:${path}`), cluster.array_sites.join(" and ")),
       ];

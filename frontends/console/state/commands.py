@@ -19,7 +19,6 @@ from model.cluster.vocabulary import BLOCK_BYTES, ResourceState
 from model.errors import Failure
 from model.formats.counts import count
 from model.formats.wording import name_list
-from model.lab.lab import BUS_NAMES
 from model.scenario.fault_domains import RACK, SITE, domains
 from model.scenario.faults import KillProcess
 from model.storage.space import Space
@@ -200,7 +199,9 @@ def _node(lab: LiveLab, name: str) -> dict[str, list[Command]]:
     stopped = _first((node["process"] in STOPPED, f"It is {node['process']}."))
     operable = stopped or _first((not cluster["quorum"], NO_QUORUM))
     cuts = {
-        **{f"Cut network {bus}": (f"bus:{bus}",) for bus in BUS_NAMES},
+        **{
+            f"Cut network {network.short_title}": (f"bus:{network.bus}",) for network in lab.definition.cluster_networks
+        },
         "Cut from all nodes": ("bus",),
         "Cut from the array": ("array",),
         **({"Cut from the witness": ("witness",)} if lab.definition.file_witness is not None else {}),

@@ -22,12 +22,6 @@ QUIET_S: Final = 30
 MAX_NAMES: Final = 2
 """The number of objects that the title of an incident names."""
 _AT_REST: Final = (None, DownPhase.WAITING, DownPhase.FAILED, DownPhase.OFFLINE)
-_SERVICES: Final = {
-    "san": "SAN array",
-    "bus-A": "Cluster Network A",
-    "bus-B": "Cluster Network B",
-    "witness": "Witness",
-}
 _NODE_TONES: Final = {
     "Up": "good",
     "Paused": "move",
@@ -87,9 +81,11 @@ class StateHistory:
         self._numbers = itertools.count(1)
         self._first_us = self._active_us = 0
         self._reacting: set[str] = set()
+        buses = {f"bus-{network.bus}": network.title for network in definition.cluster_networks}
+        self._services = {"san": "SAN array", **buses, "witness": "Witness"}
         rows = [
             TimelineRow("cluster", "Quorum"),
-            *(TimelineRow("service", name) for name in _SERVICES.values()),
+            *(TimelineRow("service", name) for name in self._services.values()),
             *(TimelineRow("node", node.name) for node in definition.nodes),
             *fact_log.outages.rows.values(),
         ]
@@ -117,7 +113,7 @@ class StateHistory:
         me, peer = self._names.get(fact.node, ""), self._names.get(fact.number("peer"), "")
         process = fact.about["process"] if fact.kind == PROCESS else ""
         self._playback.apply(fact)
-        if process in _SERVICES:
+        if process in self._services:
             self._update_service(process, fact.about["state"], fact.wall_us)
         elif fact.kind in ("WITNESS_OFFLINE", "WITNESS_HELD"):
             self._update_service("witness", "running" if fact.kind == "WITNESS_HELD" else "dead", fact.wall_us)
@@ -127,7 +123,7 @@ class StateHistory:
         self._update_rows(fact.wall_us, sorted(nodes), changes)
 
     def _update_service(self, process: str, state: str, at_us: int) -> None:
-        row = self.rows[f"service {_SERVICES[process]}"]
+        row = self.rows[f"service {self._services[process]}"]
         if state == "running":
             self._enter(row.key, at_us, BarState("Up", "good"), "returned")
             return

@@ -11,9 +11,8 @@ from urllib.parse import quote
 
 from frontends.api.live.monitor import LiveLab
 from frontends.api.live.scene import Scene, SceneGroup, SceneNode, copy_scene, nested
-from model.cluster.settings import NETWORK_PREFIX
+from model.cluster.networks import BUS_LETTERS, NETWORK_PREFIX
 from model.formats.counts import count
-from model.lab.lab import BUS_NAMES
 from model.scenario.fault_domains import RACK, SITE, rack_name
 from orchestrator.observe.json_views import UNUSED
 
@@ -26,7 +25,7 @@ _GUEST_SWITCH: Final = "switch-"
 _PROCESSES: Final = {
     "san": "SAN array",
     "switch": "Virtual switch",
-    **{f"bus-{bus}": NETWORK_PREFIX + bus for bus in BUS_NAMES},
+    **{f"bus-{bus}": NETWORK_PREFIX + bus for bus in BUS_LETTERS},
 }
 _TONES: Final = {
     **dict.fromkeys(("Up", "Online", "Running", "Reserved"), "good"),

@@ -18,7 +18,6 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE
 from model.history.facts import Fact
 from model.history.recorded import RecordedFact, from_simulator, in_time_order, process_changed
-from model.lab.lab import BUS_NAMES
 from model.scenario.fault_domains import expand
 from model.scenario.faults import (
     CrashArray,
@@ -115,14 +114,15 @@ def recorded(
     found = [from_simulator(fact, number, fact.at) for number, fact in enumerate(facts, 1)]
     for scheduled in performed:
         parts = expand(definition, scheduled.action) if isinstance(scheduled.action, Fault) else ()
-        for process, state in (change for part in parts for change in _process_changes(part, list(ids))):
+        for process, state in (change for part in parts for change in _process_changes(part, definition)):
             change = process_changed(scheduled.at_us, process, state, ids.get(process, NO_NODE))
             found.append(replace(change, sequence=len(found) + 1))
     return sorted(found, key=in_time_order)
 
 
-def _process_changes(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]]:
+def _process_changes(fault: Fault, definition: ClusterDefinition) -> Iterator[tuple[str, str]]:
     """Yield the name and new state of each process that a fault affects."""
+    nodes = [node.name for node in definition.nodes]
     if fault.kind in _PROCESS_STATES:
         yield from ((name, _PROCESS_STATES[fault.kind]) for name in nodes if target_of(fault) == name)
     elif isinstance(fault, KillAll):
@@ -134,7 +134,7 @@ def _process_changes(fault: Fault, nodes: list[str]) -> Iterator[tuple[str, str]
     elif fault.kind in (KillArray, CrashArray, CutArrayPower, StartArray):
         yield "san", "running" if isinstance(fault, StartArray) else "dead"
     elif isinstance(fault, RepairAll):
-        yield from ((name, "running") for name in (*nodes, "san", *(f"bus-{bus}" for bus in BUS_NAMES)))
+        yield from ((name, "running") for name in (*nodes, "san", *(f"bus-{bus}" for bus in definition.buses)))
 
 
 class SimulatorRun(Recording):

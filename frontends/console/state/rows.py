@@ -14,7 +14,6 @@ from frontends.api.live.scene import Scene, SceneNode
 from frontends.console.state.items import STOPPED, group_state, link_titles, node_state, title, tone_of, whole_scene
 from model.formats.counts import count
 from model.formats.wording import describe_size, format_gib, format_size
-from model.lab.lab import BUS_NAMES
 from orchestrator.driver.driver import describe_address
 from orchestrator.observe import inventory
 from orchestrator.observe.json_models import Status
@@ -154,12 +153,15 @@ def network_rows(lab: LiveLab) -> list[Row]:
         }
 
     found = []
-    for bus in BUS_NAMES:
+    for network in scene["cluster"]["cluster_networks"]:
+        bus = network["bus"]
         name = f"bus-{bus}"
         state = "Unknown" if lab.snapshot is None else lab.snapshot.network_state(bus).value
         works = scene["processes"].get(name) not in STOPPED
         found.append(
-            row("process", name, state, values(title("process", name), "Heartbeats", f"bus:{bus}", works=works))
+            row(
+                "process", name, state, values(network["title"], network["use"].capitalize(), f"bus:{bus}", works=works)
+            )
         )
     for name in scene["cluster"]["networks"]:
         cut = [is_off(f"network:{name}", node) for node in members.values()]

@@ -9,7 +9,6 @@ from frontends.api.live.scene import Scene
 from frontends.console.state.items import STOPPED
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE, FencingToken, GroupState, NodeState
-from model.lab.lab import BUS_NAMES
 from model.status import health
 from model.status.cluster_view import ClusterView
 from model.status.view import GroupView, NodeView, PathView, RouteView, RunPhase, RunView, View
@@ -86,7 +85,7 @@ def _runs_by_owner(scene: Scene) -> defaultdict[str, list[RunView]]:
 
 def _routes(definition: ClusterDefinition, scene: Scene) -> Iterator[RouteView]:
     """Yield the route from each node on each bus, as its peers see it."""
-    for bus in BUS_NAMES:
+    for bus in definition.enabled_buses:
         for node in definition.nodes:
             is_up = f"bus:{bus}" not in scene["nodes"][node.name]["cut"]
             yield RouteView(bus, node.id, is_up)

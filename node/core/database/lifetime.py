@@ -62,7 +62,7 @@ def _destroy(database: ClusterTables) -> bool:
     database.rules = ()
     database.sets = ()
     database.changes = ()
-    database.settings = ClusterSettings(added_vm_networks=database.settings.added_vm_networks)  # the hosts' switches
+    database.settings = database.settings.without_cluster()
     database.disks.forget_unused()
     database.replace_witness(NO_WITNESS)
     return True

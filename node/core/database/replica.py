@@ -246,7 +246,7 @@ class Replica:
         self.member = False
         """Whether the database lists this incarnation as up."""
         self.record_changed_at = 0
-        """The index of the last applied entry that created or destroyed a cluster, or 0."""
+        """The index of the last applied entry that created or removed a cluster or changed a network's role, or 0."""
         self.left: list[NodeId] = []
         """The nodes that have left gracefully. Callers clear the list after reading it."""
 
@@ -275,11 +275,13 @@ class Replica:
                 cleared = self._failure_cleared_by(command)
                 ending = order_ended_by(self.database, command)
                 roles = self.database.definitions
+                roles_version = self.database.settings.roles_version
                 if self.database.apply(command):
                     self._on_change()
                 elif not isinstance(command, Configure):
                     continue
-                if isinstance(command, CreateCluster | DestroyCluster):
+                has_new_network_roles = self.database.settings.roles_version != roles_version
+                if has_new_network_roles or isinstance(command, CreateCluster | DestroyCluster):
                     self.record_changed_at = self.applied
                 if isinstance(command, CreateCluster | DestroyCluster | AddMember):
                     self._follow_bare_hosts()

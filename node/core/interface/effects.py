@@ -9,8 +9,8 @@ from __future__ import annotations
 from typing import Final, TypeAlias
 
 from model.cluster.definition import Extent, WitnessResource
+from model.cluster.networks import NetworkOrder
 from model.cluster.resources import EntryPoint, ResourceDefinition
-from model.cluster.settings import NetworkOrder
 from model.cluster.vocabulary import NO_NODE, FencingToken, Incarnation, Instant, LunId, NodeId, PathName, StoreId
 from model.history.facts import Fact
 from model.storage.scsi import Command as ScsiCommand
@@ -39,10 +39,11 @@ class Save(Value):
 
 
 class Publish(Value):
-    """Publish a heartbeat on every bus, to one node or to all (NO_NODE)."""
+    """Publish a heartbeat on every bus but the `unused` ones, to one node or to all (NO_NODE)."""
 
     heartbeat: Heartbeat
     to: NodeId = NO_NODE
+    unused: tuple[str, ...] = ()
 
 
 class SetRoutes(Value):

@@ -163,7 +163,7 @@ class Unheard(Value):
 
 
 class Heartbeat(Value):
-    """A node's periodic status. The same heartbeat is sent on every bus."""
+    """A node's periodic status. The same heartbeat is sent on every network in use."""
 
     node: NodeId
     store: StoreId
@@ -183,6 +183,7 @@ class Heartbeat(Value):
     redirected: bool = False  # the sender uses, or is about to use, redirected I/O for shared volumes
     storage_age_us: int = 0  # with `storage`: how long ago the sender sent a command that the array has answered
     unheard: tuple[Unheard, ...] = ()  # only the networks on which a peer is silent
+    roles_version: int = 0  # of the networks' roles in the sender's database
 
 
 class Entry(Value):

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Final
 
-from model.cluster.settings import NetworkOrder
+from model.cluster.networks import NetworkOrder
 from model.cluster.vocabulary import NodeId
 
 from .effects import SetRoutes

@@ -17,8 +17,9 @@ from __future__ import annotations
 from collections.abc import Collection, Mapping
 from functools import lru_cache
 
+from model.cluster.networks import NetworkOrder
 from model.cluster.properties import Distance, Timing
-from model.cluster.settings import NetworkOrder
+from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.formats.counts import count
 from model.history.facts import NEAR_MISS, FactKind
@@ -26,6 +27,8 @@ from node.core.interface.effects import ProbePeer, Publish, SetRoutes
 from node.core.interface.messages import Heard, Heartbeat, Unheard
 from node.core.interface.outbox import Outbox
 from node.core.interface.routes import NO_ROUTES
+
+from .network_roles import NetworksInUse
 
 NEVER = Instant(-(10**15))
 PEER_TIMER = "peer:"
@@ -114,7 +117,7 @@ class Heartbeats:
         self.peers: dict[NodeId, Peer] = {
             node: Peer(node, timing.detection_at[peers[node]]) for node in sorted(peers) if node != me
         }
-        self._order = NO_ROUTES  # the first tick sets it, before any heartbeat arrives
+        self.networks = NetworksInUse(timing.detection)
         self.sequence = 0
         self._sent: dict[int, Instant] = {}
         self._miss_facts = 0  # the near misses recorded in this period
@@ -164,7 +167,7 @@ class Heartbeats:
     def unheard(self, now: Instant) -> tuple[Unheard, ...]:
         """Return the peers from which no heartbeats arrive, for each network that has any."""
         found = []
-        for network in sorted(self._order.cluster):
+        for network in sorted(self.networks.order.cluster):
             nodes = self._unheard_on(network, now)
             if nodes:
                 found.append(Unheard(network, nodes))
@@ -197,8 +200,11 @@ class Heartbeats:
         return routes
 
     def send(self, now: Instant, beat: Heartbeat, audience: NodeId) -> None:
-        """Publish a heartbeat on every network."""
-        self._out.add(Publish(beat, audience))
+        """Publish a heartbeat on every network in use."""
+        self._publish(beat, audience)
+
+    def _publish(self, beat: Heartbeat, to: NodeId) -> None:
+        self._out.add(Publish(beat, to, self.networks.unused))
 
     def network_to(self, node: NodeId) -> str:
         """Return the network that carries cluster traffic to a peer, or "" if there is no route."""
@@ -216,10 +222,10 @@ class Heartbeats:
         """
         peer = self.peers[node]
         if peer.last_beat == NEVER:
-            self._set_routes(peer, self._order)
+            self._set_routes(peer, self.networks.order)
 
     def _choose_routes(self, peer: Peer) -> None:
-        self._set_routes(peer, _usable(self._order, tuple(peer.routes), peer.late + peer.ours_late))
+        self._set_routes(peer, _usable(self.networks.order, tuple(peer.routes), peer.late + peer.ours_late))
 
     def _set_ours_late(self, peer: Peer, networks: tuple[str, ...]) -> None:
         if networks != peer.ours_late:
@@ -245,6 +251,8 @@ class Heartbeats:
         """Process a heartbeat and return its sender. Return None if the heartbeat is a duplicate or stale."""
         peer = self.peers.get(beat.node)
         if peer is None or beat.incarnation < peer.incarnation:
+            return None
+        if not self.networks.admit(now, route, beat.roles_version):
             return None
         old = peer.beat
         if beat.incarnation > peer.incarnation or old is None:
@@ -371,15 +379,25 @@ class Heartbeats:
             reason += f"; further reports are left out for {(self._miss_period_end - now) // 1000} ms"
         self._out.fact(FactKind.HEARTBEATS_MISSED, reason, peer=peer.id, route=route)
 
-    def check_routes(self, now: Instant, order: NetworkOrder) -> None:
+    def check_routes(self, now: Instant, settings: ClusterSettings) -> None:
         """Choose the routes to each peer again. Call this once per heartbeat interval."""
-        self._order = order
+        self.networks.update(now, settings)
         for peer in self.peers.values():
+            if self.networks.unused:
+                self._forget_unused_routes(peer)
             if len(peer.routes) > 1:
                 self._drop_silent_routes(now, peer)
-            peer.late = peer.lagging(order.cluster)
+            peer.late = peer.lagging(self.networks.order.cluster)
             # A peer that has left gracefully keeps its routes for a while, because it may still await replies.
             if peer.routes or now - peer.last_seen >= peer.detection:
+                self._choose_routes(peer)
+
+    def _forget_unused_routes(self, peer: Peer) -> None:
+        """End the routes on disabled networks. Their silence is not a fault, so nothing is recorded."""
+        for network in self.networks.unused:
+            for by_network in (peer.routes, peer.sequences, peer.missed, peer.missed_total):
+                by_network.pop(network, None)
+            if network in peer.usable.cluster:
                 self._choose_routes(peer)
 
     def _drop_silent_routes(self, now: Instant, peer: Peer) -> None:

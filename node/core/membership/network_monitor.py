@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Final
 
 from model.cluster.network_states import InterfaceState, NetworkState, interface_states, network_state
-from model.cluster.settings import NetworkSettings
+from model.cluster.networks import ClusterNetwork
 from model.cluster.vocabulary import Instant, NodeId
 from model.history.facts import FactKind
 from node.core.database.context import NodeContext
@@ -61,6 +61,9 @@ class NetworkMonitor:
         if len(nodes) < 2:
             return  # a node on its own learns nothing about its networks
         for network in self._database().settings.networks:
+            if not network.is_enabled:
+                self._networks.pop(network.bus, None)
+                continue
             watched = self._networks.setdefault(network.bus, _WatchedNetwork())
             measured = interface_states(nodes, self._beats.unheard_routes(now, network.bus, nodes))
             watched.unchanged_delays = watched.unchanged_delays + 1 if measured == watched.measured else 0
@@ -68,7 +71,7 @@ class NetworkMonitor:
             if watched.unchanged_delays == SETTLE_DELAYS:
                 self._record(network, watched)
 
-    def _record(self, network: NetworkSettings, watched: _WatchedNetwork) -> None:
+    def _record(self, network: ClusterNetwork, watched: _WatchedNetwork) -> None:
         for node, interface in sorted(watched.measured.items()):
             if interface is not watched.interfaces.get(node, InterfaceState.UP):
                 kind, text = _INTERFACE_FACTS[interface]

@@ -11,7 +11,6 @@ from itertools import product
 
 from model.cluster.properties import Distance, Timing
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId
-from node.core.interface.effects import Publish
 from node.core.interface.messages import Heartbeat
 from node.core.interface.outbox import Outbox
 
@@ -97,12 +96,12 @@ class RelayedHeartbeats(Heartbeats):
             return
         if audience == NO_NODE and now - self._last_broadcast >= self._pause:
             self._last_broadcast, self._broadcasts_due = now, max(0, self._broadcasts_due - 1)
-            self._out.add(Publish(beat, NO_NODE))
+            self._publish(beat, NO_NODE)
         else:
             if len(missing_us) > MAX_UNICASTS:
                 self._broadcasts_due = max(1, self._broadcasts_due)
             for node in sorted({beat.leader, *(missing_us if len(missing_us) <= MAX_UNICASTS else ())} - {NO_NODE}):
-                self._out.add(Publish(beat, node))
+                self._publish(beat, node)
 
     def _expects_every_heartbeat(self, peer: Peer) -> bool:
         """Return True for a leader and for this node's followers. Other peers skip heartbeats on purpose."""

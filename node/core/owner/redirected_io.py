@@ -13,7 +13,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import Final
 
-from model.cluster.settings import NetworkOrder
+from model.cluster.networks import NetworkOrder
 from model.cluster.vocabulary import NO_NODE, Instant, NodeId, PathName
 from model.history.facts import FactKind
 from model.storage.scsi import RELAY_PREFIX

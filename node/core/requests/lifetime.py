@@ -11,7 +11,7 @@ from collections.abc import Iterator, Sequence
 from model import operations as op
 from model.cluster import creation, identity
 from model.cluster.definition import WitnessResource
-from model.cluster.vocabulary import BUS_NAMES, OfflineAction, ResourceState
+from model.cluster.vocabulary import OfflineAction, ResourceState
 from model.errors import Exit, Failure
 from model.formats.wording import name_list
 from node.core.database.database import Group, Member
@@ -80,7 +80,7 @@ def _require_free_identity(operation: op.NewCluster, cluster: Cluster) -> None:
     for host in cluster.database.members.values():
         if host.name.lower() == operation.name.lower():
             raise Failure(Exit.REFUSED, f"{host.name} is the name of a host", "choose another name", code="in-use")
-        if operation.static_address in (identity.node_address(bus, host.id) for bus in BUS_NAMES):
+        if operation.static_address in (identity.node_address(bus, host.id) for bus in cluster.definition.buses):
             text = f"{operation.static_address} is an address of {host.name}"
             raise Failure(Exit.REFUSED, text, "choose another address", code="in-use")
 

@@ -3,13 +3,13 @@
 from __future__ import annotations
 
 from model import operations as op
+from model.cluster.networks import ROLE_NAMES, ClusterNetwork, NetworkRole
 from model.cluster.parameters import PARAMETERS, StoredParameter
 from model.cluster.settings import (
     CLUSTER_ADDRESS,
     CLUSTER_NAME,
     CORE_GROUP,
     GroupSettings,
-    NetworkSettings,
     Tenure,
     described,
 )
@@ -26,7 +26,7 @@ from .orders import lun_named
 from .vms import require_role
 
 
-def _network(database: Database, name: str) -> NetworkSettings:
+def _network(database: Database, name: str) -> ClusterNetwork:
     return next(network for network in database.settings.networks if network.name == name)
 
 
@@ -98,9 +98,19 @@ def _set_network(operation: op.SetNetwork, cluster: Cluster) -> Decision:
         metric = None
     elif operation.auto_metric is not None and metric is None:
         metric = before.effective_metric
-    clients = before.clients if operation.clients is None else operation.clients
-    after = replace(before, name=name, clients=clients, metric=metric)
-    text = f"{name} has the role {after.role} and the metric {after.effective_metric}"
+    role = next((role for role in NetworkRole if ROLE_NAMES[role] == operation.role), before.role)
+    others = [network for network in settings.networks if network != before]
+    if role is NetworkRole.NONE and not any(network.is_enabled for network in others):
+        text = f"{before.name} is the only network for cluster traffic; give another one the role `cluster` first"
+        return refused("last-network", text)
+    after = replace(before, name=name, role=role, metric=metric)
+    if operation.live_migration is not None:
+        after = replace(after, live_migration=operation.live_migration)
+    if operation.migration_rank is not None:
+        after = replace(after, migration_rank=operation.migration_rank)
+    text = f"{name} has the role {after.role.windows_name} and the metric {after.effective_metric}"
+    if not settings.with_object(after).network_order().migration:
+        text += "; no network is left for live migration"
     return _stored(cluster, text, ChangeSettings(settings.with_object(after), f"the settings of {name}"))
 
 

@@ -2410,58 +2410,74 @@ Global___SetGroupSet: _TypeAlias = SetGroupSet  # noqa: Y015
 
 @_typing.final
 class SetNetwork(_message.Message):
-    """Change the name, role or metric of a cluster network."""
+    """Change the name, role or metric of a cluster network, or its use for live migration."""
 
     DESCRIPTOR: _descriptor.Descriptor
 
     NAME_FIELD_NUMBER: _builtins.int
     NEW_NAME_FIELD_NUMBER: _builtins.int
-    CLIENTS_FIELD_NUMBER: _builtins.int
+    ROLE_FIELD_NUMBER: _builtins.int
     METRIC_FIELD_NUMBER: _builtins.int
     AUTO_METRIC_FIELD_NUMBER: _builtins.int
+    LIVE_MIGRATION_FIELD_NUMBER: _builtins.int
+    MIGRATION_RANK_FIELD_NUMBER: _builtins.int
     name: _builtins.str
     """The network's current name (case-insensitive)."""
     new_name: _builtins.str
     """Its new name."""
-    clients: _builtins.bool
-    """Whether it allows clients: the role ClusterAndClient instead of Cluster."""
+    role: _builtins.str
+    """What it carries. One of: none, cluster, cluster-and-client."""
     metric: _builtins.int
     """Its metric. Setting it turns `auto_metric` off."""
     auto_metric: _builtins.bool
-    """Whether the metric follows from the role."""
+    """Whether the metric follows from the role and the speed."""
+    live_migration: _builtins.bool
+    """Whether live migration may use it."""
+    migration_rank: _builtins.int
+    """Its place among the networks for live migration, from 1; 0 for none."""
     def __init__(
         self,
         *,
         name: _builtins.str | None = ...,
         new_name: _builtins.str | None = ...,
-        clients: _builtins.bool | None = ...,
+        role: _builtins.str | None = ...,
         metric: _builtins.int | None = ...,
         auto_metric: _builtins.bool | None = ...,
+        live_migration: _builtins.bool | None = ...,
+        migration_rank: _builtins.int | None = ...,
     ) -> None: ...
-    _HasFieldArgType: _TypeAlias = _typing.Literal["_auto_metric", b"_auto_metric", "_clients", b"_clients", "_metric", b"_metric", "_name", b"_name", "_new_name", b"_new_name", "auto_metric", b"auto_metric", "clients", b"clients", "metric", b"metric", "name", b"name", "new_name", b"new_name"]  # noqa: Y015
+    _HasFieldArgType: _TypeAlias = _typing.Literal["_auto_metric", b"_auto_metric", "_live_migration", b"_live_migration", "_metric", b"_metric", "_migration_rank", b"_migration_rank", "_name", b"_name", "_new_name", b"_new_name", "_role", b"_role", "auto_metric", b"auto_metric", "live_migration", b"live_migration", "metric", b"metric", "migration_rank", b"migration_rank", "name", b"name", "new_name", b"new_name", "role", b"role"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_auto_metric", b"_auto_metric", "_clients", b"_clients", "_metric", b"_metric", "_name", b"_name", "_new_name", b"_new_name", "auto_metric", b"auto_metric", "clients", b"clients", "metric", b"metric", "name", b"name", "new_name", b"new_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_auto_metric", b"_auto_metric", "_live_migration", b"_live_migration", "_metric", b"_metric", "_migration_rank", b"_migration_rank", "_name", b"_name", "_new_name", b"_new_name", "_role", b"_role", "auto_metric", b"auto_metric", "live_migration", b"live_migration", "metric", b"metric", "migration_rank", b"migration_rank", "name", b"name", "new_name", b"new_name", "role", b"role"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__auto_metric: _TypeAlias = _typing.Literal["auto_metric"]  # noqa: Y015
     _WhichOneofArgType__auto_metric: _TypeAlias = _typing.Literal["_auto_metric", b"_auto_metric"]  # noqa: Y015
-    _WhichOneofReturnType__clients: _TypeAlias = _typing.Literal["clients"]  # noqa: Y015
-    _WhichOneofArgType__clients: _TypeAlias = _typing.Literal["_clients", b"_clients"]  # noqa: Y015
+    _WhichOneofReturnType__live_migration: _TypeAlias = _typing.Literal["live_migration"]  # noqa: Y015
+    _WhichOneofArgType__live_migration: _TypeAlias = _typing.Literal["_live_migration", b"_live_migration"]  # noqa: Y015
     _WhichOneofReturnType__metric: _TypeAlias = _typing.Literal["metric"]  # noqa: Y015
     _WhichOneofArgType__metric: _TypeAlias = _typing.Literal["_metric", b"_metric"]  # noqa: Y015
+    _WhichOneofReturnType__migration_rank: _TypeAlias = _typing.Literal["migration_rank"]  # noqa: Y015
+    _WhichOneofArgType__migration_rank: _TypeAlias = _typing.Literal["_migration_rank", b"_migration_rank"]  # noqa: Y015
     _WhichOneofReturnType__name: _TypeAlias = _typing.Literal["name"]  # noqa: Y015
     _WhichOneofArgType__name: _TypeAlias = _typing.Literal["_name", b"_name"]  # noqa: Y015
     _WhichOneofReturnType__new_name: _TypeAlias = _typing.Literal["new_name"]  # noqa: Y015
     _WhichOneofArgType__new_name: _TypeAlias = _typing.Literal["_new_name", b"_new_name"]  # noqa: Y015
+    _WhichOneofReturnType__role: _TypeAlias = _typing.Literal["role"]  # noqa: Y015
+    _WhichOneofArgType__role: _TypeAlias = _typing.Literal["_role", b"_role"]  # noqa: Y015
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__auto_metric) -> _WhichOneofReturnType__auto_metric | None: ...
     @_typing.overload
-    def WhichOneof(self, oneof_group: _WhichOneofArgType__clients) -> _WhichOneofReturnType__clients | None: ...
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__live_migration) -> _WhichOneofReturnType__live_migration | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__metric) -> _WhichOneofReturnType__metric | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__migration_rank) -> _WhichOneofReturnType__migration_rank | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__name) -> _WhichOneofReturnType__name | None: ...
     @_typing.overload
     def WhichOneof(self, oneof_group: _WhichOneofArgType__new_name) -> _WhichOneofReturnType__new_name | None: ...
+    @_typing.overload
+    def WhichOneof(self, oneof_group: _WhichOneofArgType__role) -> _WhichOneofReturnType__role | None: ...
 
 Global___SetNetwork: _TypeAlias = SetNetwork  # noqa: Y015
 

@@ -111,6 +111,15 @@ def test_pair_of_networks_is_survived_if_a_third_is_left(count: int, verdict: Ve
     assert result_of(lab, "network N1", "network N2").verdict is verdict
 
 
+@pytest.mark.parametrize(("cables", "fatal"), [(1, ["network adapter Team"]), (2, [])])
+def test_networks_on_one_cable_fail_together(cables: int, fatal: list[str]) -> None:
+    team = f'[[adapter]]\nname = "Team"\ncables = {cables}'
+    lab = design([""] * 3, [ON_H1], team, networks('adapter = "Team"', 'adapter = "Team"'))
+    results = [result for result in assess(lab).results if str(result.case).startswith("network")]
+    assert [str(result.case) for result in results if result.verdict is not SURVIVES] == fatal
+    assert [run_scenario(scenario_of(lab, result), 1).problem for result in results] == [""] * len(results)
+
+
 def test_file_share_witness_is_lost_with_the_last_client_network() -> None:
     lab = design(["", ""], [ON_H1], SHARE, networks("", 'role = "cluster"'))
     assert [result_of(lab, f"network {name}", "host H1").verdict for name in ("N1", "N2")] == [FAILS, SURVIVES]

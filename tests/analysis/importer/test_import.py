@@ -18,10 +18,11 @@ from analysis.importer.names import Naming
 from analysis.importer.remarks import QUERY_GAPS
 from frontends.cli import run
 from model.cluster.definition import FileWitnessKind
+from model.cluster.networks import NetworkRole, own_network
 from model.cluster.policy import Priority, RuleKind
 from model.errors import Exit
 from model.lab import lab_file
-from model.lab.lab import Lab, LabNetwork, LabPool, NetworkRole
+from model.lab.lab import Lab, LabPool
 from model.lab.names import unportable_names
 from tests.analysis.importer.documents import Document, imported
 
@@ -142,7 +143,7 @@ def test_hosts_keep_their_votes_fault_domains_and_memory() -> None:
         (False, False),
         (True, False),
     ]
-    assert lab.cluster_networks == (LabNetwork("Acme LAN"), LabNetwork("Acme iSCSI", NetworkRole.NONE))
+    assert lab.cluster_networks == (own_network(0, "Acme LAN"), own_network(1, "Acme iSCSI", NetworkRole.NONE))
     assert (lab.witness_path, lab.witness_server) == (r"\\acme-fs.acme.example\Acme$", "")
     assert ("placement",) in [unknown.affects for unknown in lab.unknowns if "memory: ACME_HV2." in unknown.text]
     assert not any(assumption.confirmed for assumption in lab.assumptions)
@@ -192,7 +193,7 @@ def test_parts_that_had_failed_stay_failed() -> None:
     export["NetworkInterfaces"].append({"Node": "acme-hv3", "Network": "Acme iSCSI", "State": "Failed"})
     lab, _ = imported(export)
     assert (lab.witness_failed, lab.failed_luns) == (True, (lab.volumes[1].lun,))
-    assert [network.failed for network in lab.cluster_networks] == [False, True]
+    assert lab.failed_buses == ("B",)
 
 
 @pytest.mark.parametrize(

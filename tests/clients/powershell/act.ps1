@@ -45,6 +45,16 @@ $network = Get-ClusterNetwork 'Cluster Network B'
 $network.Name = 'Heartbeat'
 $network.Update()
 Assert-Equal 'Heartbeat,Up' @(Get-ClusterNetwork Heart*; $network.State)
+$front = Get-ClusterNetwork 'Cluster Network A'
+$network.Role = 0
+Assert-Error '*only network for cluster traffic*' { $front.Role = 0 }
+$network.Role = 1
+$vmType = Get-ClusterResourceType 'Virtual Machine'
+$vmType | Set-ClusterParameter MigrationNetworkOrder "$($network.Id);$($front.Id)"
+$vmType | Set-ClusterParameter MigrationExcludeNetworks $front.Id
+Assert-Equal "$($network.Id);$($front.Id)" ($vmType | Get-ClusterParameter MigrationNetworkOrder).Value
+Assert-Equal $front.Id ($vmType | Get-ClusterParameter MigrationExcludeNetworks).Value
+Assert-Error '*not the id of a cluster network*' { $vmType | Set-ClusterParameter MigrationNetworkOrder Heartbeat }
 Assert-Error '*not a valid value for Priority*' { $web.Priority = 7 }
 Assert-Error '*not emulated*' { $web.ColdStartSetting = 1 }
 $vm | Set-ClusterParameter CheckHeartbeat 0

@@ -197,7 +197,7 @@ BAD = {
     "unknown property": (GOOD + "[properties]\nsame_subnet_delay = 5\n", 19, "or 'same_subnet_delay_ms'?"),
     "duplicate port": (GOOD + "port = 5000\n[san]\nports = [5000]\n", 18, "is taken by the array"),
     "metrics on the port of a VM": (GOOD + "port = 5000\n[san]\nmetrics_port = 5000\n", 18, "by the array's metrics"),
-    "three buses": (GOOD + "[buses]\nports = [1, 2, 3]\n", 19, "3 ports for 2 buses"),
+    "three buses": (GOOD + "[buses]\nports = [1, 2, 3]\n", 19, "3 ports for 2 cluster networks"),
     "no vote": (GOOD.replace('"A"', '"A"\nweight = 0').replace('"B"', '"B"\nweight = 0'), 5, "no node has a vote"),
     "syntax": (GOOD + "lun = \n", 18, "invalid TOML"),
     "empty node list": ("node = []\n" + GOOD[: GOOD.index("[[node]]")], 1, "the cluster has no nodes"),

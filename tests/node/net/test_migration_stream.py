@@ -11,7 +11,9 @@ import grpc.aio
 import pytest
 
 from hvcluster.v1 import consensus_pb2, consensus_pb2_grpc
+from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import FencingToken, NodeId
+from model.links.bandwidth import MigrationBandwidth
 from model.links.impairment import Impairment
 from model.links.table import LinkKind
 from node.core.interface.effects import SendMemory
@@ -58,7 +60,8 @@ async def copy_with(fault: str, size: int = 64 << 20) -> tuple[bool, str]:
     routes = routes_to(TWO, port)
     if fault == "route lost":
         asyncio.get_running_loop().call_later(0.1, routes.clear)
-    streams = migration_stream.MemoryStreams(routes, KnownNodes("c", ONE, frozenset({ONE, TWO})), cuts)
+    bandwidth = MigrationBandwidth(ClusterDefinition("c", "c", ()))
+    streams = migration_stream.MemoryStreams(routes, KnownNodes("c", ONE, frozenset({ONE, TWO})), cuts, bandwidth)
     result = asyncio.Future[tuple[bool, str]]()
     streams.send(SendMemory(1, TWO, "D1", size, FencingToken(1), 1), lambda ok, why: result.set_result((ok, why)))
     try:

@@ -9,7 +9,7 @@ from collections.abc import AsyncIterator, Callable
 import grpc.aio
 import pytest
 
-from model.cluster.settings import NetworkOrder
+from model.cluster.networks import NetworkOrder
 from model.cluster.vocabulary import Incarnation, NodeId, StoreId
 from model.links.impairment import Impairment
 from model.links.table import LinkKind, LinkRule, LinkTable

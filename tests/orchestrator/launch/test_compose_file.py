@@ -108,6 +108,17 @@ def test_file_of_another_version_is_refused(lab: Path, capsys: pytest.CaptureFix
     assert "another version of hvcluster wrote the compose file" in capsys.readouterr().err
 
 
+def test_each_adapter_is_a_docker_network_with_the_brokers_of_its_networks(lab: Path) -> None:
+    converged = ROOT / "examples" / "labs" / "converged-networks.toml"
+    lab.write_text(converged.read_text())
+    assert define(lab) == Exit.REFUSED
+    assert run(["new", "compose", str(lab), "--force", "--port-offset=300"]) == Exit.OK
+    services = yaml.safe_load(Path("compose.yaml").read_text())["services"]
+    brokers = {name: list(service["networks"]) for name, service in services.items() if name.startswith("bus-")}
+    assert brokers == {f"bus-{bus}": ["heartbeat-a"] for bus in "abc"} | {"bus-d": ["heartbeat-d"]}
+    assert list(services["hv-1"]["networks"]) == ["heartbeat-a", "heartbeat-d", "storage", "clients"]
+
+
 def test_new_vm_needs_no_new_compose_file(lab: Path) -> None:
     lab.write_text(lab.read_text() + VM)
     assert define(lab) == Exit.OK

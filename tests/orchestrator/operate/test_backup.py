@@ -84,7 +84,8 @@ def test_restore_brings_back_descriptions_networks_notes_and_the_share_path() ->
         op.SetDescription("d", "HyperV-2", network=BACK), op.SetDescription("e", resource="Cluster Disk 2"),
         op.SetDescription("f", resource="Cluster Name"), op.SetDescription("g", network=BACK),
         op.SetParameter("BlockCacheSize", 512),
-        op.SetNetwork(BACK, "Back", True, 5), op.SetVm("D1", {"Notes": "notes", "IntegrationService.VSS": False}),
+        op.SetNetwork(BACK, "Back", "cluster-and-client", 5, migration_rank=1),
+        op.SetVm("D1", {"Notes": "notes", "IntegrationService.VSS": False}),
         op.SetQuorum("file-share", name=r"\\FS\Witness"), op.SetDescription("h", resource="File Share Witness"),
     )  # fmt: skip
     changed = settings_of(world)

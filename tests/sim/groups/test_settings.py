@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
+from model.cluster.networks import NetworkRole
 from model.cluster.settings import ClusterSettings, CoreGroup, GroupSettings, Tenure
 from model.cluster.vm import Vm
 from model.values import replace
@@ -58,7 +59,8 @@ def test_descriptions_of_a_node_end_with_its_eviction(world: CheckedWorld) -> No
 def test_changes_that_arrive_together_are_all_kept(world: CheckedWorld) -> None:
     operations = (
         op.SetVm("D1", {"IntegrationService.VSS": False}),
-        op.SetVm("D1", {"IntegrationService.GuestServiceInterface": True}), op.SetNetwork(BACK, "Back", clients=True),
+        op.SetVm("D1", {"IntegrationService.GuestServiceInterface": True}),
+        op.SetNetwork(BACK, "Back", "cluster-and-client"),
         op.SetNetwork("back", metric=7), op.SetDescription("lab"), op.SetDescription("core", group="cluster group"),
         op.SetDescription("name", resource="Cluster Name"),
     )  # fmt: skip
@@ -68,7 +70,9 @@ def test_changes_that_arrive_together_are_all_kept(world: CheckedWorld) -> None:
     settings = world.definition.settings
     vm = world.definition.groups[0].vm
     assert (vm.guest_service, vm.vss) == (True, False)
-    assert settings.network("B") == replace(ClusterSettings().network("B"), name="Back", clients=True, metric=7)
+    assert settings.network("B") == replace(
+        ClusterSettings().network("B"), name="Back", role=NetworkRole.CLUSTER_AND_CLIENT, metric=7
+    )
     assert settings.core_group("Cluster Group").settings == GroupSettings("core", (("Cluster Name", "name"),))
     assert settings.description == "lab"
 

@@ -7,9 +7,7 @@ from typing import Final
 from frontends.api.windows.view import Object, WindowsView
 from model.cluster import identity
 from model.cluster.network_states import InterfaceState
-from model.cluster.settings import NETWORK_PREFIX
-from model.lab.lab import BUS_NAMES
-from model.lab.windows import local_drives, setting
+from model.lab.windows import local_drives
 from orchestrator.observe import inventory
 
 _SHARES: Final = (
@@ -17,11 +15,16 @@ _SHARES: Final = (
     ("IPC$", "", "Remote IPC", 0x80000003),
 )
 
+UNSTATED_BITS_PER_S: Final = 10 * 10**9
+"""What an adapter reports if the lab file gives it no speed."""
+
 
 def adapters(view: WindowsView) -> list[Object]:
-    """Return the instances of MSFT_NetAdapter: one for each heartbeat network and each VM network."""
+    """Return the instances of MSFT_NetAdapter: one for each cluster network and each VM network."""
+    settings = view.definition.settings
+    networks = {settings.interface_name(network.bus): network for network in settings.networks}
     links: list[tuple[str, str | None]] = [
-        (f"{NETWORK_PREFIX}{bus}", identity.node_address(bus, view.node)) for bus in BUS_NAMES
+        (name, identity.node_address(network.bus, view.node)) for name, network in networks.items()
     ]
     links += [(name, None) for name in view.definition.networks]
     facts = (fact for fact in view.lab.fact_log.facts if fact.node == view.node)
@@ -31,23 +34,25 @@ def adapters(view: WindowsView) -> list[Object]:
             is_up = {}
         elif fact.kind in ("LINK_UP", "LINK_DOWN"):
             is_up[fact.about.get("network", "")] = fact.kind == "LINK_UP"
-    for bus in BUS_NAMES:
-        state = view.snapshot.interface_states(bus)[view.node]
-        is_up[f"{NETWORK_PREFIX}{bus}"] = state is not InterfaceState.FAILED
+    speeds = {}
+    for name, network in networks.items():
+        is_up[name] = view.snapshot.interface_states(network.bus)[view.node] is not InterfaceState.FAILED
+        speeds[name] = network.adapter.bytes_per_s * 8
     found: list[Object] = []
     for index, (name, address) in enumerate(links, 1):
-        gbps = setting(view.declared, "link_speed_gbps") * is_up.get(view.definition.link_of(name), True)
+        is_connected = is_up.get(view.definition.link_of(name), True)
+        bits_per_s = (speeds.get(name) or UNSTATED_BITS_PER_S) if is_connected else 0
         found.append(
             {
                 **dict.fromkeys(("Name", "InterfaceAlias", "ifAlias"), name),
                 **dict.fromkeys(("InterfaceDescription", "ifDesc"), f"hvcluster Network Adapter ({name})"),
                 **dict.fromkeys(("InterfaceIndex", "ifIndex", "device"), index),
                 "InterfaceGuid": f"{{{view.guid('adapter', view.host.name, name).upper()}}}",
-                "Status": "Up" if gbps else "Disconnected",
-                "MediaConnectionState": "Connected" if gbps else "Disconnected",
+                "Status": "Up" if is_connected else "Disconnected",
+                "MediaConnectionState": "Connected" if is_connected else "Disconnected",
                 "MacAddress": f"02-00-00-00-{view.node:02X}-{index % 256:02X}",
-                "LinkSpeed": f"{gbps} Gbps" if gbps else "0 bps",
-                **dict.fromkeys(("Speed", "ReceiveLinkSpeed", "TransmitLinkSpeed"), gbps * 10**9),
+                "LinkSpeed": _describe_speed(bits_per_s),
+                **dict.fromkeys(("Speed", "ReceiveLinkSpeed", "TransmitLinkSpeed"), bits_per_s),
                 "SystemName": view.host.name,
                 "address": address,
             }
@@ -55,11 +60,19 @@ def adapters(view: WindowsView) -> list[Object]:
     return found
 
 
+def _describe_speed(bits_per_s: int) -> str:
+    for unit, size in (("Gbps", 10**9), ("Mbps", 10**6), ("Kbps", 10**3)):
+        if bits_per_s >= size:
+            return f"{bits_per_s / size:g} {unit}"
+    return f"{bits_per_s} bps"
+
+
 def addresses(view: WindowsView) -> list[Object]:
     """Return the instances of MSFT_NetIPAddress. The owner of the core group also has the cluster's address."""
     found = [(adapter, adapter["address"]) for adapter in adapters(view) if adapter["address"]]
     if inventory.core_owner(view.snapshot) == view.host.name:
-        found.append((found[BUS_NAMES.index(identity.CLIENT_BUS)][0], identity.cluster_address(view.definition)))
+        adapter, _ = found[view.definition.buses.index(view.definition.settings.client_bus)]
+        found.append((adapter, identity.cluster_address(view.definition)))
     return [
         dict.fromkeys(("IPAddress", "IPv4Address"), address)
         | {key: adapter[key] for key in ("InterfaceAlias", "InterfaceIndex", "ifIndex", "device")}

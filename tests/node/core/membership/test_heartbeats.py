@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import pytest
 
+from model.cluster.networks import NetworkOrder
 from model.cluster.properties import Distance, Timing, defaults
-from model.cluster.settings import ClusterSettings, NetworkOrder
+from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId, StoreId
 from model.history.facts import FactKind
 from model.values import replace
@@ -17,7 +18,7 @@ from node.core.membership.relayed_heartbeats import heartbeats_for
 
 ME, PEER, OTHER = NodeId(1), NodeId(2), NodeId(3)
 TIMING = Timing.of(defaults("ws2012r2"))
-ORDER = ClusterSettings().network_order()
+SETTINGS = ClusterSettings()
 PLAIN = Heartbeat(PEER, StoreId(2), Incarnation(5), 1, True, 1, NO_NODE, False, 1, 1, True, False, ())
 
 
@@ -36,7 +37,7 @@ class Monitor:
             self.out,
         )
         self._sequence = 0
-        self.beats.check_routes(self.now, ORDER)
+        self.beats.check_routes(self.now, SETTINGS)
 
     def receive(self, route: str = "A", **more: object) -> Peer | None:
         """Deliver the next heartbeat from node 2."""
@@ -56,7 +57,7 @@ class Monitor:
         for route in routes:
             self.beats.receive(self.now, route, replace(PLAIN, sequence=self._sequence, **more))  # type: ignore[arg-type]
         self.wait(TIMING.delay)
-        self.beats.check_routes(self.now, ORDER)
+        self.beats.check_routes(self.now, SETTINGS)
 
     def routes(self) -> list[tuple[str, ...]]:
         """Return each list of networks for cluster traffic that the shell was given since the last call."""
@@ -76,7 +77,7 @@ def test_peer_is_unreachable_only_when_all_routes_are_silent() -> None:
     monitor.wait(1)
     monitor.due()
     assert monitor.beats.reachable(PEER)
-    monitor.beats.check_routes(monitor.now, ORDER)
+    monitor.beats.check_routes(monitor.now, SETTINGS)
     assert FactKind.ROUTE_DOWN in monitor.facts()
     monitor.wait(TIMING.detection)
     monitor.due()

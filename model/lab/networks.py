@@ -1,0 +1,108 @@
+"""Reads and writes the `[[cluster_network]]` and `[[adapter]]` tables of a lab file."""
+
+from __future__ import annotations
+
+from model.cluster.networks import (
+    BUS_LETTERS,
+    DEFAULT_NETWORKS,
+    MAX_NETWORKS,
+    Adapter,
+    ClusterNetwork,
+    by_adapter,
+)
+from model.errors import Failure
+from model.formats.suggestions import suggest
+from model.formats.toml_groups import to_toml
+from model.formats.toml_reader import Table
+from model.links.units import format_rate, read_bytes_per_s
+
+from .lab import Lab
+from .short_form import Document
+from .storage import check_unique
+
+
+def read_networks(top: Table) -> tuple[ClusterNetwork, ...]:
+    """Return the cluster networks, at least one."""
+    tables = top.tables("cluster_network")
+    if len(tables) > MAX_NETWORKS:
+        tables[MAX_NETWORKS].error(None, f"the cluster has {len(tables)} networks", f"use at most {MAX_NETWORKS}")
+    check_unique(tables, "name", "network name")
+    adapters = _read_adapters(top)
+    networks = tuple(_read_network(table, bus, adapters) for table, bus in zip(tables, BUS_LETTERS, strict=False))
+    if networks and not any(network.is_enabled for network in networks):
+        tables[0].error("role", "no network carries heartbeats", 'give one the role "cluster" or "cluster-and-client"')
+    used = {table.get("adapter").lower() for table in tables}
+    for table in top.tables("adapter"):
+        if table.get("name").lower() not in used:
+            remedy = "name it as the `adapter` of a [[cluster_network]], or remove it"
+            table.error("name", f"no network lies on the adapter {table.get('name')!r}", remedy)
+    return networks or DEFAULT_NETWORKS
+
+
+def _read_adapters(top: Table) -> dict[str, Adapter]:
+    """Return the adapters by their names in lower case."""
+    tables = top.tables("adapter")
+    check_unique(tables, "name", "adapter name")
+    adapters = (Adapter(table.get("name"), _read_rate(table, "speed"), table.get("cables")) for table in tables)
+    return {adapter.name.lower(): adapter for adapter in adapters}
+
+
+def _read_network(table: Table, bus: str, adapters: dict[str, Adapter]) -> ClusterNetwork:
+    name: str = table.get("name")
+    adapter: str = table.get("adapter")
+    if adapter and adapter.lower() not in adapters:
+        remedy = suggest(adapter, [known.name for known in adapters.values()]) or "add it as an [[adapter]]"
+        table.error("adapter", f"there is no adapter {adapter!r}", remedy)
+    if not adapter and name.lower() in adapters:
+        table.error("name", f"an adapter is also named {name!r}", f'set adapter = "{name}", or rename one of them')
+    if name.upper() in BUS_LETTERS and name.upper() != bus:
+        table.error("name", f"{name!r} would be mistaken for the letter of another network", "use a longer name")
+    return ClusterNetwork(
+        bus=bus,
+        name=name,
+        adapter=adapters.get(adapter.lower(), Adapter(name)),
+        role=table.get("role"),
+        metric=table.get("metric"),
+        live_migration=table.get("live_migration"),
+        migration_rank=table.get("migration_rank"),
+        migration_bytes_per_s=_read_rate(table, "migration_limit"),
+    )
+
+
+def _read_rate(table: Table, key: str) -> int:
+    try:
+        return read_bytes_per_s(table.get(key))
+    except Failure as error:
+        table.error(key, error.text, error.remedy)
+        return 0
+
+
+def network_tables(lab: Lab) -> Document:
+    """Return the tables that `read_networks` reads, without default values."""
+    if lab.cluster_networks == DEFAULT_NETWORKS and not lab.failed_buses:
+        return {}
+    listed = [
+        adapter
+        for adapter, networks in by_adapter(lab.cluster_networks).items()
+        if len(networks) > 1 or adapter != Adapter(networks[0].name)
+    ]
+    networks = []
+    for network in lab.cluster_networks:
+        optional = {
+            "adapter": network.adapter.name if network.adapter in listed else "",
+            "migration_rank": network.migration_rank,
+            "migration_limit": format_rate(network.migration_bytes_per_s),
+            "failed": network.bus in lab.failed_buses,
+        }
+        table = {"name": network.name, "role": to_toml(network.role)}
+        table |= {key: value for key, value in optional.items() if value}
+        if network.metric is not None:
+            table["metric"] = network.metric
+        if not network.live_migration:
+            table["live_migration"] = False
+        networks.append(table)
+    adapters = []
+    for adapter in listed:
+        speed = {"speed": format_rate(adapter.cable_bytes_per_s)} if adapter.cable_bytes_per_s else {}
+        adapters.append({"name": adapter.name, "cables": adapter.cables, **speed})
+    return {"cluster_network": networks} | ({"adapter": adapters} if adapters else {})

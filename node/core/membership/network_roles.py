@@ -1,0 +1,57 @@
+"""The networks that a node uses, which follow from their roles (decision 0075).
+
+The roles are in the database, which needs a network. A node that has missed a change may therefore have disabled every
+network that the others use. So it listens on all of them, and also uses one on which a peer with newer roles is heard.
+"""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from model.cluster.networks import NetworkOrder
+from model.cluster.settings import ClusterSettings
+from model.cluster.vocabulary import Instant
+
+
+class _Adoption(NamedTuple):
+    """When a network last carried a heartbeat with newer roles, and the version of those."""
+
+    heard_at: Instant
+    roles_version: int
+
+
+class NetworksInUse:
+    """The enabled networks, and those adopted from peers. An adoption lasts for `detection_us` after a heartbeat."""
+
+    def __init__(self, detection_us: int) -> None:
+        self._detection_us = detection_us
+        self._settings: ClusterSettings | None = None
+        self._disabled: tuple[str, ...] = ()
+        self._adopted: dict[str, _Adoption] = {}
+        self.roles_version = 0
+        self.order = NetworkOrder()
+        self.unused: tuple[str, ...] = ()
+        """The networks on which this node sends nothing."""
+
+    def update(self, now: Instant, settings: ClusterSettings) -> None:
+        """Follow the database. Call this once per heartbeat interval, and before the first heartbeat arrives."""
+        if settings is self._settings and not self._adopted:
+            return
+        self._settings = settings
+        self.roles_version = settings.roles_version
+        self._disabled = tuple(network.bus for network in settings.networks if not network.is_enabled)
+        for network, adoption in tuple(self._adopted.items()):
+            is_recent = now - adoption.heard_at < self._detection_us
+            if not is_recent or adoption.roles_version <= self.roles_version or network not in self._disabled:
+                del self._adopted[network]
+        enabled = settings.network_order()
+        self.order = NetworkOrder((*enabled.cluster, *sorted(self._adopted)), enabled.migration)
+        self.unused = tuple(network for network in self._disabled if network not in self._adopted)
+
+    def admit(self, now: Instant, network: str, roles_version: int) -> bool:
+        """Return True if a heartbeat counts. `roles_version` is its sender's."""
+        if network not in self._disabled:
+            return True
+        if roles_version > self.roles_version:
+            self._adopted[network] = _Adoption(now, roles_version)
+        return network in self._adopted
