@@ -11,7 +11,7 @@ from typing import Final
 
 from model.cluster.definition import FileWitnessKind
 from model.cluster.hardware import incompatibilities
-from model.cluster.networks import DEFAULT_NETWORKS
+from model.cluster.networks import are_default
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import US_PER_S
 from model.formats.counts import count
@@ -87,7 +87,7 @@ def _unset_keys(lab: Lab, case: FailureCase, topics: Collection[str]) -> Iterato
         if not all(node.memory_mb for node in lab.nodes):
             yield "A host has room for any number of VMs. To limit them, set `memory` in [[node]]."
     networks = {part.target for part in case.parts if part.kind is FailureKind.NETWORK}
-    if networks and lab.cluster_networks == DEFAULT_NETWORKS and networks - {vm.role.vm.network for vm in lab.vms}:
+    if networks and are_default(lab.cluster_networks) and networks - {vm.role.vm.network for vm in lab.vms}:
         yield "Two independent networks carry heartbeats. To confirm, list each as a [[cluster_network]]."
     if FailureKind.SITE in topics or FailureKind.LINK in topics:
         if not lab.array_sites and lab.pool is None:
@@ -198,7 +198,8 @@ def _of_failures(lab: Lab) -> Iterator[str]:
 def _of_times(lab: Lab) -> Iterator[str]:
     yield (
         f"Times use the settings of {lab.properties.profile} and of the lab file, without `time_scale`. A VM boots in "
-        f"its `boot_delay_ms`, and migrates at {BYTES_PER_S >> 20} MiB/s. The start of applications is not included."
+        f"its `boot_delay_ms`, and migrates at {BYTES_PER_S >> 20} MiB/s unless its network has a speed. "
+        "The start of applications is not included."
     )
     yield (
         f"A VM is saved at {SAVED_MB_PER_S} MiB/s. A VM that preempts another waits until that VM is saved. See "

@@ -47,6 +47,7 @@ class ClusterDamage:
     cut_paths: dict[str, set[str]] = field(default_factory=dict)
     cut_networks: dict[str, set[str]] = field(default_factory=dict)
     quorum_changed: bool = False
+    drains: bool = False
 
     def add(self, actions: Iterable[Action]) -> tuple[Action, ...]:
         """Record actions, and return the part of them that can affect quorum, for a cluster with one storage path.
@@ -61,7 +62,15 @@ class ClusterDamage:
                 found += (kept for fault in expand(self.cluster, action) for kept in self._fault(fault))
             else:
                 raise NeedsSimulation
+        if self.drains and not self.all_buses_lost and not self._migrates_at_usual_speed():
+            raise NeedsSimulation
         return tuple(dict.fromkeys(found))
+
+    def _migrates_at_usual_speed(self) -> bool:
+        """Return True if a network for live migration is left, and the lab file states no speed or limit for it."""
+        settings = self.cluster.settings
+        left = [settings.network(bus) for bus in settings.network_order().migration if bus not in self.buses]
+        return bool(left) and not left[0].adapter.bytes_per_s and not left[0].migration_bytes_per_s
 
     def _operation(self, action: Submit) -> list[Action]:
         match action.operation:
@@ -70,7 +79,9 @@ class ClusterDamage:
             case op.SetQuorum():
                 self.quorum_changed = True
                 return [action]
-            case op.Pause() | op.Offline() | op.Online():
+            case op.Pause():
+                self.drains = self.drains or action.operation.drain
+            case op.Offline() | op.Online():
                 pass
             case _:
                 raise NeedsSimulation

@@ -240,6 +240,7 @@ def skeleton_of(lab: Lab) -> Lab:
         file_witness=lab.file_witness,
         aptpl=lab.aptpl,
         volumes=tuple(volumes.values()),
+        cluster_networks=lab.cluster_networks,
     )
 
 

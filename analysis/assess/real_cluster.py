@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from model import operations as op
-from model.cluster.networks import DEFAULT_NETWORKS, ClusterNetwork, buses_of, by_adapter
+from model.cluster.networks import ClusterNetwork, are_default, buses_of, by_adapter
 from model.lab.lab import Lab, LabNode
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import RACK, SITE, domains
@@ -103,7 +103,7 @@ def _loses_client_networks(lab: Lab, failures: Sequence[SingleFailure]) -> bool:
 
     The default networks stand for any two independent ones, so neither is taken to be the only way there.
     """
-    if lab.cluster_networks == DEFAULT_NETWORKS or not any(network.allows_clients for network in lab.cluster_networks):
+    if are_default(lab.cluster_networks) or not any(network.allows_clients for network in lab.cluster_networks):
         return False
     return not any(network.allows_clients for network in _working_networks(lab, failures))
 

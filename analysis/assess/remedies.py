@@ -6,6 +6,7 @@ Nothing here decides whether a change helps. Each remedy proposes a change from 
 
 from __future__ import annotations
 
+import itertools
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -152,16 +153,24 @@ def _repair(problem: Problem) -> Iterator[Change]:
 def _second_network(problem: Problem) -> Iterator[Change]:
     lab = problem.lab
     adapter = only_heartbeat_adapter(lab.cluster_networks)
-    if adapter is not None and len(lab.cluster_networks) < MAX_NETWORKS and problem.involves(FailureKind.NETWORK):
-        added = own_network(len(lab.cluster_networks), f"{adapter.name} 2", NetworkRole.CLUSTER)
-        yield Change(
-            "Add a second cluster network",
-            f"All heartbeats use {adapter.name}. Connect the hosts through another switch as well.",
-            Effort.UPGRADE,
-            (),
-            (LabEdit("[[cluster_network]]", {"name": added.name, "role": "cluster"}),),
-            replace(lab, cluster_networks=(*lab.cluster_networks, added), bus_ports=()),
-        )
+    if adapter is None or len(lab.cluster_networks) == MAX_NETWORKS or not problem.involves(FailureKind.NETWORK):
+        return
+    taken = {name.lower() for network in lab.cluster_networks for name in (network.name, network.adapter.name)}
+    names = (f"{adapter.name} {number}" for number in itertools.count(2))
+    name = next(name for name in names if name.lower() not in taken)
+    networks = (*lab.cluster_networks, own_network(len(lab.cluster_networks), name, NetworkRole.CLUSTER))
+    edits = [LabEdit("[[cluster_network]]", {"name": name, "role": "cluster"})]
+    if lab.bus_ports:
+        edits.append(LabEdit("[buses]", {"ports": [*lab.bus_ports, 0]}))
+    guests = tuple(replace(guest, cluster_networks=networks) for guest in lab.guests)
+    yield Change(
+        "Add a second cluster network",
+        f"All heartbeats use {adapter.name}. Connect the hosts through another switch as well.",
+        Effort.UPGRADE,
+        (),
+        tuple(edits),
+        replace(lab, cluster_networks=networks, bus_ports=lab.bus_ports and (*lab.bus_ports, 0), guests=guests),
+    )
 
 
 def _witness(problem: Problem) -> Iterator[Change]:

@@ -101,5 +101,5 @@ class Layout(Value):
 
 def without_database(initial: ClusterDefinition) -> ClusterDefinition:
     """Return what is left of a lab once every host was wiped: bare hosts, as the lab file describes them."""
-    empty = Layout(version=1, record=ClusterRecord(exists=False))
+    empty = Layout(version=1, record=ClusterRecord(exists=False), settings=initial.settings.without_cluster())
     return replace(empty.apply_to(initial), nodes=initial.nodes, rules=())

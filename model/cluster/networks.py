@@ -123,6 +123,16 @@ DEFAULT_NETWORKS: Final = (
 """The networks of a lab file that lists none."""
 
 
+def are_default(networks: Iterable[ClusterNetwork]) -> bool:
+    """Return True for the networks of a lab file that lists none, whatever an operator has changed since."""
+    return [network.adapter for network in networks] == [network.adapter for network in DEFAULT_NETWORKS]
+
+
+def is_other_letter(name: str, bus: str) -> bool:
+    """Return True if commands would take this name of the network `bus` for the letter of another."""
+    return name.upper() in BUS_LETTERS and name.upper() != bus
+
+
 class NetworkOrder(Value):
     """The cluster networks by their bus, most preferred first: for Raft and redirected I/O, and for live migration."""
 

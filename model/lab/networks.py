@@ -9,6 +9,7 @@ from model.cluster.networks import (
     Adapter,
     ClusterNetwork,
     by_adapter,
+    is_other_letter,
 )
 from model.errors import Failure
 from model.formats.suggestions import suggest
@@ -55,7 +56,7 @@ def _read_network(table: Table, bus: str, adapters: dict[str, Adapter]) -> Clust
         table.error("adapter", f"there is no adapter {adapter!r}", remedy)
     if not adapter and name.lower() in adapters:
         table.error("name", f"an adapter is also named {name!r}", f'set adapter = "{name}", or rename one of them')
-    if name.upper() in BUS_LETTERS and name.upper() != bus:
+    if is_other_letter(name, bus):
         table.error("name", f"{name!r} would be mistaken for the letter of another network", "use a longer name")
     return ClusterNetwork(
         bus=bus,

@@ -97,7 +97,7 @@ def possible_attacks(clusters: Sequence[ClusterView]) -> list[Attack]:
     """Return every attack on a healthy lab. `clusters` has the host cluster, followed by the guest clusters."""
     hosts = clusters[0]
     guest_risks: dict[str, str] = {}
-    found = [*_on_hosts(hosts), *_on_services(hosts), *_on_domains(hosts), *_on_any_cluster(hosts)]
+    found = [*_on_hosts(hosts), *_on_services(hosts, clusters[1:]), *_on_domains(hosts), *_on_any_cluster(hosts)]
     for number, guests in enumerate(clusters[1:], 1):
         found += [replace(attack, cluster=number) for attack in _on_any_cluster(guests)]
         guest_risks |= {name: _quorum_risk(guests, [name]) for name in _members(guests)}
@@ -138,10 +138,11 @@ def _on_hosts(cluster: ClusterView) -> Iterator[Attack]:
                 yield Attack("cut-link", name, faults.CutBuses(name, link=bus), heal, detail=f"bus:{bus}")
 
 
-def _on_services(cluster: ClusterView) -> Iterator[Attack]:
-    buses = cluster.definition.enabled_buses
-    for bus in buses:
-        risk = NO_NETWORK if len(buses) == 1 and len(_members(cluster)) > 1 else ""
+def _on_services(cluster: ClusterView, guests: Sequence[ClusterView]) -> Iterator[Attack]:
+    # Guest clusters use the hosts' brokers, but have their own roles for the networks.
+    needed = [one.definition.enabled_buses for one in (cluster, *guests) if len(_members(one)) > 1]
+    for bus in cluster.definition.enabled_buses:
+        risk = NO_NETWORK if (bus,) in needed else ""
         yield Attack("kill-bus", f"bus-{bus}", faults.KillBus(bus), faults.StartBus(bus), risk)
     if cluster.definition.file_witness is not None:
         risk = _quorum_risk(cluster, [], with_witness=True)

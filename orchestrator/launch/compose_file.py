@@ -159,7 +159,9 @@ def _broker_machines(lab: Lab) -> list[int]:
         return node.site != first.site, node.rack != first.rack, node is not first
 
     machines = cycle((1, 1 + lab.nodes.index(max(lab.nodes, key=distance))))
-    return [next(machines) if network.is_enabled else 1 for network in lab.cluster_networks]
+    enabled_first = sorted(lab.cluster_networks, key=lambda network: not network.is_enabled)
+    placed = dict(zip(enabled_first, machines, strict=False))
+    return [placed[network] for network in lab.cluster_networks]
 
 
 def parts_of(lab: Lab, lab_file: Path, *, swarm: bool) -> list[str]:

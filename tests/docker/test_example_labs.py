@@ -27,7 +27,8 @@ from orchestrator.verdict.records import ValuesRead
 from tests.docker import engine
 from tests.wheels import install_wheels
 
-LABS = ("guest-cluster", "two-nodes", "two-sites")  # contoso has flaws on purpose, and bare-hosts has no cluster
+LABS = ("converged-networks", "guest-cluster", "two-nodes", "two-sites")
+"""contoso has flaws on purpose, and bare-hosts has no cluster."""
 WAIT_S = 60.0
 
 pytestmark = pytest.mark.system
@@ -93,6 +94,22 @@ def test_watch_agrees_with_a_script_of_plain_docker_commands(folder: UserFolder)
         if isinstance(record, ValuesRead):
             foreign.update(stored.sequence for stored in record.values if not stored.value)
     assert len(orders & foreign) == 4
+
+
+async def test_disconnected_adapter_takes_all_its_networks_and_iscsi_does_not_stand_in(folder: UserFolder) -> None:
+    assert folder.up("converged-networks") == "Web"
+    driver = Compose(folder.projects[0])
+    async with Observer(driver) as observer:
+        before = (await observer.until_healthy(WAIT_S)).group("Web")
+        assert before is not None
+        owner = f"{driver.project}-{driver.definition.node_name(before.owner).lower()}-1"
+        await docker("network", "disconnect", f"{driver.project}_heartbeat-a", owner)
+        after = (await observer.until_online_after("Web", before.fencing_token, WAIT_S)).group("Web")
+        assert after is not None
+        assert after.owner != before.owner
+        await docker("network", "connect", f"{driver.project}_heartbeat-a", owner)
+        await observer.until_healthy(WAIT_S)
+    assert "live" in folder.hvc("move", "--compose", "Web", "--type", "live")
 
 
 async def test_docker_kill_of_a_host_moves_the_guest_clusters_role(folder: UserFolder) -> None:

@@ -5,10 +5,11 @@ from __future__ import annotations
 import pytest
 
 from model import operations as op
+from model.cluster.layout import without_database
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.history.facts import FactKind
 from model.lab import scenario_file
-from model.scenario.faults import CutBuses, KillAll, KillBus, KillProcess, StartAll, StartProcess, WipeNode
+from model.scenario.faults import CutBuses, KillAll, KillBus, KillProcess, StartAll, StartForced, StartProcess, WipeNode
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -85,6 +86,26 @@ def test_new_roles_outlast_a_restart_of_all_nodes() -> None:
         faults.inject(fault)
     wait(world, 90)
     assert owners(world).keys() == {"D1", "D2"}
+
+
+def test_both_sides_of_forced_quorum_find_each_other_although_each_has_disabled_a_network() -> None:
+    world, faults = lab('witness = false\ncluster_network = [{ name = "LAN" }, { name = "Back" }]')
+    faults.inject(KillProcess("HyperV-3"))
+    wait(world, 30)
+    perform(world, op.SetNetwork("LAN", role="none"))
+    wait(world, 3)
+    faults.inject(KillAll())
+    faults.inject(StartForced("HyperV-3"))
+    wait(world, 30)
+    perform(world, op.SetNetwork("Back", role="none"))
+    faults.inject(StartAll())
+    wait(world, 90)
+    assert [machine.core.definition.enabled_buses for machine in world.machines.values()] == [("A",)] * 3
+
+
+def test_wiped_hosts_keep_the_networks_of_the_lab_file() -> None:
+    world, _ = lab(LAN_AND_SPARE)
+    assert without_database(world.initial).cluster_networks == world.initial.cluster_networks
 
 
 def test_faults_of_a_disabled_network_log_nothing() -> None:

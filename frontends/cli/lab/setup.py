@@ -85,8 +85,9 @@ def up(
 ) -> int:
     """Start a lab and wait until it is healthy.
 
-    FILE is a lab file (default: lab.toml) or the name of an example: two-nodes, two-sites, guest-cluster or
-    bare-hosts. The lab runs in the background until you run `hvc down`. Labs with different names can run side by side.
+    FILE is a lab file (default: lab.toml) or the name of an example: two-nodes, two-sites, guest-cluster,
+    converged-networks or bare-hosts. The lab runs in the background until you run `hvc down`. Labs with different names
+    can run side by side.
 
     A VM with an image must pass its readiness probe. Without one, it is "running, not verified".
 

@@ -252,7 +252,7 @@ class Heartbeats:
         peer = self.peers.get(beat.node)
         if peer is None or beat.incarnation < peer.incarnation:
             return None
-        if not self.networks.admit(now, route, beat.roles_version):
+        if not self.networks.admit(now, route, beat):
             return None
         old = peer.beat
         if beat.incarnation > peer.incarnation or old is None:
@@ -379,9 +379,9 @@ class Heartbeats:
             reason += f"; further reports are left out for {(self._miss_period_end - now) // 1000} ms"
         self._out.fact(FactKind.HEARTBEATS_MISSED, reason, peer=peer.id, route=route)
 
-    def check_routes(self, now: Instant, settings: ClusterSettings) -> None:
+    def check_routes(self, now: Instant, settings: ClusterSettings, epoch: int) -> None:
         """Choose the routes to each peer again. Call this once per heartbeat interval."""
-        self.networks.update(now, settings)
+        self.networks.update(now, settings, epoch)
         for peer in self.peers.values():
             if self.networks.unused:
                 self._forget_unused_routes(peer)

@@ -8,16 +8,25 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
+from model.cluster.force_epochs import epoch_of
 from model.cluster.networks import NetworkOrder
 from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import Instant
+from node.core.interface.messages import Heartbeat
+
+
+class RolesVersion(NamedTuple):
+    """Orders the roles in two databases. Forced quorum brings back an old one, whose changes count from there."""
+
+    epoch: int
+    changes: int
 
 
 class _Adoption(NamedTuple):
     """When a network last carried a heartbeat with newer roles, and the version of those."""
 
     heard_at: Instant
-    roles_version: int
+    version: RolesVersion
 
 
 class NetworksInUse:
@@ -28,30 +37,31 @@ class NetworksInUse:
         self._settings: ClusterSettings | None = None
         self._disabled: tuple[str, ...] = ()
         self._adopted: dict[str, _Adoption] = {}
-        self.roles_version = 0
+        self.version = RolesVersion(0, 0)
         self.order = NetworkOrder()
         self.unused: tuple[str, ...] = ()
         """The networks on which this node sends nothing."""
 
-    def update(self, now: Instant, settings: ClusterSettings) -> None:
+    def update(self, now: Instant, settings: ClusterSettings, epoch: int) -> None:
         """Follow the database. Call this once per heartbeat interval, and before the first heartbeat arrives."""
-        if settings is self._settings and not self._adopted:
+        if settings is self._settings and epoch == self.version.epoch and not self._adopted:
             return
         self._settings = settings
-        self.roles_version = settings.roles_version
+        self.version = RolesVersion(epoch, settings.roles_version)
         self._disabled = tuple(network.bus for network in settings.networks if not network.is_enabled)
         for network, adoption in tuple(self._adopted.items()):
             is_recent = now - adoption.heard_at < self._detection_us
-            if not is_recent or adoption.roles_version <= self.roles_version or network not in self._disabled:
+            if not is_recent or adoption.version <= self.version or network not in self._disabled:
                 del self._adopted[network]
         enabled = settings.network_order()
         self.order = NetworkOrder((*enabled.cluster, *sorted(self._adopted)), enabled.migration)
         self.unused = tuple(network for network in self._disabled if network not in self._adopted)
 
-    def admit(self, now: Instant, network: str, roles_version: int) -> bool:
-        """Return True if a heartbeat counts. `roles_version` is its sender's."""
+    def admit(self, now: Instant, network: str, beat: Heartbeat) -> bool:
+        """Return True if a heartbeat counts."""
         if network not in self._disabled:
             return True
-        if roles_version > self.roles_version:
-            self._adopted[network] = _Adoption(now, roles_version)
+        version = RolesVersion(epoch_of(beat.term), beat.roles_version)
+        if version > self.version:
+            self._adopted[network] = _Adoption(now, version)
         return network in self._adopted

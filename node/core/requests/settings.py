@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from model import operations as op
-from model.cluster.networks import ROLE_NAMES, ClusterNetwork, NetworkRole
+from model.cluster.networks import ROLE_NAMES, ClusterNetwork, NetworkRole, is_other_letter
 from model.cluster.parameters import PARAMETERS, StoredParameter
 from model.cluster.settings import (
     CLUSTER_ADDRESS,
@@ -94,6 +94,8 @@ def _set_network(operation: op.SetNetwork, cluster: Cluster) -> Decision:
     name, metric = operation.new_name or before.name, before.metric if operation.metric is None else operation.metric
     if any(network.name.lower() == name.lower() for network in settings.networks if network != before):
         return refused("exists", f"another network is named {name!r}; choose a unique name")
+    if is_other_letter(name, before.bus):
+        return refused("invalid", f"{name!r} would be mistaken for the letter of another network; use a longer name")
     if operation.auto_metric:
         metric = None
     elif operation.auto_metric is not None and metric is None:

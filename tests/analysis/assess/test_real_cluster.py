@@ -120,6 +120,14 @@ def test_networks_on_one_cable_fail_together(cables: int, fatal: list[str]) -> N
     assert [run_scenario(scenario_of(lab, result), 1).problem for result in results] == [""] * len(results)
 
 
+def test_drain_saves_the_vms_if_no_network_allows_live_migration() -> None:
+    def downtime_s(keys: str) -> float:
+        (vm,) = result_of(design(["", ""], [ON_H1], DISK, networks(keys)), "drain H1").worst.vms
+        return vm.downtime.total_s
+
+    assert downtime_s("live_migration = false") > 10 * downtime_s("")
+
+
 def test_file_share_witness_is_lost_with_the_last_client_network() -> None:
     lab = design(["", ""], [ON_H1], SHARE, networks("", 'role = "cluster"'))
     assert [result_of(lab, f"network {name}", "host H1").verdict for name in ("N1", "N2")] == [FAILS, SURVIVES]

@@ -86,3 +86,10 @@ def test_choice_that_would_be_ignored_is_refused(kinds: list[str], targets: list
     with pytest.raises(Failure) as raised:
         select(possible_attacks([healthy("two-nodes")[1]]), kinds=kinds, targets=targets, risky=False)
     assert raised.value.status is status
+
+
+def test_only_enabled_networks_are_attacked_and_the_last_one_is_risky() -> None:
+    networks = '[[cluster_network]]\nname = "LAN"\n[[cluster_network]]\nname = "iSCSI"\nrole = "none"\n[witness]'
+    _, cluster = healthy("two-nodes", "[witness]", networks)
+    attacks = [attack for attack in possible_attacks([cluster]) if attack.kind in ("kill-bus", "cut-link")]
+    assert [(str(attack), bool(attack.risk)) for attack in attacks] == [("kill-bus bus-A", True)]

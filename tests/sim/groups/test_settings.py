@@ -90,6 +90,7 @@ def test_invalid_change_is_refused_and_changes_nothing(world: CheckedWorld) -> N
         op.SetDescription("x", resource="Cluster Disk 9"): "unknown-resource",
         op.SetNetwork(BACK, FRONT.upper()): "exists",
         op.SetNetwork(BACK, metric=-1): "invalid",
+        op.SetNetwork(BACK, "a"): "invalid",
         op.Move("Cluster Group", name): "refused",
     }
     assert {refusal: send_request(world, refusal, seconds=1).code for refusal in refusals} == refusals

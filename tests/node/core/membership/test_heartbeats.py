@@ -37,7 +37,7 @@ class Monitor:
             self.out,
         )
         self._sequence = 0
-        self.beats.check_routes(self.now, SETTINGS)
+        self.beats.check_routes(self.now, SETTINGS, epoch=0)
 
     def receive(self, route: str = "A", **more: object) -> Peer | None:
         """Deliver the next heartbeat from node 2."""
@@ -57,7 +57,7 @@ class Monitor:
         for route in routes:
             self.beats.receive(self.now, route, replace(PLAIN, sequence=self._sequence, **more))  # type: ignore[arg-type]
         self.wait(TIMING.delay)
-        self.beats.check_routes(self.now, SETTINGS)
+        self.beats.check_routes(self.now, SETTINGS, epoch=0)
 
     def routes(self) -> list[tuple[str, ...]]:
         """Return each list of networks for cluster traffic that the shell was given since the last call."""
@@ -77,7 +77,7 @@ def test_peer_is_unreachable_only_when_all_routes_are_silent() -> None:
     monitor.wait(1)
     monitor.due()
     assert monitor.beats.reachable(PEER)
-    monitor.beats.check_routes(monitor.now, SETTINGS)
+    monitor.beats.check_routes(monitor.now, SETTINGS, epoch=0)
     assert FactKind.ROUTE_DOWN in monitor.facts()
     monitor.wait(TIMING.detection)
     monitor.due()
