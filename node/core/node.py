@@ -406,7 +406,7 @@ class NodeCore(Parts):
         state = self.state
         self.out.timer(TICK, now + self.timing.delay)
         self.beats.count_misses(now)
-        self.beats.check_routes(now, self.definition.settings, epoch_of(state.term))
+        self.beats.check_routes(now, self.definition.settings, self.replica.database.epoch)
         if self.replica.applied == state.commit:
             # A node that restarts without quorum knows only its snapshot, which must tell whether it is in a cluster,
             # and on which networks.

@@ -72,7 +72,7 @@ def heartbeat_of(core: Parts, now: Instant, audience: NodeId) -> Heartbeat:
         redirected=core.node_status.redirected,
         storage_age_us=now - core.node_status.reached_at if has_storage else 0,
         unheard=core.beats.unheard(now),
-        roles_version=core.beats.networks.version.changes,
+        roles_version=core.beats.networks.version,
     )
 
 

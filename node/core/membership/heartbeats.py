@@ -252,7 +252,7 @@ class Heartbeats:
         peer = self.peers.get(beat.node)
         if peer is None or beat.incarnation < peer.incarnation:
             return None
-        if not self.networks.admit(now, route, beat):
+        if not self.networks.admit(now, route, beat.roles_version):
             return None
         old = peer.beat
         if beat.incarnation > peer.incarnation or old is None:

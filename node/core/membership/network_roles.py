@@ -8,25 +8,17 @@ from __future__ import annotations
 
 from typing import NamedTuple
 
-from model.cluster.force_epochs import epoch_of
+from model.cluster.force_epochs import first_fencing_token
 from model.cluster.networks import NetworkOrder
 from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import Instant
-from node.core.interface.messages import Heartbeat
-
-
-class RolesVersion(NamedTuple):
-    """Orders the roles in two databases. Forced quorum brings back an old one, whose changes count from there."""
-
-    epoch: int
-    changes: int
 
 
 class _Adoption(NamedTuple):
     """When a network last carried a heartbeat with newer roles, and the version of those."""
 
     heard_at: Instant
-    version: RolesVersion
+    version: int
 
 
 class NetworksInUse:
@@ -37,17 +29,19 @@ class NetworksInUse:
         self._settings: ClusterSettings | None = None
         self._disabled: tuple[str, ...] = ()
         self._adopted: dict[str, _Adoption] = {}
-        self.version = RolesVersion(0, 0)
+        self.version = 0
+        """Orders the roles in two databases. Those of a later force epoch are newer, however few their changes."""
         self.order = NetworkOrder()
         self.unused: tuple[str, ...] = ()
         """The networks on which this node sends nothing."""
 
     def update(self, now: Instant, settings: ClusterSettings, epoch: int) -> None:
-        """Follow the database. Call this once per heartbeat interval, and before the first heartbeat arrives."""
-        if settings is self._settings and epoch == self.version.epoch and not self._adopted:
+        """Follow the database, which is in `epoch`. Call this once per heartbeat interval, and before the first heartbeat arrives."""
+        version = first_fencing_token(epoch) + settings.roles_version
+        if settings is self._settings and version == self.version and not self._adopted:
             return
         self._settings = settings
-        self.version = RolesVersion(epoch, settings.roles_version)
+        self.version = version
         self._disabled = tuple(network.bus for network in settings.networks if not network.is_enabled)
         for network, adoption in tuple(self._adopted.items()):
             is_recent = now - adoption.heard_at < self._detection_us
@@ -57,11 +51,10 @@ class NetworksInUse:
         self.order = NetworkOrder((*enabled.cluster, *sorted(self._adopted)), enabled.migration)
         self.unused = tuple(network for network in self._disabled if network not in self._adopted)
 
-    def admit(self, now: Instant, network: str, beat: Heartbeat) -> bool:
-        """Return True if a heartbeat counts."""
+    def admit(self, now: Instant, network: str, version: int) -> bool:
+        """Return True if a heartbeat counts. `version` is its sender's."""
         if network not in self._disabled:
             return True
-        version = RolesVersion(epoch_of(beat.term), beat.roles_version)
         if version > self.version:
             self._adopted[network] = _Adoption(now, version)
         return network in self._adopted

@@ -123,7 +123,8 @@ def test_networks_on_one_cable_fail_together(cables: int, fatal: list[str]) -> N
 def test_drain_saves_the_vms_if_no_network_allows_live_migration() -> None:
     def downtime_s(keys: str) -> float:
         (vm,) = result_of(design(["", ""], [ON_H1], DISK, networks(keys)), "drain H1").worst.vms
-        return vm.downtime.total_s
+        assert vm.downtime is not None
+        return vm.downtime.total
 
     assert downtime_s("live_migration = false") > 10 * downtime_s("")
 

@@ -401,6 +401,8 @@ class DisconnectingBroker:
                     client.recv(4096)
                     client.sendall(b"\x20\x02\x00\x00")  # CONNACK
                     request = client.recv(4096)
+                    if not request:  # the test has ended
+                        return
                     number = request[2:4] if request[1] < 128 else request[3:5]
                     client.sendall(b"\x90\x05" + number + b"\x00\x01\x00")  # SUBACK
                     self.disconnect.wait(DEADLINE_S)
