@@ -36,7 +36,7 @@ class NetworksInUse:
         """The networks on which this node sends nothing."""
 
     def update(self, now: Instant, settings: ClusterSettings, epoch: int) -> None:
-        """Follow the database, which is in `epoch`. Call this once per heartbeat interval, and before the first heartbeat arrives."""
+        """Follow the database, which is in `epoch`. Call this at the start, and then once per heartbeat interval."""
         version = first_fencing_token(epoch) + settings.roles_version
         if settings is self._settings and version == self.version and not self._adopted:
             return
