@@ -34,7 +34,7 @@ from orchestrator.observe.observer import Observer
 
 from .operations import perform
 
-FORM: Final = 3
+FORM: Final = 4
 MAX_BYTES: Final = 16 << 20
 
 
@@ -96,7 +96,7 @@ def backup_of(status: View, definition: ClusterDefinition, properties: Propertie
         disk_only=status.mode == "DiskOnly",
         witness_resource=definition.witness,
         sets=definition.sets,
-        settings=definition.settings,
+        settings=replace(definition.settings, roles_version=0),  # a count of changes, which a restore only raises
         disks=definition.all_disks(),
         offline=tuple(row.name for row in status.groups if not row.desired_online),
     )
