@@ -70,7 +70,7 @@ def settings_of(world: CheckedWorld) -> Backup:
         SAVED,
         groups=cluster.groups,
         witness_resource=cluster.witness,
-        settings=cluster.settings,
+        settings=replace(cluster.settings, roles_version=0),
         disks=cluster.all_disks(),
     )
 
