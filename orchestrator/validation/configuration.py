@@ -158,7 +158,7 @@ def networks(snapshot: Snapshot) -> list[ReportLine]:
 
 def _network_design_flaws(enabled: list[ClusterNetwork]) -> Iterator[str]:
     if not order_of(tuple(enabled)).migration:
-        yield "no network allows live migration; change that with `hvc set network NAME --live-migration`"
+        yield "no network allows live migration; change that with `hvc set network NAME --live-migration true`"
     adapter = only_heartbeat_adapter(enabled)
     if adapter is None:
         return
