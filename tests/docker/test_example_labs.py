@@ -109,7 +109,7 @@ async def test_disconnected_adapter_takes_all_its_networks_and_iscsi_does_not_st
         assert after.owner != before.owner
         await docker("network", "connect", f"{driver.project}_heartbeat-a", owner)
         await observer.until_healthy(WAIT_S)
-    assert "live" in folder.hvc("move", "--compose", "Web", "--type", "live")
+    assert "Web is online" in folder.hvc("move", "--compose", "Web", "--type", "live")
 
 
 async def test_docker_kill_of_a_host_moves_the_guest_clusters_role(folder: UserFolder) -> None:
