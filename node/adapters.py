@@ -103,7 +103,7 @@ class Adapters:
         self.admin_address = ""
         self.membership = KnownNodes(definition.id, node, frozenset(n.id for n in definition.nodes))
         self.ignored = OncePerSender(log)
-        self.cuts = LinkFaults(node)
+        self.cuts = LinkFaults(node, definition.cluster_networks)
         self.cuts.observe(self._cut_array)
         self.cuts.observe_table(self._cut_redirections)
         self.buses: tuple[HeartbeatBus, ...] = tuple(
@@ -174,6 +174,8 @@ class Adapters:
         )
 
     def _bus(self, name: str, addresses: NodeAddresses, timing: Timing, log: Logger) -> MqttBus:
+        # A silent broker is noticed after two keep-alives. Links on its network must fail before arbitration begins.
+        share = 4 if self._definition.settings.network(name).carries else 2
         return MqttBus(
             name,
             addresses.buses[name],
@@ -183,7 +185,7 @@ class Adapters:
             ignored=self.ignored,
             log=log,
             scale=self._definition.properties.time_scale,
-            keepalive_s=max(MIN_KEEPALIVE_S, timing.detection // (2 * US_PER_S)),
+            keepalive_s=max(MIN_KEEPALIVE_S, timing.detection // (share * US_PER_S)),
             has_own_address=addresses.address_per_network,
         )
 
@@ -191,6 +193,7 @@ class Adapters:
         """Apply the stored faults. Call it once, before the driver starts and asks for the unplugged networks."""
         self.cuts.apply(table)
         self.cuts.observe(self._cut_network)
+        self.cuts.observe_table(lambda: self.service.post(ev.InterfacesChanged(self.disconnected())))
 
     def attach(self, service: ClusterService) -> None:
         """Set the driver that receives events."""
@@ -463,6 +466,10 @@ class Adapters:
     def unplugged(self) -> tuple[str, ...]:
         """Return the VM networks from which this node is disconnected."""
         return self.cuts.cut_ends(LinkKind.NETWORK)
+
+    def disconnected(self) -> tuple[str, ...]:
+        """Return the cluster networks to which this node has no link."""
+        return self.cuts.disconnected_buses()
 
     def _cut_network(self, kind: LinkKind, name: str, direction: Direction) -> None:
         """Treat a cut in either direction as an unplugged cable."""

@@ -137,6 +137,8 @@ class EffectHandler(Protocol):
 
     def unplugged(self) -> tuple[str, ...]: ...
 
+    def disconnected(self) -> tuple[str, ...]: ...
+
     def record(self, fact: Fact) -> None: ...
 
 
@@ -430,6 +432,8 @@ class ClusterService:
                 self._put(ev.PathChanged(path, True, login))
         for network in self._handler.unplugged():
             self._put(ev.LinkChanged(network, False))
+        if disconnected := self._handler.disconnected():
+            self._put(ev.InterfacesChanged(disconnected))
 
 
 def _runnable_us() -> int:

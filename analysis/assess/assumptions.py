@@ -155,9 +155,9 @@ def _other_gaps(lab: Lab, case: FailureCase) -> Iterator[str]:
                 yield f"The sizes of some data disks on {part.target} are unknown. Set `size` in each [[vm.disk]]."
         if part.kind is FailureKind.PATH:
             for network in lab.cluster_networks:
-                if network.bus in lab.failed_buses and not network.is_enabled:
+                if network.bus in lab.failed_buses and not network.is_in_use:
                     name = network.name
-                    yield f"{name} is down, and may carry a storage path. If it does not, delete it from the file."
+                    yield f"{name} is down, and may carry a storage path. Set its `carries`, or delete the network."
 
 
 def assumptions_of(lab: Lab) -> tuple[str, ...]:

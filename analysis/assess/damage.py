@@ -7,6 +7,8 @@ from dataclasses import dataclass, field
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
+from model.links.carried import lost_links
+from model.links.table import LinkKind, LinkRule
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import expand
 from model.scenario.faults import (
@@ -21,6 +23,7 @@ from model.scenario.faults import (
     KillProcess,
     KillWitness,
 )
+from model.scenario.link_changes import cuts_of
 
 
 class NeedsSimulation(Exception):
@@ -99,8 +102,7 @@ class ClusterDamage:
                 self.masked_luns.add(fault.lun)
                 return [fault] if fault.lun == self.cluster.witness_lun else []
             case KillBus():
-                self.buses.add(fault.target)
-                return [KillBus(bus) for bus in self.cluster.enabled_buses] if self.all_buses_lost else []
+                return self._lose_bus(fault.target)
             case CutRoutes() | CutWitness():
                 self.cuts.append(fault)
             case CutArray() if fault.link in self.cluster.paths:
@@ -112,6 +114,23 @@ class ClusterDamage:
             case _:
                 raise NeedsSimulation
         return [fault]
+
+    def _lose_bus(self, bus: str) -> list[Fault]:
+        self.buses.add(bus)
+        cluster = self.cluster
+        found: list[Fault] = []
+        for link in lost_links(cluster.cluster_networks, self.buses):
+            if bus not in link.buses:
+                continue
+            if link.kind is not LinkKind.WITNESS:
+                for node in cluster.nodes:
+                    (cut,) = cuts_of(cluster, LinkRule(node.id, link.kind, (link.end,)))
+                    found += self._fault(cut)
+            elif cluster.file_witness is not None:  # no host reaches it, which is the same as if it had failed
+                found += self._fault(KillWitness())
+        if self.all_buses_lost:
+            found += map(KillBus, cluster.enabled_buses)
+        return found
 
     def paths_of(self, host: str) -> list[str]:
         """Return the storage paths of a host that still work, in the order in which it tries them."""

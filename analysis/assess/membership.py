@@ -21,6 +21,7 @@ from model.cluster.definition import Extent, Role, VirtualDisk, VolumeDefinition
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, LunId, NodeId
 from model.cluster.votes import Configuration, is_tie
 from model.lab.lab import MIN_LUN_BYTES, Lab, LabLun, LabNode, LabVm
+from model.links.carried import with_witness_link_only
 from model.scenario.actions import Action
 from model.values import replace
 from node.core.leader.resiliency import ALWAYS
@@ -240,7 +241,7 @@ def skeleton_of(lab: Lab) -> Lab:
         file_witness=lab.file_witness,
         aptpl=lab.aptpl,
         volumes=tuple(volumes.values()),
-        cluster_networks=lab.cluster_networks,
+        cluster_networks=with_witness_link_only(lab.cluster_networks),
     )
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from model import operations as op
-from model.cluster.networks import ClusterNetwork, are_default, buses_of, by_adapter
+from model.cluster.networks import ClusterNetwork, buses_of, by_adapter
 from model.lab.lab import Lab, LabNode
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import RACK, SITE, domains
@@ -59,10 +59,10 @@ def failed_parts(lab: Lab) -> list[SingleFailure]:
 
 
 def network_failures(lab: Lab) -> dict[str, tuple[str, ...]]:
-    """Return the buses that fail with each enabled network, and with each adapter that has several on one cable."""
-    enabled = [network for network in lab.cluster_networks if network.is_enabled]
-    found: dict[str, tuple[str, ...]] = {network.name: (network.bus,) for network in enabled}
-    for adapter, networks in by_adapter(enabled).items():
+    """Return the buses that fail with each network in use, and with each adapter that has several on one cable."""
+    in_use = [network for network in lab.cluster_networks if network.is_in_use]
+    found: dict[str, tuple[str, ...]] = {network.name: (network.bus,) for network in in_use}
+    for adapter, networks in by_adapter(in_use).items():
         if adapter.cables == 1 and len(networks) > 1:
             found[f"adapter {adapter.name}"] = buses_of(networks)
     return found
@@ -84,8 +84,6 @@ def consequences(lab: Lab, failures: Sequence[SingleFailure]) -> Iterator[Fault]
     """Yield the faults of everything that depends on the parts in `failures` and on those that have failed already."""
     if lab.witness_server and not killed_by(lab, failures).isdisjoint(witness_hosts(lab)):
         yield KillWitness()
-    if lab.file_witness is not None and _loses_client_networks(lab, failures):
-        yield KillWitness()
     if lab.pool is not None and lab.pool.redundancy is not None:
         # A pool may keep its copies in different racks or sites, so their hosts do not count here.
         hosts = _targets([*failed_parts(lab), *failures], FailureKind.HOST)
@@ -96,16 +94,6 @@ def consequences(lab: Lab, failures: Sequence[SingleFailure]) -> Iterator[Fault]
 def isolates_hosts(lab: Lab, failures: Sequence[SingleFailure]) -> bool:
     """Return True if none of the lab's networks carries heartbeats after `failures`."""
     return not any(network.is_enabled for network in _working_networks(lab, failures))
-
-
-def _loses_client_networks(lab: Lab, failures: Sequence[SingleFailure]) -> bool:
-    """Return True if the networks through which the hosts reach a file share or cloud witness have all failed.
-
-    The default networks stand for any two independent ones, so neither is taken to be the only way there.
-    """
-    if are_default(lab.cluster_networks) or not any(network.allows_clients for network in lab.cluster_networks):
-        return False
-    return not any(network.allows_clients for network in _working_networks(lab, failures))
 
 
 def _working_networks(lab: Lab, failures: Sequence[SingleFailure]) -> list[ClusterNetwork]:

@@ -22,6 +22,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.formats.counts import count
 from model.formats.wording import format_size, listed
 from model.lab.lab import Lab, LabNode
+from model.links.carried import with_witness_link_only
 from model.storage.space import initial_space
 from model.values import replace
 
@@ -162,7 +163,7 @@ def _second_network(problem: Problem) -> Iterator[Change]:
     edits = [LabEdit("[[cluster_network]]", {"name": name, "role": "cluster"})]
     if lab.bus_ports:
         edits.append(LabEdit("[buses]", {"ports": [*lab.bus_ports, 0]}))
-    guests = tuple(replace(guest, cluster_networks=networks) for guest in lab.guests)
+    guests = tuple(replace(guest, cluster_networks=with_witness_link_only(networks)) for guest in lab.guests)
     yield Change(
         "Add a second cluster network",
         f"All heartbeats use {adapter.name}. Connect the hosts through another switch as well.",

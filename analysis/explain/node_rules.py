@@ -15,7 +15,18 @@ from .logs import codes
 from .logs.case import Case
 from .logs.events import Kind, LogEvent
 from .membership import LOSSES, departures, unclean_starts
-from .windows import CAUSE_WINDOW, HOUR, RECOVERY_WINDOW, SIMULTANEOUS, around, just_after, just_before, near, runs
+from .windows import (
+    CAUSE_WINDOW,
+    HOUR,
+    RECOVERY_WINDOW,
+    SIMULTANEOUS,
+    around,
+    between,
+    just_after,
+    just_before,
+    near,
+    runs,
+)
 
 
 def stopped_on_purpose(case: Case) -> Iterator[Cause]:
@@ -192,7 +203,7 @@ def cut_off(case: Case) -> Iterator[Cause]:
         views = [event for event in before if event.kind is Kind.VIEW]
         silent = views or [event for event in before if event.kind is Kind.NODE_UNREACHABLE]
         named = {node: None for event in silent for node in case.missing(event) if ":" not in node}  # skip addresses
-        graceful = [event for event in just_before(found, case.of(Kind.GRACEFUL)) if case.name(event) in named]
+        graceful = [event for event in _still_stopped(case, found) if case.name(event) in named]
         if named and named.keys() == {case.name(event) for event in graceful}:
             yield _left_alone(case, found, graceful)
             continue
@@ -211,6 +222,16 @@ def cut_off(case: Case) -> Iterator[Cause]:
             ask="the other nodes' logs",
             ask_nodes=tuple(named),
         )
+
+
+def _still_stopped(case: Case, found: LogEvent) -> list[LogEvent]:
+    """Return the graceful stops just before an event, except those of nodes that have joined again."""
+    stops = []
+    for stop in just_before(found, case.of(Kind.GRACEFUL)):
+        joined = {case.name(join) for join in between(case.of(Kind.JOINED), stop.at, found.at)}
+        if case.name(stop) not in joined:
+            stops.append(stop)
+    return stops
 
 
 def _quorum_lost(case: Case, found: LogEvent) -> Cause:

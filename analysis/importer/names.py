@@ -7,6 +7,7 @@ from collections import Counter
 from enum import Enum
 from typing import Final, Literal
 
+from model.cluster.networks import BUS_LETTERS
 from model.lab import names as rules
 from model.lab.lab import RESERVED_NODE_NAMES
 
@@ -97,4 +98,6 @@ class Names:
             unicodedata.category(character) == "Cs" for character in name
         )  # JSON allows one, but UTF-8 does not
         is_node_id = kind == "Host" and name.isdecimal()
-        return bool(pattern.fullmatch(name) and name.strip()) and not has_surrogate and not is_node_id
+        is_network_letter = kind == "Network" and name.upper() in BUS_LETTERS
+        is_ambiguous = is_node_id or is_network_letter
+        return bool(pattern.fullmatch(name) and name.strip()) and not has_surrogate and not is_ambiguous

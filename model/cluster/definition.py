@@ -445,6 +445,14 @@ class ClusterDefinition:
         return buses_of(network for network in self.cluster_networks if network.is_enabled)
 
     @property
+    def address_buses(self) -> frozenset[str]:
+        """The letters of the networks on which a role has an IP Address."""
+        found: set[str] = set()
+        for group in self.groups:
+            found.update(resource.bus for resource in group.resources if resource.bus)
+        return frozenset(found)
+
+    @property
     def networks(self) -> tuple[str, ...]:
         """The VM networks: those of the lab file, and those that an operator added."""
         used = (group.vm.network for group in self.groups if group.vm.network)

@@ -60,13 +60,14 @@ class Adapter(Value):
 
 
 class ClusterNetwork(Value):
-    """A cluster network. Operators can change all of it but `bus`, `adapter` and `migration_bytes_per_s`.
+    """A cluster network. Operators can change all of it but `bus`, `adapter`, `migration_bytes_per_s` and `carries`.
 
     Attributes:
         metric: None is AutoMetric.
         live_migration: False if the network is in MigrationExcludeNetworks.
         migration_rank: Its position in MigrationNetworkOrder, from 1. Networks with 0 follow those with a position.
         migration_bytes_per_s: The limit on all of a host's live migrations on this network, or 0.
+        carries: The other links that lie on it, such as "witness", "array:A" and "network:Production".
     """
 
     bus: str
@@ -78,11 +79,17 @@ class ClusterNetwork(Value):
     live_migration: bool = True
     migration_rank: int = 0
     migration_bytes_per_s: int = 0
+    carries: tuple[str, ...] = ()
 
     @property
     def is_enabled(self) -> bool:
         """Whether it carries heartbeats and other traffic between nodes."""
         return self.role is not NetworkRole.NONE
+
+    @property
+    def is_in_use(self) -> bool:
+        """Whether anything fails with it."""
+        return self.is_enabled or bool(self.carries)
 
     @property
     def allows_clients(self) -> bool:
@@ -126,6 +133,11 @@ DEFAULT_NETWORKS: Final = (
 def are_default(networks: Iterable[ClusterNetwork]) -> bool:
     """Return True for the networks of a lab file that lists none, whatever an operator has changed since."""
     return [network.adapter for network in networks] == [network.adapter for network in DEFAULT_NETWORKS]
+
+
+def client_network(networks: Iterable[ClusterNetwork]) -> ClusterNetwork:
+    """Return the first network that allows clients, or else the first."""
+    return min(networks, key=lambda network: not network.allows_clients)
 
 
 def is_other_letter(name: str, bus: str) -> bool:

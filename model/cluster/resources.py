@@ -20,6 +20,7 @@ from .vocabulary import LunId
 
 PHYSICAL_DISK: Final = "Physical Disk"
 VIRTUAL_MACHINE: Final = "Virtual Machine"
+IP_ADDRESS: Final = "IP Address"
 SERVICES: Final = ("Database", "File Server", "Print Spooler", "Web Server")
 """Resource types that serve HTTP clients and store acknowledged data on their group's disk. A group has at most one."""
 
@@ -56,6 +57,11 @@ class ResourceDefinition(Value):
     properties: tuple[tuple[str, str], ...] = ()
     depends: str = ""
     policy: ResourcePolicy = ResourcePolicy()
+
+    @property
+    def bus(self) -> str:
+        """The letter of the cluster network that an IP Address lies on, or ""."""
+        return dict(self.properties).get("network", "") if self.type == IP_ADDRESS else ""
 
     def needs(self) -> Expression:
         """Return the parsed dependencies. An invalid expression is treated as empty instead of raising an error."""

@@ -10,7 +10,7 @@ from typing import Final, TypeAlias
 
 from model.values import Value, replace
 
-from .networks import DEFAULT_NETWORKS, ClusterNetwork, NetworkOrder, by_adapter, order_of
+from .networks import DEFAULT_NETWORKS, ClusterNetwork, NetworkOrder, by_adapter, client_network, order_of
 from .parameters import StoredParameter
 from .vocabulary import NO_NODE, NodeId
 
@@ -105,7 +105,7 @@ class ClusterSettings(Value):
     @property
     def client_bus(self) -> str:
         """The network that has the cluster's own address: the first for clients in the lab file, or else the first."""
-        return min(self.declared_networks, key=lambda network: not network.allows_clients).bus
+        return client_network(self.declared_networks).bus
 
     def interface_name(self, bus: str) -> str:
         """Return the name of a host's interface to a network. On a shared adapter, that is a virtual adapter."""

@@ -6,6 +6,7 @@ import re
 from typing import Any, Final
 
 from model.cluster.resources import (
+    IP_ADDRESS,
     SERVICES,
     ResourceDefinition,
     ResourcePolicy,
@@ -22,7 +23,7 @@ MAX_VALUE: Final = 4096
 SCRIPT: Final = "Generic Script"
 """The only resource type that accepts arbitrary properties; they are passed to its script."""
 RESOURCE_TYPES: Final[dict[str, tuple[tuple[str, ...], tuple[str, ...]]]] = {
-    "IP Address": (("address", "port"), ()),
+    IP_ADDRESS: (("address", "port"), ("network",)),
     "Network Name": ((), ("name",)),
     "Generic Application": (("command_line",), ("current_directory",)),
     "Generic Service": (("command_line",), ("current_directory",)),

@@ -92,6 +92,7 @@ _ROWS: Final = (
     WindowsEvent(1155, Level.WARNING, "a pending move of a role did not complete"),
     WindowsEvent(1177, Level.CRITICAL, "the cluster service is stopping because quorum was lost"),
     WindowsEvent(1205, Level.ERROR, "a role could not be brought completely online or offline"),
+    WindowsEvent(1223, Level.ERROR, "an IP Address cannot come online on a network that does not allow clients"),
     WindowsEvent(1230, Level.ERROR, "a resource exceeded its time-out"),
     WindowsEvent(1250, Level.ERROR, "an application in a VM is critical"),
     WindowsEvent(1251, Level.WARNING, "a role was preempted by a role of higher priority"),

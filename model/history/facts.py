@@ -97,6 +97,7 @@ class FactKind(Enum):
     GROUP_REPORTED = ("RCM", 0, "an owner reported a group's state")
     GROUP_FAILED = ("RCM", 1254, "a group exceeded its failover threshold and stays failed")
     RESOURCE_FAILED = ("RCM", 1069, "a resource failed")
+    ADDRESS_REFUSED = ("RES", 1223, "an IP Address cannot come online on a network that does not allow clients")
     RESOURCE_CHANGED = ("RCM", 1637, "a resource changed state")
     RESOURCE_ASKED = ("RCM", 0, "an administrator requested a resource operation")
     RESTARTS_SPENT = ("RCM", 1638, "a resource exceeded its restart threshold")

@@ -15,10 +15,12 @@ from model.cluster.vocabulary import BLOCK_BYTES
 from model.formats.toml_lines import KeyPath
 from model.formats.toml_reader import Schema, Table
 from model.formats.wording import format_size
+from model.links.carried import with_witness_link_only
 from model.storage.scsi import Transport
 from model.values import replace
 
 from .lab import Lab, LabVm
+from .networks import with_address_networks
 from .schema import CLUSTER_KEYS, GUEST_MEMBER_KEYS, LAB_KEYS, NODE_KEYS
 from .storage import vm_noun
 
@@ -85,9 +87,9 @@ def _as_member(node: Table) -> Table:
 
 def read_levels(top: HostTable, read: Callable[[Table], Lab]) -> Lab:
     """Read the host cluster and each guest cluster with `read`, check them against each other, and combine them."""
-    hosts = read(top)
+    hosts = with_address_networks(top, read(top))
     tables = [GuestTable(table, hosts) for table in top.tables("guest_cluster")]
-    guests = [read(table) for table in tables]
+    guests = [with_address_networks(table, on_networks_of(hosts, read(table))) for table in tables]
     ports: dict[int, str] = {}
     for table, level in ((top, hosts), *zip(tables, guests, strict=True)):
         _check_ports(table, level, ports)
@@ -96,6 +98,11 @@ def read_levels(top: HostTable, read: Callable[[Table], Lab]) -> Lab:
     for table, guest in zip(tables, guests, strict=True):
         _check_paths(table, guest)
     return combine_labs(hosts, guests)
+
+
+def on_networks_of(hosts: Lab, guests: Lab) -> Lab:
+    """Return a guest cluster on the hosts' networks, because its heartbeats go through their brokers."""
+    return replace(guests, cluster_networks=with_witness_link_only(hosts.cluster_networks))
 
 
 def combine_labs(hosts: Lab, guests: Sequence[Lab]) -> Lab:
@@ -107,11 +114,7 @@ def combine_labs(hosts: Lab, guests: Sequence[Lab]) -> Lab:
         unscaled = min(LIMITS["pending_timeout_ms"][1], properties.pending_timeout_ms / properties.time_scale)
         properties = replace(properties, pending_timeout_ms=round(unscaled))
     vms = tuple(_with_class(vm, cluster_of[vm.name]) if vm.name in cluster_of else vm for vm in hosts.vms)
-    # The guests' heartbeats go through the hosts' brokers.
-    beside = (
-        replace(guest, bind=hosts.bind, secure=hosts.secure, cluster_networks=hosts.cluster_networks)
-        for guest in guests
-    )
+    beside = (replace(on_networks_of(hosts, guest), bind=hosts.bind, secure=hosts.secure) for guest in guests)
     return replace(hosts, properties=properties, vms=vms, guests=tuple(beside))
 
 

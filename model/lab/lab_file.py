@@ -117,7 +117,6 @@ def _read_cluster(top: Table, *, in_scenario: bool) -> Lab:
     rules, sets = read_rules_and_sets(top, [*(vm.name for vm in vms), *(role.name for role in roles)])
     san_ports = _read_san_ports(san, 0 if in_scenario else 1)
     storage.check_transports(top, nodes, len(san_ports), roles)
-    networks = read_networks(top)
     lab = Lab(
         name=cluster.get("name"),
         nodes=tuple(sorted(nodes, key=lambda node: node.id)),
@@ -130,8 +129,6 @@ def _read_cluster(top: Table, *, in_scenario: bool) -> Lab:
         domain=cluster.get("domain"),
         preferred_site=cluster.get("preferred_site"),
         bus_kind=top.table("buses").get("kind"),
-        bus_ports=_read_bus_ports(top.table("buses"), len(networks)),
-        cluster_networks=networks,
         san_ports=san_ports,
         metrics_port=san.get("metrics_port") or 0,
         aptpl=san.get("aptpl"),
@@ -148,6 +145,8 @@ def _read_cluster(top: Table, *, in_scenario: bool) -> Lab:
         witness_path=top.table("witness").get("path"),
         array_sites=sites.read_array_sites(san, nodes),
     )
+    networks = read_networks(top, lab)
+    lab = replace(lab, cluster_networks=networks, bus_ports=_read_bus_ports(top.table("buses"), len(networks)))
     return read_guest_network(top, lab)
 
 

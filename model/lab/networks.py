@@ -2,34 +2,46 @@
 
 from __future__ import annotations
 
+from collections.abc import Mapping
+
+from model.cluster.definition import DEFAULT_LINK
 from model.cluster.networks import (
     BUS_LETTERS,
     DEFAULT_NETWORKS,
     MAX_NETWORKS,
     Adapter,
     ClusterNetwork,
+    are_default,
     by_adapter,
+    client_network,
     is_other_letter,
 )
+from model.cluster.resources import IP_ADDRESS, ResourceDefinition
 from model.errors import Failure
 from model.formats.suggestions import suggest
 from model.formats.toml_groups import to_toml
 from model.formats.toml_reader import Table
+from model.links.carried import with_witness_link
+from model.links.table import LinkKind
 from model.links.units import format_rate, read_bytes_per_s
+from model.values import replace
 
 from .lab import Lab
 from .short_form import Document
 from .storage import check_unique
 
 
-def read_networks(top: Table) -> tuple[ClusterNetwork, ...]:
-    """Return the cluster networks, at least one."""
+def read_networks(top: Table, lab: Lab) -> tuple[ClusterNetwork, ...]:
+    """Return the cluster networks, at least one. `lab` has the array paths and VM networks that they can carry."""
+    spellings = _link_spellings(lab)
     tables = top.tables("cluster_network")
     if len(tables) > MAX_NETWORKS:
         tables[MAX_NETWORKS].error(None, f"the cluster has {len(tables)} networks", f"use at most {MAX_NETWORKS}")
     check_unique(tables, "name", "network name")
     adapters = _read_adapters(top)
-    networks = tuple(_read_network(table, bus, adapters) for table, bus in zip(tables, BUS_LETTERS, strict=False))
+    networks = tuple(
+        _read_network(table, bus, adapters, spellings) for table, bus in zip(tables, BUS_LETTERS, strict=False)
+    )
     if networks and not any(network.is_enabled for network in networks):
         tables[0].error("role", "no network carries heartbeats", 'give one the role "cluster" or "cluster-and-client"')
     used = {table.get("adapter").lower() for table in tables}
@@ -37,7 +49,29 @@ def read_networks(top: Table) -> tuple[ClusterNetwork, ...]:
         if table.get("name").lower() not in used:
             remedy = "name it as the `adapter` of a [[cluster_network]], or remove it"
             table.error("name", f"no network lies on the adapter {table.get('name')!r}", remedy)
-    return networks or DEFAULT_NETWORKS
+    networks = networks or DEFAULT_NETWORKS
+    return networks if are_default(networks) else with_witness_link(networks)
+
+
+def _link_spellings(lab: Lab) -> dict[str, list[str]]:
+    """Return the links that each valid value of `carries` stands for."""
+    vm_links = sorted({vm.role.vm.network or DEFAULT_LINK for vm in lab.vms} | {DEFAULT_LINK})
+    spellings = {LinkKind.WITNESS.value: [LinkKind.WITNESS.value]}
+    for kind, ends in ((LinkKind.ARRAY, lab.paths), (LinkKind.NETWORK, vm_links)):
+        links = [f"{kind.value}:{end}" for end in ends]
+        spellings[kind.value] = links
+        spellings |= {link: [link] for link in links}
+    return spellings
+
+
+def _read_carried(table: Table, spellings: Mapping[str, list[str]]) -> tuple[str, ...]:
+    links: list[str] = []
+    for text in table.get("carries"):
+        if text not in spellings:
+            remedy = suggest(text, spellings) or f"use one of {', '.join(spellings)}"
+            table.error("carries", f"the lab has no link {text!r}", remedy)
+        links += spellings.get(text, ())
+    return tuple(dict.fromkeys(links))
 
 
 def _read_adapters(top: Table) -> dict[str, Adapter]:
@@ -48,7 +82,9 @@ def _read_adapters(top: Table) -> dict[str, Adapter]:
     return {adapter.name.lower(): adapter for adapter in adapters}
 
 
-def _read_network(table: Table, bus: str, adapters: dict[str, Adapter]) -> ClusterNetwork:
+def _read_network(
+    table: Table, bus: str, adapters: dict[str, Adapter], spellings: Mapping[str, list[str]]
+) -> ClusterNetwork:
     name: str = table.get("name")
     adapter: str = table.get("adapter")
     if adapter and adapter.lower() not in adapters:
@@ -67,6 +103,7 @@ def _read_network(table: Table, bus: str, adapters: dict[str, Adapter]) -> Clust
         live_migration=table.get("live_migration"),
         migration_rank=table.get("migration_rank"),
         migration_bytes_per_s=_read_rate(table, "migration_limit"),
+        carries=_read_carried(table, spellings),
     )
 
 
@@ -76,6 +113,34 @@ def _read_rate(table: Table, key: str) -> int:
     except Failure as error:
         table.error(key, error.text, error.remedy)
         return 0
+
+
+def with_address_networks(top: Table, lab: Lab) -> Lab:
+    """Return a cluster whose IP Addresses name their networks by letter, because an operator can change a name.
+
+    If the lab lists its networks, an address without one lies on the first for clients.
+    """
+    networks = lab.cluster_networks
+    buses = {network.name.lower(): network.bus for network in networks}
+    buses |= {network.bus.lower(): network.bus for network in networks}
+    default = "" if are_default(networks) else client_network(networks).bus
+
+    def placed(table: Table, resource: ResourceDefinition) -> ResourceDefinition:
+        name = resource.bus or default
+        if resource.type != IP_ADDRESS or not name:
+            return resource
+        if name.lower() not in buses:
+            names = [network.name for network in networks]
+            remedy = suggest(name, names) or f"use one of {', '.join(names)}"
+            table.error("properties", f"there is no cluster network {name!r}", remedy)
+        properties = dict(resource.properties) | {"network": buses.get(name.lower(), "")}
+        return replace(resource, properties=tuple(sorted(properties.items())))
+
+    roles = []
+    for table, role in zip(top.tables("group"), lab.roles, strict=True):
+        resources = map(placed, table.tables("resource"), role.resources)
+        roles.append(replace(role, resources=tuple(resources)))
+    return replace(lab, roles=tuple(roles))
 
 
 def network_tables(lab: Lab) -> Document:
@@ -91,6 +156,7 @@ def network_tables(lab: Lab) -> Document:
     for network in lab.cluster_networks:
         optional = {
             "adapter": network.adapter.name if network.adapter in listed else "",
+            "carries": list(network.carries),
             "migration_rank": network.migration_rank,
             "migration_limit": format_rate(network.migration_bytes_per_s),
             "failed": network.bus in lab.failed_buses,

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from model.cluster.networks import are_default
 from model.formats.suggestions import suggest
 from model.formats.toml_reader import Table
 from model.values import replace
@@ -110,8 +109,6 @@ def _ignored(lab: Lab) -> Iterator[str]:
     parts += ["the witness"] * lab.witness_failed
     if parts:
         yield f"`failed` and `paused`; the lab starts with these in working order: {', '.join(parts)}"
-    if lab.file_witness is not None and not are_default(lab.cluster_networks):
-        yield "the witness behind the client networks; the lab's hosts reach it whichever networks fail"
     if any(vm.startup_memory_mb for vm in lab.vms):
         yield "`startup_memory_mb`; each VM starts with its `memory_mb`"
     if lab.witness_server:

@@ -496,10 +496,7 @@ _CLUSTER_NETWORK_KEYS: Final[Schema] = {
     "role": Key(
         str,
         NetworkRole.CLUSTER_AND_CLIENT,
-        (
-            "As in `Get-ClusterNetwork`. Every role except `none` carries heartbeats. `hvc assess` assumes that a file "
-            "share or cloud witness is reached through the `cluster-and-client` networks."
-        ),
+        "As in `Get-ClusterNetwork`. Every role except `none` carries heartbeats.",
         choices=enum_choices(NetworkRole),
     ),
     "metric": Key(
@@ -510,6 +507,16 @@ _CLUSTER_NETWORK_KEYS: Final[Schema] = {
         default_text="by role and speed",
     ),
     "adapter": Key(str, "", "The `[[adapter]]` that it lies on.", default_text="one of its own"),
+    "carries": Key(
+        str,
+        (),
+        (
+            "What else lies on it and fails with it: `array[:PATH]`, a VM `network[:NAME]`, or the way to a file share "
+            "or cloud `witness`. If no network lists the witness, all with the role `cluster-and-client` carry it."
+        ),
+        many=True,
+        unique=True,
+    ),
     "live_migration": Key(bool, True, "Whether live migration may use it."),
     "migration_rank": Key(
         int,

@@ -69,7 +69,7 @@ class StepTarget(Enum):
     DOMAIN = "A site or rack."
     VM = "A VM."
     RESOURCE = "A resource of a role."
-    BUS = "The letter of a cluster network."
+    BUS = "A cluster network, by letter or name."
 
 
 FAULTS: Final[dict[str, type[Fault]]] = {}
@@ -563,7 +563,7 @@ class CutBuses(TargetedFault):
     """Cut a node from the cluster networks."""
 
     direction: _Way = "both"
-    link: Annotated[str, Ref.BUS, "The letter of one cluster network. Default: all."] = ""
+    link: Annotated[str, Ref.BUS, "One cluster network, by letter or name. Default: all."] = ""
 
     NAME = "cut-buses"
 
@@ -636,7 +636,7 @@ class PartitionNodes(Fault):
 class BusFault(TargetedFault):
     """A fault of a cluster network's broker."""
 
-    target: Annotated[str, Ref.BUS, "The letter of the network."]
+    target: Annotated[str, Ref.BUS, "The network, by letter or name."]
 
     TARGET = StepTarget.BUS
 

@@ -386,7 +386,9 @@ def _read_field(step: Table, kind: type[Fault], field: Field, names: LabNames) -
     if field.name == "side" and (field.required or "side" in step):
         return _read_side(step, names, len(names.nodes) - (kind is PartitionNodes))
     cluster = names.definition
-    links = {op.Ref.BUS: cluster.buses, op.Ref.NETWORK: cluster.vm_links, op.Ref.PATH: cluster.paths}
+    if field.ref is op.Ref.BUS:
+        return _read_bus(step, field.name, cluster)
+    links = {op.Ref.NETWORK: cluster.vm_links, op.Ref.PATH: cluster.paths}
     if field.ref in links:
         return step.get(field.name, choices=links[field.ref])
     value = step.values.get(field.name)
@@ -421,8 +423,9 @@ def _read_domain_fault(step: Table, kind: type[Fault], definition: ClusterDefini
 
 
 def _read_target(step: Table, expected: StepTarget, names: LabNames) -> str:
+    if expected is StepTarget.BUS:
+        return _read_bus(step, "target", names.definition, required=True)
     choices = {
-        StepTarget.BUS: names.definition.buses,
         StepTarget.VM: names.vms,
         StepTarget.RESOURCE: names.of_ref(op.Ref.RESOURCE),
         StepTarget.NAMED_NODE: names.nodes,
@@ -431,6 +434,12 @@ def _read_target(step: Table, expected: StepTarget, names: LabNames) -> str:
     if choices is None and (target or (expected is StepTarget.NODE and step.values.get("target") == "")):
         names.check_node(step, "target", target)
     return target
+
+
+def _read_bus(step: Table, key: str, cluster: ClusterDefinition, *, required: bool = False) -> str:
+    """Return the letter of the network that a key gives by letter, or by its name in the lab file."""
+    buses = {bus: bus for bus in cluster.buses} | {network.name: network.bus for network in cluster.cluster_networks}
+    return buses.get(step.get(key, choices=tuple(buses), required=required), "")
 
 
 def _read_side(step: Table, names: LabNames, maximum: int) -> tuple[str, ...]:

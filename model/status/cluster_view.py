@@ -7,11 +7,13 @@ by quorum, then by term, then by whether the node is the leader, and then by com
 from __future__ import annotations
 
 import shlex
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass
 from functools import cached_property
 
+from model.cluster import network_states
 from model.cluster.definition import ClusterDefinition
+from model.cluster.network_states import InterfaceState, NetworkState
 from model.cluster.properties import Properties, with_changes
 from model.cluster.vocabulary import US_PER_MS, GroupState, MigrationState, NodeId, ServiceState
 from model.storage.space import Space
@@ -217,6 +219,43 @@ class ClusterView:
     def outside(self) -> set[int]:
         """Return the ids of the nodes that were evicted or never added."""
         return {node.id for node in self.nodes if node.outside}
+
+    def routes(self, node: NodeId) -> list[tuple[str, int, bool]]:
+        """Return (bus, peer, is_up) for each enabled network and each peer that is up or paused."""
+        reply = self.replies.get(node)
+        if reply is None:
+            return []
+        up = {(route.bus, route.peer) for route in reply.routes if route.up}
+        peers = [row.id for row in self.nodes if row.id != node and row.active]
+        return [(bus, peer, (bus, peer) in up) for bus in self.definition.enabled_buses for peer in peers]
+
+    def interface_states(self, bus: str, among: Collection[NodeId] | None = None) -> dict[NodeId, InterfaceState]:
+        """Return the state of every host's interface to a network, from the routes that the nodes report.
+
+        Only the routes `among` some nodes count: by default, all that are active and have replied.
+        """
+        states = {host.id: InterfaceState.UNAVAILABLE for host in self.definition.nodes}
+        active = [row.id for row in self.nodes if row.active and row.id in self.replies]
+        active = active if among is None else list(among)
+        unheard = []
+        for node in self.replies:
+            routes = {NodeId(peer): is_up for name, peer, is_up in self.routes(node) if name == bus}
+            unheard += [(node, peer) for peer, is_up in routes.items() if not is_up]
+            works = any(routes.values()) if routes else self._has_link(node, bus)
+            states[node] = InterfaceState.UP if works else InterfaceState.FAILED
+        if len(active) > 1 and bus in self.definition.enabled_buses:
+            states |= network_states.interface_states(active, unheard)
+        return states
+
+    def _has_link(self, node: NodeId, bus: str) -> bool:
+        """Return what is known without heartbeats: of a host that is alone or no member, or a disabled network."""
+        return bus not in self.replies[node].disconnected
+
+    def network_state(self, bus: str) -> NetworkState:
+        """Return the state of a network among the hosts that are not outside the cluster."""
+        outside = self.outside()
+        interfaces = self.interface_states(bus)
+        return network_states.network_state(state for node, state in interfaces.items() if node not in outside)
 
     def running(self, node: NodeId) -> frozenset[str]:
         """Return the groups that a node reports as running on it."""

@@ -8,6 +8,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
+from model.cluster.network_states import InterfaceState, NetworkState, network_state
 from model.cluster.vocabulary import NodeId, ServiceState
 from model.formats.wording import name_list
 
@@ -33,7 +34,7 @@ def lost_links(cluster: ClusterView, stopped: Collection[str]) -> list[Redundanc
         if node.active and view is not None and view.service is ServiceState.UP:
             views[node.id] = view
     buses = [bus for bus in cluster.definition.enabled_buses if f"bus-{bus}" not in stopped]
-    found = list(_lost_networks(cluster, views, buses))
+    found = [*_lost_networks(cluster, views, buses), *_blocked_calls(cluster)]
     if "san" not in stopped:
         found += _lost_paths(cluster, views)
     return found
@@ -75,31 +76,29 @@ def _stranded(cluster: ClusterView) -> Iterator[tuple[NodeId, str]]:
 
 def _lost_networks(cluster: ClusterView, views: Mapping[NodeId, View], buses: list[str]) -> Iterator[RedundancyLoss]:
     views = {node: view for node, view in views.items() if view.routes}
-    if cluster.best is None or len(views) < 2:
+    if len(views) < 2:
         return
-    lost: dict[NodeId, list[str]] = {node: [] for node in views}
+    lost: dict[tuple[NodeId, InterfaceState], list[str]] = {}
     for bus in buses:
         title = cluster.definition.settings.network(bus).short_title
-        heard = {node: _heard_on(bus, view) & views.keys() for node, view in views.items()}
-        senders = set[NodeId]().union(*heard.values())
-        if not senders:
-            yield RedundancyLoss(f"bus-{bus}", f"no node receives heartbeats on network {title}")
+        states = cluster.interface_states(bus, among=views.keys())
+        if network_state(states[node] for node in views) is NetworkState.DOWN:
+            yield RedundancyLoss(f"bus-{bus}", f"no two nodes reach each other on network {title}")
             continue
-        leader = cluster.best.leader
-        if heard.get(leader):  # in a large cluster, only the leader receives every heartbeat
-            senders &= {leader, *heard[leader]}
         for node in views:
-            if not heard[node] or node not in senders:
-                lost[node].append(title)
-    for node, networks in lost.items():
-        if networks:
-            name = cluster.node_name(node)
-            noun = "network" if len(networks) == 1 else "networks"
-            yield RedundancyLoss(name, f"{name} has lost heartbeat {noun} {name_list(networks)}")
+            if states[node] is not InterfaceState.UP:
+                lost.setdefault((node, states[node]), []).append(title)
+    for (node, state), networks in lost.items():
+        name = cluster.node_name(node)
+        noun = "network" if len(networks) == 1 else "networks"
+        loss = "has lost heartbeat" if state is InterfaceState.FAILED else "reaches only some nodes on"
+        yield RedundancyLoss(name, f"{name} {loss} {noun} {name_list(networks)}")
 
 
-def _heard_on(bus: str, view: View) -> set[NodeId]:
-    return {route.peer for route in view.routes if route.up and route.bus == bus}
+def _blocked_calls(cluster: ClusterView) -> Iterator[RedundancyLoss]:
+    for node in () if cluster.best is None else cluster.best.unanswering:
+        name = cluster.node_name(node)
+        yield RedundancyLoss(name, f"{name} sends heartbeats, but does not answer the leader's calls")
 
 
 def _lost_paths(cluster: ClusterView, views: Mapping[NodeId, View]) -> Iterator[RedundancyLoss]:

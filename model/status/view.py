@@ -265,6 +265,8 @@ class View(Value):
     stranded: tuple[StrandedGroup, ...] = ()  # set only on the leader, and not in a brief view
     link_table_version: int = 0  # from the shell: the version of the injected link faults that the node applies
     detached_disks: tuple[VhdView, ...] = ()
+    disconnected: tuple[str, ...] = ()  # the cluster networks to which the node has no link, by letter
+    unanswering: tuple[NodeId, ...] = ()  # set only on the leader: followers that send heartbeats but no replies
 
     @property
     def witness(self) -> str:

@@ -81,6 +81,7 @@ class NodeCore(Parts):
             ev.WitnessReplied: self._witness_replied,
             ev.PathChanged: self._path,
             ev.LinkChanged: self._link,
+            ev.InterfacesChanged: self._interfaces,
             ev.LastWillReceived: self._last_will,
             ev.PeerProbed: self._probed,
             ev.VmStarted: self.groups.vm_started,
@@ -343,6 +344,9 @@ class NodeCore(Parts):
         kind, status = (FactKind.LINK_UP, "up again") if event.up else (FactKind.LINK_DOWN, "down")
         self.out.fact(kind, f"the link to network '{event.network}' is {status}", network=event.network)
         self._dirty = True
+
+    def _interfaces(self, now: Instant, event: ev.InterfacesChanged) -> None:
+        self.interfaces.disconnected = event.disconnected
 
     def _last_will(self, now: Instant, event: ev.LastWillReceived) -> None:
         self.beats.on_last_will(event.node, event.incarnation)

@@ -23,6 +23,7 @@ from .leader.planner import Planner
 from .leader.resiliency import Resiliency
 from .leave import Leaving
 from .membership.array_access import ArrayAccess
+from .membership.interfaces import Interfaces
 from .membership.network_monitor import NetworkMonitor
 from .membership.node_status import NodeStatusTracker
 from .membership.relayed_heartbeats import heartbeats_for
@@ -90,6 +91,7 @@ class Parts:
         self.replication = replication = Replication(state, timing, out, replica.install)
         self.election = Election(state, replication, timing, self, out, hooks.won)
         self.node_status = node_status = NodeStatusTracker(node, incarnation, state, beats)
+        self.interfaces = Interfaces(context)
         self.network_monitor = NetworkMonitor(context, beats)
         self.array_access = ArrayAccess(
             context, any_lun=self._lun_to_verify, node_status=node_status, procedures=self.procedures
@@ -227,6 +229,7 @@ class Parts:
             properties=definition.properties,
             migrations=self.migrations,
             incoming=self.incoming,
+            interfaces=self.interfaces,
             volumes=self.volumes,
             catalogs=self.catalogs,
             is_current=self.quorum.is_current,

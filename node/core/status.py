@@ -119,6 +119,8 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         witness_dynamic_weight=int(configuration.witness),
         witness_held_here=witness is not None and witness.hold is HoldState.HELD,
         routes=_routes(core, now),
+        disconnected=core.interfaces.disconnected,
+        unanswering=_unanswering(core, now) if state.leads else (),
         paths=tuple(PathView(name, name in core.array_access.working) for name in core.up_paths),
         runs=tuple(
             RunView(run.group, run.fencing_token, _phase(run), run.disk_full, run.out_of_space, suspended=run.suspended)
@@ -289,6 +291,12 @@ def _resources(
             for resource in group.definition.resources
         ),
     )
+
+
+def _unanswering(core: Parts, now: Instant) -> tuple[NodeId, ...]:
+    """Return the followers whose heartbeats have arrived for a detection time, but none of their replies."""
+    since = Instant(now - core.timing.detection)
+    return tuple(node for node in core.beats.steady_peers(now) if core.replication.is_unanswered(node, since))
 
 
 def _routes(core: Parts, now: Instant) -> tuple[RouteView, ...]:

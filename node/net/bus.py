@@ -215,6 +215,8 @@ class MqttBus:
                 lost = self._client is not None
                 if lost:
                     backoff_s = FIRST_BACKOFF_S
+                else:  # a lost connection alone proves nothing: the broker also drops a node that was frozen
+                    self._cuts.set_broker(self._name, answers=False)
                 self._log_change("bus lost" if lost else "bus cannot be reached", str(error) or "no reason given")
             finally:
                 self._client = None
@@ -251,6 +253,7 @@ class MqttBus:
             self._client = client
             self._unechoed = 0
             self.connections += 1
+            self._cuts.set_broker(self._name, answers=True)
             self._log_change("bus connected", "")
             self._unsent = dict(self._retained)
             self._flush()

@@ -16,9 +16,11 @@ from functools import partial
 from typing import Final, TypeAlias
 
 from model.cluster.definition import ClusterDefinition
+from model.cluster.networks import DEFAULT_NETWORKS, ClusterNetwork
 from model.cluster.vocabulary import US_PER_S, NodeId
+from model.links.carried import carried_faults, disconnected_buses
 from model.links.impairment import Traffic
-from model.links.table import Hop, LinkKind, LinkShaper, LinkTable
+from model.links.table import Hop, LinkKind, LinkRule, LinkShaper, LinkTable
 from model.vms.guest_network import portal_path
 from runtime.process.link_store import wall_clock_us
 
@@ -44,11 +46,15 @@ NOT_CUT = Direction(0)
 
 
 class LinkFaults:
-    """The lab's table of link faults, as it applies to one node."""
+    """The lab's table of link faults, as it applies to one node. `networks` tell which links fail together."""
 
-    def __init__(self, node: NodeId) -> None:
+    def __init__(self, node: NodeId, networks: tuple[ClusterNetwork, ...] = DEFAULT_NETWORKS) -> None:
         self.node = node
         self.table = LinkTable()
+        self.rules: tuple[LinkRule, ...] = ()
+        """The table's rules, and the faults of this node's links that follow from them or from a dead broker."""
+        self._networks = networks
+        self._dead_buses: set[str] = set()
         self.shaper = LinkShaper(wall_clock_us, random.random)
         self._cut: dict[tuple[LinkKind, str], Direction] = {}
         self.cut_hops: set[Hop] = set()
@@ -68,11 +74,12 @@ class LinkFaults:
     def apply(self, table: LinkTable) -> None:
         """Replace all faults."""
         self.table = table
-        self.shaper.set_rules(table.rules)
+        self.rules = (*table.rules, *carried_faults(self._networks, self.node, table.rules, self._dead_buses))
+        self.shaper.set_rules(self.rules)
         before = self._cut
         self._cut = {}
         self.cut_hops = set()
-        for rule in table.rules:
+        for rule in self.rules:
             if rule.impairment is None:
                 self.cut_hops.update(rule.hops())
             if rule.node == self.node and rule.impairment is None:
@@ -84,6 +91,17 @@ class LinkFaults:
                     observer(*link, self.of(*link))
         for table_observer in self._table_observers:
             table_observer()
+
+    def set_broker(self, bus: str, *, answers: bool) -> None:
+        """Record whether a network's broker answers this node. If it does not, the node has no link to the network."""
+        dead = self._dead_buses - {bus} if answers else self._dead_buses | {bus}
+        if dead != self._dead_buses:
+            self._dead_buses = dead
+            self.apply(self.table)
+
+    def disconnected_buses(self) -> tuple[str, ...]:
+        """Return the cluster networks to which this node has no link."""
+        return disconnected_buses(self.node, self.table.rules, self._dead_buses)
 
     def cuts_any(self, hops: Iterable[Hop]) -> bool:
         """Return True if one of these hops is cut, at whichever node."""
@@ -208,7 +226,7 @@ class VmLinks:
         the link between the hosts, and those to or from a portal cross this host's path to the array.
         """
         faults = self._faults
-        if not faults.table.rules:
+        if not faults.rules:
             deliver(frames)
             return
         hops: list[Hop] = []

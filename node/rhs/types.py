@@ -52,7 +52,7 @@ class ResourceEntryPoints(Protocol):
 
 
 class IpAddress:
-    """A local socket listening on `address` and `port`. It is alive while it accepts connections."""
+    """A local socket listening on `address` and `port` (0 for a free one). It is alive while it accepts connections."""
 
     def __init__(self, properties: Mapping[str, str]) -> None:
         self._address = (properties["address"], int(properties["port"]))
@@ -81,10 +81,11 @@ class IpAddress:
 
     def is_alive(self) -> bool:
         """Return True if a test connection succeeds."""
-        if self._listener is None:
+        listener = self._listener
+        if listener is None:
             return False
         try:
-            with socket.create_connection(self._address, CONNECT_S):
+            with socket.create_connection(listener.getsockname()[:2], CONNECT_S):
                 return True
         except OSError:
             return False

@@ -14,14 +14,17 @@ from dataclasses import dataclass
 from typing import Final
 
 from model import operations as op
+from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import RestartAction
 from model.errors import Exit, Failure, find
+from model.links.carried import lost_links
+from model.links.table import LinkKind
 from model.scenario import faults
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import domains, has_array, has_witness
 from model.status.cluster_view import ClusterView
 from model.values import replace
-from orchestrator.recording.conditions import ends_quorum
+from orchestrator.recording.conditions import ends_quorum, impact_of_losing
 from orchestrator.verdict.records import FaultImpact
 
 KINDS: Final = {
@@ -44,6 +47,7 @@ KINDS: Final = {
 NO_MAJORITY: Final = "it leaves no majority of the votes"
 NO_ARRAY: Final = "it takes away the only array"
 NO_NETWORK: Final = "it takes away the only cluster network"
+NO_OTHER_WAY: Final = "it takes away the only way to the array, or that of some clients"
 AIMED_SHARE: Final = 0.8
 """The share of single faults that follow the VMs. Otherwise most would hit the hosts that earlier faults emptied."""
 BRIEF_SHARE: Final = 0.25
@@ -55,7 +59,8 @@ class Attack:
     """A fault or operation, and the step that undoes it, if it needs one.
 
     `cluster` is 0 for the host cluster, and counts the guest clusters from 1. `risk` says why the design is not
-    expected to survive the attack, or is "".
+    expected to survive the attack, or is "". `impact` is the outage that it accounts for; losing one of two redundant
+    parts accounts for none.
     """
 
     kind: str
@@ -65,18 +70,10 @@ class Attack:
     risk: str = ""
     cluster: int = 0
     detail: str = ""
+    impact: FaultImpact = FaultImpact.FAILOVER
 
     def __str__(self) -> str:
         return f"{self.kind} {self.target}" + (f" ({self.detail})" if self.detail else "")
-
-    @property
-    def impact(self) -> FaultImpact:
-        """The outage that the attack accounts for. Losing one of two redundant parts accounts for none."""
-        if self.risk == NO_NETWORK:
-            return FaultImpact.LASTING
-        if isinstance(self.action, faults.KillBus | faults.CutBuses | faults.KillWitness):
-            return FaultImpact.NONE
-        return FaultImpact.LASTING if isinstance(self.action, faults.DegradeLinks) else FaultImpact.FAILOVER
 
 
 @dataclass(frozen=True, slots=True)
@@ -120,7 +117,7 @@ def _quorum_risk(cluster: ClusterView, lost: Collection[str], *, with_witness: b
 
 
 def _on_hosts(cluster: ClusterView) -> Iterator[Attack]:
-    buses = cluster.definition.enabled_buses
+    definition = cluster.definition
     names = _members(cluster)
     for name in names:
         risk = _quorum_risk(cluster, [name])
@@ -130,23 +127,47 @@ def _on_hosts(cluster: ClusterView) -> Iterator[Attack]:
         yield Attack("cut-array", name, faults.CutArray(name), heal, "" if len(names) > 1 else NO_ARRAY)
         for link in ("array", "network"):
             slow = faults.DegradeLinks(name, (link,), delay="300ms", jitter="100ms")  # at Windows Server's timing
-            yield Attack("degrade", name, slow, heal, detail=f"slow {link}")
+            yield Attack("degrade", name, slow, heal, detail=f"slow {link}", impact=FaultImpact.LASTING)
         if len(names) > 1:
             lossy = faults.DegradeLinks(name, ("bus",), loss="10%")
-            yield Attack("degrade", name, lossy, heal, detail="10% loss to other nodes")
-            for bus in buses if len(buses) > 1 else ():  # without a spare, this is `isolate`
-                yield Attack("cut-link", name, faults.CutBuses(name, link=bus), heal, detail=f"bus:{bus}")
+            yield Attack("degrade", name, lossy, heal, detail="10% loss to other nodes", impact=FaultImpact.LASTING)
+            for bus in _buses_in_use(definition):
+                if (bus,) != definition.enabled_buses:  # without a spare, this is `isolate`
+                    impact = impact_of_losing(definition, [bus], on_all_hosts=False)
+                    cut = faults.CutBuses(name, link=bus)
+                    yield Attack("cut-link", name, cut, heal, detail=f"bus:{bus}", impact=impact)
+
+
+def _buses_in_use(cluster: ClusterDefinition) -> list[str]:
+    return [network.bus for network in cluster.cluster_networks if network.is_in_use]
+
+
+def _bus_kill(bus: str, clusters: Sequence[ClusterView]) -> Attack:
+    """Return the kill of a broker. Guest clusters use it too, but have their own roles for the networks."""
+    kill = Attack("kill-bus", f"bus-{bus}", faults.KillBus(bus), faults.StartBus(bus), impact=FaultImpact.NONE)
+    for cluster in clusters:
+        definition = cluster.definition
+        if (bus,) == definition.enabled_buses and len(_members(cluster)) > 1:
+            return replace(kill, risk=NO_NETWORK, impact=FaultImpact.LASTING)
+        impact = impact_of_losing(definition, [bus], on_all_hosts=True)
+        if impact is FaultImpact.LASTING:
+            return replace(kill, risk=NO_OTHER_WAY, impact=impact)
+        if impact is FaultImpact.FAILOVER:
+            kill = replace(kill, impact=impact)
+        lost = {link.kind for link in lost_links(definition.cluster_networks, [bus])}
+        if definition.file_witness is not None and LinkKind.WITNESS in lost:
+            kill = replace(kill, risk=kill.risk or _quorum_risk(cluster, [], with_witness=True))
+    return kill
 
 
 def _on_services(cluster: ClusterView, guests: Sequence[ClusterView]) -> Iterator[Attack]:
-    # Guest clusters use the hosts' brokers, but have their own roles for the networks.
-    needed = [one.definition.enabled_buses for one in (cluster, *guests) if len(_members(one)) > 1]
-    for bus in cluster.definition.enabled_buses:
-        risk = NO_NETWORK if (bus,) in needed else ""
-        yield Attack("kill-bus", f"bus-{bus}", faults.KillBus(bus), faults.StartBus(bus), risk)
+    for bus in _buses_in_use(cluster.definition):
+        yield _bus_kill(bus, (cluster, *guests))
     if cluster.definition.file_witness is not None:
         risk = _quorum_risk(cluster, [], with_witness=True)
-        yield Attack("kill-witness", "witness", faults.KillWitness(), faults.StartWitness(), risk)
+        yield Attack(
+            "kill-witness", "witness", faults.KillWitness(), faults.StartWitness(), risk, impact=FaultImpact.NONE
+        )
     yield Attack("kill-array", "san", faults.KillArray(), faults.StartArray(), NO_ARRAY)
 
 

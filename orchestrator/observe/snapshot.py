@@ -7,13 +7,11 @@ from dataclasses import dataclass, field
 from typing import Final
 
 from hvcluster.v1 import san_pb2
-from model.cluster import network_states
 from model.cluster.creation import unused_luns
 from model.cluster.definition import initiator_name
-from model.cluster.network_states import InterfaceState, NetworkState
 from model.cluster.vocabulary import LunId, NodeId, PathName, ReservationKey
 from model.formats.wording import name_list
-from model.links.table import AttackRecord, LinkKind, LinkRule
+from model.links.table import AttackRecord, LinkRule
 from model.status import health, served
 from model.status.cluster_view import ClusterView
 from model.status.view import RunPhase
@@ -93,44 +91,12 @@ class Snapshot(ClusterView):
         unused.difference_update(self.definition.former_witness_luns)
         return [row.lun for row in self.luns or () if row.has_data and row.lun in unused]
 
-    def routes(self, node: NodeId) -> list[tuple[str, int, bool]]:
-        """Return (bus, peer, is_up) for each enabled network and each peer that is up or paused."""
-        reply = self.replies.get(node)
-        if reply is None:
-            return []
-        up = {(route.bus, route.peer) for route in reply.routes if route.up}
-        peers = [row.id for row in self.nodes if row.id != node and row.active]
-        return [(bus, peer, (bus, peer) in up) for bus in self.definition.enabled_buses for peer in peers]
-
     def broker(self, bus: str) -> ProcessState:
         """Return the state of a network's broker. If the driver does not list it, assume that it is running."""
         return next((member.state for member in self.members if member.name == f"bus-{bus}"), ProcessState.RUNNING)
 
-    def interface_states(self, bus: str) -> dict[NodeId, InterfaceState]:
-        """Return the state of every host's interface to a network, from the routes that the nodes report."""
-        states = {host.id: InterfaceState.UNAVAILABLE for host in self.definition.nodes}
-        active = [row.id for row in self.nodes if row.active and row.id in self.replies]
-        unheard = []
-        for node in self.replies:
-            routes = {NodeId(peer): is_up for name, peer, is_up in self.routes(node) if name == bus}
-            unheard += [(node, peer) for peer, is_up in routes.items() if not is_up]
-            works = any(routes.values()) if routes else self._has_link(node, bus)
-            states[node] = InterfaceState.UP if works else InterfaceState.FAILED
-        if len(active) > 1 and bus in self.definition.enabled_buses:
-            states |= network_states.interface_states(active, unheard)
-        return states
-
     def _has_link(self, node: NodeId, bus: str) -> bool:
-        """Return what is known without heartbeats: of a host that is alone or no member, or a disabled network."""
-        cuts = (rule for rule in self.link_faults if rule.kind is LinkKind.BUS and rule.impairment is None)
-        is_cut = any(rule.node == node and bus in rule.ends for rule in cuts)
-        return not is_cut and self.broker(bus) is ProcessState.RUNNING
-
-    def network_state(self, bus: str) -> NetworkState:
-        """Return the state of a network among the hosts that are not outside the cluster."""
-        outside = self.outside()
-        interfaces = self.interface_states(bus)
-        return network_states.network_state(state for node, state in interfaces.items() if node not in outside)
+        return super()._has_link(node, bus) and self.broker(bus) is ProcessState.RUNNING
 
     def lab_state(self) -> health.LabState:
         """Return the lab's state in the form that the health check takes."""

@@ -34,7 +34,7 @@ from orchestrator.observe.observer import Observer
 
 from .operations import perform
 
-FORM: Final = 4
+FORM: Final = 5
 MAX_BYTES: Final = 16 << 20
 
 

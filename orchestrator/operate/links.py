@@ -9,6 +9,7 @@ from typing import Final
 from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure
 from model.formats.wording import listed
+from model.links.carried import carried_faults
 from model.links.names import describe_effect
 from model.links.table import LinkKind, LinkRule
 from model.scenario.actions import describe_action
@@ -46,13 +47,13 @@ async def inject(driver: Driver, fault: LinkFault, time_scale: float = 1.0) -> O
     match fault:
         case CutLinks():
             result = _cut_result(fault, _idle_links(cluster, before, fault), changed=changed)
-            return replace(result, warnings=bypass_warnings(driver, fault))
+            return replace(result, warnings=(*bypass_warnings(driver, fault), *_unused_warnings(cluster, selected)))
         case HealLinks():
             idle = [] if reconnected else _idle_links(cluster, before, fault)
             return _heal_result(fault, idle, changed=changed or reconnected)
         case DegradeLinks():
             result = _degrade_result(fault, selected, changed=changed)
-            return replace(result, warnings=bypass_warnings(driver, fault))
+            return replace(result, warnings=(*bypass_warnings(driver, fault), *_unused_warnings(cluster, selected)))
         case _:
             return OperationResult(describe_action(fault), changed=changed)
 
@@ -64,7 +65,10 @@ def bypass_warnings(driver: Driver, fault: CutLinks | DegradeLinks) -> tuple[str
     """
     from .guest_lab import guest_labs  # imports gRPC, which would slow down `hvc --help`
 
-    if not any(rule.kind is LinkKind.NETWORK for rule in selected_links(driver.definition, fault)):
+    selected = selected_links(driver.definition, fault)
+    for node in {rule.node for rule in selected}:
+        selected += carried_faults(driver.definition.cluster_networks, node, selected, dead_buses=())
+    if not any(rule.kind is LinkKind.NETWORK for rule in selected):
         return ()
     bypassing = [group.name for group in driver.definition.groups if group.resources]
     for guests in guest_labs(driver):
@@ -72,6 +76,19 @@ def bypass_warnings(driver: Driver, fault: CutLinks | DegradeLinks) -> tuple[str
     if not bypassing:
         return ()
     return (f"faults of a VM network are not emulated for the traffic of roles and guest nodes: {listed(bypassing)}",)
+
+
+def _unused_warnings(cluster: ClusterDefinition, selected: Sequence[LinkRule]) -> list[str]:
+    """Return a warning for each network of a fault that has no traffic, unless the fault is one of all networks."""
+    buses: set[str] = set()
+    for rule in selected:
+        if rule.kind is LinkKind.BUS and len(rule.ends) < len(cluster.buses):
+            buses.update(rule.ends)
+    return [
+        f"{network.name} carries nothing, so this has no effect; if storage lies on it, set `carries` in the lab file"
+        for network in cluster.cluster_networks
+        if network.bus in buses and not network.is_in_use
+    ]
 
 
 async def catch_up(driver: Driver) -> None:

@@ -14,13 +14,15 @@ from model.links.names import describe_effect, describe_links, link_names
 from model.links.table import LinkKind, LinkRule
 from model.scenario import faults
 from model.scenario.actions import Action, Submit
-from model.scenario.link_changes import cuts_of
+from model.scenario.link_changes import cuts_of, selected_links
 from model.status.view import GroupView
 from model.values import replace
 from orchestrator.driver import compose
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.verdict.records import FaultImpact
+
+from .conditions import impact_of_losing
 
 SEVERE_DELAY_US: Final = 50_000
 SEVERE_BYTES_PER_S: Final = 1 << 20
@@ -55,18 +57,31 @@ def process_faults(cluster: ClusterDefinition, members: Iterable[LabMember]) -> 
     for member in members:
         if member.state is not ProcessState.RUNNING and member.is_needed:
             fault = process_fault(member, "freeze" if member.state is ProcessState.FROZEN else "kill")
-            is_only_bus = [member.name] == [f"bus-{bus}" for bus in cluster.enabled_buses]
-            yield replace(fault, impact=FaultImpact.LASTING) if is_only_bus else fault
+            yield replace(fault, impact=_process_impact(cluster, member))
         for network in member.disconnected:
             text = f"disconnect {member.name} from {network}"
             links = _links_on(cluster, network)
             if member.role is ProcessRole.NODE and links:
                 cut = faults.CutLinks(member.name, links)
-                yield VisibleFault(
-                    "disconnect", text, FaultImpact.FAILOVER, (cut,), faults.HealLinks(member.name, links)
-                )
+                (rule,) = selected_links(cluster, cut)
+                is_lasting = _cut_impact(cluster, rule) is FaultImpact.LASTING
+                # Disconnecting a node from each network in turn isolates it, so none of these counts as harmless.
+                impact = FaultImpact.LASTING if is_lasting else FaultImpact.FAILOVER
+                yield VisibleFault("disconnect", text, impact, (cut,), faults.HealLinks(member.name, links))
             else:
-                yield VisibleFault("disconnect", text, _PROCESS_IMPACTS.get(member.role, FaultImpact.LASTING))
+                yield VisibleFault("disconnect", text, _process_impact(cluster, member))
+
+
+def _process_impact(cluster: ClusterDefinition, member: LabMember) -> FaultImpact:
+    if member.role is ProcessRole.BUS:
+        return impact_of_losing(cluster, [member.name.removeprefix("bus-")], on_all_hosts=True)
+    return _PROCESS_IMPACTS.get(member.role, FaultImpact.LASTING)
+
+
+def _cut_impact(cluster: ClusterDefinition, rule: LinkRule) -> FaultImpact:
+    if rule.kind is LinkKind.BUS:
+        return impact_of_losing(cluster, rule.ends, on_all_hosts=False)
+    return _CUT_IMPACTS.get(rule.kind, FaultImpact.FAILOVER)
 
 
 def _links_on(cluster: ClusterDefinition, docker_network: str) -> tuple[str, ...]:
@@ -102,9 +117,7 @@ def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
     heal = faults.HealLinks(node, links)
     if rule.impairment is None:
         kind = "cut-array" if rule.kind is LinkKind.ARRAY else "cut-link"
-        has_spare = rule.kind is LinkKind.BUS and not set(rule.ends).issuperset(cluster.enabled_buses)
-        impact = FaultImpact.NONE if has_spare else _CUT_IMPACTS.get(rule.kind, FaultImpact.FAILOVER)
-        return VisibleFault(kind, text, impact, tuple(cuts_of(cluster, rule)), heal)
+        return VisibleFault(kind, text, _cut_impact(cluster, rule), tuple(cuts_of(cluster, rule)), heal)
     unscaled = rule.impairment.scaled(1 / cluster.properties.time_scale)
     step = faults.DegradeLinks(
         node,

@@ -49,7 +49,7 @@ class Disturbances:
             not network.has_intact_bus()
             or world.shaper.worst_delay_us(*BETWEEN_NODES, LinkKind.ARRAY)
             or not world.array.alive
-            or not world.share.healthy
+            or (world.definition.file_witness is not None and not world.share.healthy)
         )
         machines = world.machines.values()
         impaired = any(

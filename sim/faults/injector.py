@@ -21,7 +21,6 @@ from model.cluster.vocabulary import (
 )
 from model.cluster.votes import Voter
 from model.errors import Failure
-from model.links.table import LinkKind, LinkRule
 from model.scenario.actions import Action, Submit, is_role
 from model.scenario.fault_domains import expand, is_domain
 from model.scenario.faults import (
@@ -30,20 +29,15 @@ from model.scenario.faults import (
     CrashMonitor,
     CrashNode,
     CrashResource,
-    CutArray,
     CutArrayPower,
-    CutBuses,
-    CutNetwork,
     CutPeers,
     CutRoutes,
-    CutWitness,
     DegradeLinks,
     DriftClock,
     Fault,
     FaultInVm,
     FreezeProcess,
     HangMonitor,
-    HealLinks,
     HideLun,
     HoldPath,
     KillAll,
@@ -69,7 +63,7 @@ from model.scenario.faults import (
     WipeNode,
 )
 from model.scenario.injection import NodeRoles, no_such_role, readmissions
-from model.scenario.link_changes import rules_after, selected_links
+from model.scenario.link_changes import LinkFault
 from model.scenario.replies import PollReply, RequestReply
 from model.scenario.scenario import OK
 from model.values import replace
@@ -198,6 +192,9 @@ class FaultInjector:
         world = self._world
         if not isinstance(fault, _HARMLESS):
             world.disturbances.disturbed()
+        if isinstance(fault, LinkFault):
+            self._change_links(fault)
+            return
         if isinstance(fault, TargetedFault) and fault.needs_node():
             self._on_machine(self.machine(fault.target), fault)
             return
@@ -207,14 +204,8 @@ class FaultInjector:
             case CrashResource():
                 for machine in world.machines.values():
                     machine.monitor.kill_resource(fault.target)
-            case PartitionNodes():
-                self._partition(fault.side)
-            case HealLinks():
-                self._heal(fault)
-            case DegradeLinks():
-                self._degrade(fault)
             case KillBus() | StartBus():
-                world.network.buses[fault.target] = isinstance(fault, StartBus)
+                world.link_table.set_brokers([fault.target], alive=isinstance(fault, StartBus))
             case KillArray():
                 world.array.kill()
             case CrashArray():
@@ -244,7 +235,6 @@ class FaultInjector:
                 raise AssertionError(f"the simulator has no handler for {fault.NAME}")
 
     def _on_machine(self, machine: Machine, fault: Fault) -> None:
-        network = self._world.network
         match fault:
             case KillProcess():
                 machine.kill()
@@ -265,13 +255,6 @@ class FaultInjector:
             case DriftClock():
                 machine.drift(fault.fraction)
                 self._drifts[machine.node] = fault.fraction
-            case CutBuses():
-                for bus in network.buses if not fault.link else (fault.link,):
-                    network.cut_bus(machine.node, bus, fault.direction)
-            case CutRoutes() | CutPeers():
-                others = [self.machine(name).node for name in fault.side] or list(self._world.machines)
-                cut = network.cut_routes if isinstance(fault, CutRoutes) else network.cut_peers
-                cut(machine.node, [node for node in others if node != machine.node], fault.direction)
             case HoldPath():
                 self._effects += 1
                 for path, link in machine.links.items():
@@ -285,18 +268,6 @@ class FaultInjector:
                 machine.monitor.stuck = True
             case SlowTurnOff():
                 machine.off_us = int(fault.delay_s * US_PER_S)
-            case CutWitness():
-                if fault.direction != "in":
-                    self._world.share.cut_out.add(machine.node)
-                if fault.direction != "out":
-                    self._world.share.cut_in.add(machine.node)
-            case CutNetwork():
-                machine.cables.pull((fault.link,) if fault.link else self._world.initial.vm_links)
-            case CutArray():
-                for path, link in machine.links.items():
-                    if fault.link in ("", path) and not link.redirected:
-                        link.cut_out = link.cut_out or fault.direction != "in"
-                        link.cut_in = link.cut_in or fault.direction != "out"
             case _:
                 raise AssertionError(f"the simulator has no handler for {fault.NAME}")
 
@@ -412,57 +383,40 @@ class FaultInjector:
 
     # Links and repair
 
-    def _partition(self, side: tuple[str, ...]) -> None:
-        chosen: list[Machine] = []
-        for target in side:
-            chosen.append(self.machine(target, [machine.name for machine in chosen]))
-        inside = tuple(m.node for m in chosen)
-        outside = tuple(node for node in self._world.machines if node not in inside)
-        self._world.network.partition(inside, outside)
-        self.other_side = tuple(self._world.definition.node_name(node) for node in outside)
+    def _change_links(self, fault: LinkFault) -> None:
+        world = self._world
+        try:
+            world.link_table.inject(self._with_names(fault))
+        except Failure as error:
+            raise NoSuchTarget(error.text) from None
+        if isinstance(fault, DegradeLinks) and fault.duration and not fault.every:
+            world.after(fault.impairment().lasts_us, self._expire)
 
-    def _degrade(self, fault: DegradeLinks) -> None:
-        self._change_impairments(fault)
-        if fault.duration and not fault.every:
-            self._world.after(fault.impairment().lasts_us, self._expire)
+    def _with_names(self, fault: LinkFault) -> LinkFault:
+        """Return a link fault with node names in place of all roles. Raises NoSuchTarget."""
+        if isinstance(fault, PartitionNodes):
+            side: list[str] = []
+            for target in fault.side:
+                side.append(self.machine(target, side).name)
+            self.other_side = tuple(m.name for m in self._world.machines.values() if m.name not in side)
+            return PartitionNodes(tuple(side))
+        if isinstance(fault, CutRoutes | CutPeers):
+            fault = replace(fault, side=tuple(self.machine(target).name for target in fault.side))
+        return (
+            replace(fault, target=self.machine(fault.target).name)
+            if fault.target and not is_domain(fault.target)
+            else fault
+        )
 
     def _expire(self) -> None:
         """Remove the impairments that have ended, so that the checkers expect a recovery."""
         self._world.disturbances.disturbed()
-        self._world.shaper.set_rules(self._world.shaper.rules)
-
-    def _change_impairments(self, fault: DegradeLinks | HealLinks) -> list[LinkRule]:
-        """Update the impairments, and return the links that the fault names. Raises NoSuchTarget."""
-        world = self._world
-        named = self.resolve(fault)
-        assert isinstance(named, DegradeLinks | HealLinks)
-        try:
-            world.shaper.set_rules(rules_after(world.definition, world.shaper.rules, named, world.now))
-        except Failure as error:
-            raise NoSuchTarget(error.text) from None
-        return selected_links(world.definition, named)
-
-    def _heal(self, fault: HealLinks) -> None:
-        world = self._world
-        for rule in self._change_impairments(fault):
-            machine = world.machines[rule.node]
-            match rule.kind:
-                case LinkKind.BUS | LinkKind.ROUTE | LinkKind.PEERS:
-                    world.network.cuts.difference_update(rule.hops())
-                case LinkKind.WITNESS:
-                    world.share.heal(rule.node)
-                case LinkKind.NETWORK:
-                    machine.cables.plug_in(rule.ends)
-                case LinkKind.ARRAY:
-                    for path, link in machine.links.items():
-                        if path in rule.ends:
-                            link.cut_in = link.cut_out = False
+        self._world.link_table.apply()
 
     def _repair_all(self) -> None:
         world = self._world
-        self._heal(HealLinks())
-        for bus in world.network.buses:
-            world.network.buses[bus] = True
+        world.link_table.heal()
+        world.link_table.set_brokers(world.initial.buses, alive=True)
         world.array.crash_in = None
         world.array.restart()
         for lun in sorted(world.array.masked):

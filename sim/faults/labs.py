@@ -8,6 +8,7 @@ rest of a seed's lab.
 from __future__ import annotations
 
 import random
+from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final, TypeAlias
 
@@ -21,15 +22,24 @@ from model.cluster.definition import (
     on_volume,
     resource_group,
 )
-from model.cluster.networks import DEFAULT_NETWORKS, GBIT_BYTES, Adapter, ClusterNetwork, NetworkRole, own_network
+from model.cluster.networks import (
+    DEFAULT_NETWORKS,
+    GBIT_BYTES,
+    Adapter,
+    ClusterNetwork,
+    NetworkRole,
+    client_network,
+    own_network,
+)
 from model.cluster.policy import AffinityRule, FaultDomain, GroupSet, Policy, Priority, RestartAction, RuleKind
 from model.cluster.properties import DEFAULT_PROFILE, PROFILES, defaults, supports_sites, with_values
-from model.cluster.resources import ResourceDefinition, ResourcePolicy, disk_name
+from model.cluster.resources import IP_ADDRESS, ResourceDefinition, ResourcePolicy, disk_name
 from model.cluster.settings import ClusterSettings
 from model.cluster.vocabulary import LunId, MoveKind, NodeId, OfflineAction, PathName
 from model.lab.embedded import at_time_scale
 from model.lab.lab import Lab, LabLun
 from model.lab.lab_document import lab_of
+from model.links.carried import with_witness_link
 from model.operations import Operation
 from model.values import replace
 
@@ -100,6 +110,8 @@ HOSTS_DIFFER: Final = 0.15
 """Fraction of labs whose hosts differ in their processors, switches and local files."""
 RESILIENCY_MS: Final = (0, 5_000, 20_000, 60_000, 240_000)
 STORAGE_MS: Final = (0, 30_000, 600_000)
+CARRIED: Final = 0.3
+"""Fraction of the array paths and VM networks that lie on a cluster network, in a lab that lists those."""
 OWN_NETWORKS: Final = 0.6
 """Fraction of random labs that list their cluster networks."""
 FAULT_EVERY_S: Final = (5.0, 10.0, 20.0, 40.0, 90.0)
@@ -228,7 +240,9 @@ class Plan:
             **dict(self.properties),
         }
         paths = tuple(PathName(chr(ord("A") + n)) for n in range(self.paths))
-        networks = _networks(self.networks) if self.networks else DEFAULT_NETWORKS
+        networks = _networks(self.networks, _links_of(paths, groups)) if self.networks else DEFAULT_NETWORKS
+        if self.networks:
+            groups = tuple(_with_address(group, client_network(networks)) for group in groups)
         return ClusterDefinition(
             name="sim",
             id="sim",
@@ -289,8 +303,8 @@ class Plan:
         return ", ".join(parts)
 
 
-def _networks(seed: int) -> tuple[ClusterNetwork, ...]:
-    """Generate one to four cluster networks. The first is enabled, and some share a team."""
+def _networks(seed: int, links: Iterable[str] = ()) -> tuple[ClusterNetwork, ...]:
+    """Generate one to four cluster networks. The first is enabled, some share a team, and some carry `links`."""
     draw = random.Random(f"{seed}/cluster networks")
     team = Adapter("Team", draw.choice((0, 1, 10)) * GBIT_BYTES, cables=2)
     networks = []
@@ -306,7 +320,28 @@ def _networks(seed: int) -> tuple[ClusterNetwork, ...]:
                 migration_rank=draw.choice((0, 0, 1, 2)),
             )
         )
-    return tuple(networks)
+    # Drawn last, so that the labs of earlier seeds keep their networks.
+    for link in links:
+        if draw.random() < CARRIED:
+            at = draw.randrange(len(networks))
+            networks[at] = replace(networks[at], carries=(*networks[at].carries, link))
+    return with_witness_link(tuple(networks))
+
+
+def _links_of(paths: Iterable[PathName], groups: Iterable[Role]) -> list[str]:
+    vm_networks = sorted({group.vm.network for group in groups} - {""})
+    return [*(f"array:{path}" for path in paths), *(f"network:{name}" for name in vm_networks)]
+
+
+def _with_address(role: Role, network: ClusterNetwork) -> Role:
+    """Make a role's first resource an IP Address on a network, if that allows clients."""
+    if not role.resources or not network.allows_clients:
+        return role
+    first, *others = role.resources
+    address = replace(
+        first, type=IP_ADDRESS, properties=(("address", "127.0.0.1"), ("network", network.bus), ("port", "0"))
+    )
+    return replace(role, resources=(address, *others))
 
 
 def _with_image(group: Role) -> Role:

@@ -11,15 +11,12 @@ if TYPE_CHECKING:
 
 def lasting_faults(world: CheckedWorld) -> dict[str, object]:
     """Return a copy of everything that faults set. It is meant only for comparison with another such copy."""
-    network = world.network
     array = world.array
-    share = world.share
     return {
-        "cuts": (dict(network.buses), set(network.cuts)),
-        "impairments": set(world.shaper.rules),
+        "links": (dict(world.network.buses), set(world.link_table.rules)),
         "array": (array.alive, array.crash_in if array.alive else None, array.unflushed_blocks),
         "disks": set(array.masked),
-        "witness": (set(share.dead), set(share.cut_in), set(share.cut_out)),
+        "witness": set(world.share.dead),
         "nodes": [_of_machine(machine) for machine in world.machines.values()],
     }
 
@@ -28,7 +25,5 @@ def _of_machine(machine: Machine) -> dict[str, object]:
     monitor = machine.monitor
     return {
         "process": (machine.alive, machine.frozen, machine.crash_in, machine.freeze_in, machine.off_us),
-        "cables": machine.cables.unplugged,
-        "paths": [(link.cut_in, link.cut_out) for link in machine.links.values()],
         "monitor": (monitor.run_id, monitor.stuck, [hosted.dead for hosted in monitor.hosted.values()]),
     }

@@ -126,7 +126,8 @@ def _pools(cluster: ClusterDefinition) -> dict[op.Ref, Sequence[str]]:
         op.Ref.GROUP_OR_RESOURCE: [*groups, *resources],
         op.Ref.VOLUME: volumes,
         op.Ref.NETWORK: cluster.networks,
-        op.Ref.CLUSTER_NETWORK: [network.name for network in cluster.cluster_networks],
+        # Another role would rightly keep an IP Address offline for good.
+        op.Ref.CLUSTER_NETWORK: [n.name for n in cluster.cluster_networks if n.bus not in cluster.address_buses],
         op.Ref.RULE: [*NEW_VMS, *(rule.name for rule in cluster.rules)],
         op.Ref.GROUP_SET: [*NEW_VMS, *(group_set.name for group_set in cluster.sets)],
         op.Ref.NEW: [*NEW_VMS, *NEW_VMS, *names[:1]],

@@ -10,7 +10,7 @@ from collections.abc import Iterable, Mapping, Sequence
 
 from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId
 from model.links.impairment import HEADER_BYTES
-from model.links.table import Direction, Hop, LinkKind, LinkRule, call_hops, heartbeat_hops
+from model.links.table import Hop, LinkKind, call_hops, heartbeat_hops
 from node.core.interface import events as ev
 from node.core.interface.messages import Heartbeat, Message
 
@@ -149,23 +149,3 @@ class SimulatedNetwork:
 
     def _probed(self, prober: NodeId, target: NodeId, outcome: ev.ProbeOutcome) -> None:
         self._machines[prober].deliver(ev.PeerProbed(target, outcome))
-
-    # Cuts
-
-    def cut_bus(self, node: NodeId, bus: str, direction: Direction) -> None:
-        self.cuts.update(LinkRule(node, LinkKind.BUS, (bus,), direction).hops())
-
-    def cut_routes(self, node: NodeId, others: Iterable[NodeId], direction: Direction) -> None:
-        self.cuts.update(LinkRule(node, LinkKind.ROUTE, tuple(map(str, others)), direction).hops())
-
-    def cut_peers(self, node: NodeId, others: Iterable[NodeId], direction: Direction) -> None:
-        self.cuts.update(LinkRule(node, LinkKind.PEERS, tuple(map(str, others)), direction).hops())
-
-    def partition(self, side: tuple[NodeId, ...], other: tuple[NodeId, ...]) -> None:
-        """Cut all traffic between two sets of nodes."""
-        for node in side:
-            self.cut_routes(node, other, "both")
-
-    def heal(self) -> None:
-        """Remove all cuts."""
-        self.cuts.clear()

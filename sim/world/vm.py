@@ -7,7 +7,7 @@ For each write of its client, a VM also overwrites sectors on all its disks that
 from __future__ import annotations
 
 from abc import abstractmethod
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Mapping, Set
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -308,34 +308,30 @@ class SimGuest(VmInstance):
 
 
 class Cables:
-    """A machine's cables to the VM networks. An unplugged cable stays unplugged across restarts."""
+    """A machine's cables to the VM and cluster networks. An unplugged cable stays unplugged across restarts."""
 
     def __init__(self, world: Datacenter, machine: SimulatedHost) -> None:
         self._machine = machine
         self._datacenter = world
         self._out: set[str] = set()
+        self._disconnected: tuple[str, ...] = ()
 
     def begin(self) -> None:
         """Report the unplugged cables to a starting cluster service."""
         for network in sorted(self._out):
             self._machine.deliver(ev.LinkChanged(network, False))
+        if self._disconnected:
+            self._machine.deliver(ev.InterfacesChanged(self._disconnected))
 
-    @property
-    def unplugged(self) -> frozenset[str]:
-        """The names of the links that are cut."""
-        return frozenset(self._out)
-
-    def pull(self, networks: Iterable[str]) -> None:
-        """Unplug the cables to these networks."""
-        for network in networks:
-            self._out.add(network)
-            self._machine.deliver(ev.LinkChanged(network, False))
-
-    def plug_in(self, networks: Iterable[str]) -> None:
-        """Reconnect the cables to these networks."""
-        for network in sorted(self._out.intersection(networks)):
-            self._out.remove(network)
-            self._machine.deliver(ev.LinkChanged(network, True))
+    def update(self, *, unplugged: Set[str], disconnected: tuple[str, ...]) -> None:
+        """Set the VM networks and the cluster networks to which the machine has no link."""
+        changed = sorted(self._out.symmetric_difference(unplugged))
+        self._out = set(unplugged)
+        for network in changed:
+            self._machine.deliver(ev.LinkChanged(network, network not in unplugged))
+        if disconnected != self._disconnected:
+            self._disconnected = disconnected
+            self._machine.deliver(ev.InterfacesChanged(disconnected))
 
     def carries(self, group: str) -> bool:
         """Return True if the cable to the VM's network is connected."""

@@ -58,11 +58,6 @@ class SimShare:
         """Start every server."""
         self.dead.clear()
 
-    def heal(self, node: NodeId) -> None:
-        """Remove the cuts between the server and a node."""
-        self.cut_out.discard(node)
-        self.cut_in.discard(node)
-
     @property
     def healthy(self) -> bool:
         is_slow = self._world.shaper.worst_delay_us(LinkKind.WITNESS) > 0

@@ -8,6 +8,7 @@ from node.core.database.bootstrap import founded
 
 from .array import SimArray
 from .interface import Watcher
+from .link_table import SimulatedLinkTable
 from .machine import Machine
 from .network import SimulatedNetwork
 from .vm import Clients, Datacenter
@@ -33,6 +34,7 @@ class World(Datacenter):
         self.share = SimShare(self)
         for node in definition.nodes:
             self.machines[node.id] = Machine(self, node.id, founded(definition, node.id, images_written=True))
+        self.link_table = SimulatedLinkTable(self)
         self.clients = Clients(self, append_every_us)
 
     def watch(self) -> Watcher:

@@ -13,6 +13,7 @@ import shutil
 import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -40,6 +41,7 @@ from tests.clients.powershell.scripts import PWSH
 from tests.docker import engine
 from tests.frontends.console.conftest import CHROMIUM, QUIET, SOON_MS, needs_browser
 from tests.support.hvc import Hvc
+from tests.support.network_faults import NETWORK_FAULTS, NetworkFault, check_running_lab
 from tests.support.timing import DETECTION_S
 
 PROJECT = engine.PREFIX
@@ -149,6 +151,20 @@ async def test_paused_owner_cannot_write_after_failover(lab: Lab) -> None:
     await lab.observer.until_healthy(WAIT_S)
     rows = await lab.observer.journal(mark + 1)
     assert accepted(writes(rows, 2, initiator_name(name))) == []
+
+
+@pytest.mark.parametrize("fault", NETWORK_FAULTS, ids=str)
+async def test_table_of_network_faults_with_plain_docker_commands(lab: Lab, fault: NetworkFault) -> None:
+    host = f"{PROJECT}-{lab.driver.definition.nodes[2].name.lower()}-1"
+    commands = {"pull": ("disconnect", "connect"), "kill": ("kill", "start"), "freeze": ("pause", "unpause")}
+
+    async def run(command: str, bus: str) -> str:
+        if fault.verb == "pull":
+            return await docker("network", command, f"{PROJECT}_heartbeat-{bus.lower()}", host)
+        return await docker(command, f"{PROJECT}-bus-{bus.lower()}-1")
+
+    inject, repair = commands[fault.verb]
+    await check_running_lab(lab.observer, fault, partial(run, inject), partial(run, repair))
 
 
 async def test_cluster_stops_without_both_buses_and_returns_with_one(lab: Lab) -> None:

@@ -145,6 +145,9 @@ class World:
     def use_path(self, effect: fx.UsePath) -> None:
         self.log.append(f"use {effect.path}")
 
+    def disconnected(self) -> tuple[str, ...]:
+        return ()
+
     def unplugged(self) -> tuple[str, ...]:
         return ()
 

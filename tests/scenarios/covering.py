@@ -13,6 +13,8 @@ from tests.scenarios.simulations import played
 SMOKE: Final = ("node-killed", "node-frozen", "live-migration")
 COVERING: Final = (
     *SMOKE,
+    "address-loses-public-network",
+    "address-network-without-clients",
     "anti-affinity-enforced",
     "application-corrupted-unnoticed",
     "application-crashed",
@@ -48,6 +50,7 @@ COVERING: Final = (
     "role-failed-over",
     "site-link-cut",
     "storage-migration",
+    "storage-network-dead",
     "successor-crashes-in-takeover",
     "system-corrupted-then-drained",
     "tie-breaker-changed",
@@ -63,6 +66,7 @@ COVERING: Final = (
     "volume-on-isolated-host",
     "volume-stays-failed",
     "votes-taken-away",
+    "witness-behind-pulled-adapter",
 )
 """Together, these have every kind of step, expectation and fact that any scenario has."""
 

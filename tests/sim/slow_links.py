@@ -3,19 +3,18 @@
 from __future__ import annotations
 
 from model.scenario.faults import DegradeLinks
-from model.scenario.link_changes import rules_after
-from sim.world.simulation import Simulation
+from sim.world.world import World
 
 
-def degrade(world: Simulation, fault: DegradeLinks) -> None:
-    world.shaper.set_rules(rules_after(world.definition, world.shaper.rules, fault, world.now))
+def degrade(world: World, fault: DegradeLinks) -> None:
+    world.link_table.inject(fault)
 
 
-def delay_array(world: Simulation, delay_us: int) -> None:
+def delay_array(world: World, delay_us: int) -> None:
     """Delay every command to the array. 0 ends the delay."""
     degrade(world, DegradeLinks(links=("array",), direction="out", delay=f"{delay_us}us"))
 
 
-def slow_network(world: Simulation, factor: int) -> None:
+def slow_network(world: World, factor: int) -> None:
     """Add `factor` times the usual latency to all messages between nodes (0.3 to 3 ms)."""
     degrade(world, DegradeLinks("", ("bus",), "out", delay=f"{1650 * factor}us", jitter=f"{1350 * factor}us"))

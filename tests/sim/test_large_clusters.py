@@ -6,6 +6,7 @@ import pytest
 
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from node.core.interface.commands import ReportGroup
 from node.core.interface.events import MessageReceived
 from sim.checkers.lab import CheckedWorld
@@ -24,7 +25,7 @@ def large(threshold: int, buses: bool = True) -> CheckedWorld:
     world = running(Plan(NODES, NODES, profile="ws2012r2", properties=(("same_subnet_threshold", threshold),)))
     began = world.now
     world.disturbances.disturbed()
-    world.network.buses.update(B=buses)
+    world.link_table.set_brokers(["B"], alive=buses)
     wait(world, 20)
     assert since(world, began, FactKind.NODE_UNREACHABLE) == []
     return world
@@ -123,7 +124,7 @@ def test_follower_cut_off_from_leader_still_reaches_other_followers() -> None:
     world = large(threshold)
     head, began = leader(world).node, world.now
     alone = next(node for node in world.machines if node != head)
-    world.network.partition((alone,), (head,))
+    world.link_table.cut(alone, LinkKind.ROUTE, (head,))
     wait(world, threshold + 2)
     missed = {(fact.node, fact.get("peer")) for fact in since(world, began, FactKind.NODE_UNREACHABLE)}
     assert missed == {(alone, head), (head, alone)}
@@ -134,6 +135,6 @@ def test_voters_stop_deferring_to_candidate_that_receives_no_replies() -> None:
     world = running(Plan(17, 0))
     leader(world).kill()
     first, *others = (node for node, machine in world.machines.items() if machine.alive)
-    world.network.cut_peers(first, tuple(others), "in")
+    world.link_table.cut(first, LinkKind.PEERS, tuple(others), "in")
     wait(world, 18)
     assert leader(world).node in others

@@ -6,12 +6,23 @@ import pytest
 
 from model.cluster.network_states import InterfaceState, NetworkState, interface_states, network_state
 from model.cluster.vocabulary import NodeId
-from model.links.table import Direction
-from model.scenario.faults import CutBuses, CutRoutes, HealLinks, KillBus, KillProcess, StartBus, StartProcess
+from model.links.table import Direction, LinkKind
+from model.scenario.faults import (
+    CutBuses,
+    CutRoutes,
+    HealLinks,
+    KillBus,
+    KillProcess,
+    RepairAll,
+    StartBus,
+    StartProcess,
+)
 from sim.checkers.lab import CheckedWorld
+from sim.checkers.lab_state import cluster_view
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from tests.sim.lab import leader, running, wait
+from tests.support.network_faults import HEALTHY, NETWORK_FAULTS, NetworkFault, outcome_of
 
 SIZES = pytest.mark.parametrize("nodes", [3, 10])
 NOTICED_S = 20
@@ -39,7 +50,7 @@ def follower_of(world: CheckedWorld) -> NodeId:
 def test_pulled_cable_fails_one_interface_and_the_network_stays_up(nodes: int, direction: Direction, role: str) -> None:
     world, faults = lab(nodes)
     node = leader(world).node if role == "leader" else follower_of(world)
-    world.network.cut_bus(node, "B", direction)
+    world.link_table.cut(node, LinkKind.BUS, ["B"], direction)
     wait(world, 2 * NOTICED_S)
     assert events(world) == [(1127, "B", node)]
     faults.inject(HealLinks())
@@ -106,3 +117,18 @@ def test_two_followers_that_lose_each_other_partition_the_networks() -> None:
     wait(world, NOTICED_S)
     on_a = [event for event in events(world) if event[1] == "A"]
     assert on_a == [(1126, "A", one.node), (1126, "A", other.node), (1129, "A", None)]
+
+
+@pytest.mark.parametrize("fault", NETWORK_FAULTS, ids=str)
+def test_table_of_network_faults(fault: NetworkFault) -> None:
+    """The simulator has no connections, so a frozen broker is the same as a dead one."""
+    world, faults = lab(3)
+    for bus in fault.buses:
+        faults.inject(CutBuses("HyperV-3", link=bus) if fault.verb == "pull" else KillBus(bus))
+    wait(world, 3 * NOTICED_S)
+    assert outcome_of(cluster_view(world)) == fault.outcome
+    assert [event for event, _, _ in events(world)] == fault.events
+    faults.inject(RepairAll())
+    wait(world, 2 * NOTICED_S)
+    assert outcome_of(cluster_view(world)) == HEALTHY
+    assert [event for event, _, _ in events(world)] == fault.events + (fault.repair_events or [])

@@ -17,6 +17,7 @@ from model.scenario.faults import (
     CutBuses,
     CutNetwork,
     CutPeers,
+    CutRoutes,
     Fault,
     FreezeProcess,
     HealLinks,
@@ -67,7 +68,7 @@ def test_silent_broker_is_reported_once() -> None:
     world = running(Plan(nodes=3, vms=1), 1)
     inject(world, KillBus("A"), 15)
     assert problems(world) == ["bus-A is dead"]
-    assert snapshot(world).unhealthy() == ["no node receives heartbeats on network A"]  # it knows of no process
+    assert snapshot(world).unhealthy() == ["no two nodes reach each other on network A"]  # it knows of no process
 
 
 def test_near_miss_is_recorded_once_per_route_and_explained_while_it_lasts() -> None:
@@ -153,3 +154,21 @@ def test_failed_migration_replies_with_the_reason_in_the_log() -> None:
     wait(world, 20)
     assert [fact.reason for fact in since(world, 0, FactKind.MIGRATION_ENDED)] == [f"{target.name} did not respond"]
     assert f"failed: {target.name} did not respond" in leader(world).replies[9].text
+
+
+def test_follower_that_answers_no_calls_degrades_the_lab() -> None:
+    world = running(Plan(nodes=3, vms=1), 1)
+    follower = next(machine.name for machine in world.machines.values() if machine is not leader(world))
+    inject(world, CutPeers(follower), 1)
+    perform(world, op.SetDescription("a change that the follower misses"))
+    wait(world, 15)
+    assert problems(world) == [f"{follower} sends heartbeats, but does not answer the leader's calls"]
+    inject(world, HealLinks(), 15)
+    assert problems(world) == []
+
+
+def test_followers_that_lose_each_other_degrade_the_lab() -> None:
+    world = running(Plan(nodes=3, vms=1), 1)
+    one, other = (machine.name for machine in world.machines.values() if machine is not leader(world))
+    inject(world, CutRoutes(one, side=(other,)), 15)
+    assert problems(world) == [f"{name} reaches only some nodes on networks A and B" for name in (one, other)]

@@ -14,7 +14,7 @@ from model import operations as op
 from model.cluster.definition import Role, initiator_name
 from model.cluster.vocabulary import BLOCK_BYTES, US_PER_S, GroupState, LunId, NodeId, ServiceState
 from model.history.facts import FactKind
-from model.scenario.faults import HealLinks, KillArray, PartitionNodes, StartArray
+from model.scenario.faults import CutArray, HealLinks, KillArray, PartitionNodes, StartArray
 from model.status.view import RunPhase
 from model.values import replace
 from node.core.interface import events as ev
@@ -163,16 +163,13 @@ def test_isolated_node_starts_no_vm() -> None:
     world = running(Plan(nodes=3, vms=2, profile="ws2016"), 3, 3)
     alone, injector = world.machines[NodeId(3)], FaultInjector(world)
     assert send_request(world, op.Offline("D1")).ok
-    links = list(alone.links.values())
-    for link in links:
-        link.cut_out = True
+    injector.inject(CutArray("HyperV-3", "out"))
     leader(world).deliver(ev.Requested(TICKET, Request(op.Online("D1"))))
     wait(world, 0.5)
     assert [fact.get("group") for fact in since(world, 0, FactKind.DISK_ARBITRATING)][-1] == "D1"
     injector.inject(PartitionNodes(side=("HyperV-3",)))
     wait(world, 20)
-    for link in links:
-        link.cut_out = False
+    injector.inject(HealLinks(links=("array",)))
     wait(world, 60)
     assert alone.core.view(alone.clock()).service is ServiceState.ISOLATED
     assert list(alone.guests) == ["D2"]

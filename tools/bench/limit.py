@@ -15,6 +15,7 @@ from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, Vi
 from model.cluster.properties import defaults, with_values
 from model.cluster.vocabulary import US_PER_MS, US_PER_S, LunId, NodeId
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from sim.checkers.lab import CheckedWorld, PartitionChecker
 from sim.checkers.liveness import JoinChecker, MajorityChecker, WitnessReleaseChecker
 from sim.faults.run_seed import infrequent_gc
@@ -80,10 +81,11 @@ class LargeLab:
         for minute in range(minutes):
             away_s = CUTS_S[minute % len(CUTS_S)]
             world.disturbances.disturbed()
-            world.network.partition(tuple(nodes[:size]), tuple(nodes[size:]))
+            for node in nodes[:size]:
+                world.link_table.cut(node, LinkKind.ROUTE, nodes[size:])
             self.wait(away_s)
             world.disturbances.disturbed()
-            world.network.heal()
+            world.link_table.heal()
             self.wait(60 - away_s)
         return set(nodes[:size])
 

@@ -17,6 +17,7 @@ from model.cluster.settings import ClusterSettings
 from model.cluster.vm import Vm
 from model.cluster.vocabulary import OWN_LUN_ANCHOR, US_PER_S, Instant, LunId, NodeId, PathName
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from sim.checkers.lab import CheckedWorld
 
 from .steps import FaultBudget
@@ -128,7 +129,7 @@ def _after_failure(bound: Bound, seed: int) -> CheckedWorld:
         _steps(world, lambda: world.clients.request_count > before)
         if bound.cut:
             others = tuple(node for node in world.machines if node != owner.node)
-            world.network.partition((owner.node,), others)
+            world.link_table.cut(owner.node, LinkKind.ROUTE, others)
     else:
         owner.kill()
     world.facts.clear()

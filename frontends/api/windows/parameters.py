@@ -8,7 +8,7 @@ from typing import Any, Final
 from model.cluster import identity
 from model.cluster.parameters import DISK_PARAMETER, PARAMETERS, ParameterName
 from model.cluster.policy import Policy
-from model.cluster.resources import PHYSICAL_DISK, VIRTUAL_MACHINE
+from model.cluster.resources import IP_ADDRESS, PHYSICAL_DISK, VIRTUAL_MACHINE
 from model.vms import vm_settings
 
 from .enums import NONE
@@ -100,6 +100,8 @@ def of_resource(view: WindowsView, name: str, kind: str, group: str, policy: Pol
     if definition.resources:
         own = next((resource.properties for resource in definition.resources if resource.name == name), ())
         given = {key.title().replace("_", ""): value for key, value in own}
+        if kind == IP_ADDRESS and "Network" in given:
+            given["Network"] = view.definition.settings.network(given["Network"]).name
         if kind == "Network Name":
             given |= dict.fromkeys(("Name", "DnsName"), given.get("Name", name))
             given["DnsSuffix"] = view.definition.domain
@@ -119,10 +121,10 @@ def _of_core_resource(view: WindowsView, kind: str) -> dict[str, str | int]:
     if kind == "Network Name":
         dns = {name: cluster.settings.parameter(name, default) for name, default in _DNS_DEFAULTS.items()}
         return {"Name": cluster.name, "DnsName": cluster.name, "DnsSuffix": cluster.domain, **dns}
-    if kind == "IP Address":
-        network = next(row["Name"] for row in view.rows("network"))
+    if kind == IP_ADDRESS:
+        network = cluster.settings.network(cluster.settings.client_bus).name
         address = identity.cluster_address(cluster)
-        return {"Network": str(network), "Address": address, "SubnetMask": identity.SUBNET_MASK, "EnableDhcp": 0}
+        return {"Network": network, "Address": address, "SubnetMask": identity.SUBNET_MASK, "EnableDhcp": 0}
     delay: dict[str, str | int] = {"ArbitrationDelay": view.properties.arbitration_delay_ms // 1000}
     if kind == "Cloud Witness":
         return {"AccountName": cluster.witness_name or cluster.name.lower(), "EndpointInfo": cluster.domain, **delay}

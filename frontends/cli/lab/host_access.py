@@ -21,7 +21,7 @@ from orchestrator.trust import HostAccess, TrustRequest, request_of
 if TYPE_CHECKING:
     from model.lab.scenario_file import Scenario
 
-_HARMLESS_PROPERTIES: Final = frozenset({"name", "port"})
+_HARMLESS_PROPERTIES: Final = frozenset({"network", "name", "port"})
 """Resource properties that are safe without `--trust`. Any other property, including a new one, requires it."""
 _ACTIONS: Final = {
     "command_line": "runs the command",

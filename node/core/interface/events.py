@@ -73,6 +73,12 @@ class LinkChanged(Value):
     up: bool
 
 
+class InterfacesChanged(Value):
+    """The cluster networks to which this node has no link, by letter. It starts with a link to each."""
+
+    disconnected: tuple[str, ...]
+
+
 class LastWillReceived(Value):
     """The broker reported that a peer's bus connection was lost (an MQTT last will)."""
 
@@ -210,6 +216,7 @@ Event: TypeAlias = (
     | WitnessReplied
     | PathChanged
     | LinkChanged
+    | InterfacesChanged
     | LastWillReceived
     | PeerProbed
     | VmStarted

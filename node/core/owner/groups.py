@@ -33,6 +33,7 @@ from node.core.fencing.reservation import KeyState
 from node.core.interface.events import VmChecked, VmDamaged, VmDisksChanged, VmStarted
 from node.core.interface.messages import GroupReport
 from node.core.interface.procedure import Paths, Procedures
+from node.core.membership.interfaces import Interfaces
 from node.core.migration.offline import POWER_OFF, Ending, ending_of, saving_us
 from node.core.migration.source import Migrations
 from node.core.migration.target import Incoming
@@ -70,6 +71,7 @@ class Groups:
         incoming: Incoming,
         volumes: Volumes,
         catalogs: CatalogKeeper,
+        interfaces: Interfaces,
         is_current: Callable[[Instant], bool],
         host: Callable[[], NodeDefinition],
     ) -> None:
@@ -87,7 +89,12 @@ class Groups:
         self._migrations = migrations
         self._incoming = incoming
         self.work = Workloads(
-            context.timing, context.out, started=self.role_started, stopped=self.vm_stopped, changed=self.role_changed
+            context.timing,
+            context.out,
+            started=self.role_started,
+            stopped=self.vm_stopped,
+            changed=self.role_changed,
+            address_problem=interfaces.address_problem,
         )
         self._volumes = volumes
         self._catalogs = catalogs

@@ -9,6 +9,7 @@ Source: "Resource Dependencies" and "Resource Failure" in the Failover Cluster A
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable
+from typing import TypeAlias
 
 from model.cluster.dependencies import is_satisfied, resource_names
 from model.cluster.policy import RestartAction
@@ -19,6 +20,9 @@ from model.history.facts import FactKind, FactValue, times
 from node.core.database.database import Group
 from node.core.database.records import ResourceStatus
 from node.core.interface.outbox import Outbox
+from node.core.membership.interfaces import AddressProblem
+
+AddressCheck: TypeAlias = Callable[[ResourceDefinition], AddressProblem | None]
 
 _UP = (ResourceState.ONLINE, ResourceState.ONLINE_PENDING, ResourceState.OFFLINE_PENDING)
 _WORK = (EntryPoint.ONLINE, EntryPoint.OFFLINE, EntryPoint.TERMINATE)
@@ -61,7 +65,13 @@ class ResourceControl:
     """The resources of one instance of a role."""
 
     def __init__(
-        self, group: Group, timing: Timing, out: Outbox, send_call: Callable[[ResourceControl, ControlledResource], int]
+        self,
+        group: Group,
+        timing: Timing,
+        out: Outbox,
+        *,
+        send_call: Callable[[ResourceControl, ControlledResource], int],
+        address_problem: AddressCheck,
     ) -> None:
         self.group = group.name
         self._me: dict[str, FactValue] = {"group": group.name, "fencing_token": int(group.fencing_token)}
@@ -69,6 +79,7 @@ class ResourceControl:
         self._timing = timing
         self._out = out
         self._send_call = send_call
+        self._address_problem = address_problem
         status = {resource.name: resource for resource in group.resources}
         self._held = {
             resource.name: ControlledResource(resource, status.get(resource.name, ResourceStatus(resource.name)))
@@ -268,8 +279,7 @@ class ResourceControl:
         match held.state:
             case ResourceState.OFFLINE if held.call is None:
                 if self._wanted(held) and is_satisfied(held.needs, self._lasting()):
-                    self._set_state(held, ResourceState.ONLINE_PENDING, "its dependencies are online")
-                    self._call(now, held, EntryPoint.ONLINE)
+                    self._bring_online(now, held)
                     return True
             case ResourceState.ONLINE | ResourceState.ONLINE_PENDING:
                 kept = self._kept()
@@ -281,6 +291,16 @@ class ResourceControl:
             case _:
                 pass
         return False
+
+    def _bring_online(self, now: Instant, held: ControlledResource) -> None:
+        self._set_state(held, ResourceState.ONLINE_PENDING, "its dependencies are online")
+        problem = self._address_problem(held.definition)
+        if problem is None:
+            self._call(now, held, EntryPoint.ONLINE)
+            return
+        if problem.forbids:
+            self._out.fact(FactKind.ADDRESS_REFUSED, problem.reason, **self._me, resource=held.name)
+        self._fail(now, held, f"the resource did not come online: {problem.reason}")
 
     def _leave(self, now: Instant, held: ControlledResource) -> None:
         wanted = self._wanted(held)
@@ -330,6 +350,9 @@ class ResourceControl:
         held.is_alive_at = Instant(now + self._timing.of_ms(policy.is_alive_poll_interval_ms))
 
     def _poll(self, now: Instant, held: ControlledResource) -> None:
+        if (problem := self._address_problem(held.definition)) is not None:
+            self._fail(now, held, problem.reason)
+            return
         thorough, policy = held.is_alive_at <= now, held.definition.policy
         held.looks_alive_at = Instant(now + self._timing.of_ms(policy.looks_alive_poll_interval_ms))
         if thorough:

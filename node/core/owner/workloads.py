@@ -28,7 +28,7 @@ from node.core.interface.outbox import Outbox
 from node.core.migration.offline import POWER_OFF, Ending
 
 from .group_run import Phase, Run
-from .resource_control import ControlledResource, ResourceControl
+from .resource_control import AddressCheck, ControlledResource, ResourceControl
 
 TIMER = "resources"
 
@@ -48,7 +48,9 @@ class Workloads:
         started: Started,
         stopped: Stopped,
         changed: Callable[[str, FencingToken], None],
+        address_problem: AddressCheck,
     ) -> None:
+        self._address_problem = address_problem
         self._timing = timing
         self._out = out
         self._controls: dict[str, tuple[FencingToken, ResourceControl]] = {}
@@ -90,7 +92,9 @@ class Workloads:
             )
             return
         run.since = None  # each resource has its own PendingTimeout
-        control = ResourceControl(run.assigned, self._timing, self._out, self._send_call)
+        control = ResourceControl(
+            run.assigned, self._timing, self._out, send_call=self._send_call, address_problem=self._address_problem
+        )
         self._controls[run.group] = run.fencing_token, control
         control.advance(now)
         self._settle(now, run.group)

@@ -161,6 +161,13 @@ class Replication:
             self._stuck = (state.commit, now)
         return now - self._stuck[1] >= limit_us
 
+    def is_unanswered(self, node: NodeId, since: Instant) -> bool:
+        """Return True if a follower has sent no reply at all to a request that was first sent before `since`."""
+        progress = self.progress.get(node)
+        if progress is None or progress.in_flight is None:
+            return False
+        return max(progress.in_flight.first_sent_at, progress.last_reply_at) < since
+
     def quorum_replied_within(self, now: Instant, limit_us: int) -> bool:
         """Return True if a quorum of nodes has sent any reply within `limit_us`, however delayed."""
         recent = now - limit_us

@@ -96,6 +96,8 @@ class View(_message.Message):
     STRANDED_FIELD_NUMBER: _builtins.int
     LINK_TABLE_VERSION_FIELD_NUMBER: _builtins.int
     DETACHED_DISKS_FIELD_NUMBER: _builtins.int
+    DISCONNECTED_FIELD_NUMBER: _builtins.int
+    UNANSWERING_FIELD_NUMBER: _builtins.int
     node: _builtins.int
     service: _builtins.str
     """One of: JOINING, UP, ISOLATED, STOPPING, STOPPED."""
@@ -141,6 +143,10 @@ class View(_message.Message):
     def stranded(self) -> _containers.RepeatedCompositeFieldContainer[Global___StrandedGroup]: ...
     @_builtins.property
     def detached_disks(self) -> _containers.RepeatedCompositeFieldContainer[Global___VhdView]: ...
+    @_builtins.property
+    def disconnected(self) -> _containers.RepeatedScalarFieldContainer[_builtins.str]: ...
+    @_builtins.property
+    def unanswering(self) -> _containers.RepeatedScalarFieldContainer[_builtins.int]: ...
     def __init__(
         self,
         *,
@@ -176,10 +182,12 @@ class View(_message.Message):
         stranded: _abc.Iterable[Global___StrandedGroup] | None = ...,
         link_table_version: _builtins.int = ...,
         detached_disks: _abc.Iterable[Global___VhdView] | None = ...,
+        disconnected: _abc.Iterable[_builtins.str] | None = ...,
+        unanswering: _abc.Iterable[_builtins.int] | None = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness", "_witness_lun", b"_witness_lun", "file_witness", b"file_witness", "witness_lun", b"witness_lun"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness", "_witness_lun", b"_witness_lun", "changes", b"changes", "commit", b"commit", "detached_disks", b"detached_disks", "disk_only", b"disk_only", "file_witness", b"file_witness", "forced", b"forced", "groups", b"groups", "incarnation", b"incarnation", "last_fact", b"last_fact", "last_index", b"last_index", "layout_version", b"layout_version", "leader", b"leader", "link_table_version", b"link_table_version", "needed", b"needed", "node", b"node", "nodes", b"nodes", "oldest_command_us", b"oldest_command_us", "paths", b"paths", "quorum", b"quorum", "rejected_messages", b"rejected_messages", "routes", b"routes", "rules", b"rules", "runs", b"runs", "service", b"service", "stranded", b"stranded", "term", b"term", "volumes", b"volumes", "votes", b"votes", "witness_dynamic_weight", b"witness_dynamic_weight", "witness_held_here", b"witness_held_here", "witness_lun", b"witness_lun", "witness_name", b"witness_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness", "_witness_lun", b"_witness_lun", "changes", b"changes", "commit", b"commit", "detached_disks", b"detached_disks", "disconnected", b"disconnected", "disk_only", b"disk_only", "file_witness", b"file_witness", "forced", b"forced", "groups", b"groups", "incarnation", b"incarnation", "last_fact", b"last_fact", "last_index", b"last_index", "layout_version", b"layout_version", "leader", b"leader", "link_table_version", b"link_table_version", "needed", b"needed", "node", b"node", "nodes", b"nodes", "oldest_command_us", b"oldest_command_us", "paths", b"paths", "quorum", b"quorum", "rejected_messages", b"rejected_messages", "routes", b"routes", "rules", b"rules", "runs", b"runs", "service", b"service", "stranded", b"stranded", "term", b"term", "unanswering", b"unanswering", "volumes", b"volumes", "votes", b"votes", "witness_dynamic_weight", b"witness_dynamic_weight", "witness_held_here", b"witness_held_here", "witness_lun", b"witness_lun", "witness_name", b"witness_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__file_witness: _TypeAlias = _typing.Literal["file_witness"]  # noqa: Y015
     _WhichOneofArgType__file_witness: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness"]  # noqa: Y015

@@ -15,10 +15,12 @@ from analysis.assess.simulation import simulate
 from analysis.assess.start_state import StartState
 from model import operations as op
 from model.lab.lab import Lab
+from model.lab.lab_file import parse
 from model.scenario.actions import Submit
 from model.values import replace
 from tests.analysis.assess.designs import DISK, SHARE, case, design, random_design, reasons, result_of
 from tests.conftest import nightly
+from tools.bench.agreement.labs import random_lab
 
 
 def some_cases(lab: Lab, seed: int) -> list[FailureCase]:
@@ -60,6 +62,19 @@ def test_simulated_outcome_is_allowed_and_has_the_assessed_downtime(seed: int) -
         own = CaseResult.of(theirs.case, (run.outcome for run in assessor.runs(theirs.case))).worst
         if theirs.case.second is None and own.losses == theirs.worst.losses:  # in another order, other VMs return
             assert own.downtime.total == pytest.approx(theirs.worst.downtime.total, rel=0.1, abs=2), theirs.case
+
+
+@pytest.mark.parametrize("seed", [2, *nightly(*range(3, 80))])
+def test_simulated_loss_of_each_network_is_as_assessed(seed: int) -> None:
+    """The networks share adapters, and carry the array's paths and the witness."""
+    lab = parse(random_lab(seed))
+    start = StartState((), "")
+    assessor = Assessor(lab, start)
+    cases = [case for case in cases_of(lab) if case.kind == "network"]
+    for theirs in simulate(lab, cases, start=with_assessed_coordinators(lab, start)).results:
+        ours = assessor.result(theirs.case)
+        assert ours.worst.quorum == theirs.worst.quorum, theirs.case
+        assert ours.verdict in (Verdict.DEPENDS, theirs.verdict), theirs.case
 
 
 @pytest.mark.parametrize("witness", ['preferred_site = "West"', SHARE + '\nsite = "West"'])

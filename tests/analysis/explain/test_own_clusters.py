@@ -82,6 +82,13 @@ NO_TRACE: Final = frozenset(
     }
 )
 """Scenarios whose fault ends before any node notices it, or has no effect on the cluster."""
+CARRIED: Final = {
+    "address-loses-public-network": _VM,
+    "vm-network-on-cluster-network": _VM,
+    "storage-network-dead": _STORAGE,
+    "witness-behind-pulled-adapter": frozenset({"witness-lost"}),
+}
+"""Further causes that match a network's fault, in the scenarios in which something else lies on that network."""
 UNSEEN_LOSS: Final = "stopped-node-forms-with-disk-witness"
 """The only running node is killed, so no log shows its loss. The incident is the role that then stays down."""
 
@@ -131,6 +138,7 @@ def test_reported_cause_matches_the_injected_fault(name: str) -> None:
     """The first cause matches a fault and its target, and every certain cause matches a fault."""
     faults, causes = run_and_explain(name)
     assert bool(causes) == (name not in NO_TRACE)
+    causes = tuple(cause for cause in causes if cause.name not in CARRIED.get(name, ()))
     if name == UNSEEN_LOSS:
         assert [cause.name for cause in causes] == [STAYED_DOWN, "stopped-on-purpose"]
     else:

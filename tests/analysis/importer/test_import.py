@@ -24,6 +24,7 @@ from model.errors import Exit
 from model.lab import lab_file
 from model.lab.lab import Lab, LabPool
 from model.lab.names import unportable_names
+from model.values import replace
 from tests.analysis.importer.documents import Document, imported
 
 HERE = Path(__file__).parent
@@ -143,7 +144,10 @@ def test_hosts_keep_their_votes_fault_domains_and_memory() -> None:
         (False, False),
         (True, False),
     ]
-    assert lab.cluster_networks == (own_network(0, "Acme LAN"), own_network(1, "Acme iSCSI", NetworkRole.NONE))
+    assert lab.cluster_networks == (
+        replace(own_network(0, "Acme LAN"), carries=("witness",)),
+        own_network(1, "Acme iSCSI", NetworkRole.NONE),
+    )
     assert (lab.witness_path, lab.witness_server) == (r"\\acme-fs.acme.example\Acme$", "")
     assert ("placement",) in [unknown.affects for unknown in lab.unknowns if "memory: ACME_HV2." in unknown.text]
     assert not any(assumption.confirmed for assumption in lab.assumptions)

@@ -16,6 +16,7 @@ from model.lab import lab_file
 from model.lab.lab import Assumption, LabPool
 from model.lab.lab_document import document_of, lab_of
 from model.lab.real_cluster import not_emulated
+from model.values import replace
 from orchestrator.driver.project_record import definition_of
 from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
@@ -48,7 +49,10 @@ def test_every_key_is_read_and_written_back() -> None:
     assert [(node.failed, node.paused) for node in lab.nodes] == [(False, False), (True, False), (False, True)]
     assert (lab.witness_failed, lab.witness_server, lab.failed_luns, lab.pool) == (True, "SQL", (2,), LabPool(1))
     assert (lab.vms[0].unsized_luns, lab.vms[0].role.vm.memory_mb, lab.vms[0].restart_memory_mb) == ((2,), 1024, 2048)
-    assert lab.cluster_networks == (own_network(0, "LAN"), own_network(1, "iSCSI", NetworkRole.NONE))
+    assert lab.cluster_networks == (
+        replace(own_network(0, "LAN"), carries=("witness",)),
+        own_network(1, "iSCSI", NetworkRole.NONE),
+    )
     assert lab.failed_buses == ("B",)
     assert (lab.assumptions, lab.unknowns) == ((Assumption("One.", ("site",), True),), (Assumption("Two."),))
     assert VALIDATOR.is_valid(tomllib.loads(EVERY_KEY))
@@ -100,7 +104,7 @@ def test_simulation_says_which_keys_it_ignores(tmp_path: Path, capsys: pytest.Ca
     (tmp_path / "lab.toml").write_text(EVERY_KEY)
     assert run(["sim", "run", str(tmp_path / "lab.toml")]) == Exit.OK
     notes = capsys.readouterr().err
-    for key in ("HV2, HV3, CSV2, iSCSI, the witness", "client networks", "startup", "on SQL", "pool"):
+    for key in ("HV2, HV3, CSV2, iSCSI, the witness", "startup", "on SQL", "pool"):
         assert key in notes
     assert not_emulated(lab_file.parse(PLAIN)) == []
 

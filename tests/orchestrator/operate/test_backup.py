@@ -41,7 +41,7 @@ def test_backup_round_trips_and_never_overwrites_a_file(tmp_path: Path) -> None:
         backups.save(tmp_path / "saved.json", SAVED)
 
 
-@pytest.mark.parametrize("text", ["", "{}", "[1]", "\0\0", '{"form": 4}'])
+@pytest.mark.parametrize("text", ["", "{}", "[1]", "\0\0", '{"form": 5}'])
 def test_invalid_or_missing_backup_is_rejected(text: str, tmp_path: Path) -> None:
     (tmp_path / "other").write_text(text)
     with pytest.raises(Failure, match="is not a cluster backup"):

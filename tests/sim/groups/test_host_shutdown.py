@@ -8,6 +8,7 @@ from model import operations as op
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from model.values import replace
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
@@ -108,14 +109,14 @@ def test_host_without_quorum_still_shuts_down() -> None:
     """Its VMs get their OfflineAction within ShutdownTimeoutInMinutes, and its process exits."""
     world = lab()
     for bus in world.network.buses:
-        world.network.cut_bus(ONE, bus, "both")
-    world.network.cut_peers(ONE, (TWO, THREE), "both")
+        world.link_table.cut(ONE, LinkKind.BUS, [bus])
+    world.link_table.cut(ONE, LinkKind.PEERS, (TWO, THREE))
     wait(world, 2)
     shut_down(world, ONE)
     wait(world, 120)
     assert world.machines[ONE].exited
     assert owners(world)["D1"] in (TWO, THREE)
-    world.network.heal()
+    world.link_table.heal()
     world.machines[ONE].start()
     wait(world, 60)
     assert world.checker.problems() == []

@@ -11,6 +11,7 @@ from model import operations as op
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import MigrationState, NodeId
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from model.scenario.faults import DegradeLinks
 from model.values import replace
 from sim.checkers.lab import CheckedWorld
@@ -72,13 +73,13 @@ def test_failed_live_migration_leaves_vm_running_on_source() -> None:
     began = world.now
     submit(world, op.Move("D1", "HyperV-2"))
     wait(world, 0.3)
-    world.network.cut_peers(ONE, (TWO,), "both")
+    world.link_table.cut(ONE, LinkKind.PEERS, (TWO,))
     wait(world, 5)
     group = leader(world).core.replica.database.groups["D1"]
     assert (group.owner, group.fencing_token, group.migration) == (ONE, 1, MigrationState.FAILURE)
     assert kinds(world, FactKind.MIGRATION_ENDED, began) == ["D1"]
     assert not leader(world).replies[TICKET].ok
-    world.network.heal()
+    world.link_table.heal()
     wait(world, 10)
     submit(world, op.Move("D1", "HyperV-2"))
     wait(world, 10)

@@ -6,6 +6,7 @@ import pytest
 
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from model.values import replace
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
@@ -23,11 +24,11 @@ def test_quarantined_node_is_drained_by_live_migration() -> None:
     start_lab(world)
     before, began = boots(world, "D1"), world.now
     for bus in world.network.buses:
-        world.network.cut_bus(THREE, bus, "both")
-    world.network.cut_peers(THREE, tuple(node for node in world.machines if node != THREE), "both")
+        world.link_table.cut(THREE, LinkKind.BUS, [bus])
+    world.link_table.cut(THREE, LinkKind.PEERS, tuple(node for node in world.machines if node != THREE))
     wait(world, 40)
     assert leader(world).core.replica.database.members[THREE].quarantined
-    world.network.heal()
+    world.link_table.heal()
     wait(world, 60)
     (moving,) = [fact for fact in since(world, began) if fact.kind is FactKind.GROUP_MOVING]
     assert (moving.get("type"), moving.reason) == ("live", "HyperV-3 is quarantined")

@@ -12,6 +12,7 @@ from model.cluster.policy import Policy, Priority
 from model.cluster.properties import defaults
 from model.cluster.vocabulary import GroupState, NodeId, OfflineAction
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from model.values import replace
 from sim.checkers.lab import CheckedWorld
 from sim.faults.labs import Plan
@@ -127,10 +128,10 @@ def test_drain_uses_quick_migration_below_move_type_threshold(threshold: int, mo
 def test_drain_falls_back_to_quick_migration() -> None:
     world = lab(Policy(), possible=(TWO, THREE))
     before, began = boots(world, "D1"), world.now
-    world.network.cut_peers(THREE, (TWO,), "both")
+    world.link_table.cut(THREE, LinkKind.PEERS, (TWO,))
     submit(world, op.Pause("HyperV-3", drain=True))
     wait(world, 15)
-    world.network.heal()
+    world.link_table.heal()
     wait(world, 60)
     kinds = [str(f.get("type")) for f in since(world, began) if f.kind is FactKind.GROUP_MOVING]
     assert kinds == ["live", "quick"]

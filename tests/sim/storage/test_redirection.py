@@ -10,6 +10,7 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import NodeId, VolumeState
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from tests.sim.lab import leader, owners, send_request, wait
 from tests.sim.storage.volumes import ALL_DIRECT, cut, lab, nodes_registered, reconnect, relay_of, since, states, volume
 
@@ -56,7 +57,7 @@ def test_redirection_switches_to_another_node_when_relay_fails(how: str) -> None
         case "cut off from the array":
             cut(world, first)
         case _:
-            world.network.cut_peers(ONE, (first,), "both")
+            world.link_table.cut(ONE, LinkKind.PEERS, (first,))
     wait(world, 40)
     assert relay_of(world, ONE) not in (ONE, first)
     assert states(world)[1] is VolumeState.BLOCK_REDIRECTED

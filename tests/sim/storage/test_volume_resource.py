@@ -7,6 +7,7 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S, NodeId, ResourceState, VolumeState
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from model.scenario.actions import Submit
 from model.scenario.faults import CutBuses, CutPeers, HealLinks
 from model.status import health
@@ -196,9 +197,9 @@ def test_pause_ends_if_the_leader_keeps_a_coordinator_that_one_node_cannot_hear(
     world = lab()
     coordinator, other = sorted({ONE, TWO, THREE} - {leader(world).node})
     assert request(world, op.MoveCsv(NAME, f"HyperV-{coordinator}")).ok
-    world.network.cut_bus(coordinator, "A", "both")
-    world.network.cut_bus(other, "B", "both")
-    world.network.cut_peers(coordinator, (other,), "both")
+    world.link_table.cut(coordinator, LinkKind.BUS, ["A"])
+    world.link_table.cut(other, LinkKind.BUS, ["B"])
+    world.link_table.cut(coordinator, LinkKind.PEERS, (other,))
     wait(world, 16)
     assert nodes_with(world, FactKind.VOLUME_PAUSED) == {other}
     assert record(world).coordinator == coordinator

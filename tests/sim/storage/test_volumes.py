@@ -10,6 +10,7 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import NodeId, VolumeState
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from model.values import replace
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
@@ -84,15 +85,13 @@ def test_only_dead_node_is_preempted_from_volume() -> None:
 
 def test_vms_fail_over_from_node_without_direct_or_redirected_path() -> None:
     world = lab(1, 1, 2)
-    link = world.machines[ONE].links[world.definition.paths[0]]
-    link.cut_out = link.cut_in = True
-    world.network.cut_peers(ONE, (TWO, THREE), "both")
+    world.link_table.cut(ONE, LinkKind.ARRAY, ["A"])
+    world.link_table.cut(ONE, LinkKind.PEERS, (TWO, THREE))
     wait(world, 120)
     assert ONE not in owners(world).values()
     assert states(world)[1] is VolumeState.PAUSED
     assert nodes_registered(world) == {"2", "3"}, "node 1 could not change its key in time, so it should be preempted"
-    link.cut_out = link.cut_in = False
-    world.network.heal()
+    world.link_table.heal()
     wait(world, 60)
     assert states(world)[1] is VolumeState.DIRECT
     assert nodes_registered(world) == {"1", "2", "3"}

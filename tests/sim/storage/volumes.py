@@ -4,6 +4,8 @@ from __future__ import annotations
 
 from model.cluster.vocabulary import LunId, NodeId, VolumeState
 from model.history.facts import Fact, FactKind
+from model.links.table import LinkKind
+from model.scenario.faults import HealLinks
 from model.values import replace
 from node.core.status import view_of
 from sim.checkers.lab import CheckedWorld
@@ -46,16 +48,12 @@ ALL_DIRECT = {1: VolumeState.DIRECT, 2: VolumeState.DIRECT, 3: VolumeState.DIREC
 def cut(world: CheckedWorld, *nodes: NodeId) -> None:
     """Cut all paths from these nodes to the array."""
     for node in nodes:
-        for path in world.definition.paths:
-            link = world.machines[node].links[path]
-            link.cut_out = link.cut_in = True
+        world.link_table.cut(node, LinkKind.ARRAY, world.definition.paths)
 
 
 def reconnect(world: CheckedWorld) -> None:
     """Restore all paths to the array."""
-    for machine in world.machines.values():
-        for link in machine.links.values():
-            link.cut_out = link.cut_in = False
+    world.link_table.inject(HealLinks(links=("array",)))
 
 
 def relay_of(world: CheckedWorld, node: NodeId) -> NodeId:

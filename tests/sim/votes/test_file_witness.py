@@ -8,6 +8,7 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from model.scenario.actions import Submit
 from model.scenario.faults import KillProcess, KillWitness, StartWitness
 from node.core.interface import events as ev
@@ -73,7 +74,7 @@ def test_leader_waits_only_once_for_node_whose_replies_are_lost() -> None:
     leader = injector.leader()
     assert leader is not None
     (other,) = [machine for machine in world.machines.values() if machine is not leader]
-    world.network.cut_peers(other.node, (leader.node,), "out")
+    world.link_table.cut(other.node, LinkKind.PEERS, (leader.node,), "out")
     waited: list[int] = []
     for threshold in (5, 6, 7, 8):
         began = world.now

@@ -7,6 +7,7 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S, GroupState, NodeId
 from model.history.facts import FactKind
+from model.links.table import LinkKind
 from model.values import replace
 from node.core.guest.interface import Append
 from node.core.interface import events as ev
@@ -178,7 +179,7 @@ def test_leader_that_cannot_replicate_steps_down() -> None:
     world = running(Plan(nodes=5, vms=5, witness=False))
     cut_off = leader(world)
     others = tuple(node for node in world.machines if node != cut_off.node)
-    world.network.cut_peers(cut_off.node, others, "both")
+    world.link_table.cut(cut_off.node, LinkKind.PEERS, others)
     world.run_for(20 * US_PER_S)
     world.machines[others[0]].kill()
     world.run_for(180 * US_PER_S)

@@ -9,6 +9,7 @@ from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.lab.scenario_file import parse
+from model.links.table import LinkKind
 from model.scenario.faults import KillWitness, StartWitness
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
@@ -183,7 +184,7 @@ def test_heartbeats_queued_during_freeze_do_not_prove_quorum() -> None:
     others = tuple(machine.node for machine in world.machines.values() if machine is not frozen)
     frozen.freeze()
     wait(world, 8)
-    world.network.partition((frozen.node,), others)
+    world.link_table.cut(frozen.node, LinkKind.ROUTE, others)
     wait(world, 30)
     before = world.now - 1
     frozen.thaw()

@@ -1,4 +1,4 @@
-"""Generates small random lab files, with memory limits, rules, priorities, witnesses and sites."""
+"""Generates small random lab files, with memory limits, rules, priorities, witnesses, sites and networks."""
 
 from __future__ import annotations
 
@@ -15,8 +15,14 @@ from model.lab.lab import Lab
 SITES: Final = ("East", "West")
 RESILIENCY_MS: Final = 15_000
 """Replaces the 4 minutes for which Windows Server 2016 and later wait for an isolated host."""
-_WEIGHTS: Final = {FailureKind.HOST: 6, FailureKind.SITE: 8, FailureKind.LINK: 5, FailureKind.DRAIN: 3}
-"""How often a kind of failure is chosen, relative to the other kinds. These kinds depend on votes and placement."""
+_WEIGHTS: Final = {
+    FailureKind.HOST: 6,
+    FailureKind.SITE: 8,
+    FailureKind.LINK: 5,
+    FailureKind.DRAIN: 3,
+    FailureKind.NETWORK: 5,
+}
+"""How often a kind of failure is chosen, relative to the others. These depend on votes, placement or networks."""
 
 _Table = dict[str, Any]
 
@@ -40,7 +46,7 @@ def random_lab(seed: int) -> str:
         "properties": {"resiliency_default_period_ms": RESILIENCY_MS} if profile >= "ws2016" else {},
         "node": nodes,
         "witness": _witness(rng, profile, sited=sited),
-        "san": {"paths": rng.randint(1, 2), "sites": rng.choice(([], ["East"], SITES, SITES)) if sited else []},
+        "san": (san := _san(rng, sited=sited)),
         "lun": luns,
         "vm": vms,
         "affinity": list(_rules(rng, vms)),
@@ -51,6 +57,7 @@ def random_lab(seed: int) -> str:
         for vm in vms[:3]:
             del vm["lun"]
             vm |= {"volume": "Volume1", "size": "100 GiB"}
+    document |= _networks(random.Random(f"{seed}/networks"), paths=san["paths"])
     return "\n".join(line for name, tables in document.items() for line in _toml(name, tables))
 
 
@@ -71,6 +78,27 @@ def _vm(rng: random.Random, number: int, hosts: list[str]) -> _Table:
     if rng.random() < 0.3:
         vm[rng.choice(("possible", "preferred"))] = list(dict.fromkeys([owner, rng.choice(hosts)]))
     return vm
+
+
+def _san(rng: random.Random, *, sited: bool) -> _Table:
+    return {"paths": rng.randint(1, 2), "sites": rng.choice(([], ["East"], SITES, SITES)) if sited else []}
+
+
+def _networks(rng: random.Random, paths: int) -> dict[str, list[_Table]]:
+    """Return the tables for one to four networks, or none for the default ones."""
+    if rng.random() < 0.3:
+        return {}
+    networks: list[_Table] = []
+    for number in range(1, rng.randint(1, 4) + 1):
+        roles = ("cluster-and-client", "cluster", "none") if networks else ("cluster-and-client", "cluster")
+        network = {"name": f"Net{number}", "role": rng.choice(roles), "live_migration": rng.random() < 0.8}
+        networks.append(network | {"carries": []} | ({"adapter": "NIC"} if rng.random() < 0.4 else {}))
+    for path in "AB"[:paths]:
+        if rng.random() < 0.5:
+            rng.choice(networks)["carries"].append(f"array:{path}")
+    is_shared = any("adapter" in network for network in networks)
+    adapters = [{"name": "NIC", "cables": rng.randint(1, 2)}] if is_shared else []
+    return {"cluster_network": networks, "adapter": adapters}
 
 
 def _witness(rng: random.Random, profile: str, *, sited: bool) -> _Table:

@@ -53,6 +53,7 @@ class Bench:
             started=lambda now, _name, _fencing_token: setattr(self, "online_at", now),
             stopped=lambda _now, _name, _fencing_token, cause, reason: self.ended.append((cause, reason)),
             changed=lambda _name, _fencing_token: None,
+            address_problem=lambda _resource: None,
         )
         self.calls: list[CallResource] = []
         self.up: set[str] = set()
