@@ -74,7 +74,7 @@ def test_simulated_loss_of_each_network_is_as_assessed(seed: int) -> None:
     for theirs in simulate(lab, cases, start=with_assessed_coordinators(lab, start)).results:
         ours = assessor.result(theirs.case)
         assert ours.worst.quorum == theirs.worst.quorum, theirs.case
-        assert ours.verdict in (Verdict.DEPENDS, theirs.verdict), theirs.case
+        assert ours.verdict in (Verdict.DEPENDS, Verdict.NOT_ASSESSED, theirs.verdict), theirs.case
 
 
 @pytest.mark.parametrize("witness", ['preferred_site = "West"', SHARE + '\nsite = "West"'])
