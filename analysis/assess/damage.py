@@ -116,8 +116,10 @@ class ClusterDamage:
         return [fault]
 
     def _lose_bus(self, bus: str) -> list[Fault]:
-        self.buses.add(bus)
         cluster = self.cluster
+        if bus in cluster.address_buses:
+            raise NeedsSimulation  # the resources' policies decide what becomes of the role
+        self.buses.add(bus)
         found: list[Fault] = []
         for link in lost_links(cluster.cluster_networks, self.buses):
             if bus not in link.buses:

@@ -351,8 +351,8 @@ class Failovers:
         for group in self._cluster.groups:
             if not group.vm.adapter_connected:
                 found[group.name] = (DownReason.NETWORK, "its network adapter is disconnected")
-            elif group.vm.network in cut_networks:
-                found[group.name] = (DownReason.NETWORK, f"network {group.vm.network!r} is down")
+            elif (link := self._cluster.link_of(group.vm.network)) in cut_networks and not group.resources:
+                found[group.name] = (DownReason.NETWORK, f"network {link!r} is down")
         for volume in self._cluster.volumes:
             if volume.name in damage.full_volumes:
                 detail = f"it is Paused-Critical because {volume.name} is full; a failover does not help"

@@ -15,7 +15,7 @@ from model.scenario.fault_domains import RACK, SITE, domains
 from model.scenario.faults import Fault, HideLun, KillArray, KillBus, KillProcess, KillWitness
 from model.values import replace
 
-from .result import FailureKind, SingleFailure
+from .result import ADAPTER, FailureKind, SingleFailure
 from .start_state import StartState
 
 
@@ -64,7 +64,7 @@ def network_failures(lab: Lab) -> dict[str, tuple[str, ...]]:
     found: dict[str, tuple[str, ...]] = {network.name: (network.bus,) for network in in_use}
     for adapter, networks in by_adapter(in_use).items():
         if adapter.cables == 1 and len(networks) > 1:
-            found[f"adapter {adapter.name}"] = buses_of(networks)
+            found[ADAPTER + adapter.name] = buses_of(networks)
     return found
 
 

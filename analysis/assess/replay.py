@@ -8,10 +8,13 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
 from model import operations as op
+from model.cluster.definition import DEFAULT_LINK
 from model.lab.lab import Lab
 from model.lab.scenario_file import Scenario
+from model.links.carried import lost_links
+from model.links.table import LinkKind
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import CutNetwork
+from model.scenario.faults import CutNetwork, KillBus
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
 from model.values import replace
 
@@ -54,6 +57,9 @@ def scenario_of(lab: Lab, result: CaseResult, start: StartState | None = None) -
 
     first_faults = elementary(cluster, stages[0].faults)
     cut_networks = {fault.link for fault in first_faults if isinstance(fault, CutNetwork)}
+    killed_buses = [fault.target for fault in first_faults if isinstance(fault, KillBus)]
+    carried = lost_links(cluster.cluster_networks, killed_buses)
+    cut_networks.update(link.end for link in carried if link.kind is LinkKind.NETWORK)
     expected = _expectation(lab, outcome, cut_networks)
     steps.append(ScenarioStep(expect=expected))
     keeps_retrying = any(vm.reason is DownReason.STORAGE for vm in outcome.vms)
@@ -103,7 +109,7 @@ def _expectation(lab: Lab, outcome: CaseOutcome, cut_networks: set[str]) -> Expe
         return Expectation(within_s, down=("all",))
     down = {vm.name: vm.reason for vm in outcome.with_fate(VmFate.DOWN)}
     for vm in lab.vms:  # a VM that lost its clients first does no I/O, so it keeps running without its disk
-        if vm.role.vm.network in cut_networks and down.get(vm.name) is DownReason.STORAGE:
+        if (vm.role.vm.network or DEFAULT_LINK) in cut_networks and down.get(vm.name) is DownReason.STORAGE:
             down[vm.name] = DownReason.NETWORK
     guest_nodes: set[str] = set()
     for guests in lab.guests:

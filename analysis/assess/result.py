@@ -9,9 +9,12 @@ from __future__ import annotations
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 from enum import Enum, StrEnum
-from typing import Any
+from typing import Any, Final
 
 from model.scenario.actions import Action
+
+ADAPTER: Final = "adapter "
+"""The prefix of a network failure's target if that is an adapter."""
 
 
 class FailureKind(StrEnum):

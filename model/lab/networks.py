@@ -129,6 +129,9 @@ def with_address_networks(top: Table, lab: Lab) -> Lab:
         name = resource.bus or default
         if resource.type != IP_ADDRESS or not name:
             return resource
+        if not resource.bus and not client_network(networks).allows_clients:
+            remedy = 'give one the role "cluster-and-client", or name one in the property `network`'
+            table.error("type", "no cluster network allows clients, so this address could not come online", remedy)
         if name.lower() not in buses:
             names = [network.name for network in networks]
             remedy = suggest(name, names) or f"use one of {', '.join(names)}"
@@ -152,11 +155,12 @@ def network_tables(lab: Lab) -> Document:
         for adapter, networks in by_adapter(lab.cluster_networks).items()
         if len(networks) > 1 or adapter != Adapter(networks[0].name)
     ]
+    links = _link_spellings(lab)
     networks = []
     for network in lab.cluster_networks:
         optional = {
             "adapter": network.adapter.name if network.adapter in listed else "",
-            "carries": list(network.carries),
+            "carries": [link for link in network.carries if link in links],  # its VMs may have left a VM network
             "migration_rank": network.migration_rank,
             "migration_limit": format_rate(network.migration_bytes_per_s),
             "failed": network.bus in lab.failed_buses,

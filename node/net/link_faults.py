@@ -52,7 +52,7 @@ class LinkFaults:
         self.node = node
         self.table = LinkTable()
         self.rules: tuple[LinkRule, ...] = ()
-        """The table's rules, and the faults of this node's links that follow from them or from a dead broker."""
+        """The table's rules, and the faults that follow from them or from a dead broker."""
         self._networks = networks
         self._dead_buses: set[str] = set()
         self.shaper = LinkShaper(wall_clock_us, random.random)
@@ -74,7 +74,10 @@ class LinkFaults:
     def apply(self, table: LinkTable) -> None:
         """Replace all faults."""
         self.table = table
-        self.rules = (*table.rules, *carried_faults(self._networks, self.node, table.rules, self._dead_buses))
+        carried = carried_faults(self._networks, self.node, table.rules, self._dead_buses)
+        for other in sorted({rule.node for rule in table.rules} - {self.node}):  # it may carry redirected I/O
+            carried += carried_faults(self._networks, other, table.rules, self._dead_buses)
+        self.rules = (*carried, *table.rules)  # a link's own impairment comes last, and so takes precedence
         self.shaper.set_rules(self.rules)
         before = self._cut
         self._cut = {}

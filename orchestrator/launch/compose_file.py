@@ -19,6 +19,7 @@ from model.errors import Exit, Failure
 from model.formats.addresses import is_loopback
 from model.lab import blob_account
 from model.lab.lab import Lab, LabNode
+from model.links.table import LinkKind
 from model.values import replace
 from orchestrator.driver import compose
 from orchestrator.driver.project_record import definition_of, record_of, switch_of
@@ -151,16 +152,27 @@ def _added_choice(lab: Lab, offset: int) -> str:
     return f"${{HVC_ADDED_VM_PORTS-{added[0] + offset}-{added[-1] + offset}}}"
 
 
-def _broker_machines(lab: Lab) -> list[int]:
-    """Return the number of the machine for each broker of a swarm. A site or rack must not take all that are in use."""
+def _broker_machines(lab: Lab) -> list[str]:
+    """Return the machine of each broker of a swarm: a host's number, "witness" or "array".
+
+    A site or rack must not take all brokers that are in use, and a host's machine must take nothing from other hosts.
+    """
     first = lab.nodes[0]
+    address_buses = lab.definition("").address_buses
 
     def distance(node: LabNode) -> tuple[bool, bool, bool]:
         return node.site != first.site, node.rack != first.rack, node is not first
 
-    machines = cycle((1, 1 + lab.nodes.index(max(lab.nodes, key=distance))))
-    enabled_first = sorted(lab.cluster_networks, key=lambda network: not network.is_enabled)
-    placed = dict(zip(enabled_first, machines, strict=False))
+    hosts = cycle(("1", str(1 + lab.nodes.index(max(lab.nodes, key=distance)))))
+    placed = {}
+    for network in sorted(lab.cluster_networks, key=lambda network: not network.is_enabled):
+        carries_witness = lab.file_witness is not None and LinkKind.WITNESS.value in network.carries
+        if set(network.carries) - {LinkKind.WITNESS.value} or network.bus in address_buses:
+            placed[network] = "array"
+        elif carries_witness:
+            placed[network] = "array" if lab.own_witness is None else "witness"
+        else:
+            placed[network] = next(hosts)
     return [placed[network] for network in lab.cluster_networks]
 
 

@@ -16,7 +16,6 @@ from model.scenario import faults
 from model.scenario.actions import Action, Submit
 from model.scenario.link_changes import cuts_of, selected_links
 from model.status.view import GroupView
-from model.values import replace
 from orchestrator.driver import compose
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
@@ -34,7 +33,6 @@ _SERVICES: Final[dict[str, tuple[str, Action, Action]]] = {
 }
 _PROCESS_IMPACTS: Final = {
     ProcessRole.NODE: FaultImpact.FAILOVER,
-    ProcessRole.BUS: FaultImpact.NONE,
     ProcessRole.WITNESS: FaultImpact.NONE,
 }
 _CUT_IMPACTS: Final = {LinkKind.NETWORK: FaultImpact.LASTING, LinkKind.WITNESS: FaultImpact.NONE}
@@ -56,8 +54,7 @@ def process_faults(cluster: ClusterDefinition, members: Iterable[LabMember]) -> 
     """Yield the processes that are dead or frozen, and the networks from which Docker has disconnected them."""
     for member in members:
         if member.state is not ProcessState.RUNNING and member.is_needed:
-            fault = process_fault(member, "freeze" if member.state is ProcessState.FROZEN else "kill")
-            yield replace(fault, impact=_process_impact(cluster, member))
+            yield process_fault(cluster, member, "freeze" if member.state is ProcessState.FROZEN else "kill")
         for network in member.disconnected:
             text = f"disconnect {member.name} from {network}"
             links = _links_on(cluster, network)
@@ -92,11 +89,11 @@ def _links_on(cluster: ClusterDefinition, docker_network: str) -> tuple[str, ...
     return tuple(f"bus:{bus}" for bus, network in networks.items() if network == docker_network)
 
 
-def process_fault(member: LabMember, verb: str) -> VisibleFault:
+def process_fault(cluster: ClusterDefinition, member: LabMember, verb: str) -> VisibleFault:
     """Return the fault "kill" or "freeze" of a process."""
     name = member.name
     text = f"{verb} {name}"
-    impact = _PROCESS_IMPACTS.get(member.role, FaultImpact.LASTING)
+    impact = _process_impact(cluster, member)
     if member.role is ProcessRole.NODE and verb == "kill":
         return VisibleFault(verb, text, impact, (faults.KillProcess(name),), faults.StartProcess(name))
     if member.role is ProcessRole.NODE:

@@ -115,7 +115,7 @@ class FaultWatcher:
         for member in members:
             if not member.instance:
                 continue
-            fault = process_fault(member, "kill")
+            fault = process_fault(self._recorder.clusters[rec.HOSTS].snapshot.definition, member, "kill")
             if self._instances.get(member.name, member.instance) != member.instance and fault.text not in self._active:
                 self._begin(fault)
             self._instances[member.name] = member.instance

@@ -45,9 +45,10 @@ class SimulatedLinkTable:
         world = self._world
         self.rules = unexpired(self.rules, world.now)
         dead_buses = [bus for bus, is_alive in world.network.buses.items() if not is_alive]
-        rules = list(self.rules)
+        rules: list[LinkRule] = []
         for node in world.hosts:
             rules += carried_faults(world.initial.cluster_networks, node, self.rules, dead_buses)
+        rules += self.rules  # a link's own impairment comes last, and so takes precedence
         cuts: set[Hop] = set()
         for rule in rules:
             if rule.impairment is None:

@@ -100,7 +100,7 @@ def of_resource(view: WindowsView, name: str, kind: str, group: str, policy: Pol
     if definition.resources:
         own = next((resource.properties for resource in definition.resources if resource.name == name), ())
         given = {key.title().replace("_", ""): value for key, value in own}
-        if kind == IP_ADDRESS and "Network" in given:
+        if kind == IP_ADDRESS and given.get("Network"):
             given["Network"] = view.definition.settings.network(given["Network"]).name
         if kind == "Network Name":
             given |= dict.fromkeys(("Name", "DnsName"), given.get("Name", name))

@@ -164,8 +164,8 @@ class Replication:
     def is_unanswered(self, node: NodeId, since: Instant) -> bool:
         """Return True if a follower has sent no reply at all to a request that was first sent before `since`."""
         progress = self.progress.get(node)
-        if progress is None or progress.in_flight is None:
-            return False
+        if progress is None or progress.in_flight is None or progress.match == self.state.log.last_index:
+            return False  # a request without entries is not repeated, so its loss says nothing
         return max(progress.in_flight.first_sent_at, progress.last_reply_at) < since
 
     def quorum_replied_within(self, now: Instant, limit_us: int) -> bool:
