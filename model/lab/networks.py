@@ -129,13 +129,13 @@ def with_address_networks(top: Table, lab: Lab) -> Lab:
         name = resource.bus or default
         if resource.type != IP_ADDRESS or not name:
             return resource
-        if not resource.bus and not client_network(networks).allows_clients:
-            remedy = 'give one the role "cluster-and-client", or name one in the property `network`'
-            table.error("type", "no cluster network allows clients, so this address could not come online", remedy)
         if name.lower() not in buses:
             names = [network.name for network in networks]
             remedy = suggest(name, names) or f"use one of {', '.join(names)}"
             table.error("properties", f"there is no cluster network {name!r}", remedy)
+        elif not next(network for network in networks if network.bus == buses[name.lower()]).allows_clients:
+            text = f"the network {name!r} does not allow clients, so this address could not come online (event 1223)"
+            table.error("properties", text, 'use a network with the role "cluster-and-client"')
         properties = dict(resource.properties) | {"network": buses.get(name.lower(), "")}
         return replace(resource, properties=tuple(sorted(properties.items())))
 

@@ -141,6 +141,13 @@ def core_owner(snapshot: Snapshot, group: str = CORE_GROUP) -> str | None:
         for row in best.nodes
         if row.active
     }
+    if group == CORE_GROUP:
+        # The cluster's address moves to a node that has its network, if one is left.
+        cut_off = _without_client_network(snapshot)
+        connected = {
+            tenure: value for tenure, value in drained.items() if snapshot.node_name(tenure.node) not in cut_off
+        }
+        drained = connected or drained
     owner = snapshot.definition.settings.core_group(group).owner(drained, best.leader)
     return snapshot.node_name(owner) if owner else None
 
@@ -175,14 +182,20 @@ def _available_disks(snapshot: Snapshot) -> list[Row]:
     return [{"Name": definition.disk(lun).name, **common} for lun in definition.available_disks]
 
 
+def _without_client_network(snapshot: Snapshot) -> set[str]:
+    """Return the nodes that have no link to the network of the cluster's address."""
+    bus = snapshot.definition.settings.client_bus
+    return {snapshot.node_name(node) for node, view in snapshot.replies.items() if bus in view.disconnected}
+
+
 def core_resources(snapshot: Snapshot) -> list[Row]:
     """Return the resources of the core group: the cluster's address and name, and the witness if there is one.
 
-    As in Windows Server, the address fails if its network does not allow clients.
+    As in Windows Server, the address fails if its network does not allow clients, or no node is left that has it.
     """
     owner = core_owner(snapshot)
     settings = snapshot.definition.settings
-    allowed = settings.network(settings.client_bus).allows_clients
+    allowed = settings.network(settings.client_bus).allows_clients and owner not in _without_client_network(snapshot)
     found = [
         (CLUSTER_ADDRESS, "IP Address", "Offline" if owner is None else "Online" if allowed else "Failed"),
         (CLUSTER_NAME, "Network Name", "Online" if owner and allowed else "Offline"),

@@ -59,12 +59,12 @@ def process_faults(cluster: ClusterDefinition, members: Iterable[LabMember]) -> 
             text = f"disconnect {member.name} from {network}"
             links = _links_on(cluster, network)
             if member.role is ProcessRole.NODE and links:
-                cut = faults.CutLinks(member.name, links)
-                (rule,) = selected_links(cluster, cut)
+                (rule,) = selected_links(cluster, faults.CutLinks(member.name, links))
+                steps = tuple(cuts_of(cluster, rule))
                 is_lasting = _cut_impact(cluster, rule) is FaultImpact.LASTING
                 # Disconnecting a node from each network in turn isolates it, so none of these counts as harmless.
                 impact = FaultImpact.LASTING if is_lasting else FaultImpact.FAILOVER
-                yield VisibleFault("disconnect", text, impact, (cut,), faults.HealLinks(member.name, links))
+                yield VisibleFault("disconnect", text, impact, steps, faults.HealLinks(member.name, links))
             else:
                 yield VisibleFault("disconnect", text, _process_impact(cluster, member))
 

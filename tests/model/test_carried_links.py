@@ -45,7 +45,7 @@ def test_default_networks_carry_nothing_else() -> None:
     assert lab.roles[0].resources[0].bus == ""
 
 
-@pytest.mark.parametrize(("address", "bus"), [("", "B"), (', network = "office"', "C"), (', network = "A"', "A")])
+@pytest.mark.parametrize(("address", "bus"), [("", "B"), (', network = "office"', "C"), (', network = "C"', "C")])
 def test_ip_address_lies_on_its_network_or_the_first_for_clients(address: str, bus: str) -> None:
     assert parse(address=address).roles[0].resources[0].bus == bus
 
@@ -55,6 +55,11 @@ def test_unknown_names_are_refused_with_a_suggestion() -> None:
         parse('{ name = "LAN", carries = ["network:Producton"] }')
     with pytest.raises(lab_file.LabInvalid, match="Office"):
         parse(address=', network = "Ofice"')
+
+
+def test_ip_address_on_a_network_without_clients_is_refused() -> None:
+    with pytest.raises(lab_file.LabInvalid, match="1223"):
+        parse(address=', network = "SAN"')
 
 
 def test_link_is_cut_only_when_all_its_networks_are_lost() -> None:

@@ -132,3 +132,15 @@ def test_table_of_network_faults(fault: NetworkFault) -> None:
     wait(world, 2 * NOTICED_S)
     assert outcome_of(cluster_view(world)) == HEALTHY
     assert [event for event, _, _ in events(world)] == fault.events + (fault.repair_events or [])
+
+
+@pytest.mark.parametrize("direction", ["both", "in", "out"])
+def test_followers_of_a_large_cluster_keep_a_network_that_only_the_leader_has_lost(direction: Direction) -> None:
+    world, _ = lab(10)
+    head = leader(world).node
+    world.link_table.cut(head, LinkKind.BUS, ["B"], direction)
+    wait(world, NOTICED_S)
+    for _ in range(40):
+        wait(world, 1)
+        states = cluster_view(world).interface_states("B")
+        assert [node for node, state in states.items() if state is not InterfaceState.UP] == [head]

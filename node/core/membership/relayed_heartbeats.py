@@ -11,6 +11,7 @@ from itertools import product
 
 from model.cluster.properties import Distance, Timing
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId
+from node.core.interface.effects import Publish
 from node.core.interface.messages import Heartbeat
 from node.core.interface.outbox import Outbox
 
@@ -26,6 +27,8 @@ MIN_BROADCASTS = 2
 MAX_BROADCAST_GAP = 4
 MAX_UNICASTS = 3
 """The maximum number of peers that get an individual reply per interval."""
+LATE_BEFORE_MEASURING = 3
+"""After this many heartbeats in which a network is late to the leader, a follower broadcasts on that network."""
 
 
 def heartbeats_for(
@@ -72,6 +75,8 @@ class RelayedHeartbeats(Heartbeats):
         self._broadcasts_due = 0  # the number of broadcasts still due because our status changed
         self._misses = False  # the leader hears from a peer that we do not
         self._missing_us: set[NodeId] = set()  # peers found to be missing our heartbeats since we last sent one
+        self._late_counts: dict[str, int] = {}  # for how many heartbeats each network has been late to the leader
+        self._last_measured = NEVER
 
     def audience(self, now: Instant, leader: NodeId) -> NodeId:
         """Return the leader if it is in contact. Followers also take turns to broadcast, as broadcasts can be lost."""
@@ -102,6 +107,20 @@ class RelayedHeartbeats(Heartbeats):
                 self._broadcasts_due = max(1, self._broadcasts_due)
             for node in sorted({beat.leader, *(missing_us if len(missing_us) <= MAX_UNICASTS else ())} - {NO_NODE}):
                 self._publish(beat, node)
+        self._measure_without_leader(now, beat)
+
+    def _measure_without_leader(self, now: Instant, beat: Heartbeat) -> None:
+        """Broadcast on the networks on which the leader is lost, because it cannot say who reaches whom there."""
+        leader = self.peers.get(beat.leader)
+        late = () if leader is None or leader.unreachable else leader.late + leader.ours_late
+        if not late and not self._late_counts:
+            return
+        self._late_counts = {network: self._late_counts.get(network, 0) + 1 for network in late}
+        lost = [network for network, count in self._late_counts.items() if count >= LATE_BEFORE_MEASURING]
+        if lost and now - max(self._last_measured, self._last_broadcast) >= self._pause:
+            self._last_measured = now
+            others = tuple(network for network in self.networks.order.cluster if network not in lost)
+            self._out.add(Publish(beat, NO_NODE, self.networks.unused + others))
 
     def _expects_every_heartbeat(self, peer: Peer) -> bool:
         """Return True for a leader and for this node's followers. Other peers skip heartbeats on purpose."""

@@ -25,7 +25,7 @@ from model.storage.scsi import Transport
 from model.values import replace
 from orchestrator.driver.driver import Address, Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.inventory import NOUNS, Row, state_name
+from orchestrator.observe.inventory import NOUNS, Row, core_resources, state_name
 from orchestrator.observe.snapshot import Snapshot
 from tests.orchestrator.observe.routed_snapshots import HEALTHY, routes, with_routes
 from tests.support.snapshots import answer, snapshot, with_group, with_node
@@ -66,6 +66,16 @@ def test_node_rows_list_transports_and_redirected_paths() -> None:
     paths = PathView(PathName("A"), False, Transport.ISCSI), PathView(PathName("via-2"), True)
     reply = replace(answer(1, routes((2, 3), "A", "B")), paths=paths)
     assert [row["Transport"] for row in rows("node", snapshot(reply))] == [["iSCSI", "via-2"], [], []]
+
+
+@pytest.mark.parametrize(
+    ("cut_off", "owner", "state"),
+    [((), "HyperV-2", "Online"), ((2, 3), "HyperV-1", "Online"), ((1, 2, 3), "HyperV-2", "Failed")],
+)
+def test_cluster_address_moves_to_a_node_that_has_its_network(cut_off: tuple[int, ...], owner: str, state: str) -> None:
+    replies = [replace(answer(node, []), disconnected=("A",) if node in cut_off else ()) for node in (1, 2, 3)]
+    address = core_resources(snapshot(*replies))[0]
+    assert (address["OwnerNode"], address["State"]) == (owner, state)
 
 
 def test_states_use_windows_server_spelling() -> None:

@@ -4,9 +4,12 @@ from __future__ import annotations
 
 import pytest
 
-from model.scenario.faults import CutLinks, DegradeLinks
+from model.cluster.vocabulary import NodeId
+from model.scenario.faults import CutArray, CutBuses, CutLinks, DegradeLinks
 from model.scenario.link_changes import LinkFault, rules_after
-from orchestrator.recording.visible_faults import link_fault
+from orchestrator.driver.driver import LabMember
+from orchestrator.driver.state import ProcessRole, ProcessState
+from orchestrator.recording.visible_faults import link_fault, process_faults
 from orchestrator.verdict.records import FaultImpact
 from sim.faults.labs import Plan
 
@@ -29,3 +32,10 @@ def test_link_fault_has_its_impact_and_a_step_that_gives_the_same_rule(fault: Li
     (step,) = visible.steps
     assert isinstance(step, LinkFault)
     assert (visible.impact, rules_after(CLUSTER, (), step, 0)) == (impact, (rule,))
+
+
+@pytest.mark.parametrize(("network", "step"), [("heartbeat-b", CutBuses), ("storage", CutArray)])
+def test_disconnected_container_gives_a_step_that_the_simulator_can_replay(network: str, step: type) -> None:
+    host = LabMember("HyperV-1", ProcessRole.NODE, ProcessState.RUNNING, NodeId(1), disconnected=(network,))
+    (visible,) = process_faults(CLUSTER, [host])
+    assert [type(found) for found in visible.steps] == [step]
