@@ -145,6 +145,7 @@ class Adapters:
         self.vms = self._vm_host(placement, timing, programs, qemu_files)
         self.arrivals = Arrivals(qemu_files, lambda vm, token, move: self.service.expects_memory(vm, token, move))
         self.vms.unplugged = UnpluggedVms(lambda: self.definition, self.unplugged)
+        self.vms.syncs_time = self._syncs_time
         self.vm_links = VmLinks(self.cuts, lambda: self.definition)
         self.vms.cross_network = self.vm_links.cross
         self.contagion = Contagion(addresses.peers, self.break_vm)
@@ -172,6 +173,9 @@ class Adapters:
             on_damage=self._vm_damaged,
             on_disks=self._vm_disks_changed,
         )
+
+    def _syncs_time(self, vm: str) -> bool:
+        return any(group.name == vm and group.vm.time_sync for group in self.definition.groups)
 
     def _bus(self, name: str, addresses: NodeAddresses, timing: Timing, log: Logger) -> MqttBus:
         # A silent broker is noticed after two keep-alives. Links on its network must fail before arbitration begins.

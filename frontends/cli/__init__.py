@@ -34,11 +34,12 @@ SECTIONS: Final[dict[str, tuple[str, ...]]] = {
     ),
     "Inspect": (
         "cluster.status:status", "cluster.get:get", "cluster.logs:log", "cluster.why:why", "cluster.status:wait",
-        "cluster.connect:connect", "cluster.probe:probe", "lab.validate:test",
+        "cluster.connect:connect", "cluster.execute:exec_", "cluster.probe:probe", "lab.validate:test",
     ),
     "Break and repair": (
         "lab.faults:kill", "lab.faults:start", "lab.faults:freeze", "lab.faults:thaw", "lab.faults:cut",
-        "lab.faults:degrade", "lab.faults:heal", "lab.faults:break_", "lab.faults:wipe", "lab.chaos:chaos",
+        "lab.faults:degrade", "lab.faults:heal", "lab.faults:break_", "lab.faults:guests",
+        "lab.faults:wipe", "lab.chaos:chaos",
     ),
     "Operate": (
         "cluster.groups:move", "cluster.groups:online", "cluster.groups:offline", "cluster.groups:power",

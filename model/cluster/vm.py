@@ -162,7 +162,13 @@ class Vm(Value):
     ] = ""
     guest_service: Annotated[bool, _integration_service("GuestServiceInterface")] = False
     key_value_pairs: Annotated[bool, _integration_service("KeyValuePairExchange")] = True
-    time_sync: Annotated[bool, _integration_service("TimeSynchronization")] = True
+    time_sync: Annotated[
+        bool,
+        Setting(
+            description="Whether the guest of a VM with an image steps its clock after a pause or a restore.",
+            windows_name="IntegrationService.TimeSynchronization",
+        ),
+    ] = True
     vss: Annotated[bool, _integration_service("VSS")] = True
 
     iso_hosts: tuple[NodeId, ...] = ()

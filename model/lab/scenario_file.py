@@ -16,7 +16,8 @@ from model.formats.toml_reader import Key, Report, Schema, Table, TomlSyntaxErro
 from model.operations import NewCluster
 from model.scenario.actions import Submit
 from model.scenario.criteria import CRITERIA_KEYS, Criteria, read_criteria
-from model.scenario.faults import LEADER, OWNER_OF, KillProcess, StartAll
+from model.scenario.fault_fields import LEADER, OWNER_OF
+from model.scenario.faults import KillProcess, StartAll
 from model.scenario.read_steps import LabNames, read_steps
 from model.scenario.scenario import Expectation, ScenarioError, ScenarioStep
 

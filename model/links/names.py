@@ -12,11 +12,11 @@ from model.errors import Exit, Failure, find, not_emulated
 from model.formats.suggestions import suggest
 from model.formats.wording import listed
 
-from .table import WITNESS_END, LinkKind, LinkRule
+from .table import NODE_LINKS, WITNESS_END, LinkKind, LinkRule
 from .units import describe_impairment
 
 _ADAPTER: Final = "adapter"
-_KINDS: Final = {kind.value: kind for kind in LinkKind} | {
+_KINDS: Final = {kind.value: kind for kind in NODE_LINKS} | {
     "buses": LinkKind.BUS,
     _ADAPTER: LinkKind.BUS,
     "routes": LinkKind.ROUTE,
@@ -55,6 +55,8 @@ def all_ends(cluster: ClusterDefinition, node: NodeId, kind: LinkKind) -> tuple[
             return tuple(cluster.vm_links)
         case LinkKind.WITNESS:
             return (WITNESS_END,)
+        case LinkKind.GUESTS:
+            return ()
 
 
 def parse_link(cluster: ClusterDefinition, node: NodeId, text: str) -> LinkRule:
@@ -108,6 +110,16 @@ def link_names(cluster: ClusterDefinition, rule: LinkRule) -> list[str]:
     return [f"{rule.kind.value}:{end}" for end in rule.ends]
 
 
+def separated_guests(rules: Iterable[LinkRule]) -> list[tuple[str, str]]:
+    """Return the pairs of guests between which some rules cut the network."""
+    pairs = []
+    for rule in rules:
+        for end in rule.ends if rule.kind is LinkKind.GUESTS else ():
+            one, _, other = end.partition("|")
+            pairs.append((one, other))
+    return pairs
+
+
 def describe_effect(rule: LinkRule) -> str:
     """Return what a rule does, such as "cut (out)" or "delay 200 ms (each way)"."""
     if rule.impairment is None:
@@ -119,5 +131,8 @@ def describe_links(cluster: ClusterDefinition, rules: Iterable[LinkRule]) -> str
     """Name the links of some rules, such as "HyperV-1 to array and HyperV-2 to bus:A"."""
     links: list[str] = []
     for rule in rules:
-        links += [f"{cluster.node_name(rule.node)} to {name}" for name in link_names(cluster, rule)]
+        if rule.kind is LinkKind.GUESTS:
+            links += [f"{one} to {other}" for one, other in separated_guests([rule])]
+        else:
+            links += [f"{cluster.node_name(rule.node)} to {name}" for name in link_names(cluster, rule)]
     return listed(list(dict.fromkeys(links)))

@@ -8,7 +8,7 @@ from functools import cache
 from itertools import chain
 from typing import Final, Literal, NamedTuple, TypeAlias
 
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 from model.values import Value
 
 from .impairment import Impairment, Traffic, in_force, transit
@@ -22,7 +22,8 @@ class LinkKind(Enum):
     """The kinds of link that connect a node to the rest of the lab.
 
     BUS is the node's cable to a cluster network. ROUTE carries everything between two nodes, on any network. PEERS is
-    the same without the heartbeats, so a cut of it acts as a firewall that blocks only the nodes' calls.
+    the same without the heartbeats, so a cut of it acts as a firewall that blocks only the nodes' calls. GUESTS
+    belongs to no node: each end is a `guest_pair`.
     """
 
     BUS = "bus"
@@ -31,6 +32,7 @@ class LinkKind(Enum):
     ARRAY = "array"
     WITNESS = "witness"
     NETWORK = "network"
+    GUESTS = "guests"
 
     @property
     def ends_at_peer(self) -> bool:
@@ -53,6 +55,19 @@ class Hop(NamedTuple):
         if self.kind.ends_at_peer:
             return Hop(self.kind, NodeId(int(self.end)), str(self.node))
         return Hop(self.kind, self.node, self.end, not self.outward)
+
+
+NODE_LINKS: Final = tuple(kind for kind in LinkKind if kind is not LinkKind.GUESTS)
+
+
+def guest_pair(one: str, other: str) -> str:
+    """Return the end of a GUESTS link. The name of a VM that runs has no bar."""
+    return f"{one}|{other}"
+
+
+def guest_hops(one: str, other: str) -> tuple[Hop, ...]:
+    """Return the hops of which a split between two guests cuts one."""
+    return tuple(Hop(LinkKind.GUESTS, NO_NODE, end) for end in (guest_pair(one, other), guest_pair(other, one)))
 
 
 def way_back(hops: Sequence[Hop]) -> tuple[Hop, ...]:
@@ -105,6 +120,7 @@ class AttackChangeKind(Enum):
     KILL = "kill"
     LINKS = "links"
     HIDE_LUN = "mask_lun"
+    PAUSE_VM = "pause"
     DRAIN = "drain"
     PROPERTY = "property"
 
@@ -113,7 +129,7 @@ class AttackChange(Value):
     """A change that a run has made, or is about to make.
 
     Attributes:
-        target: A process, LUN or property, or the description of a link fault.
+        target: A process, VM, LUN or property, or the description of a link fault.
         guests: The name of the guest cluster, or "" for the host cluster.
         original: A property's earlier value.
         links: The links that a link fault acts on.
@@ -130,7 +146,7 @@ class AttackChange(Value):
     @property
     def is_setting(self) -> bool:
         """True if the change is in the cluster's database."""
-        return self.kind in (AttackChangeKind.DRAIN, AttackChangeKind.PROPERTY)
+        return self.kind in (AttackChangeKind.PAUSE_VM, AttackChangeKind.DRAIN, AttackChangeKind.PROPERTY)
 
     @property
     def outlives_processes(self) -> bool:

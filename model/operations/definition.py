@@ -69,6 +69,8 @@ class Ref(Enum):
     LINK = auto()
     BUS = auto()
     PATH = auto()
+    GUESTS = auto()
+    """A VM, or a word that stands for several."""
 
 
 class Between(Value):

@@ -8,7 +8,8 @@ from typing import Any, Final, TypeAlias
 from model.operations import OPERATIONS, Operation, Ref
 from model.values import Value, replace
 
-from .faults import FAULTS, LEADER, OWNER_OF, ROLE_TARGETS, Fault
+from .fault_fields import LEADER, OWNER_OF, ROLE_TARGETS
+from .faults import FAULTS, Fault
 
 
 class Submit(Value):

@@ -21,6 +21,7 @@ CRITERIA_KEYS: Final[Schema] = {
     "watch": Key(bool, False),
     "workload": Key(str, ""),
     "verify": Key(str, ""),
+    "client": Key(str, ""),
     "containers": Key(bool, False),
     "images": Key(str, (), many=True),
     "omits": Key(str, (), many=True),
@@ -39,6 +40,7 @@ class Criteria(Value, omit_defaults=True):
         watch: Another program, such as the workload, injects the faults.
         workload: A shell command that runs during the faults.
         verify: A shell command that runs at the end.
+        client: The Python file or the command that writes to the application in the guests.
         containers: The run was recorded in containers.
         images: The VMs that had an image when the run was recorded.
         omits: What happened in the recorded run, but has no step.
@@ -52,10 +54,17 @@ class Criteria(Value, omit_defaults=True):
     watch: bool = False
     workload: str = ""
     verify: str = ""
+    client: str = ""
     containers: bool = False
     images: tuple[str, ...] = ()
     omits: tuple[str, ...] = ()
     reproduces: str = ""
+
+    @property
+    def commands(self) -> dict[str, str]:
+        """The user's programs that the run executes, by key."""
+        given = {"workload": self.workload, "verify": self.verify, "client": self.client}
+        return {key: command for key, command in given.items() if command}
 
     @property
     def max_unexplained_s(self) -> float:

@@ -10,7 +10,6 @@ witness". `fault_domains` describes the faults of sites and racks.
 
 from __future__ import annotations
 
-from enum import Enum
 from typing import Annotated, ClassVar, Final, Literal, TypeAlias, get_args
 
 from model.cluster.properties import MAX_CLOCK_DRIFT
@@ -20,56 +19,22 @@ from model.links.table import Direction
 from model.links.units import read_bytes_per_s, read_delay_us, read_fraction, read_period_us
 from model.operations.definition import ActionValue, Between, Cli, NodeName, Ref, Spec, VmName, usage
 
+from .fault_fields import (
+    EffectField,
+    LinksField,
+    NodeOrDomainField,
+    PathField,
+    ProcessField,
+    ProcessOrDomainField,
+    StepTarget,
+    WayField,
+)
+
 WITNESS_LINK: Final = "witness"
 ARRAY_LINKS: Final = "array"
 
-LEADER: Final = "leader"
-A_FOLLOWER: Final = "a follower"
-HOLDER: Final = "holder of the witness"
-OWNER_OF: Final = "owner of "
-"""This prefix is followed by the name of a VM."""
-ROLE_TARGETS: Final = (LEADER, A_FOLLOWER, HOLDER)
-OTHER_SIDE: Final = "the other side"
-"""In an expectation, this refers to the nodes that were not in the `side` of the latest partition."""
-
 DIRECTIONS: Final[tuple[Direction, ...]] = get_args(Direction)
 StartOption: TypeAlias = Literal["normal", "rejoin-empty", "force-quorum", "prevent-quorum", "ignore-persistent-state"]
-
-_Way: TypeAlias = Annotated[Direction, Cli("--way"), "`out` drops what a node sends, and `in` drops what it receives."]
-_Process: TypeAlias = Annotated[
-    str, Ref.PROCESS, "A node's name or id, san, witness, switch, or a broker such as bus-A (case-insensitive)."
-]
-_ProcessOrDomain: TypeAlias = Annotated[
-    str,
-    Ref.PROCESS_OR_DOMAIN,
-    "A node's name or id, san, witness, switch, a broker such as bus-A, site:NAME or rack:NAME (case-insensitive).",
-]
-_NodeOrDomain: TypeAlias = Annotated[
-    str, Ref.NODE_OR_DOMAIN, "A node's name or id, site:NAME or rack:NAME (case-insensitive)."
-]
-_Links: TypeAlias = Annotated[
-    tuple[str, ...],
-    Ref.LINK,
-    Cli(metavar="[LINK...]"),
-    "A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; "
-    "a site's site:NAME.",
-]
-_Path: TypeAlias = Annotated[str, Ref.PATH, "One path to the array. Default: all paths."]
-_Effect: TypeAlias = Annotated[
-    int, Between(1, 1000), "Act just before this message, write or timer, counted from now. A running lab acts at once."
-]
-
-
-class StepTarget(Enum):
-    """What a step accepts as a fault's `target`. Each value is the text for the reference."""
-
-    NODE = "A node, by name or role."
-    NAMED_NODE = "A node, by name."  # a dead or frozen node has no role
-    NODE_OR_ALL = "A node, by name or role. Default: all nodes."
-    DOMAIN = "A site or rack."
-    VM = "A VM."
-    RESOURCE = "A resource of a role."
-    BUS = "A cluster network, by letter or name."
 
 
 FAULTS: Final[dict[str, type[Fault]]] = {}
@@ -149,7 +114,7 @@ class KillProcess(TargetedFault):
         REFUSED: It is already dead.
     """
 
-    target: _ProcessOrDomain
+    target: ProcessOrDomainField
 
     NAME = "kill"
     SPEC = Spec(
@@ -178,7 +143,7 @@ class StartProcess(TargetedFault):
         PORT_BUSY: Another program has taken its port.
     """
 
-    target: _ProcessOrDomain
+    target: ProcessOrDomainField
     mode: Annotated[
         StartOption,
         "How a node starts. `rejoin-empty` sets its saved state aside, `force-quorum` forms the cluster from its "
@@ -241,8 +206,8 @@ class FreezeProcess(TargetedFault):
         REFUSED: The process is dead or already frozen.
     """
 
-    target: _Process
-    at_effect: Annotated[_Effect, Between(0, 1000)] = 0
+    target: ProcessField
+    at_effect: Annotated[EffectField, Between(0, 1000)] = 0
 
     NAME = "freeze"
     SPEC = Spec("process", "freeze", {"target": "HyperV-3"}, step_only=("at_effect",))
@@ -256,7 +221,7 @@ class ThawProcess(TargetedFault):
         REFUSED: The process is not frozen.
     """
 
-    target: _Process
+    target: ProcessField
 
     NAME = "thaw"
     TARGET = StepTarget.NAMED_NODE
@@ -266,7 +231,7 @@ class ThawProcess(TargetedFault):
 class CrashNode(TargetedFault):
     """Kill a node's process in the middle of its work."""
 
-    at_effect: _Effect
+    at_effect: EffectField
 
     NAME = "crash"
 
@@ -427,6 +392,96 @@ class SlowTurnOff(TargetedFault):
     SIMULATED_ONLY = "a real node turns its VMs off immediately"
 
 
+# Sets of VMs
+
+
+class GuestFault(Fault):
+    """A fault of several VMs at once, which tests the cluster that their guests form."""
+
+    vms: Annotated[
+        tuple[str, ...],
+        Ref.GUESTS,
+        Cli(metavar="VM..."),
+        "A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one. "
+        "`minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.",
+    ]
+
+    IN_CAMPAIGNS = False
+
+    def _check_combination(self) -> None:
+        if not self.vms:
+            raise usage("no VM was named", "add VMs, or one of all, leader and minority")
+
+
+class PauseGuests(GuestFault):
+    """Pause VMs, as a hypervisor does during a backup or a slow migration.
+
+    Frames for a paused guest are dropped. With time synchronization, its clock jumps when it resumes.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM, or the leader is unknown.
+        REFUSED: A VM is not running, or the cluster has no quorum.
+    """
+
+    NAME = "pause-guests"
+    SPEC = Spec("group", "guests pause", {"vms": ["D1"]}, usage=("hvc guests pause db1", "hvc guests pause all"))
+
+
+class ResumeGuests(GuestFault):
+    """Resume those of the VMs that are paused.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM, or the leader is unknown.
+        REFUSED: The cluster has no quorum.
+    """
+
+    NAME = "resume-guests"
+    SPEC = Spec("group", "guests resume", {"vms": ["D1"]}, usage=("hvc guests resume all",))
+
+
+class SplitGuests(GuestFault):
+    """Partition the network between guests: the VMs no longer reach the other VMs that have an image.
+
+    Clients and the array reach both sides. With `all`, every guest is alone. The split follows the VMs to other hosts,
+    and ends when all links, or the links `guests`, are healed.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM, or the leader is unknown.
+        REFUSED: A VM has no image, there is no other guest, or the lab does not allow faults.
+    """
+
+    NAME = "split-guests"
+    SPEC = Spec("group", "guests split", {"vms": ["db1"]}, usage=("hvc guests split db1 db2", "hvc heal all guests"))
+
+
+class CutGuestPower(GuestFault):
+    """Cut the power of VMs at the same moment, and start them again.
+
+    What a guest has not written to its disk is lost. The hosts do not count this as a failure of the VMs.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM, or the leader is unknown.
+        REFUSED: A VM is not running, the cluster has no quorum, or the lab does not allow faults.
+    """
+
+    NAME = "power-cut"
+    SPEC = Spec("group", "guests power-cut", {"vms": ["D1"]}, usage=("hvc guests power-cut all",))
+
+
+class KillApplications(GuestFault):
+    """Kill every process of the application in VMs (SIGKILL). It starts again after a second.
+
+    The guest keeps its page cache. This needs an image from `hvc vhd build`, without --system.
+
+    Raises:
+        NOT_FOUND: The lab has no such VM, or the leader is unknown.
+        REFUSED: A VM is not running, or has no such image.
+    """
+
+    NAME = "kill-app"
+    SPEC = Spec("group", "guests kill-app", {"vms": ["db1"]}, usage=("hvc guests kill-app db1",))
+
+
 # Links
 
 
@@ -447,9 +502,9 @@ class CutLinks(TargetedFault):
         USAGE: A link is invalid, none was given for a node, or a `direction` was given for a site or rack.
     """
 
-    target: _NodeOrDomain
-    links: _Links = ()
-    direction: _Way = "both"
+    target: NodeOrDomainField
+    links: LinksField = ()
+    direction: WayField = "both"
 
     NAME = "cut"
     TARGET = StepTarget.DOMAIN
@@ -486,9 +541,9 @@ class DegradeLinks(TargetedFault):
         USAGE: A link or an amount is missing or invalid.
     """
 
-    target: Annotated[_NodeOrDomain, Cli(metavar="NODE")] = ""
-    links: _Links = ()
-    direction: Annotated[_Way, "`out` affects what a node sends, and `in` what it receives."] = "both"
+    target: Annotated[NodeOrDomainField, Cli(metavar="NODE")] = ""
+    links: LinksField = ()
+    direction: Annotated[WayField, "`out` affects what a node sends, and `in` what it receives."] = "both"
     delay: Annotated[str, Cli("--delay", "TIME"), "The added latency, such as 200ms."] = ""
     jitter: Annotated[str, Cli("--jitter", "TIME"), "The most by which the delay varies up or down."] = ""
     loss: Annotated[str, Cli("--loss", "PERCENT"), "The share of messages that is lost, such as 5%."] = ""
@@ -535,9 +590,9 @@ class DegradeLinks(TargetedFault):
 class HealLinks(TargetedFault):
     """Restore links that were cut or degraded.
 
-    If no link is given, all links of the node, site or rack are restored. Healing all nodes also undoes what a killed
-    `hvc chaos` or `hvc run --running` has left. It starts or thaws no other process. If there is nothing to restore,
-    the message begins with "nothing changed".
+    If no link is given, all links of the node, site or rack are restored. Healing all nodes also ends a split between
+    guests, which is the link `guests`, and undoes what a killed `hvc chaos` or `hvc run --running` has left. It starts
+    or thaws no other process. If there is nothing to restore, the message begins with "nothing changed".
 
     Raises:
         NOT_FOUND: The lab has no such node, site, rack, bus, path or network.
@@ -546,8 +601,8 @@ class HealLinks(TargetedFault):
         USAGE: A link is invalid.
     """
 
-    target: Annotated[_NodeOrDomain, Cli(metavar="[NODE]")] = ""
-    links: _Links = ()
+    target: Annotated[NodeOrDomainField, Cli(metavar="[NODE]")] = ""
+    links: LinksField = ()
 
     NAME = "heal"
     TARGET = StepTarget.NODE_OR_ALL
@@ -562,7 +617,7 @@ class HealLinks(TargetedFault):
 class CutBuses(TargetedFault):
     """Cut a node from the cluster networks."""
 
-    direction: _Way = "both"
+    direction: WayField = "both"
     link: Annotated[str, Ref.BUS, "One cluster network, by letter or name. Default: all."] = ""
 
     NAME = "cut-buses"
@@ -571,7 +626,7 @@ class CutBuses(TargetedFault):
 class CutRoutes(TargetedFault):
     """Cut all traffic between a node and other nodes, on every network."""
 
-    direction: _Way = "both"
+    direction: WayField = "both"
     side: Annotated[tuple[str, ...], Ref.NODE, "The other nodes, by name or role. Default: all."] = ()
 
     NAME = "cut-routes"
@@ -580,7 +635,7 @@ class CutRoutes(TargetedFault):
 class CutPeers(TargetedFault):
     """Block a node's calls to other nodes, as a firewall would. Its heartbeats still pass."""
 
-    direction: _Way = "both"
+    direction: WayField = "both"
     side: Annotated[tuple[str, ...], Ref.NODE, "The other nodes, by name or role. Default: all."] = ()
 
     NAME = "cut-peers"
@@ -589,8 +644,8 @@ class CutPeers(TargetedFault):
 class CutArray(TargetedFault):
     """Cut a node from the array."""
 
-    direction: _Way = "both"
-    link: _Path = ""
+    direction: WayField = "both"
+    link: PathField = ""
 
     NAME = "cut-array"
 
@@ -598,7 +653,7 @@ class CutArray(TargetedFault):
 class CutWitness(TargetedFault):
     """Cut a node from a file share or cloud witness."""
 
-    direction: _Way = "both"
+    direction: WayField = "both"
 
     NAME = "cut-witness"
 
@@ -615,7 +670,7 @@ class HoldPath(TargetedFault, kw_only=True):
     """Deliver a node's commands to the array late, in their order."""
 
     direction: Annotated[Direction, "`both` also delays new logins."] = "both"
-    link: _Path = ""
+    link: PathField = ""
     delay_s: Annotated[float, Between(0.001, 600), "The delay in seconds."]
 
     NAME = "hold-path"
@@ -662,7 +717,7 @@ class KillArray(Fault):
 class CrashArray(Fault):
     """Kill the array in the middle of its work, possibly during a write."""
 
-    at_effect: _Effect
+    at_effect: EffectField
 
     NAME = "san-crash"
 

@@ -12,8 +12,8 @@ from model.errors import Failure
 from model.values import replace
 
 from .actions import Action, ActionKind, Submit
+from .fault_fields import OWNER_OF, StepTarget
 from .faults import (
-    OWNER_OF,
     CrashApp,
     CutArray,
     CutBuses,
@@ -26,7 +26,6 @@ from .faults import (
     HealLinks,
     KillProcess,
     PartitionNodes,
-    StepTarget,
     ThawProcess,
     side_of,
     target_of,

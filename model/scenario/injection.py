@@ -12,7 +12,8 @@ from model.status.view import VolumeView
 from model.values import replace
 
 from .actions import Action, describe_action
-from .faults import A_FOLLOWER, HOLDER, LEADER, OTHER_SIDE, OWNER_OF, Fault, RepairAll
+from .fault_fields import A_FOLLOWER, HOLDER, LEADER, OTHER_SIDE, OWNER_OF
+from .faults import Fault, RepairAll
 from .scenario import Expectation
 
 RETRIED_CODES: Final = frozenset({"no-path", "busy"})

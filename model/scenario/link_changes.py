@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
+from itertools import combinations, product
 from typing import Final, TypeAlias
 
 from model.cluster.definition import ClusterDefinition
-from model.cluster.vocabulary import NodeId
+from model.cluster.vocabulary import NO_NODE, NodeId
 from model.links.impairment import Impairment
-from model.links.names import node_named, parse_link, require_link
-from model.links.table import Hop, LinkKind, LinkRule, unexpired
+from model.links.names import node_named, parse_link, require_link, separated_guests
+from model.links.table import NODE_LINKS, Hop, LinkKind, LinkRule, guest_pair, unexpired
 from model.values import replace
 
 from .fault_domains import expand, heals_of, is_domain
@@ -25,10 +26,13 @@ from .faults import (
     HealLinks,
     LinkCut,
     PartitionNodes,
+    SplitGuests,
 )
+from .guest_aims import ALL
 
-LinkFault: TypeAlias = LinkCut | CutLinks | DegradeLinks | HealLinks | PartitionNodes
-_ALL_LINKS: Final = tuple(kind.value for kind in LinkKind)
+LinkFault: TypeAlias = LinkCut | CutLinks | DegradeLinks | HealLinks | PartitionNodes | SplitGuests
+_ALL_LINKS: Final = tuple(kind.value for kind in NODE_LINKS)
+HEAL_GUESTS: Final = HealLinks(links=(LinkKind.GUESTS.value,))
 
 
 def rules_after(
@@ -41,6 +45,8 @@ def rules_after(
     rules = unexpired(rules, now)
     selected = selected_links(cluster, fault)
     if isinstance(fault, HealLinks):
+        if not fault.target and (not fault.links or LinkKind.GUESTS.value in fault.links):
+            selected += [rule for rule in rules if rule.kind is LinkKind.GUESTS]
         return without_links(rules, selected)
     cuts = [rule for rule in rules if rule.impairment is None]
     impaired = [rule for rule in rules if rule.impairment is not None]
@@ -86,6 +92,8 @@ def _without(rule: LinkRule, hops: set[Hop]) -> LinkRule:
 
 def selected_links(cluster: ClusterDefinition, fault: LinkFault) -> list[LinkRule]:
     """Return the links that a fault acts on, as cuts. Raises Failure for an unknown name."""
+    if isinstance(fault, SplitGuests):
+        return [_split(cluster, fault.vms)]
     if isinstance(fault, LinkCut):
         fault = _as_cut_links(fault)
     found: list[LinkRule] = []
@@ -97,10 +105,19 @@ def selected_links(cluster: ClusterDefinition, fault: LinkFault) -> list[LinkRul
     for node in [node_named(cluster, fault.target)] if fault.target else [node.id for node in cluster.nodes]:
         ends: dict[LinkKind, tuple[str, ...]] = {}
         for text in fault.links or _ALL_LINKS:
+            if text == LinkKind.GUESTS.value and isinstance(fault, HealLinks) and not fault.target:
+                continue  # `rules_after` heals these, whichever VMs they name
             link = parse_link(cluster, node, text)
             ends[link.kind] = tuple(dict.fromkeys((*ends.get(link.kind, ()), *link.ends)))
         found += [LinkRule(node, kind, names, direction) for kind, names in ends.items()]
     return found
+
+
+def _split(cluster: ClusterDefinition, side: Sequence[str]) -> LinkRule:
+    """Return the cut between some guests and all others. If there are no others, it is between each two of them."""
+    others = sorted(cluster.real_vms.difference(side))
+    pairs = product(side, others) if others else combinations(side, 2)
+    return LinkRule(NO_NODE, LinkKind.GUESTS, tuple(guest_pair(one, other) for one, other in pairs))
 
 
 def require_links(cluster: ClusterDefinition, fault: CutLinks | DegradeLinks) -> None:
@@ -136,7 +153,7 @@ def _as_cut_links(fault: LinkCut) -> CutLinks:
             return CutLinks(fault.target, (f"network:{fault.link}",))
 
 
-def cuts_of(cluster: ClusterDefinition, rule: LinkRule) -> list[LinkCut]:
+def cuts_of(cluster: ClusterDefinition, rule: LinkRule) -> list[LinkCut | SplitGuests]:
     """Return the steps that cut a rule's links."""
     node = cluster.node_name(rule.node)
     match rule.kind:
@@ -151,3 +168,8 @@ def cuts_of(cluster: ClusterDefinition, rule: LinkRule) -> list[LinkCut]:
             return [CutWitness(node, rule.direction)]
         case LinkKind.NETWORK:
             return [CutNetwork(node, end) for end in rule.ends]
+        case LinkKind.GUESTS:
+            pairs = separated_guests([rule])
+            side = tuple(dict.fromkeys(one for one, _ in pairs))
+            is_each_alone = any(other in side for _, other in pairs)
+            return [SplitGuests((ALL,) if is_each_alone else side)]

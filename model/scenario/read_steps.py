@@ -25,21 +25,9 @@ from model.values import replace
 
 from .actions import KINDS, Action, ActionKind, Submit, is_role, name_of
 from .fault_domains import SITE, DomainFault, domains, is_domain
-from .faults import (
-    A_FOLLOWER,
-    FILE_WITNESS_FAULTS,
-    HOLDER,
-    OTHER_SIDE,
-    OWNER_OF,
-    ROLE_TARGETS,
-    CutLinks,
-    DegradeLinks,
-    Fault,
-    HealLinks,
-    HideLun,
-    PartitionNodes,
-    StepTarget,
-)
+from .fault_fields import A_FOLLOWER, HOLDER, OTHER_SIDE, OWNER_OF, ROLE_TARGETS, StepTarget
+from .faults import FILE_WITNESS_FAULTS, CutLinks, DegradeLinks, Fault, HealLinks, HideLun, PartitionNodes
+from .guest_aims import AIMS
 from .guest_cluster import GUEST_ACTIONS, names_guest
 from .link_changes import require_links, selected_links
 from .scenario import ANY_REPLY, MIGRATIONS, NO_WITNESS, OK, Expectation, ScenarioStep
@@ -386,6 +374,11 @@ def _read_field(step: Table, kind: type[Fault], field: Field, names: LabNames) -
     if field.name == "side" and (field.required or "side" in step):
         return _read_side(step, names, len(names.nodes) - (kind is PartitionNodes))
     cluster = names.definition
+    if field.ref is op.Ref.GUESTS:
+        vms = step.get(field.name, choices=(*names.vms, *AIMS), required=True)
+        if step.values.get(field.name) == []:
+            step.error(field.name, "no VM was named", f"add VMs, or one of {', '.join(AIMS)}")
+        return vms
     if field.ref is op.Ref.BUS:
         return _read_bus(step, field.name, cluster)
     links = {op.Ref.NETWORK: cluster.vm_links, op.Ref.PATH: cluster.paths}

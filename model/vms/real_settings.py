@@ -27,6 +27,7 @@ ISO_REMEDY: Final = (
 _PORT: Final = re.compile(r"[1-9][0-9]{0,4}")
 _APPLIED: Final = {
     "": ("Generation",),
+    "IntegrationService": ("TimeSynchronization",),
     "Firmware": ("BootOrder",),
     "Bios": ("StartupOrder",),
     "NetworkAdapter": ("IsLegacy", "MacAddress"),
@@ -35,7 +36,7 @@ _APPLIED: Final = {
 _CONTROLLER: Final = ("ControllerType", "ControllerNumber", "ControllerLocation")
 _RECORDS: Final = {
     "": ("Notes", "Version", "Path", "SnapshotFileLocation", "SmartPagingFilePath", "ScsiControllerCount"),
-    "IntegrationService": ("KeyValuePairExchange", "TimeSynchronization", "VSS"),  # they can only be turned off
+    "IntegrationService": ("KeyValuePairExchange", "VSS"),  # they can only be turned off
     "HardDrive": _CONTROLLER,
     "DvdDrive": _CONTROLLER,
     "NetworkAdapter": ("Name",),

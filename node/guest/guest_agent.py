@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 import socket
+import time
 from typing import Final
 
 from model.cluster.vocabulary import GuestHeartbeat
@@ -42,6 +43,11 @@ class GuestAgent:
             self._missed += 1
         with contextlib.suppress(OSError):  # the buffer is full of pings if no agent reads them
             self._port.send(_PING)
+
+    def set_time(self) -> None:
+        """Tell an agent that is known to run to set the guest's clock to the host's."""
+        with contextlib.suppress(OSError):
+            self._port.send(b'{"execute": "guest-set-time", "arguments": {"time": %d}}\n' % time.time_ns())
 
     def disconnected(self) -> None:
         """Expect no replies until the agent has replied again."""

@@ -83,6 +83,8 @@ class VmHost:
         self.cross_network: Callable[[str, int, bool], Awaitable[bool]] | None = None
         """Delays the requests of a VM's clients, as `node.net.link_faults.VmLinks.cross` does."""
         self.on_disks = on_disks
+        self.syncs_time: Callable[[str], bool] = lambda _vm: True
+        """Tells whether a VM has Time Synchronization, which is on by default."""
         self.unplugged: Container[str] = frozenset()
         """VMs that clients cannot reach because their network is disconnected."""
 

@@ -73,6 +73,7 @@ class MachineHost(Protocol):
     on_disks: Callable[[str, FencingToken, DiskNews], None]
     submit: SubmitCommand
     unplugged: Container[str]
+    syncs_time: Callable[[str], bool]
 
     def report_online(self, group: str, fencing_token: FencingToken, address: str) -> None:
         """Report that the VM is serving at `address`."""

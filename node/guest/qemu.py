@@ -35,6 +35,7 @@ from runtime.process.ethernet import EthernetSocket
 
 from . import firmware, guest_data
 from .guest_agent import MAX_MISSED, GuestAgent
+from .guest_commands import PORT_NAME, AgentError, CommandStatus, GuestCommands
 from .qemu_drives import PluggedDrive, QemuDrives, QemuError
 
 QMP_TIMEOUT_S: Final = 30.0
@@ -45,6 +46,8 @@ CONSOLE_BATCH_S: Final = 0.01
 """A serial port delivers single bytes. Reading them in batches keeps a talkative guest from occupying the node."""
 
 _FROZEN: Final = "frozen"
+_HEARTBEAT: Final = "agent"
+_COMMANDS: Final = "commands"
 _ADAPTERS: Final = {VIRTIO: "virtio-net-pci", E1000: "e1000"}
 
 
@@ -70,6 +73,7 @@ class QemuProgram:
         ethernet: The cable of the guest's network adapter.
         migrating: True from the start of an outgoing live migration until it is abandoned.
         has_shut_down: True once the guest itself has switched the machine off.
+        syncs_time: Tells whether the VM has the integration service Time Synchronization now.
         boot: Tells whether the firmware has found nothing to boot.
     """
 
@@ -86,6 +90,8 @@ class QemuProgram:
         self._qmp = QMPClient(vm)
         self._process: subprocess.Popen[bytes] | None = None
         self._agent: GuestAgent | None = None
+        self._commands: GuestCommands | None = None
+        self.syncs_time: Callable[[], bool] = lambda: False
         self._log: ConsoleLog | None = None
         self._holds: set[str] = set()
         self._holds_changed = asyncio.Event()
@@ -178,6 +184,7 @@ class QemuProgram:
                 helpers = [
                     tasks.create_task(self._control(monitor, started)),
                     tasks.create_task(self._check_health()),
+                    tasks.create_task(self._serve_commands()),
                 ]
                 status = await Child(process).wait()
                 output = os.pread(errors.fileno(), 400, max(0, os.fstat(errors.fileno()).st_size - 400))
@@ -202,6 +209,38 @@ class QemuProgram:
             return await self._qmp.execute(command, arguments)
         except QMPError as error:
             raise QemuError(f"QEMU did not execute {command}: {error}") from None
+
+    async def run_in_guest(self, command: Sequence[str], given: bytes) -> CommandStatus:
+        """Run a command in the guest, and return how it has ended. Raises AgentError."""
+        if self._holds:
+            raise AgentError("it is paused")
+        if self._commands is None or _COMMANDS not in await self._open_ports():
+            raise AgentError("its guest has not started the agent that `hvc vhd build` adds")
+        return await self._commands.run(command, given)
+
+    async def _open_ports(self) -> set[str]:
+        """Return the serial ports that a program in the guest has opened. A paused or restored guest keeps them."""
+        try:
+            return {port["label"] for port in await self.execute("query-chardev") if port["frontend-open"]}
+        except QemuError:
+            return set()
+
+    async def _serve_commands(self) -> None:
+        assert self._commands is not None, "set when QEMU starts"
+        await self._commands.serve()
+
+    async def _sync_time(self) -> None:
+        """Step the clock of a guest that has resumed, as Hyper-V's integration service does (Linux's hv_util.c)."""
+        assert self._commands is not None, "set when QEMU starts"
+        assert self._agent is not None, "set when QEMU starts"
+        if not self.syncs_time():
+            return
+        ports = await self._open_ports()
+        if _COMMANDS in ports:
+            with contextlib.suppress(AgentError):  # it was paused or stopped again
+                await self._commands.step_clock()
+        elif _HEARTBEAT in ports:
+            self._agent.set_time()
 
     async def change_drives(self, change: Awaitable[None]) -> None:
         """Await a method of `drives`. If it fails, the VM crashes, and so gets the right disks when it restarts."""
@@ -271,8 +310,9 @@ class QemuProgram:
         """Start the process and return it with its QMP socket. `files` closes this end of its sockets and pipes."""
         monitor, their_monitor = map(files.enter_context, socket.socketpair())
         agent, their_agent = map(files.enter_context, socket.socketpair())
-        with their_monitor, their_agent:
-            inherited = their_monitor.fileno(), their_agent.fileno()
+        commands, their_commands = map(files.enter_context, socket.socketpair())
+        with their_monitor, their_agent, their_commands:
+            inherited = their_monitor.fileno(), their_agent.fileno(), their_commands.fileno()
             process = subprocess.Popen(
                 parent.tied([*self._command(*inherited), *arguments]),
                 stdin=subprocess.PIPE,
@@ -283,10 +323,12 @@ class QemuProgram:
             )
         assert process.stdin is not None, "opened with PIPE"
         os.set_blocking(files.enter_context(process.stdin).fileno(), False)
-        self._process, self._agent = process, GuestAgent(agent)
+        self._process = process
+        self._agent = GuestAgent(agent)
+        self._commands = GuestCommands(commands)
         return process, monitor
 
-    def _command(self, monitor: int, agent: int) -> list[str]:
+    def _command(self, monitor: int, agent: int, commands: int) -> list[str]:
         adapter = f"{_ADAPTERS[self.machine.setup.adapter_model]},netdev=net,romfile="  # no ROM for a network boot
         return [
             *qemu.machine(qemu.read_accelerator(self._files.accelerator)),
@@ -297,8 +339,10 @@ class QemuProgram:
             *(firmware.BIOS_ARGUMENTS if self._has_bios else ()),
             *("-chardev", "stdio,id=console,signal=off", "-serial", "chardev:console"),
             *("-chardev", f"socket,id=monitor,fd={monitor}", "-mon", "chardev=monitor,mode=control"),
-            *("-chardev", f"socket,id=agent,fd={agent}", "-device", "virtio-serial-pci"),
-            *("-device", "virtserialport,chardev=agent,id=agent,name=org.qemu.guest_agent.0"),
+            *("-chardev", f"socket,id={_HEARTBEAT},fd={agent}", "-device", "virtio-serial-pci"),
+            *("-device", f"virtserialport,chardev={_HEARTBEAT},id={_HEARTBEAT},name=org.qemu.guest_agent.0"),
+            *("-chardev", f"socket,id={_COMMANDS},fd={commands}"),
+            *("-device", f"virtserialport,chardev={_COMMANDS},id={_COMMANDS},name={PORT_NAME}"),
             *("-device", "virtio-rng-pci"),
             *self.ethernet.netdev("net"),
             *("-device", f"{adapter},mac={bytes.fromhex(self.machine.mac).hex(':')}"),
@@ -332,14 +376,18 @@ class QemuProgram:
 
     async def _watch_events(self, tasks: asyncio.TaskGroup) -> None:
         assert self._agent is not None, "set when QEMU starts"
+        assert self._commands is not None, "set when QEMU starts"
         async for first in self._qmp.events:
             for event in (first, *self._qmp.events.clear()):  # the listener would otherwise keep every event
                 match cast("object", dict(event)):
                     case {"event": "RESET"}:
                         self.boot = firmware.BootWatch()
                         self._agent.disconnected()
-                    case {"event": "VSERPORT_CHANGE", "data": {"open": False}}:
+                        self._commands.interrupt("its guest has restarted")
+                    case {"event": "VSERPORT_CHANGE", "data": {"open": False, "id": port}} if port == _HEARTBEAT:
                         self._agent.disconnected()
+                    case {"event": "RESUME"}:
+                        tasks.create_task(self._sync_time())
                     case {"event": "SHUTDOWN", "data": {"reason": "guest-shutdown"}}:
                         self.has_shut_down = True
                         self._stop(GUEST_SHUTDOWN, "the guest operating system shut down")

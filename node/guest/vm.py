@@ -105,6 +105,7 @@ class VirtualMachine:
             arrival.qemu.report_end_to(self._qemu_ended)
         if qemu is not None:
             qemu.log_console(guest.fencing_token)
+            qemu.syncs_time = partial(host.syncs_time, group)
         elif program is not None:
             kind = MigratableProgram if program.driver == "node" else Program
             self._program = kind(program, group, guest.fencing_token, self._program_ready, self._program_ended)
@@ -131,6 +132,8 @@ class VirtualMachine:
             self._set_frozen(isinstance(event, PauseGuest | SaveGuest))
         elif isinstance(event, Suspend):
             self._suspended = event.suspended
+            if self.qemu is not None:
+                self.qemu.ethernet.drops = event.suspended
             self._set_frozen(self._guest.paused)
         if isinstance(event, Continue) and self.departure is not None:
             self._host.spawn(self.departure.recall(), f"{self._group}: end of a migration")

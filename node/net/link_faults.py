@@ -20,7 +20,7 @@ from model.cluster.networks import DEFAULT_NETWORKS, ClusterNetwork
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.links.carried import carried_faults, disconnected_buses
 from model.links.impairment import Traffic
-from model.links.table import Hop, LinkKind, LinkRule, LinkShaper, LinkTable
+from model.links.table import Hop, LinkKind, LinkRule, LinkShaper, LinkTable, guest_hops
 from model.vms.guest_network import portal_path
 from runtime.process.link_store import wall_clock_us
 
@@ -219,6 +219,10 @@ class VmLinks:
         """Wait while a client's request or its response crosses the link. Return False if it is lost."""
         hop = self.impaired_hop(vm, outward=outward)
         return hop is None or await cross(self._faults.shaper, (hop,), size)
+
+    def are_separated(self, one: str, other: str) -> bool:
+        """Return True if the network between the guests of two VMs is split."""
+        return bool(self._faults.cut_hops) and self._faults.cuts_any(guest_hops(one, other))
 
     def send_frames(
         self, vm: str, frames: Sequence[bytes], deliver: _Deliver, *, outward: bool, source_node: int = 0

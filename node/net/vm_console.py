@@ -1,4 +1,4 @@
-"""The VmConsole gRPC service, with the serial consoles and the power buttons of real VMs."""
+"""The VmConsole gRPC service, with the serial consoles, the guest agents and the power buttons of real VMs."""
 
 from __future__ import annotations
 
@@ -13,10 +13,12 @@ import grpc.aio
 from hvcluster.v1 import console_pb2, console_pb2_grpc
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import FencingToken
+from node.guest.guest_commands import AgentError
 from node.guest.qemu import QemuProgram
 from runtime.process import console_log
 
 SERVICE: Final = console_pb2.DESCRIPTOR.services_by_name["VmConsole"].full_name
+CHUNK_BYTES: Final = 1 << 20
 
 
 class VmConsole(console_pb2_grpc.VmConsoleServicer):
@@ -65,3 +67,22 @@ class VmConsole(console_pb2_grpc.VmConsoleServicer):
         """Shut down a guest, if it runs here. A pressed power button cannot be taken back, even if the caller left."""
         await asyncio.shield(self._stop_guest(request.vm, FencingToken(request.fencing_token)))
         return console_pb2.GuestShutdownReply()
+
+    async def Execute(
+        self,
+        request: console_pb2.GuestCommand,
+        context: grpc.aio.ServicerContext[console_pb2.GuestCommand, console_pb2.GuestCommandOutput],
+    ) -> AsyncIterator[console_pb2.GuestCommandOutput]:
+        """Run a command in the guest of one instance of a VM."""
+        qemu = self._find_qemu(request.vm, FencingToken(request.fencing_token))
+        if qemu is None:
+            await context.abort(grpc.StatusCode.NOT_FOUND, "the VM does not run here with this fencing token")
+        try:
+            ended = await qemu.run_in_guest(request.command, request.input)
+        except AgentError as error:
+            await context.abort(grpc.StatusCode.FAILED_PRECONDITION, str(error))
+        for start in range(0, max(len(ended.out_data), len(ended.err_data)), CHUNK_BYTES):
+            part = slice(start, start + CHUNK_BYTES)
+            yield console_pb2.GuestCommandOutput(output=ended.out_data[part], errors=ended.err_data[part])
+        status = 128 + ended.signal if ended.signal else ended.exitcode
+        yield console_pb2.GuestCommandOutput(status=status % 256, truncated=ended.out_truncated or ended.err_truncated)

@@ -83,7 +83,7 @@ class VmNetwork(network_pb2_grpc.VmNetworkServicer):
 
     async def _deliver(self, vm: str, requests: AsyncIterator[network_pb2.Frames], adapter: EthernetSocket) -> None:
         async for request in requests:
-            if vm not in self._unplugged:
+            if vm not in self._unplugged and not self._links.are_separated(request.source_vm, vm):
                 self._links.send_frames(
                     vm, request.frames, adapter.send, outward=False, source_node=request.source_node
                 )

@@ -16,12 +16,15 @@ from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.formats.wording import format_seconds
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import DegradeLinks
+from model.scenario.faults import DegradeLinks, GuestFault, PauseGuests, ResumeGuests
+from model.scenario.guest_aims import LEADER, MINORITY
 from model.scenario.scenario import OK
 from model.status import health
+from model.values import replace
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.links import bypass_warnings
 from orchestrator.operate.requests import OutgoingRequest
+from orchestrator.recording.application import ApplicationClient
 from orchestrator.recording.recorder import RunRecorder
 from orchestrator.recording.schedule import FaultSchedule
 from orchestrator.scenario.cluster import ClusterUnderTest
@@ -30,6 +33,7 @@ from orchestrator.verdict.failovers import FailoverEnding
 from orchestrator.verdict.records import ClientKind, RecoveryEnded
 
 from .attacks import Attack, AttackRound, aimed_at_vms
+from .guest_attacks import DEFAULT_HOLD_S, LEAD_IN_S
 
 POLL_S: Final = 0.25
 REPORT_EVERY_S: Final = 10.0
@@ -37,7 +41,10 @@ REPORT_EVERY_S: Final = 10.0
 
 @dataclass(slots=True)
 class _ActiveAttack:
+    """`action` is that of the attack, with the names of its VMs. A replay looks for the leader again."""
+
     attack: Attack
+    action: Action
     fault: int
     no_effect: str = ""
 
@@ -46,7 +53,8 @@ class Attacker:
     """Attacks one lab. `clusters` has the host cluster first.
 
     `recovery_s` limits the wait for health after a repair. Setting `stop` shortens the current round, but never skips
-    its repair. `is_unrecovered` is set if the lab has missed that limit.
+    its repair. `is_unrecovered` is set if the lab has missed that limit. `hold_s` is how long a fault lasts; None lets
+    that depend on its kind. The `application` is read after each round, and the run ends at its first problem.
     """
 
     def __init__(
@@ -58,7 +66,12 @@ class Attacker:
         stop: asyncio.Event,
         *,
         recovery_s: float,
+        hold_s: float | None = None,
+        application: ApplicationClient | None = None,
     ) -> None:
+        self._hold_s = hold_s
+        self._application = application
+        self._has_harmed_application = False
         self.is_unrecovered = False
         self._clusters = clusters
         self._attacks = attacks
@@ -76,15 +89,29 @@ class Attacker:
         for attack_round in rounds:
             is_late = bool(self._timeline.faults) and time.monotonic() >= until_s
             if not is_late:
-                await self._pause(self._detection_s)
+                await self._lead_in()
             if is_late or self._stop.is_set():
                 break
             try:
                 await self._play(attack_round)
             except Failure as error:
                 self._recorder.error(error.text)
-            if self._timeline.errors or self.is_unrecovered or self._has_missed_failover:
+            has_failed = self.is_unrecovered or self._has_missed_failover or self._has_harmed_application
+            if self._timeline.errors or has_failed:
                 break
+
+    async def _lead_in(self) -> None:
+        if self._application is None:
+            await self._pause(self._detection_s)
+        else:
+            self._application.resume()
+            await self._pause(max(self._detection_s, LEAD_IN_S))
+
+    def _length_s(self, attack: Attack, attack_round: AttackRound) -> float:
+        is_on_guests = isinstance(attack.action, GuestFault)
+        if attack.repair is None:
+            return 0.0 if is_on_guests and self._application is not None else self._detection_s
+        return self._hold_s or (DEFAULT_HOLD_S if is_on_guests else attack_round.pause * self._detection_s)
 
     async def _play(self, attack_round: AttackRound) -> None:
         attacks = attack_round.attacks
@@ -95,40 +122,62 @@ class Attacker:
         active: list[_ActiveAttack] = []
         try:
             for attack in attacks:
-                active.append(self._begin(attack, survivable=survivable))  # first, because it may fail halfway
+                active.append(await self._begin(attack, survivable=survivable))  # first, because it may fail halfway
                 await self._inject(active[-1])
-                await self._pause((attack_round.pause if attack.repair else 1.0) * self._detection_s)
+                await self._pause(self._length_s(attack, attack_round))
                 if self._stop.is_set():
                     break
             if not attack_round.brief:
                 self._has_missed_failover = not await self._recorder.until_failed_over(self._stop)
                 self._schedule_failovers()
         except Failure as error:
+            if not active:
+                raise
             self._recorder.error(f"{active[-1].attack} could not be injected: {error.text}")
         finally:
             for injected in reversed(active):
                 await self._repair(injected)
+        if self._application is not None:
+            began_s = time.monotonic()
+            self._has_harmed_application = not await self._application.check()
+            self._schedule.wait(time.monotonic() - began_s)
+            if self._has_harmed_application:
+                self._recorder.say("  the application has a problem, so no further fault follows")
+                return
         await self._recover()
         if not self.is_unrecovered:
             downtime_s = self._timeline.downtime_s(self._timeline.faults[active[0].fault])
             gap = f"the longest gap was {format_seconds(downtime_s)}" if downtime_s else "no client saw a gap"
             self._recorder.say(f"  healthy; {gap}")
 
-    def _begin(self, attack: Attack, *, survivable: bool) -> _ActiveAttack:
+    async def _begin(self, attack: Attack, *, survivable: bool) -> _ActiveAttack:
+        action = attack.action
+        hits_leader = False
+        if isinstance(action, GuestFault):
+            action = await self._clusters[0].injector.with_vm_names(action)
+            hits_leader = attack.repair is not None and await self._separates_leader(action.vms)
+            if attack.target in (LEADER, MINORITY):
+                attack = replace(attack, detail=", ".join(action.vms))
         self._recorder.say(str(attack))
         group = self._recorder.group(attack.target) if attack.kind in ("crash-vm", "move") else None
         # Other VMs may depend on a guest node or on a real VM, but not on a built-in one.
         client = group.client if group is not None and group.service.kind is ClientKind.WRITER else ""
         fault = self._recorder.begin_fault(
-            attack.kind, str(attack), attack.impact, client=client, survivable=survivable
+            attack.kind, str(attack), attack.impact, client=client, survivable=survivable, hits_leader=hits_leader
         )
-        return _ActiveAttack(attack, fault)
+        return _ActiveAttack(attack, action, fault)
 
-    async def _perform(self, cluster: int, action: Action) -> str:
-        """Perform and record a step. Return why it did not take effect, or "". Raises Failure."""
+    async def _separates_leader(self, vms: Sequence[str]) -> bool:
+        application = self._application
+        if application is None or set(vms).issuperset(application.members):
+            return False
+        return await application.leader() in vms
+
+    async def _perform(self, cluster: int, action: Action, step: Action) -> str:
+        """Perform an action, and record it as `step`. Return why it did not take effect, or "". Raises Failure."""
         injector = self._clusters[cluster].injector
         before = injector.fault_state()
-        self._schedule.action(action)
+        self._schedule.action(step)
         await injector.inject(action)
         if isinstance(action, Submit):
             reply = injector.last_reply()
@@ -137,7 +186,7 @@ class Attacker:
 
     async def _inject(self, active: _ActiveAttack) -> None:
         attack = active.attack
-        active.no_effect = await self._perform(attack.cluster, attack.action)
+        active.no_effect = await self._perform(attack.cluster, active.action, attack.action)
         if isinstance(attack.action, DegradeLinks):
             for warning in bypass_warnings(self._clusters[attack.cluster].driver, attack.action):
                 self._recorder.note(warning)
@@ -152,8 +201,10 @@ class Attacker:
         if attack.repair is None:
             return
         self._recorder.say(f"  repairing {attack.target}")
+        # A VM that an operator has paused stays paused.
+        repair = ResumeGuests(active.action.vms) if isinstance(active.action, PauseGuests) else attack.repair
         try:
-            await self._perform(attack.cluster, attack.repair)
+            await self._perform(attack.cluster, repair, attack.repair)
         except Failure as error:
             self._recorder.error(f"{attack} could not be repaired: {error.text}")
         else:

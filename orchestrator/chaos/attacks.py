@@ -42,6 +42,10 @@ KINDS: Final = {
     "crash-vm": "crash a VM",
     "drain": "drain a node, and resume it with failback",
     "move": "move a VM or role, by live migration if possible",
+    faults.CutGuestPower.NAME: "cut the power of guests at once",
+    faults.SplitGuests.NAME: "separate guests from the others, but not from clients",
+    faults.PauseGuests.NAME: "pause guests",
+    faults.KillApplications.NAME: "kill the application in guests",
 }
 """What each kind of attack does."""
 NO_MAJORITY: Final = "it leaves no majority of the votes"
@@ -243,6 +247,7 @@ def draw_rounds(attacks: Sequence[Attack], seed: int, overlap: int = 1) -> Itera
     kinds = sorted({attack.kind for attack in attacks})
     # An operation or a crash needs a working cluster, so only faults with a repair follow another attack.
     lasting = [attack for attack in attacks if isinstance(attack.repair, faults.Fault) and attack.cluster == 0]
+    lasting = [attack for attack in lasting if not isinstance(attack.action, faults.PauseGuests)]
     for cycle in itertools.count():
         order = rng.sample(kinds, len(kinds))
         if cycle == 0:  # only a thawed host tests fencing, and `opening_round` has a kill

@@ -40,6 +40,7 @@ _TONES: Final = {
 _COLOURS: Final = (
     "#e8590c", "#1c9be0", "#9c36b5", "#74b816", "#f2b705", "#0ca678", "#a1785c",
     "#c2255c", "#862e2e", "#5f3dc4", "#f06595", "#4263eb", "#22b8cf", "#8a8f00",
+    "#f76707", "#1971c2", "#ae3ec9", "#fab005",
 )  # fmt: skip
 _OTHER_COLOUR: Final = "#868e96"
 
@@ -62,6 +63,16 @@ class LatencyChart:
         return sum(gap.seconds for gap in self.stats.all_gaps)
 
 
+@dataclass(slots=True)
+class WriteRow:
+    """The application's writes through one endpoint. Each set has the x of the occupied pixels."""
+
+    endpoint: str
+    kept: set[int] = field(default_factory=set)
+    lost: set[int] = field(default_factory=set)
+    unknown: set[int] = field(default_factory=set)
+
+
 def render(verdict: RunVerdict, history: Iterable[HistoryRecord]) -> str:
     """Return the page: the verdict, the charts with the worst first, the downtime per kind of fault, and the faults."""
     timeline = verdict.timeline
@@ -75,10 +86,11 @@ def render(verdict: RunVerdict, history: Iterable[HistoryRecord]) -> str:
     environment.filters["colour"] = lambda kind: colours.get(kind, _OTHER_COLOUR)
     return environment.get_template("chaos.html").render(
         verdict=verdict,
-        context=context_lines(verdict),
+        context=context_lines(verdict, consoles=False),
         timeline=timeline,
         charts=sorted(charts, key=lambda chart: -chart.downtime_s),
         open_charts=OPEN_CHARTS,
+        write_rows=_write_rows(timeline),
         kinds=timeline.downtime_by_kind(),
         descriptions=KINDS,
         ticks=range(0, int(timeline.seconds) + 1, tick_s),
@@ -115,3 +127,16 @@ def _charts(timeline: RunTimeline, history: Iterable[HistoryRecord]) -> list[Lat
         elif record.outcome is not RequestOutcome.ABANDONED:
             chart.failures.add(dot)
     return list(charts.values())
+
+
+def _write_rows(timeline: RunTimeline) -> list[WriteRow]:
+    application = timeline.application
+    if application is None:
+        return []
+    rows = {endpoint: WriteRow(endpoint) for endpoint in application.began.endpoints}
+    lost = application.lost
+    for write in application.writes.values():
+        row = rows[write.endpoint]
+        marks = row.unknown if write.error else row.lost if write.value in lost else row.kept
+        marks.add(_x(timeline, write.at_s))
+    return list(rows.values())

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import asyncio
 import itertools
+import math
 import time
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Final
@@ -14,15 +15,19 @@ from model import operations as op
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import NodeState
 from model.errors import Exit, Failure
+from model.formats.counts import count
 from model.formats.wording import listed
 from model.operations.cluster import require_cluster
 from model.scenario.actions import Submit
 from model.scenario.criteria import Criteria
+from model.scenario.faults import KillApplications
 from model.scenario.scenario import ScenarioStep
 from model.status import health
 from model.values import replace
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.snapshot import Snapshot
+from orchestrator.operate.guest_faults import floating_holder, without_application
+from orchestrator.recording.application import ApplicationClient
 from orchestrator.recording.judged_run import JudgedRun, judged_run
 from orchestrator.recording.recorder import RecorderOptions, RunRecorder
 from orchestrator.recording.schedule import FaultSchedule
@@ -35,7 +40,8 @@ from orchestrator.verdict.writes import NO_LOSS
 
 from . import thresholds
 from .attacker import Attacker
-from .attacks import draw_rounds, opening_round, possible_attacks, select
+from .attacks import Attack, AttackRound, draw_rounds, opening_round, possible_attacks, select
+from .guest_attacks import DEFAULT_HOLD_S, GUEST_KINDS, covering_rounds, estimate_s, guest_attacks
 
 MAX_SECONDS: Final = 2 * 3600.0
 """Bounds the history's file, which grows by up to 100 MB an hour."""
@@ -45,9 +51,12 @@ POLL_S: Final = 0.05
 
 @dataclass(frozen=True, slots=True)
 class ChaosOptions:
-    """The options of `hvc chaos`, whose help describes them. Times are real seconds."""
+    """The options of `hvc chaos`, whose help describes them. Times are real seconds.
 
-    seconds: float
+    If `seconds` is None, faults of guests are injected until a covering set is finished, and others for USUAL_SECONDS.
+    """
+
+    seconds: float | None
     seed: int
     criteria: Criteria
     kinds: tuple[str, ...] = ()
@@ -58,6 +67,7 @@ class ChaosOptions:
     history: Path | None = None
     lab_variables: Mapping[str, str] = field(default_factory=dict)
     """The environment variables with which `hvc` selects this lab in the user's commands."""
+    hold_s: float | None = None
     must_be_stopped: bool = False
     """The caller of a watch sets `stop` after its last fault, so a watch that ends sooner cannot pass."""
 
@@ -102,7 +112,7 @@ class ChaosRun:
             criteria,
             history=options.history,
             interval_s=options.interval_s,
-            planned_s=0.0 if criteria.watch else options.seconds,
+            planned_s=0.0 if criteria.watch else options.seconds or USUAL_SECONDS,
         )
         return RunRecorder([cluster.observer for cluster in clusters], recorder_options, self._progress)
 
@@ -110,22 +120,43 @@ class ChaosRun:
         options = self._options
         start = await until_healthy(clusters)
         require_cluster(start[0].definition)
-        possible = possible_attacks(start)
-        attacks = select(possible, kinds=options.kinds, targets=options.targets, risky=options.risky)
-        matching = select(possible, kinds=options.kinds, targets=options.targets, risky=True)
-        rounds = draw_rounds(attacks, options.seed, options.overlap)
-        require_failover = not options.targets and any(attack.kind == "kill" for attack in matching)
-        if require_failover:
-            rounds = itertools.chain([opening_round(matching, start[0])], rounds)
+        kinds = options.kinds or (GUEST_KINDS if options.criteria.client else ())
+        if options.criteria.client and not start[0].definition.real_vms:
+            remedy = "give a VM an `image`, or use --workload and --verify"
+            raise Failure(
+                Exit.USAGE, "--client tests the application in VMs with an image, but the lab has none", remedy
+            )
+        require_failover = not options.targets and (not kinds or "kill" in map(str.lower, kinds))
         recorder = self._recorder(clusters, replace(options.criteria, require_failover=require_failover))
         schedule = FaultSchedule(self._driver.definition.properties.time_scale)
         healthy_s = await healthy_limit_s(clusters)
+        if not options.criteria.client:  # a wrong option must fail before the run begins
+            self._select(await all_attacks(clusters, start), risky=options.risky)
         async with judged_run(recorder, healthy_s, watch_faults=False, variables=options.lab_variables) as run:
+            clusters[0].injector.application = run.application
+            possible = await all_attacks(clusters, start, run.application)
+            attacks = self._select(possible, risky=options.risky)
+            matching = self._select(possible, risky=True)
+            opening = [opening_round(matching, start[0])] if require_failover else []
+            covering = self._covering_set(attacks, recorder)
+            rounds, seconds = self._plan(attacks, covering)
             self.began.set()
             _schedule_start(start, recorder, schedule)
-            attacker = Attacker(clusters, attacks, recorder, schedule, self.stop, recovery_s=run.recovery_s)
+            attacker = Attacker(
+                clusters,
+                attacks,
+                recorder,
+                schedule,
+                self.stop,
+                recovery_s=run.recovery_s,
+                hold_s=options.hold_s,
+                application=run.application,
+            )
             async with thresholds.suspended(list(zip(clusters, start, strict=True)), recorder, schedule):
-                await attacker.run(rounds, recorder.timeline.begin_s + options.seconds)
+                await attacker.run(itertools.chain(opening, rounds), recorder.timeline.begin_s + seconds)
+            played = max(0, len(recorder.timeline.faults) - len(opening))
+            if played < len(covering):
+                recorder.note(f"only {played} of the {len(covering)} faults of the covering set were injected")
             tried = {fault.began.kind for fault in recorder.timeline.faults.values() if not fault.no_effect}
             if untried := {attack.kind for attack in possible} - tried:
                 recorder.note(f"kinds of fault that were not tried: {', '.join(sorted(untried))}")
@@ -133,6 +164,32 @@ class ChaosRun:
                 recorder.note(f"not drawn, as beyond this design (see --risky): {listed(left_out)}")
             verdict = await run.conclude(interrupted=self.stop.is_set(), has_waited=attacker.is_unrecovered)
         return _result(run, verdict, start, schedule)
+
+    def _select(self, possible: Sequence[Attack], *, risky: bool) -> list[Attack]:
+        options = self._options
+        if options.criteria.client and not options.kinds:
+            possible = [attack for attack in possible if attack.kind in GUEST_KINDS]
+        return select(possible, kinds=options.kinds, targets=options.targets, risky=risky)
+
+    def _covering_set(self, attacks: Sequence[Attack], recorder: RunRecorder) -> list[AttackRound]:
+        """Return and announce the rounds that a run against guests must play. A run against hosts has none."""
+        options = self._options
+        if not options.criteria.client and any(attack.kind not in GUEST_KINDS for attack in attacks):
+            return []
+        covering = covering_rounds(attacks, options.seed)
+        minutes = math.ceil(estimate_s(covering, options.hold_s or DEFAULT_HOLD_S) / 60)
+        recorder.say(f"a covering set has {count(len(covering), 'fault')}, and takes about {minutes} min")
+        if not options.kinds and all(attack.kind != KillApplications.NAME for attack in attacks):
+            recorder.note("the application was never killed, which needs images from `hvc vhd build` without --system")
+        return covering
+
+    def _plan(self, attacks: Sequence[Attack], covering: Sequence[AttackRound]) -> tuple[Iterable[AttackRound], float]:
+        """Return the rounds, and the time after which none begins."""
+        options = self._options
+        if covering and options.seconds is None:
+            return covering, math.inf
+        drawn = draw_rounds(attacks, options.seed, options.overlap)
+        return itertools.chain(covering, drawn), options.seconds or USUAL_SECONDS
 
     async def _watch(self, clusters: Sequence[ClusterUnderTest]) -> ChaosResult:
         options = self._options
@@ -144,19 +201,36 @@ class ChaosRun:
         recorder = self._recorder(clusters, options.criteria)
         async with judged_run(recorder, healthy_s, watch_faults=True, variables=options.lab_variables) as run:
             self.began.set()
-            until_s = time.monotonic() + options.seconds
+            seconds = options.seconds or USUAL_SECONDS
+            until_s = time.monotonic() + seconds
             while not self.stop.is_set() and time.monotonic() < until_s:
                 if run.workload is not None and run.workload.has_exited:
                     break
                 await asyncio.sleep(POLL_S)
             if options.must_be_stopped and not self.stop.is_set():
-                recorder.error(f"the watch was not stopped within {options.seconds:g} s, so it needs a longer timeout")
+                recorder.error(f"the watch was not stopped within {seconds:g} s, so it needs a longer timeout")
             verdict = await run.conclude()
         schedule = run.watcher.schedule
         known = {group.name for snapshot in start for group in snapshot.groups}
         if served := tuple(stats.vm for stats in verdict.timeline.expected_clients() if stats.vm in known):
             schedule.expect(run.recovery_s, served=served)
         return _result(run, verdict, start, schedule)
+
+
+async def all_attacks(
+    clusters: Sequence[ClusterUnderTest], start: Sequence[Snapshot], application: ApplicationClient | None = None
+) -> list[Attack]:
+    """Return every attack on a healthy lab: those on its hosts, and those on the guests that have an image."""
+    observer = clusters[0].observer
+    if application is None:
+        running = (group.name for group in start[0].groups if group.desired_online and not group.paused)
+        members: Sequence[str] = [vm for vm in running if vm in start[0].definition.real_vms]
+        knows_leader = bool(members) and bool(await floating_holder(observer))
+    else:
+        members = application.members
+        knows_leader = bool(await application.leader())
+    can_kill = not await without_application(observer, members)
+    return [*possible_attacks(start), *guest_attacks(members, knows_leader=knows_leader, can_kill=can_kill)]
 
 
 def _is_settled(snapshot: Snapshot) -> bool:

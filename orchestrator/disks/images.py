@@ -6,8 +6,9 @@ import asyncio
 import contextlib
 import shlex
 import time
+from collections.abc import Sequence
 from pathlib import Path
-from typing import Final, cast
+from typing import Final, NamedTuple, cast
 
 from model import operations as op
 from model.cluster.definition import Role
@@ -44,6 +45,13 @@ OPENED_S: Final = 10.0
 POLL_S: Final = 0.05
 
 
+class _Target(NamedTuple):
+    """A VM's first disk or, with `dvd_path`, the disk in its DVD drive."""
+
+    vm: str
+    dvd_path: str = ""
+
+
 async def install(observer: Observer, lab: Lab, progress: Progress = no_progress, formed_s: float = FORMED_S) -> None:
     """Write the images of a starting lab's real VMs, and request that the VMs start. Raises Failure.
 
@@ -54,6 +62,8 @@ async def install(observer: Observer, lab: Lab, progress: Progress = no_progress
     if not files:
         return
     snapshot = await observer.until(lambda now: now.is_settled or now.is_wiped, "the cluster to form", formed_s)
+    targets: dict[Path, list[_Target]] = {}
+    starting = []
     for group in snapshot.definition.groups:
         row = snapshot.group(group.name)
         if group.name not in files or group.id != INITIAL_ID or row is None or missing_files(group):
@@ -68,9 +78,14 @@ async def install(observer: Observer, lab: Lab, progress: Progress = no_progress
             if file is not None and not await _is_written(observer, disk):
                 if row.desired_online:
                     await send(observer, op.Offline(group.name))
-                await _write(observer, group.name, file, progress, disk.path if disk.definition.drive == DVD else "")
+                dvd_path = disk.path if disk.definition.drive == DVD else ""
+                targets.setdefault(file, []).append(_Target(group.name, dvd_path))
         if group.policy.priority is not Priority.NO_AUTO_START:
-            await perform(observer, op.Online(group.name), wait_s=0)
+            starting.append(group.name)
+    for file, disks in targets.items():
+        await _write(observer, file, disks, progress)
+    for vm in starting:  # last, because a booting guest would take the processors from the copying
+        await perform(observer, op.Online(vm), wait_s=0)
 
 
 async def add_vm(
@@ -105,7 +120,7 @@ async def add_vm(
     try:
         if iso is not None:
             await _insert(observer, find_vm(observer, name), iso, progress)
-        await _write(observer, name, file, progress)
+        await _write(observer, file, [_Target(name)], progress)
     except BaseException:
         with contextlib.suppress(Failure):
             await perform(observer, op.RemoveVm(name))
@@ -128,7 +143,7 @@ async def _insert(observer: Observer, vm: Role, iso: Path, progress: Progress) -
         await perform(observer, op.SetVm(vm.name, {DVD_PATH: path}))
     else:
         await perform(observer, op.AddDevice(vm.name, "DvdDrive", {"Path": path}))
-    await _write(observer, vm.name, iso, progress, path)
+    await _write(observer, iso, [_Target(vm.name, path)], progress)
 
 
 async def _opened_ports(observer: Observer, vm: str, count: int) -> dict[str, str]:
@@ -148,6 +163,10 @@ async def _is_written(observer: Observer, disk: VmDisk) -> bool:
         return tree is not None and tree.restored and vhd.read_footer(await read_footer(path, tree)) is not None
 
 
-async def _write(observer: Observer, vm: str, file: Path, progress: Progress, dvd_path: str = "") -> None:
-    progress(f"copying {file.name} to the {'DVD' if dvd_path else 'disk'} of {vm}")
-    await imports.load(observer, dvd_path or vm, file)
+async def _write(observer: Observer, file: Path, targets: Sequence[_Target], progress: Progress) -> None:
+    """Convert an image once, and write it to each target."""
+    progress(f"converting {file.name}")
+    async with imports.converted(file) as image:
+        for target in targets:
+            progress(f"copying {file.name} to the {'DVD' if target.dvd_path else 'disk'} of {target.vm}")
+            await imports.load_converted(observer, target.dvd_path or target.vm, file, image)

@@ -74,6 +74,13 @@ async def load(observer: Observer, target: str, file: Path, report: Percent = no
         return await overwrite(observer, held.disks[0], held.hold, image, report)
 
 
+async def load_converted(observer: Observer, target: str, file: Path, image: OpenVhd) -> int:
+    """Do as `load` does, with the result of `converted`, which several disks can share."""
+    async with holding(observer, await choose_disks(observer, target), "import") as held:
+        fit(held.disks[0], image, file)
+        return await overwrite(observer, held.disks[0], held.hold, image, no_percent)
+
+
 @contextlib.asynccontextmanager
 async def converted(file: Path) -> AsyncIterator[OpenVhd]:
     """Open a disk image as `opened` does. A conversion can take minutes, so it runs in a thread."""

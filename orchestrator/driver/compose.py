@@ -114,7 +114,7 @@ def networks_of(definition: ClusterDefinition, links: LinkRule) -> tuple[str, ..
             return ("clients",)
         case LinkKind.ARRAY | LinkKind.WITNESS:
             return ("storage",)
-        case LinkKind.ROUTE | LinkKind.PEERS:
+        case LinkKind.ROUTE | LinkKind.PEERS | LinkKind.GUESTS:
             return ()  # Docker cannot separate two containers on one network
 
 

@@ -8,7 +8,7 @@ from typing import Final
 
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
-from model.links.table import AttackRecord, LinkRule, LinkTable, unexpired
+from model.links.table import AttackRecord, LinkKind, LinkRule, LinkTable, unexpired
 from model.values import replace
 from runtime.process.link_store import wall_clock_us
 
@@ -126,6 +126,8 @@ async def _publish(driver: Driver, nodes: Mapping[NodeId, Address], changed: set
         return
     affected = {rule.node for rule in changed}
     for rule in changed:
+        if rule.kind is LinkKind.GUESTS:  # whichever node runs a guest applies it
+            affected.update(nodes)
         if rule.impairment is not None:  # a peer applies it to what it sends
             affected.update(hop.node for hop in rule.hops())
     for node in await running_nodes(driver):

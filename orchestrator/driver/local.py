@@ -128,8 +128,10 @@ class Local:
         san = runtime.of_role(ProcessRole.SAN)
         recorded = added_ports.load(self.directory.added_ports)
         floating = dict(recorded.floating)
+        contested = dict(recorded.contested)
         if floating and not await self._switch_runs():
             floating = dict.fromkeys(floating)
+            contested = {}
         added = (VmPort(*port) for port in recorded.ports)
         every = (*runtime.ports, *runtime.services, *added)
         found = {
@@ -145,6 +147,7 @@ class Local:
             services={group.name: found[group.name] for group in groups if group.resources},
             ports=floating_ports(floating, found) | guest_ports(self.definition, found),
             floating=floating,
+            contested=contested,
             front_ends=front_ends.pids(self.directory),
             probes=stored.probes(self.directory, self.definition),
         )

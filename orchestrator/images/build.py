@@ -9,10 +9,12 @@ lies before the root partition so that the latter can grow.
 
 from __future__ import annotations
 
+import contextlib
+import hashlib
 import os
 import shutil
 import struct
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from pathlib import Path
 from typing import Final
 
@@ -53,7 +55,9 @@ _NO_CHS: Final = b"\xfe\xff\xff"
 
 
 def build(source: str, file: Path, given: Application, size: int | None, progress: Callable[[str], None]) -> int:
-    """Build the new image `file`, whose extension selects the format, and return the size of its disk in bytes.
+    """Build the image `file`, whose extension selects the format, and return the size of its disk in bytes.
+
+    The unchanged output of an earlier build is replaced, but only once the new one is complete.
 
     Args:
         source: A Dockerfile or its folder, a container image, or a root file system as a folder or tar file.
@@ -62,13 +66,14 @@ def build(source: str, file: Path, given: Application, size: int | None, progres
         progress: Receives a message before each slow step.
 
     Raises:
-        Failure: A program is missing or has failed, `file` exists, or the files do not fit.
+        Failure: A program is missing or has failed, `file` is some other file, or the files do not fit.
     """
     options = output_options(file)
     require_installed()
-    with vhd_file.new(file, private=False), debian.scratch() as work:
+    with _replacing(file) as unfinished, debian.scratch() as work:
         root, application = resolve(source, given, work, progress)
         boot_files = debian.boot_files(progress)
+        agent_files = debian.agent_files(progress)
         progress(f"writing {file}")
         disk = work / "disk"
         start = ROOT_START + MODULES_BYTES if application.is_system else ROOT_START
@@ -76,10 +81,33 @@ def build(source: str, file: Path, given: Application, size: int | None, progres
         capabilities.copy(root, disk, start, progress)
         if application.is_system:
             _make_ext4(("fakeroot",), debian.modules_folder(boot_files), disk, range(ROOT_START, start))
-        _write_boot(disk, boot_files, _initrd(boot_files, application, work), work)
+        _write_boot(disk, boot_files, _initrd(boot_files, agent_files, application, work), work)
         _write_partitions(disk, boot_files, start, SYSTEM_LABEL if application.is_system else APPLICATION_LABEL)
-        run(f"write {file}", "qemu-img", "convert", "-f", "raw", *options, disk, file.absolute())
+        run(f"write {file}", "qemu-img", "convert", "-f", "raw", *options, disk, unfinished.absolute())
     return size
+
+
+@contextlib.contextmanager
+def _replacing(file: Path) -> Iterator[Path]:
+    """Yield a new file that takes the place of `file` if the block succeeds. Raises Failure."""
+    # The image's label would not do: an exported disk, or an image that has run elsewhere, has it too, and holds data.
+    if os.path.lexists(file) and not _receipt(file).exists():
+        text = f"{file} already exists, and is not the unchanged output of an earlier build"
+        raise Failure(Exit.REFUSED, text, "choose another name, or delete it")
+    unfinished = file.with_name(f".{file.name}.{os.getpid()}.partial")
+    with vhd_file.new(unfinished, private=False):
+        yield unfinished
+        unfinished.replace(file)
+    receipt = _receipt(file)
+    receipt.parent.mkdir(exist_ok=True)
+    receipt.touch()
+
+
+def _receipt(file: Path) -> Path:
+    """Return the empty file in the cache that says that a build has written `file` as it is now."""
+    status = file.lstat()
+    identity = (str(file.absolute()), status.st_size, status.st_mtime_ns)
+    return debian.cache() / "built" / hashlib.sha256(repr(identity).encode()).hexdigest()
 
 
 def _write_root(disk: Path, root: Path, start: int, size: int | None, work: Path) -> int:
@@ -115,12 +143,13 @@ def _make_ext4(fakeroot: Sequence[str], tree: Path, disk: Path, place: range) ->
     run("create the file system", *fakeroot, *make, disk, f"{len(place) >> 10}k")
 
 
-def _initrd(boot_files: Path, application: Application, work: Path) -> Path:
+def _initrd(boot_files: Path, agent_files: Path, application: Application, work: Path) -> Path:
     tree = work / "initrd-files"
     shutil.copytree(Path(__file__).with_name("initrd"), tree / "etc", copy_function=shutil.copyfile)
     for folder in ("bin", "lib", "dev", "proc", "sys", "root"):
         (tree / folder).mkdir()
     shutil.copy(boot_files / "busybox", tree / "bin")
+    shutil.copytree(agent_files, tree / "agent")
     (tree / "etc/system.sh").chmod(0o755)
     (tree / "init").symlink_to("etc/system.sh" if application.is_system else "bin/busybox")
     modules = debian.modules_in(boot_files)

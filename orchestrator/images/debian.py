@@ -16,6 +16,7 @@ from .programs import run
 SUITE: Final = "bookworm"
 VIRTIO_MODULES: Final = ("virtio_pci", "virtio_blk", "virtio_net", "virtio_console", "button", "evdev", "qemu_fw_cfg")
 IDE_MODULES: Final = ("ata_piix", "sd_mod")
+_LOADER: Final = "lib/x86_64-linux-gnu/ld-linux-x86-64.so.2"
 _DEPENDS: Final = re.compile(rb"\0depends=([\w,-]*)\0")
 
 
@@ -60,10 +61,33 @@ def boot_files(progress: Callable[[str], None]) -> Path:
     return kept
 
 
+def agent_files(progress: Callable[[str], None]) -> Path:
+    """Return a folder with QEMU's guest agent, its libraries and their loader, downloaded once. Raises Failure."""
+    kept = cache() / f"agent-{SUITE}"
+    if kept.is_dir():
+        return kept
+    progress(f"downloading Debian's QEMU guest agent to {kept}")
+    with scratch() as work:
+        tree, files = work / "tree", work / "files"
+        extract(("qemu-guest-agent",), tree)
+        files.mkdir()
+        agent = tree / "usr/sbin/qemu-ga"
+        listing = run("list the guest agent's libraries", *_loader(tree), "--list", agent).decode()
+        for file in (agent, tree / _LOADER, *re.findall(r" => (.+) \(0x", listing)):
+            shutil.copy(file, files)
+        if not kept.is_dir():  # another build may have been faster
+            files.rename(kept)
+    return kept
+
+
+def _loader(tree: Path) -> tuple[str | Path, ...]:
+    """Return the start of a command that runs a program of `tree` with that tree's libraries."""
+    return tree / _LOADER, "--library-path", f"{tree}/lib/x86_64-linux-gnu:{tree}/usr/lib/x86_64-linux-gnu"
+
+
 def _index_modules(tree: Path) -> None:
     """Write the index that `modprobe` needs, with the `depmod` that came with the kernel."""
-    libraries = f"{tree}/lib/x86_64-linux-gnu:{tree}/usr/lib/x86_64-linux-gnu"
-    loader = (tree / "lib/x86_64-linux-gnu/ld-linux-x86-64.so.2", "--library-path", libraries, "--argv0", "depmod")
+    loader = (*_loader(tree), "--argv0", "depmod")
     run("index the kernel's modules", *loader, tree / "bin/kmod", "--basedir", tree, modules_folder(tree).name)
 
 

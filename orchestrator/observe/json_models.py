@@ -162,6 +162,7 @@ class FloatingAddressStatus(TypedDict):
     name: Annotated[str, Doc("Its name in the lab file.")]
     address: Annotated[str, Doc("The IP address on the guests' network.")]
     holder: Annotated[str | None, Doc("The VM that clients reach there; null if none has replied for 3 s.")]
+    contested_by: Annotated[list[str], Doc("The VMs that answer for it, if several have done so for 10 s.")]
     ports: Annotated[dict[str, str], Doc("The HOST:PORT for each published port.")]
 
 
@@ -203,6 +204,7 @@ class Status(TypedDict):
     front_ends: Annotated[dict[str, int], Doc("The pids of the lab's `api`, `console` and `winrm`, if they run.")]
     vhds: Annotated[list[Vhd], Doc("The virtual disks of the VMs, followed by the detached ones.")]
     floating_addresses: Annotated[list[FloatingAddressStatus], Doc("The floating addresses of the lab file.")]
+    separated_guests: Annotated[list[list[str]], Doc("The pairs of VMs that `hvc guests split` has separated.")]
     attack: Annotated[AttackStatus | None, Doc("The run that has claimed the lab, if any.")]
 
 

@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING, Final, TypeAlias
 from model.cluster.definition import ClusterDefinition, NodeDefinition, initiator_name
 from model.cluster.force_epochs import format_tag
 from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState, NodeStatus, ResourceState, ServiceState
-from model.links.names import describe_effect, link_names
+from model.links.names import describe_effect, link_names, separated_guests
 from model.status import redundancy
 from model.status.unregistered import unregistered_vms
 from model.status.view import GroupView, NodeView, ResourceView
@@ -91,10 +91,12 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
                 "name": floating.name,
                 "address": floating.address,
                 "holder": vm,
+                "contested_by": list(addresses.contested.get(floating.address, ())),
                 "ports": addresses.as_published().ports_of(floating.address),
             }
             for floating, vm in addresses.floating.items()
         ],
+        "separated_guests": [list(pair) for pair in separated_guests(snapshot.link_faults)],
         "attack": attack_status(snapshot),
     }
 

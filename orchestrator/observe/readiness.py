@@ -52,13 +52,13 @@ def console_tails(driver: Driver, groups: Iterable[str]) -> str:
         outputs: list[console_log.ConsoleOutput] = []
         for folder in folders:
             outputs += console_log.read(folder, vm, console_log.Position())
-        lines = _printable_lines(b"".join(output.data for output in sorted(outputs)))
+        lines = printable_lines(b"".join(output.data for output in sorted(outputs)))
         text += f"\nthe console of {vm} ends with:" if lines else f"\nthe guest of {vm} wrote nothing to its console"
         text += "".join(f"\n  | {line}" for line in lines[-TAIL_LINES:])
     return text
 
 
-def _printable_lines(output: bytes) -> list[str]:
+def printable_lines(output: bytes) -> list[str]:
     """Return the last lines of untrusted output that are not blank, without control characters."""
     text = _ESCAPE_SEQUENCE.sub("", output[-MAX_REPLY_BYTES:].decode(errors="replace")).expandtabs()
     lines = ("".join(filter(str.isprintable, line)) for line in text.splitlines())
@@ -137,4 +137,4 @@ async def _run_command(probe: ReadinessProbe, address: Address) -> str:
             await asyncio.wait_for(process.communicate(), probe.timeout_s)
     if status == 0:
         return ""
-    return ": ".join([f"{command[0]} exited with status {status}", *_printable_lines(output)[-1:]])
+    return ": ".join([f"{command[0]} exited with status {status}", *printable_lines(output)[-1:]])

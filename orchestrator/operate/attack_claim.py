@@ -206,6 +206,10 @@ async def _undo(observer: Observer, change: AttackChange) -> bool:
             await link_sync.change(driver, lambda rules, _now: without_links(rules, change.links))
         case AttackChangeKind.HIDE_LUN:
             await mask_lun(observer, int(change.target), masked=False)
+        case AttackChangeKind.PAUSE_VM:
+            group = (await observer.until(lambda now: now.is_settled, "a leader", WAIT_S)).group(change.target)
+            if group is not None and group.paused:
+                await _send_to_leader(observer, op.PowerVm(change.target, "start"))
         case AttackChangeKind.DRAIN:
             await _send_to_leader(observer, op.Resume(change.target))
         case AttackChangeKind.PROPERTY:

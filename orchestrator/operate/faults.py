@@ -23,6 +23,7 @@ from model.scenario.faults import (
     Fault,
     FaultInVm,
     FreezeProcess,
+    GuestFault,
     HangMonitor,
     HealLinks,
     HideLun,
@@ -75,6 +76,11 @@ async def inject(
     tell the operator about a quarantine. `time_scale` multiplies the times of an impairment.
     """
     fault.check()
+    if isinstance(fault, GuestFault):
+        from . import guest_faults  # imports gRPC, which would slow down `hvc --help`
+
+        async with _observing(driver, observer) as opened:
+            return await guest_faults.inject(opened, fault)
     if isinstance(fault, LinkFault):
         result = await link_faults.inject(driver, fault, time_scale)
         heals_all = fault in (HealLinks(), HealLinks(link_faults.ALL_NODES))

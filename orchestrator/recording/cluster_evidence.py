@@ -32,6 +32,7 @@ class ClusterEvidence:
         self._recorded: tuple[bool, dict[str, str], str] | None = None
         self._last_facts: dict[NodeId, int] = {}
         self._facts_from_us = 0
+        self._answering: dict[str, tuple[str, ...]] = {}
         self._polling = asyncio.Lock()
 
     def skip_earlier(self) -> None:
@@ -46,6 +47,14 @@ class ClusterEvidence:
             addresses = await self.observer.driver.addresses()
             await self.clients.follow(self.snapshot, addresses)
             self._record_condition(addresses, hosts_allowed_s)
+            self._record_floating_addresses(addresses)
+
+    def _record_floating_addresses(self, addresses: Addresses) -> None:
+        for floating, holder in addresses.floating.items():
+            vms = addresses.contested.get(floating.address) or ((holder,) if holder else ())
+            if vms != self._answering.get(floating.name):
+                self._answering[floating.name] = vms
+                self._history.add(rec.FloatingAddressObserved(floating.name, vms))
 
     def _record_condition(self, addresses: Addresses, hosts_allowed_s: float) -> None:
         snapshot = self.snapshot

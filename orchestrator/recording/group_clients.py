@@ -81,6 +81,7 @@ class ClientChoice:
     guest_nodes: bool = True
     write: bool = True
     earlier_records: int = 0
+    has_user_client: bool = False
 
 
 @dataclass(slots=True)
@@ -164,7 +165,10 @@ class GroupClients:
         if role.resources or not role.vm.adapter_connected or role.name in self._guest_nodes:
             return _StateClient(lambda: self._why_unserved(key))
         if role.vm.is_real:
-            self._note(f"{role.name} runs its own operating system, so only a --verify command can check its data")
+            if not self._choice.has_user_client:
+                self._note(
+                    f"{role.name} runs its own operating system, so only --client or --verify can check its data"
+                )
             has_probe = role.name in self.addresses.probes
             return _GuestClient(lambda: (self.groups[key].role.name, self.addresses), has_probe=has_probe)
         if not self._choice.write:

@@ -2,19 +2,30 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import time
 from collections.abc import AsyncIterator, Mapping
+from typing import Final
 
+from model.errors import Failure
 from model.formats.wording import listed
 from model.scenario.criteria import Criteria
+from model.values import replace
 from orchestrator.clients.probe import REQUEST_S
+from orchestrator.observe.readiness import printable_lines
+from orchestrator.operate.guest_commands import run_in_guest
+from orchestrator.operate.serial_console import SerialConsole
 from orchestrator.verdict.judge import RunVerdict
+from orchestrator.verdict.records import HOSTS, ConsoleRead
 from orchestrator.waiting import waiting_for
 
 from . import commands
+from .application import ApplicationClient, ApplicationTiming
 from .recorder import RunRecorder
 from .watcher import FaultWatcher
+
+CONSOLE_LINES: Final = 200
 
 
 class JudgedRun:
@@ -31,12 +42,50 @@ class JudgedRun:
         self.recovery_s = self.criteria.max_recovery_s or recorder.default_limit_s(healthy_s)
         self.watcher = FaultWatcher(recorder)
         self.workload: commands.UserCommand | None = None
+        self.application: ApplicationClient | None = None
         self._variables = variables
 
     def command(self, option: str, command: str) -> contextlib.AbstractAsyncContextManager[commands.UserCommand]:
         """Run a user's command during a block, with the VMs' present addresses in its environment."""
         variables = {**self._variables, **commands.address_variables(self.recorder.endpoints(), self.recorder.note)}
         return commands.started(option, command, variables, self.recorder.say)
+
+    async def start_application(self, stack: contextlib.AsyncExitStack) -> None:
+        """Start the user's client. `stack` ends it. Raises Failure."""
+        recorder = self.recorder
+        hosts = recorder.clusters[HOSTS].clients
+        timing = ApplicationTiming()
+        self.application = ApplicationClient(
+            self.criteria.client,
+            recorder.history,
+            addresses=lambda: hosts.addresses.for_commands(),  # `addresses` is replaced at each poll
+            variables={**self._variables, **commands.address_variables(recorder.endpoints(), recorder.note)},
+            note=recorder.note,
+            problem=recorder.error,
+            timing=replace(timing, recovery_s=self.criteria.max_recovery_s or timing.recovery_s),
+        )
+        stack.push_async_callback(self.application.close)
+        roles = [group.role for group in hosts.groups.values()]
+        await self.application.start({role.name: role.vm.network for role in roles if role.vm.is_real})
+        recorder.say(f"the client writes through {listed(self.application.timeline.began.endpoints)}")
+        await asyncio.gather(*map(self._flush_guest, self.application.members))
+
+    async def _flush_guest(self, vm: str) -> None:
+        """Write out what the first boot and `setup` have stored. In a cluster that is in use, that is long on disk."""
+        try:
+            await run_in_guest(self.recorder.clusters[HOSTS].observer, vm, ("/dev/busybox", "sync"))
+        except Failure:
+            self.recorder.note(f"{vm} has no agent to flush its cache, so a power cut may lose what `setup` stored")
+
+    async def _conclude_application(self, application: ApplicationClient) -> None:
+        if application.is_writing:
+            self.recorder.say("reading back the application's writes")
+            await application.check()
+        await application.close()
+        observer = self.recorder.clusters[HOSTS].observer
+        for vm in sorted(observer.driver.definition.real_vms.intersection(application.members)):
+            lines = printable_lines(await SerialConsole(observer, vm).read())
+            self.recorder.history.add(ConsoleRead(vm, tuple(lines[-CONSOLE_LINES:])))
 
     async def conclude(self, *, interrupted: bool = False, has_waited: bool = False) -> RunVerdict:
         """Collect the final evidence, and return the verdict. Raises Failure if the lab cannot be inspected.
@@ -47,6 +96,8 @@ class JudgedRun:
         if self.criteria.watch:  # it may be causing the faults
             await self._stop_workload()
             await self.watcher.until_faults_took_effect()
+        if self.application is not None:  # first, because its writes could keep slow guests from getting ready
+            await self._conclude_application(self.application)
         limit_s = REQUEST_S if has_waited else self.recovery_s
         began_s = time.monotonic()
         unserved = await recorder.until_served(limit_s)
@@ -88,6 +139,8 @@ async def judged_run(
         if wait_for_service:
             await recorder.until_served(healthy_s)
         recorder.say(f"clients are running: {listed(list(recorder.probe.stats) or ['none'])}")
+        if run.criteria.client:
+            await run.start_application(stack)
         if watch_faults:
             await stack.enter_async_context(run.watcher)
         if run.criteria.workload:

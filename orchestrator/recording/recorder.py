@@ -26,6 +26,7 @@ from model.errors import Exit, Failure
 from model.formats.wording import listed
 from model.scenario.criteria import Criteria
 from model.status.health import summarize
+from model.values import replace
 from orchestrator.clients.probe import STALL_S, Probe
 from orchestrator.clients.stale_clients import CLIENTS, LATE
 from orchestrator.clients.write_budget import SHARED_DISK, TEMPORARY_DISK
@@ -129,8 +130,9 @@ class RunRecorder:
             disk_share=TEMPORARY_DISK if options.own_lab else SHARED_DISK,
             planned_s=options.planned_s,
         )
+        choice = replace(options.clients, has_user_client=bool(options.criteria and options.criteria.client))
         for number, observer in enumerate(self._observers):
-            clients = GroupClients(self.probe, self.history, self.note, choice=options.clients, guest_nodes=guest_nodes)
+            clients = GroupClients(self.probe, self.history, self.note, choice=choice, guest_nodes=guest_nodes)
             self.clusters.append(ClusterEvidence(number, observer, clients, self.history, start[number]))
         self._array = ArrayEvidence(self._observers, self.history)
         if not options.own_lab:
@@ -224,10 +226,11 @@ class RunRecorder:
         client: str = "",
         survivable: bool = False,
         onset_s: float | None = None,
+        hits_leader: bool = False,
     ) -> int:
         """Record a `FaultBegan`, and return its number."""
         number = next(self._fault_numbers)
-        self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s))
+        self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, hits_leader))
         return number
 
     def end_fault(self, number: int, no_effect: str = "") -> None:

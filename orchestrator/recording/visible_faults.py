@@ -14,7 +14,7 @@ from model.links.names import describe_effect, describe_links, link_names
 from model.links.table import LinkKind, LinkRule
 from model.scenario import faults
 from model.scenario.actions import Action, Submit
-from model.scenario.link_changes import cuts_of, selected_links
+from model.scenario.link_changes import HEAL_GUESTS, cuts_of, selected_links
 from model.status.view import GroupView
 from orchestrator.driver import compose
 from orchestrator.driver.driver import LabMember
@@ -108,9 +108,12 @@ def process_fault(cluster: ClusterDefinition, member: LabMember, verb: str) -> V
 
 def link_fault(cluster: ClusterDefinition, rule: LinkRule) -> VisibleFault:
     """Return the fault for an entry in the lab's table of link faults."""
+    text = f"{describe_links(cluster, [rule])}: {describe_effect(rule)}"
+    if rule.kind is LinkKind.GUESTS:
+        steps = tuple(cuts_of(cluster, rule))
+        return VisibleFault(faults.SplitGuests.NAME, text, FaultImpact.LASTING, steps, HEAL_GUESTS)
     node = cluster.node_name(rule.node)
     links = tuple(link_names(cluster, rule))
-    text = f"{describe_links(cluster, [rule])}: {describe_effect(rule)}"
     heal = faults.HealLinks(node, links)
     if rule.impairment is None:
         kind = "cut-array" if rule.kind is LinkKind.ARRAY else "cut-link"
@@ -147,7 +150,9 @@ def _amount(value: float, unit: str) -> str:
 def stopped_group(group: GroupView, client: str) -> VisibleFault:
     """Return the fault for a group that an operator has taken offline or paused."""
     if group.paused:
-        return VisibleFault("pause-vm", f"pause {group.name}", FaultImpact.LASTING, client=client)
+        pause = faults.PauseGuests((group.name,))
+        resume = faults.ResumeGuests((group.name,))
+        return VisibleFault("pause-vm", f"pause {group.name}", FaultImpact.LASTING, (pause,), resume, client)
     offline = Submit(op.Offline(group.name, "group"), retry=True)
     online = Submit(op.Online(group.name, "group"), retry=True)
     return VisibleFault("offline", f"take {group.name} offline", FaultImpact.LASTING, (offline,), online, client)

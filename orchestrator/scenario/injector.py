@@ -11,18 +11,18 @@ rules in `model.scenario.injection`.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable
+from collections.abc import Awaitable, Callable, Collection, Coroutine, Iterable, Sequence
 from typing import Any, Final, Protocol, TypeVar
 
 from model import operations as op
 from model.cluster.vocabulary import NodeId, NodeState, NodeStatus
 from model.errors import Exit, Failure
 from model.links.table import AttackChangeKind
+from model.scenario import guest_aims
 from model.scenario.actions import Action, Submit, describe_action
 from model.scenario.fault_domains import is_domain
+from model.scenario.fault_fields import LEADER, OWNER_OF
 from model.scenario.faults import (
-    LEADER,
-    OWNER_OF,
     CrashArray,
     CrashNode,
     CutArrayPower,
@@ -32,6 +32,7 @@ from model.scenario.faults import (
     Fault,
     FaultInVm,
     FreezeProcess,
+    GuestFault,
     HealLinks,
     HideLun,
     KillAll,
@@ -41,7 +42,10 @@ from model.scenario.faults import (
     KillProcess,
     KillWitness,
     PartitionNodes,
+    PauseGuests,
     RepairAll,
+    ResumeGuests,
+    SplitGuests,
     StartAll,
     StartArray,
     StartBus,
@@ -63,7 +67,7 @@ from orchestrator.driver.driver import Driver
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
-from orchestrator.operate import faults
+from orchestrator.operate import faults, guest_faults
 from orchestrator.operate.fault_domains import processes_of
 from orchestrator.operate.lun_masks import mask_lun
 from orchestrator.operate.requests import OutgoingRequest
@@ -86,6 +90,17 @@ class Orchestrator(Protocol):
         ...
 
 
+class GuestCluster(Protocol):
+    """The cluster that guests form, as a client sees it."""
+
+    @property
+    def members(self) -> Sequence[str]: ...
+
+    async def leader(self) -> str:
+        """Return the member that leads, or "" if that is unknown."""
+        ...
+
+
 class LabFaultInjector:
     """Injects faults into one lab. Call `end` to release its resources."""
 
@@ -105,7 +120,10 @@ class LabFaultInjector:
         self.undo_log: UndoLog | None = None
         """It is set if the lab outlives the run."""
         self._tasks: set[asyncio.Task[Any]] = set()
+        self.application: GuestCluster | None = None
+        """It is set while a user's client knows the guests' members and leader."""
         self._masked: set[int] = set()
+        self._paused: set[str] = set()
         self._owns_links = False
         """Whether a step has acted on links. If none has, the faults that the lab already had are kept."""
         self._effects = 0
@@ -135,6 +153,17 @@ class LabFaultInjector:
                 raise Failure(Exit.NOT_FOUND, no_such_role(target), "wait for it in an earlier step")
             await asyncio.sleep(RETRY_S)
         return found
+
+    async def with_vm_names(self, fault: GuestFault) -> GuestFault:
+        """Return a fault with the names of its VMs in place of words such as "leader". Raises Failure."""
+        # A split of only the application's members would leave them together, apart from the lab's other guests.
+        is_each_alone = isinstance(fault, SplitGuests) and guest_aims.ALL in fault.vms
+        if self.application is None or is_each_alone:
+            return await guest_faults.with_vm_names(self._observer, fault)
+        needs_leader = not {guest_aims.LEADER, guest_aims.MINORITY}.isdisjoint(fault.vms)
+        leader = await self.application.leader() if needs_leader else ""
+        vms = guest_aims.aimed_vms(self._driver.definition, fault.vms, self.application.members, leader)
+        return replace(fault, vms=vms)
 
     def _id(self, name: str) -> NodeId:
         return next(node.id for node in self._driver.definition.nodes if node.name == name)
@@ -167,6 +196,8 @@ class LabFaultInjector:
             case FaultInVm():
                 owner = await self.resolve(f"{OWNER_OF}{fault.target}")
                 await self._apply(fault, owner)
+            case GuestFault():
+                await self._on_guests(await self.with_vm_names(fault))
             case PartitionNodes():
                 await self._apply(await self._resolve_partition(fault.side))
             case HealLinks() | DegradeLinks() if fault.target:
@@ -211,6 +242,18 @@ class LabFaultInjector:
             await asyncio.gather(*(act(name) for name in processes_of(cluster, fault)))
         else:
             await self._apply(fault)
+
+    async def _on_guests(self, fault: GuestFault) -> None:
+        if isinstance(fault, PauseGuests):
+            paused = {group.name for group in (await self._observer.poll()).groups if group.paused}
+            running = tuple(vm for vm in fault.vms if vm not in paused)
+            if not running:
+                return
+            fault = replace(fault, vms=running)  # what an operator has paused is not resumed at the end
+            self._paused.update(running)
+        await self._apply(fault)
+        if isinstance(fault, ResumeGuests):
+            self._paused.difference_update(fault.vms)
 
     async def _on_node(self, fault: TargetedFault) -> None:
         self._progress(describe_action(fault))
@@ -346,6 +389,8 @@ class LabFaultInjector:
                 await mask_lun(self._observer, lun, masked=False)
                 if self.undo_log is not None:
                     await self.undo_log.forget(AttackChangeKind.HIDE_LUN, str(lun))
+        if self._paused and (await self._observer.poll_all()).quorum:
+            await self._on_guests(ResumeGuests(tuple(sorted(self._paused))))
         return set(starting)
 
     async def _readmit_all(self, joining: set[str]) -> None:

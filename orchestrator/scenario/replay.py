@@ -26,6 +26,6 @@ def criteria_for(scenario: Scenario, lab: ClusterDefinition, *, in_recorded_lab:
         missing.append("the recorded lab's containers")
     if not missing:
         return criteria
-    commands = ", and so the commands" if criteria.workload or criteria.verify else ""
+    commands = ", and so the commands" if criteria.commands else ""
     omitted = f"{' and '.join(missing)}{commands} (use `hvc run --running` in the recorded lab)"
-    return replace(criteria, workload="", verify="", omits=(omitted, *criteria.omits))
+    return replace(criteria, workload="", verify="", client="", omits=(omitted, *criteria.omits))

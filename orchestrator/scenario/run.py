@@ -20,6 +20,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
 from model.lab.lab import LAB_TIME_SCALE, Lab
 from model.lab.scenario_file import Scenario
+from model.links.table import AttackChangeKind
 from model.scenario.actions import Action, Submit, describe_action, name_of
 from model.scenario.faults import (
     LAB_WIDE_FAULTS,
@@ -28,11 +29,13 @@ from model.scenario.faults import (
     CorruptOs,
     CrashMonitor,
     CrashResource,
+    CutGuestPower,
     FaultInVm,
     FillDisk,
     HangMonitor,
     HideLun,
     InfectVm,
+    KillApplications,
     KillOrchestrator,
     PartitionNodes,
     RepairAll,
@@ -75,7 +78,17 @@ POLL_S: Final = 0.1
 """Polling interval: one heartbeat at the lab's time scale."""
 ON_DISK: Final = (CorruptOs, CorruptApp, InfectVm, FillDisk)
 """Faults that a restart does not repair."""
-UNSEEN: Final = (Submit, BreakVm, FaultInVm, CrashResource, CrashMonitor, HangMonitor, HideLun)
+UNSEEN: Final = (
+    Submit,
+    CutGuestPower,
+    KillApplications,
+    BreakVm,
+    FaultInVm,
+    CrashResource,
+    CrashMonitor,
+    HangMonitor,
+    HideLun,
+)
 """The actions that `FaultWatcher` cannot see."""
 MAX_WORKLOAD_S: Final = 2 * 3600.0
 GUESTS_HEALTHY_S: Final = 120.0
@@ -150,7 +163,7 @@ async def run(
     began = loop.time()
     async with contextlib.AsyncExitStack() as stack:
         name = f"scenario-{scenario.name[:40]}-{secrets.token_hex(6)}"  # unique, and too long for a cluster name
-        if image is None and scenario.criteria is not None and (scenario.criteria.workload or scenario.criteria.verify):
+        if image is None and scenario.criteria is not None and scenario.criteria.commands:
             # A command that names the recorded lab must find this one, and not the original.
             home = Path(stack.enter_context(tempfile.TemporaryDirectory(prefix="hvcluster-replay-")))
             name = config.name
@@ -182,7 +195,7 @@ async def run_in_running_lab(
             for level in levels:
                 await level.injector.undo_faults(start=level is levels[0])  # guest nodes start with their VMs
             if scenario.criteria is None:  # in a recorded run, drains and thresholds are part of the attack
-                await claim.forget(lambda change: change.is_setting)
+                await claim.forget(lambda change: change.is_setting and change.kind is not AttackChangeKind.PAUSE_VM)
 
 
 @contextlib.asynccontextmanager
@@ -242,6 +255,7 @@ async def _run_in(
     async with judged_run(
         recorder, healthy_s, watch_faults=True, variables=variables, wait_for_service=not scenario.timed
     ) as judged:
+        levels[0].injector.application = judged.application
         runner = ScenarioRunner(scenario, levels, progress, judged)
         try:
             verdict = await _play(scenario, runner, judged, began)

@@ -5,7 +5,17 @@ from __future__ import annotations
 from model import operations as op
 from model.links.table import AttackChange, AttackChangeKind, LinkRule
 from model.scenario.actions import describe_action
-from model.scenario.faults import Fault, FreezeProcess, HealLinks, HideLun, KillProcess, StartProcess, ThawProcess
+from model.scenario.faults import (
+    Fault,
+    FreezeProcess,
+    HealLinks,
+    HideLun,
+    KillProcess,
+    PauseGuests,
+    ResumeGuests,
+    StartProcess,
+    ThawProcess,
+)
 from model.scenario.link_changes import LinkFault, selected_links, without_links
 from model.values import replace
 from orchestrator.observe.observer import Observer
@@ -31,6 +41,9 @@ class UndoLog:
                 await self._record(AttackChangeKind.KILL, action.target)
             case FreezeProcess():
                 await self._record(AttackChangeKind.FREEZE, action.target)
+            case PauseGuests():
+                for vm in action.vms:
+                    await self._record(AttackChangeKind.PAUSE_VM, vm)
             case HideLun():
                 await self._record(AttackChangeKind.HIDE_LUN, str(action.lun))
             case op.Stop() | op.Shutdown():
@@ -54,6 +67,9 @@ class UndoLog:
                 await self.forget(AttackChangeKind.KILL, action.target)
             case ThawProcess() | KillProcess():
                 await self.forget(AttackChangeKind.FREEZE, action.target)
+            case ResumeGuests():
+                for vm in action.vms:
+                    await self.forget(AttackChangeKind.PAUSE_VM, vm)
             case HealLinks():
                 await self._claim.forget(self._is_healed)
             case op.Resume():

@@ -97,12 +97,15 @@ class AddedVms:
         entries = tuple((name, self.host, port) for name, port in numbers.items())
         added_ports.save(self.file, replace(added_ports.load(self.file), ports=entries))
 
-    def record_holders(self, addresses: Sequence[FloatingAddress], holders: Mapping[str, str]) -> None:
+    def record_holders(
+        self, addresses: Sequence[FloatingAddress], holders: Mapping[str, str], contested: Mapping[str, tuple[str, ...]]
+    ) -> None:
         """Record the floating addresses, if they have changed. `holders` has the VMs by address. Raises OSError."""
         recorded = added_ports.load(self.file)
         entries = tuple((floating, holders.get(floating.address)) for floating in addresses)
-        if entries != recorded.floating:
-            added_ports.save(self.file, replace(recorded, floating=entries))
+        changed = replace(recorded, floating=entries, contested=tuple(contested.items()))
+        if changed != recorded:
+            added_ports.save(self.file, changed)
 
     def port_for(self, vm: str, recorded: Mapping[str, int], earlier: Mapping[str, int]) -> int:
         """Return the port to open for a VM. After a restart, this is the VM's earlier port if possible."""
@@ -153,7 +156,7 @@ class Switch:
             found[vm.name] = await self._listen(vm.name, vm.host, vm.port)
         if (added := self._added) is not None:
             await self._open_fixed_ports(added)
-            self._record_holders({})
+            self._record_holders({}, {})
             if added.directory_port:
                 self._directory = await added_ports.serve(added.file, added.host, added.directory_port)
         return found
@@ -325,11 +328,11 @@ class Switch:
         for port in floating.publish:
             self._ports[guest_port_name(floating.name, port.guest)].drop_all()
 
-    def _record_holders(self, holders: Mapping[str, str]) -> None:
+    def _record_holders(self, holders: Mapping[str, str], contested: Mapping[str, tuple[str, ...]]) -> None:
         if self._added is None:
             return
         try:
-            self._added.record_holders(self._guest_config.floating, holders)
+            self._added.record_holders(self._guest_config.floating, holders, contested)
         except OSError as error:
             self._log.error("cannot record the floating addresses", error=str(error))
 

@@ -27,6 +27,8 @@ class AddedPorts(Value):
     ports: tuple[tuple[str, str, int], ...] = ()
     floating: tuple[tuple[FloatingAddress, str | None], ...] = ()
     """Each floating address, with the VM whose guest has it now."""
+    contested: tuple[tuple[str, tuple[str, ...]], ...] = ()
+    """Each floating IP address that several guests keep answering for, with their VMs."""
 
 
 def load(file: Path) -> AddedPorts:

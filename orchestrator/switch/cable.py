@@ -18,7 +18,7 @@ from runtime.process.ethernet import MAX_FRAMES
 
 from . import packets
 from .routes import Backend
-from .segments import FROM_SWITCH
+from .segments import FROM_SWITCH, FrameSource
 
 RETRY_S: Final = 0.5
 REPLAYED_FRAMES: Final = 64
@@ -41,15 +41,15 @@ class GuestCable:
         self._vm = vm
         self._channel_to = channel_to
         self._received = received
-        self._recent: deque[tuple[int, bytes]] = deque(maxlen=REPLAYED_FRAMES)
-        self._waiting: deque[tuple[int, bytes]] = deque(maxlen=MAX_FRAMES)
+        self._recent: deque[tuple[FrameSource, bytes]] = deque(maxlen=REPLAYED_FRAMES)
+        self._waiting: deque[tuple[FrameSource, bytes]] = deque(maxlen=MAX_FRAMES)
         self._wake = asyncio.Event()
 
-    def send(self, frame: bytes, source_node: int) -> None:
+    def send(self, frame: bytes, source: FrameSource) -> None:
         """Queue a frame for the guest."""
-        if source_node == FROM_SWITCH or packets.is_tcp(frame):  # a peer's old heartbeat or ARP packet would mislead
-            self._recent.append((source_node, frame))
-        self._waiting.append((source_node, frame))
+        if source == FROM_SWITCH or packets.is_tcp(frame):  # a peer's old heartbeat or ARP packet would mislead
+            self._recent.append((source, frame))
+        self._waiting.append((source, frame))
         self._wake.set()
 
     def forget(self) -> None:
@@ -80,13 +80,14 @@ class GuestCable:
                 self._received(self._vm, owner.node, reply.network, reply.frames)
 
     async def _requests(
-        self, owner: Backend, waiting: deque[tuple[int, bytes]], wake: asyncio.Event
+        self, owner: Backend, waiting: deque[tuple[FrameSource, bytes]], wake: asyncio.Event
     ) -> AsyncIterator[network_pb2.Frames]:
         yield network_pb2.Frames(vm=self._vm, fencing_token=owner.fencing_token)
         while waiting is self._waiting:
             batch = list(waiting)
             waiting.clear()
             wake.clear()
-            for node, frames in groupby(batch, itemgetter(0)):
-                yield network_pb2.Frames(source_node=node, frames=[frame for _, frame in frames])
+            for source, entries in groupby(batch, itemgetter(0)):
+                frames = [frame for _, frame in entries]
+                yield network_pb2.Frames(source_node=source.node, source_vm=source.vm, frames=frames)
             await wake.wait()

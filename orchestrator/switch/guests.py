@@ -122,10 +122,12 @@ class RealVmNetwork:
         port = attachment.hub.port_for(address or attachment.address, guest_port)
         return None if port is None else replace(attachment.owner, host=ports.LOOPBACK, port=port)
 
-    async def watch_floating_addresses(self, report: Callable[[dict[str, str]], None]) -> None:
-        """Keep asking the guests who has each floating address, and `report` the VMs by address, until cancelled."""
+    async def watch_floating_addresses(
+        self, report: Callable[[dict[str, str], dict[str, tuple[str, ...]]], None]
+    ) -> None:
+        """Keep asking who has each floating address. `report` gets `Segments.live_holders` and `contested`."""
         while True:
-            report(self._segments.live_holders())
+            report(self._segments.live_holders(), self._segments.contested())
             self._segments.probe()
             await asyncio.sleep(PROBE_S)
 
@@ -140,7 +142,7 @@ class RealVmNetwork:
         if vm in self._config.initiators and self._config.array is not None:
             channel_to_array = partial(channels.channel, *self._config.array, AccessRole.ARRAY.value)
             open_tunnel = partial(ArrayTunnel, vm, self._config.paths, channel_to_array)
-        hub = Hub(vm, partial(cable.send, source_node=FROM_SWITCH), open_tunnel, self._log)
+        hub = Hub(vm, partial(cable.send, source=FROM_SWITCH), open_tunnel, self._log)
         self._segments.stations[vm] = Station(vm, address, network, cable.send, hub.send)
         self._attached[vm] = _Attachment(address, cable, hub)
         return self._attached[vm]

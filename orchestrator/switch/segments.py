@@ -7,8 +7,8 @@ ones. It answers DHCP and DNS itself. Frames for the gateway and the array go on
 from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from dataclasses import dataclass
-from typing import Final
+from dataclasses import dataclass, field
+from typing import Final, NamedTuple
 
 from model.vms.guest_network import FloatingAddress, host_name
 
@@ -18,19 +18,29 @@ MAX_LEARNED: Final = 4096
 """The size of the MAC address table. A full one is emptied, and learned again."""
 MISSED_PROBES: Final = 3
 """After this many ARP requests without a reply, a floating address goes to any other guest that has it."""
-FROM_SWITCH: Final = 0
-"""In place of a node's id: the frame has not come from a guest."""
+CONTESTED_PROBES: Final = 10
+"""An address is contested if several guests answer for this long. During a handover, two seem to for a moment."""
+
+
+class FrameSource(NamedTuple):
+    """The guest that has sent a frame, and the id of its node."""
+
+    vm: str
+    node: int
+
+
+FROM_SWITCH: Final = FrameSource("", 0)
 
 
 @dataclass(slots=True)
 class Station:
-    """A guest as the switch sees it. `to_guest` takes a frame and the id of the node that it came from."""
+    """A guest as the switch sees it."""
 
     vm: str
     address: str
     network: str | None
     """None until the VM's owner has reported it."""
-    to_guest: Callable[[bytes, int], None]
+    to_guest: Callable[[bytes, FrameSource], None]
     to_hub: Callable[[Sequence[bytes]], None]
 
 
@@ -39,6 +49,9 @@ class _Floating:
     definition: FloatingAddress
     holder: Station | None = None
     missed: int = 0
+    answering: dict[str, int] = field(default_factory=dict)
+    """The guests that have claimed it lately, each with the probes since."""
+    contested_probes: int = 0
 
 
 class Segments:
@@ -61,6 +74,7 @@ class Segments:
         """Pass on the frames that a guest on `node` has sent. `network` is where its adapter is connected now."""
         sender = self.stations[vm]
         sender.network = network
+        source = FrameSource(vm, node)
         for_hub = []
         for frame in frames:
             if len(frame) < packets.HEADER_BYTES:
@@ -75,7 +89,7 @@ class Segments:
                     for_hub.append(frame)
                 for receiver in self._receivers(network, frame[:6]):
                     if receiver is not sender:
-                        receiver.to_guest(frame, node)
+                        receiver.to_guest(frame, source)
         if for_hub:
             sender.to_hub(for_hub)
 
@@ -94,10 +108,20 @@ class Segments:
                 holders[address] = vm
         return holders
 
+    def contested(self) -> dict[str, tuple[str, ...]]:
+        """Return the VMs for each floating address that several guests keep answering for."""
+        found = {}
+        for address, floating in self._floating.items():
+            if floating.contested_probes >= CONTESTED_PROBES:
+                found[address] = tuple(sorted(floating.answering))
+        return found
+
     def probe(self) -> None:
         """Ask who has each floating address, since a guest need not announce it. Call this at regular intervals."""
         for address, floating in self._floating.items():
             floating.missed += 1
+            floating.answering = {vm: missed + 1 for vm, missed in floating.answering.items() if missed < MISSED_PROBES}
+            floating.contested_probes = floating.contested_probes + 1 if len(floating.answering) > 1 else 0
             request = packets.who_has(address)
             for station in self._members(floating.definition.network):
                 station.to_guest(request, FROM_SWITCH)
@@ -121,6 +145,7 @@ class Segments:
         floating = self._floating.get(claim.address)
         if floating is None or floating.definition.network != network:
             return
+        floating.answering[sender.vm] = 0
         # A fenced guest may keep the address and still reply, so a reply does not take it from a live holder.
         is_free = floating.holder is None or floating.missed >= MISSED_PROBES
         if floating.holder is not sender and (claim.is_announcement or is_free):

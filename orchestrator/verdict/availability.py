@@ -20,11 +20,11 @@ from .gaps import Gap
 from .records import ClientKind, FaultImpact
 from .timeline import NO_FAULT, RunTimeline
 
-FAILS_OVER: Final = "VMs fail over in time"
-ACCOUNTED: Final = "every outage has a cause"
+FAILS_OVER: Final = "hosts: VMs fail over in time"
+ACCOUNTED: Final = "hosts: every outage has a cause"
 DOWNTIME: Final = "downtime is within the limit"
-SERVED: Final = "every VM is served again"
-RECOVERS: Final = "the lab recovers after each repair"
+SERVED: Final = "hosts: every VM is served again"
+RECOVERS: Final = "hosts: the lab recovers after each repair"
 
 NOTICE_S: Final = 2.0
 """How much later than a client the recorder may notice a fault."""
@@ -64,7 +64,8 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         remedy = f"keep the host down until the VM has moved, which may take {first.allowed_s:.0f} s"
         return CheckResult(FAILS_OVER, outcome, f"{first.client} was not seen to leave {first.host}", remedy)
     text = "no VM lost its host while the cluster had quorum"
-    return CheckResult(FAILS_OVER, outcome, text, "let the run kill a host that has VMs")
+    remedy = "add --kind kill, or run without --client" if criteria.client else "let the run kill a host that has VMs"
+    return CheckResult(FAILS_OVER, outcome, text, remedy)
 
 
 def _was_seamless(timeline: RunTimeline, failover: OwedFailover) -> bool:
@@ -192,6 +193,7 @@ def check_served(timeline: RunTimeline) -> CheckResult:
     """Pass if a request has reached the guest of each VM after the last fault."""
     expected = timeline.expected_clients()
     has_criteria = timeline.began.criteria is not None
+    reached_by_client = () if timeline.application is None else timeline.application.began.members
     problems = []
     for stats in timeline.clients.values():
         was_never_read = stats.kind is ClientKind.READER and not stats.successes
@@ -203,7 +205,7 @@ def check_served(timeline: RunTimeline) -> CheckResult:
         elif has_criteria and (cluster := timeline.cluster_of(stats.vm)) is not None and not cluster.quorum:
             text = f"{stats.vm} still replies, but its cluster has no quorum and will stop it"
             problems.append(CheckResult(SERVED, FAILED, text, client=stats.vm))
-        elif stats.kind is ClientKind.HOST_ONLY:
+        elif stats.kind is ClientKind.HOST_ONLY and stats.vm not in reached_by_client:
             text = f"{stats.vm} is running, but no request has reached its guest"
             problems.append(CheckResult(SERVED, INCONCLUSIVE, text, "give the VM a `readiness` probe in the lab file"))
     if problems:

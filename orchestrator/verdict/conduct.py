@@ -47,7 +47,7 @@ def check_replay(criteria: Criteria) -> CheckResult:
     text = f"it lacks {summarize(criteria.omits)}"
     if not criteria.reproduces:
         return CheckResult(REPLAYED, NOT_CHECKED, text)
-    text += f", and the recorded run did not show that {criteria.reproduces}"
+    text += f", and the recorded run did not pass '{criteria.reproduces}'"
     return CheckResult(REPLAYED, INCONCLUSIVE, text, "repeat the recorded run, or edit `[verdict]` in the scenario")
 
 

@@ -11,7 +11,7 @@ from model.formats.counts import count
 from model.formats.junit import JunitOutcome
 from model.formats.wording import format_seconds
 
-from . import availability, conduct
+from . import application, availability, conduct
 from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
 from .gaps import Gap
 from .records import FactLogged, HistoryRecord
@@ -84,13 +84,23 @@ def judge(history: Iterable[HistoryRecord]) -> RunVerdict:
     """Return the verdict on a history, which is iterated several times. It depends on nothing else."""
     timeline = RunTimeline(history)
     read_backs = compare_writes(history)
-    checks = [check_writes(timeline, read_backs), check_writers(history), *_checks_of(timeline)]
+    checks = list(_guest_checks(timeline))
+    if read_backs or timeline.application is None:
+        checks.append(check_writes(timeline, read_backs))
+    checks += [check_writers(history), *_checks_of(timeline)]
     failed = [check for check in checks if check.outcome is FAILED]
     context = None
     if failed:
         located = next((check for check in failed if check.period is not None), failed[0])
         context = _context(history, timeline, located)
     return RunVerdict(tuple(checks), timeline, read_backs, context)
+
+
+def _guest_checks(timeline: RunTimeline) -> Iterator[CheckResult]:
+    if timeline.application is not None:
+        yield from application.check_application(timeline, timeline.application)
+    if timeline.floating:
+        yield application.check_floating_addresses(timeline)
 
 
 def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:

@@ -187,6 +187,66 @@ class ReadBackEnded(_Record):
     damaged: bool = False
 
 
+# The application in the guests
+
+
+class ApplicationBegan(_Record):
+    """The user's client works. It writes through `endpoints`: the `members`, or a floating address.
+
+    A read needs `readers` of the endpoints, because that many answered at the start. `leader_from` says how the leader
+    is known, or is "".
+    """
+
+    members: tuple[str, ...]
+    endpoints: tuple[str, ...]
+    readers: int
+    leader_from: str = ""
+
+
+class ApplicationWriting(_Record):
+    """The writes start, or they stop for a read. If `gave_up`, none was acknowledged in the time for a recovery."""
+
+    is_on: bool
+    gave_up: bool = False
+
+
+class ApplicationWrite(_Record):
+    """An attempt to add a unique `value` to the application's set. With an `error`, it may or may not be stored."""
+
+    endpoint: str
+    sent_s: float
+    value: int
+    error: str = ""
+
+
+class ApplicationRead(_Record):
+    """The values of this run that each endpoint has, once they agree or the time since `since_s` is up."""
+
+    since_s: float
+    values: dict[str, tuple[int, ...]]
+    errors: dict[str, str]
+
+
+class LeadersObserved(_Record):
+    """The members that claim to lead have changed."""
+
+    leaders: tuple[str, ...]
+
+
+class FloatingAddressObserved(_Record):
+    """A change in the VMs that keep answering for a floating address. There is one, or none, unless it is contested."""
+
+    name: str
+    vms: tuple[str, ...]
+
+
+class ConsoleRead(_Record):
+    """The last lines of a guest's console."""
+
+    vm: str
+    lines: tuple[str, ...]
+
+
 # Faults
 
 
@@ -212,6 +272,8 @@ class FaultBegan(_Record):
     client: str = ""
     survivable: bool = False
     onset_s: float | None = None
+    hits_leader: bool = False
+    """It takes the application's leader away from the other members, which should then choose another."""
 
 
 class FaultEnded(_Record):
@@ -318,6 +380,13 @@ HistoryRecord: TypeAlias = (
     | ReadBackBegan
     | ValuesRead
     | ReadBackEnded
+    | ApplicationBegan
+    | ApplicationWriting
+    | ApplicationWrite
+    | ApplicationRead
+    | LeadersObserved
+    | FloatingAddressObserved
+    | ConsoleRead
     | FaultBegan
     | FaultEnded
     | RecoveryEnded

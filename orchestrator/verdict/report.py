@@ -4,12 +4,15 @@ from __future__ import annotations
 
 import shlex
 from dataclasses import asdict
-from typing import Any
+from typing import Any, Final
 
 from model.formats.junit import JunitCase
 
+from .application import describe_losses
 from .check import PASSED, CheckResult
 from .judge import RunVerdict
+
+CONSOLE_LINES: Final = 5
 
 
 def describe_check(check: CheckResult) -> str:
@@ -17,16 +20,20 @@ def describe_check(check: CheckResult) -> str:
     return f"{check.text} -> {check.remedy}" if check.remedy else check.text
 
 
-def context_lines(verdict: RunVerdict) -> list[str]:
-    """Return the faults, the cluster's events and `hvc why` for a failure, under their headings."""
+def context_lines(verdict: RunVerdict, *, consoles: bool = True) -> list[str]:
+    """Return what surrounded a failure under its headings: the faults, the events, `hvc why` and the consoles."""
     context = verdict.context
     if context is None:
         return []
+    timeline = verdict.timeline
     sections = {
+        "Lost writes:": () if timeline.application is None else describe_losses(timeline, timeline.application),
         "Faults at the time:": context.faults,
         "Events of the cluster:": context.events,
         f"hvc why {shlex.quote(context.vm)}:": context.why,
     }
+    for vm, console in timeline.consoles.items() if consoles else ():
+        sections[f"The console of {vm} ends with:"] = console[-CONSOLE_LINES:]
     lines = []
     for heading, section in sections.items():
         if section:
@@ -97,4 +104,18 @@ def verdict_document(verdict: RunVerdict) -> dict[str, Any]:
         "downtime": [asdict(row) for row in timeline.downtime_by_kind()],
         "faults": faults,
         "clients": clients,
+        "application": _application_document(verdict),
+    }
+
+
+def _application_document(verdict: RunVerdict) -> dict[str, Any] | None:
+    application = verdict.timeline.application
+    if application is None:
+        return None
+    return {
+        "members": list(application.began.members),
+        "acknowledged": len(application.acknowledged),
+        "lost": sorted(application.lost),
+        "leaders": application.successive_leaders,
+        "gaps_s": [round(gap.seconds, 3) for gap in application.gaps],
     }

@@ -1,4 +1,4 @@
-"""Folds a history into its periods: faults, gaps and failovers. It keeps no request, command or fact."""
+"""Folds a history into its periods: faults, gaps and failovers. It keeps no command, fact or built-in request."""
 
 from __future__ import annotations
 
@@ -10,6 +10,7 @@ from dataclasses import dataclass
 from typing import Final
 
 from . import records as rec
+from .application_timeline import APPLICATION, ApplicationTimeline
 from .failovers import FailoverTracker, OwedFailover
 from .gaps import ClientStats, Gap
 
@@ -60,6 +61,9 @@ class RunTimeline:
         self.commands: dict[str, rec.CommandEnded] = {}
         self.steps: rec.StepsEnded | None = None
         self.explanations: dict[str, tuple[str, ...]] = {}
+        self.application: ApplicationTimeline | None = None
+        self.floating: list[rec.FloatingAddressObserved] = []
+        self.consoles: dict[str, tuple[str, ...]] = {}
         self.notes: list[str] = []
         self.errors: list[str] = []
         self.facts = 0
@@ -110,6 +114,20 @@ class RunTimeline:
                 self.explanations[record.client] = record.lines
             case rec.FactLogged():
                 self.facts += 1
+            case _:
+                self._guests(record)
+
+    def _guests(self, record: rec.HistoryRecord) -> None:
+        match record:
+            case rec.ApplicationBegan():
+                self.application = ApplicationTimeline(record)
+            case rec.ApplicationWriting() | rec.ApplicationWrite() | rec.ApplicationRead() | rec.LeadersObserved():
+                assert self.application is not None, "ApplicationBegan comes first"
+                self.application.feed(record)
+            case rec.FloatingAddressObserved():
+                self.floating.append(record)
+            case rec.ConsoleRead():
+                self.consoles[record.vm] = record.lines
             case _:
                 pass  # the checkers of writes and writers read the rest
 
@@ -186,10 +204,15 @@ class RunTimeline:
         return [stats.vm for stats in self.expected_clients() if not stats.is_served_since(since_s)]
 
     def gaps(self) -> list[tuple[str, Gap]]:
-        """Return every gap that a request has met, with its client. The last may not have ended."""
-        found = []
+        """Return every gap that a request has met, with its client. The last may not have ended.
+
+        The application's gaps replace those of its members, because its service outlives any of them.
+        """
+        application = self.application
+        members = () if application is None else application.began.members
+        found = [] if application is None else [(APPLICATION, gap) for gap in application.gaps]
         for name, stats in self.clients.items():
-            if stats.kind is not rec.ClientKind.STATE:
+            if stats.kind is not rec.ClientKind.STATE and name not in members:
                 found += [(name, gap) for gap in stats.all_gaps]
         return found
 

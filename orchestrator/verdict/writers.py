@@ -13,7 +13,7 @@ from model.status.health import summarize
 from . import records as rec
 from .check import FAILED, INCONCLUSIVE, PASSED, CheckResult
 
-ONE_WRITER: Final = "never two writers"
+ONE_WRITER: Final = "hosts: never two writers"
 
 
 class _ExecutedCommands:

@@ -22,7 +22,7 @@ from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst
 from .gaps import Gap
 from .timeline import RunTimeline
 
-NO_LOSS: Final = "no acknowledged write is lost"
+NO_LOSS: Final = "hosts: no acknowledged write is lost"
 MAX_PROBLEMS: Final = 10
 
 _SCHEMA: Final = """
@@ -181,7 +181,7 @@ def check_writes(timeline: RunTimeline, results: Mapping[str, ReadBackResult]) -
     read = [result for result in results.values() if not result.error]
     if not read:
         return CheckResult(
-            NO_LOSS, NOT_CHECKED, "no running VM takes the built-in writes", "use --workload and --verify"
+            NO_LOSS, NOT_CHECKED, "no running VM takes the built-in writes", "use --client, or --workload and --verify"
         )
     writes = count(sum(result.acknowledged for result in read), "write")
     return CheckResult(NO_LOSS, PASSED, f"read back {writes} from {listed([result.vm for result in read])}")

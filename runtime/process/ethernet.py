@@ -33,6 +33,8 @@ class EthernetSocket:
         self._unsent = bytearray()
         self._received: deque[bytes] = deque(maxlen=MAX_FRAMES)
         self._wake = asyncio.Event()
+        self.drops = False
+        """Set while the guest is paused for long. It would otherwise read old frames as if they were new."""
         self._closed = False
         self._loop.add_reader(self._ours, self._read)
 
@@ -42,7 +44,7 @@ class EthernetSocket:
 
     def send(self, frames: Iterable[bytes]) -> None:
         """Send frames to QEMU."""
-        if self._closed:
+        if self._closed or self.drops:
             return
         for frame in frames:
             if 0 < len(frame) <= MAX_FRAME_BYTES and len(self._unsent) < MAX_FRAMES * MAX_FRAME_BYTES:

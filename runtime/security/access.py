@@ -65,6 +65,7 @@ GRPC_METHODS: Final[dict[str, frozenset[AccessRole]]] = {
     "/hvcluster.v1.GuestPortal/Connect": SWITCH,
     "/hvcluster.v1.Memory/Copy": NODE,
     "/hvcluster.v1.Memory/Migrate": NODE,
+    "/hvcluster.v1.VmConsole/Execute": OWNER,
     "/hvcluster.v1.VmConsole/Read": OWNER,
     "/hvcluster.v1.VmConsole/Write": OWNER,
     "/hvcluster.v1.VmConsole/ShutDown": OWNER,

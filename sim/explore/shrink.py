@@ -20,16 +20,8 @@ from model.lab.lab_document import lab_of
 from model.lab.scenario_file import Scenario
 from model.lab.short_form import cluster_name
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import (
-    OWNER_OF,
-    CutArray,
-    CutNetwork,
-    CutPeers,
-    CutRoutes,
-    PartitionNodes,
-    RepairAll,
-    target_of,
-)
+from model.scenario.fault_fields import OWNER_OF
+from model.scenario.faults import CutArray, CutNetwork, CutPeers, CutRoutes, PartitionNodes, RepairAll, target_of
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
 from model.values import replace
 from sim.faults.labs import Plan

@@ -10,7 +10,8 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import LEADER, CrashNode, FreezeProcess, KillAll, KillProcess, PartitionNodes
+from model.scenario.fault_fields import LEADER
+from model.scenario.faults import CrashNode, FreezeProcess, KillAll, KillProcess, PartitionNodes
 
 _Timed: TypeAlias = tuple[int, Action, int | None]
 MAX_EFFECT: Final = 120

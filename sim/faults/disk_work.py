@@ -14,9 +14,8 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.identity import disk_path, vhd_path
 from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.scenario.actions import Action, Submit
+from model.scenario.fault_fields import LEADER, OWNER_OF
 from model.scenario.faults import (
-    LEADER,
-    OWNER_OF,
     CrashArray,
     CrashNode,
     CrashVm,

@@ -23,13 +23,14 @@ from model.cluster.votes import Voter
 from model.errors import Failure
 from model.scenario.actions import Action, Submit, is_role
 from model.scenario.fault_domains import expand, is_domain
+from model.scenario.fault_fields import LEADER, StepTarget
 from model.scenario.faults import (
-    LEADER,
     CrashArray,
     CrashMonitor,
     CrashNode,
     CrashResource,
     CutArrayPower,
+    CutGuestPower,
     CutPeers,
     CutRoutes,
     DegradeLinks,
@@ -37,6 +38,7 @@ from model.scenario.faults import (
     Fault,
     FaultInVm,
     FreezeProcess,
+    GuestFault,
     HangMonitor,
     HideLun,
     HoldPath,
@@ -47,8 +49,11 @@ from model.scenario.faults import (
     KillProcess,
     KillWitness,
     PartitionNodes,
+    PauseGuests,
     RepairAll,
+    ResumeGuests,
     SlowTurnOff,
+    SplitGuests,
     StartAll,
     StartArray,
     StartBus,
@@ -57,11 +62,11 @@ from model.scenario.faults import (
     StartOption,
     StartProcess,
     StartWitness,
-    StepTarget,
     TargetedFault,
     ThawProcess,
     WipeNode,
 )
+from model.scenario.guest_aims import aimed_vms, default_members
 from model.scenario.injection import NodeRoles, no_such_role, readmissions
 from model.scenario.link_changes import LinkFault
 from model.scenario.replies import PollReply, RequestReply
@@ -77,6 +82,13 @@ from .requests import SimulatedOperator
 if TYPE_CHECKING:
     from sim.checkers.lab import CheckedWorld
     from sim.world.machine import Machine
+
+
+_POWER_ACTIONS: Final[dict[type[Fault], op.PowerAction]] = {
+    PauseGuests: "pause",
+    ResumeGuests: "start",
+    CutGuestPower: "reset",
+}
 
 
 def _succeeded() -> RequestReply:
@@ -192,6 +204,9 @@ class FaultInjector:
         world = self._world
         if not isinstance(fault, _HARMLESS):
             world.disturbances.disturbed()
+        if isinstance(fault, GuestFault):
+            self._on_guests(fault)
+            return
         if isinstance(fault, LinkFault):
             self._change_links(fault)
             return
@@ -270,6 +285,22 @@ class FaultInjector:
                 machine.off_us = int(fault.delay_s * US_PER_S)
             case _:
                 raise AssertionError(f"the simulator has no handler for {fault.NAME}")
+
+    def _on_guests(self, fault: GuestFault) -> None:
+        action = _POWER_ACTIONS.get(fault.kind)
+        if action is None:
+            raise NoSuchTarget(f"{fault.NAME} needs a guest operating system, which the simulator does not run")
+        cluster = self._world.definition
+        try:
+            vms = aimed_vms(cluster, fault.vms, default_members(cluster), leader="")
+        except Failure as error:
+            raise NoSuchTarget(error.text) from None
+        leader = self.machine(LEADER)
+        paused = {group.name for group in leader.view().groups if group.paused}
+        for vm in vms:
+            if isinstance(fault, CutGuestPower) or (vm in paused) is isinstance(fault, ResumeGuests):
+                self._effects += 1
+                self.requests.send(leader, op.PowerVm(vm, action))
 
     def _break_vm(self, vm: str, how: str) -> None:
         hosts = [machine for machine in self._world.machines.values() if vm in machine.guests]
@@ -400,6 +431,7 @@ class FaultInjector:
                 side.append(self.machine(target, side).name)
             self.other_side = tuple(m.name for m in self._world.machines.values() if m.name not in side)
             return PartitionNodes(tuple(side))
+        assert not isinstance(fault, SplitGuests), "the simulator runs no guest operating system"
         if isinstance(fault, CutRoutes | CutPeers):
             fault = replace(fault, side=tuple(self.machine(target).name for target in fault.side))
         return (

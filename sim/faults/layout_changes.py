@@ -10,16 +10,8 @@ from model import operations as op
 from model.cluster.definition import EXTENT_BLOCKS, VOLUME_BLOCKS, ClusterDefinition
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import (
-    LEADER,
-    OWNER_OF,
-    CrashArray,
-    CrashNode,
-    CrashVm,
-    CutArrayPower,
-    FreezeProcess,
-    HoldPath,
-)
+from model.scenario.fault_fields import LEADER, OWNER_OF
+from model.scenario.faults import CrashArray, CrashNode, CrashVm, CutArrayPower, FreezeProcess, HoldPath
 from model.storage.layers import HEADER_BLOCKS
 
 from .impairments import slow_array

@@ -24,7 +24,8 @@ from model.errors import Failure
 from model.formats.toml_groups import POLICY_KEYS
 from model.operations.definition import SET, Field
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import LEADER, CutPeers, DegradeLinks, FreezeProcess, KillProcess
+from model.scenario.fault_fields import LEADER
+from model.scenario.faults import CutPeers, DegradeLinks, FreezeProcess, KillProcess
 from model.vms import vm_settings
 
 from .labs import Plan

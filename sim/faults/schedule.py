@@ -19,11 +19,9 @@ from model.cluster.vocabulary import US_PER_MS, US_PER_S
 from model.links.table import Direction
 from model.scenario.actions import Action, Submit
 from model.scenario.fault_domains import domains
+from model.scenario.fault_fields import HOLDER, LEADER, OWNER_OF
 from model.scenario.faults import (
     DIRECTIONS,
-    HOLDER,
-    LEADER,
-    OWNER_OF,
     CrashApp,
     CrashArray,
     CrashMonitor,

@@ -10,7 +10,8 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import OWNER_OF, CrashArray, CrashNode, CrashVm, FreezeProcess, HoldPath, KillProcess
+from model.scenario.fault_fields import OWNER_OF
+from model.scenario.faults import CrashArray, CrashNode, CrashVm, FreezeProcess, HoldPath, KillProcess
 
 FOLLOW_LOW_US: Final = 1_000
 FOLLOW_DECADES: Final = 3.5

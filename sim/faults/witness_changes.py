@@ -10,7 +10,8 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import MAX_LUNS, US_PER_S
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import LEADER, KillProcess, KillWitness, PartitionNodes
+from model.scenario.fault_fields import LEADER
+from model.scenario.faults import KillProcess, KillWitness, PartitionNodes
 
 REPLACING: Final = 0.25
 """Fraction of histories in which an operator replaces the witness."""

@@ -14,8 +14,8 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, NodeId
 from model.scenario.actions import Action, Submit
+from model.scenario.fault_fields import OWNER_OF
 from model.scenario.faults import (
-    OWNER_OF,
     CutArray,
     CutPeers,
     CutRoutes,

@@ -1,11 +1,10 @@
-"""The guest cluster in examples/etcd, on processes and in containers. HVC_CHAOS_MINUTES shortens the random faults."""
+"""The guest cluster in examples/etcd, on processes and in containers. HVC_CHAOS_MINUTES shortens the faults."""
 
 from __future__ import annotations
 
 import http.client
 import json
 import os
-import shlex
 import shutil
 import subprocess
 import sys
@@ -85,6 +84,8 @@ def test_member_behind_a_cut_loses_its_peers_and_chaos_loses_no_write(etcd: Etcd
     etcd.hvc("heal", hosts["etcd1"])
     etcd.hvc("status", "--wait", "600")
 
-    client = f"{shlex.quote(sys.executable)} client.py"
-    minutes = os.environ.get("HVC_CHAOS_MINUTES", "5")
-    print(etcd.hvc("chaos", "--minutes", minutes, "--workload", f"{client} write", "--verify", f"{client} verify"))
+    minutes = os.environ.get("HVC_CHAOS_MINUTES")
+    limit = ("--minutes", minutes) if minutes else ()
+    application = json.loads(etcd.hvc("chaos", "--client", "client.py", "--json", *limit))["application"]
+    assert application["acknowledged"] >= 500
+    assert len(application["leaders"]) > 1

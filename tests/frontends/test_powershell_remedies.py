@@ -22,7 +22,7 @@ NOT_FOR_SESSIONS = (
 WITHOUT_CMDLET = (
     "add vm --", "checkpoint settings", "down", "security", "set network --help", "storage cancel", "storage release",
     "heal --all", "pwsh", "up", "volume clean", "volume grow", "storage export", "get reservations",
-    "wipe", "vhd export",
+    "wipe", "vhd export", "vhd build", "exec", "connect", "cut",
 )  # fmt: skip
 """The commands that are left out of a remedy."""
 UNREACHABLE = {"use either --name or --all", "add --image"}

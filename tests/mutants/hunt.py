@@ -20,7 +20,8 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import US_PER_S
 from model.operations import OPERATIONS
-from model.scenario.faults import LEADER, OWNER_OF, KillArray, KillProcess, StartAll
+from model.scenario.fault_fields import LEADER, OWNER_OF
+from model.scenario.faults import KillArray, KillProcess, StartAll
 from model.values import replace
 from sim.explore.shrink import History
 from sim.faults.labs import disk_plan

@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 
 from model.vms.guest_network import FloatingAddress
 from orchestrator.switch.packets import BROADCAST, HUB_PREFIX
-from orchestrator.switch.segments import MISSED_PROBES, Segments, Station
+from orchestrator.switch.segments import CONTESTED_PROBES, MISSED_PROBES, Segments, Station
 
 NETWORKS = {"Web 1": "", "DB": "", "Cache": "", "Other": "DMZ"}
 FLOATING = "10.0.2.200"
@@ -54,7 +54,7 @@ class SwitchBench:
             to_hub = partial(self._record, f"hub of {vm}")
             self.segments.stations[vm] = Station(vm, f"10.0.2.{host}", network, to_guest, to_hub)
 
-    def _record(self, receiver: str, data: object, _node: int = 0) -> None:
+    def _record(self, receiver: str, data: object, _source: object = None) -> None:
         self.received[receiver].append(data)
 
     def send(self, vm: str, frame: bytes) -> set[str]:
@@ -157,6 +157,17 @@ def test_floating_address_leaves_a_silent_holder_without_an_announcement() -> No
         bench.segments.probe()
         bench.claim("Cache", to="10.0.2.2")
     assert bench.segments.holder(FLOATING) == "Cache"
+
+
+@pytest.mark.parametrize(("both_answer", "contested"), [(1, {}), (CONTESTED_PROBES + 1, {FLOATING: ("Cache", "DB")})])
+def test_floating_address_is_contested_only_if_two_guests_keep_answering(both_answer: int, contested: object) -> None:
+    bench = SwitchBench()
+    for probe in range(CONTESTED_PROBES + 1):
+        bench.segments.probe()
+        bench.claim("Cache", to="10.0.2.2")
+        if probe < both_answer:
+            bench.claim("DB", to="10.0.2.2")
+    assert bench.segments.contested() == contested
 
 
 def test_silent_holder_of_a_floating_address_is_not_reported() -> None:

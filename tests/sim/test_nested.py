@@ -7,7 +7,8 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.scenario.actions import Submit
-from model.scenario.faults import OWNER_OF, FreezeProcess, KillArray, KillProcess, StartAll, StartArray, ThawProcess
+from model.scenario.fault_fields import OWNER_OF
+from model.scenario.faults import FreezeProcess, KillArray, KillProcess, StartAll, StartArray, ThawProcess
 from sim.explore.campaign import Campaign, Pool, explore
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan

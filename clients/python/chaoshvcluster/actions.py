@@ -39,6 +39,7 @@ __all__ = [
     "heal",
     "hold_disk",
     "kill",
+    "kill_app",
     "move",
     "move_csv",
     "move_storage",
@@ -49,6 +50,8 @@ __all__ = [
     "online",
     "online_volume",
     "pause",
+    "pause_guests",
+    "power_cut",
     "power_vm",
     "redirect_volume",
     "register_vm",
@@ -71,6 +74,7 @@ __all__ = [
     "restart",
     "restore_checkpoint",
     "resume",
+    "resume_guests",
     "resume_vm",
     "schedule_shutdown",
     "set_affinity_rule",
@@ -85,6 +89,7 @@ __all__ = [
     "set_switch",
     "set_vm",
     "shutdown",
+    "split_guests",
     "start",
     "start_cluster",
     "stop",
@@ -295,6 +300,111 @@ def break_vm(vm: str, *, fault: str = "crash", configuration: Configuration = No
         arguments: {"vm": "D1", "fault": "crash"}
     """
     return asdict(lab(configuration).break_vm(vm=vm, fault=fault))
+
+
+def pause_guests(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
+    """Pause VMs, as a hypervisor does during a backup or a slow migration.
+
+    Args:
+        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.pause_guests`.
+
+    Example::
+
+        func: pause_guests
+        arguments: {"vms": ["D1"]}
+    """
+    return asdict(lab(configuration).pause_guests(vms=vms))
+
+
+def resume_guests(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
+    """Resume those of the VMs that are paused.
+
+    Args:
+        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.resume_guests`.
+
+    Example::
+
+        func: resume_guests
+        arguments: {"vms": ["D1"]}
+    """
+    return asdict(lab(configuration).resume_guests(vms=vms))
+
+
+def split_guests(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
+    """Partition the network between guests: the VMs no longer reach the other VMs that have an image.
+
+    Args:
+        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.split_guests`.
+
+    Example::
+
+        func: split_guests
+        arguments: {"vms": ["db1"]}
+    """
+    return asdict(lab(configuration).split_guests(vms=vms))
+
+
+def power_cut(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
+    """Cut the power of VMs at the same moment, and start them again.
+
+    Args:
+        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.power_cut`.
+
+    Example::
+
+        func: power_cut
+        arguments: {"vms": ["D1"]}
+    """
+    return asdict(lab(configuration).power_cut(vms=vms))
+
+
+def kill_app(vms: Sequence[str], configuration: Configuration = None) -> dict[str, Any]:
+    """Kill every process of the application in VMs (SIGKILL). It starts again after a second.
+
+    Args:
+        vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have one.
+            `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating address.
+
+    Returns:
+        The fields of `ActionResult`.
+
+    Raises:
+        LabError: As for `Lab.kill_app`.
+
+    Example::
+
+        func: kill_app
+        arguments: {"vms": ["db1"]}
+    """
+    return asdict(lab(configuration).kill_app(vms=vms))
 
 
 def cut(

@@ -845,6 +845,125 @@ class Calls(ABC):
         """
         return self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
 
+    def pause_guests(self, vms: Sequence[str]) -> ActionResult:
+        """Pause VMs, as a hypervisor does during a backup or a slow migration.
+
+        Frames for a paused guest are dropped. With time synchronization, its clock jumps when it resumes.
+
+        Args:
+            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
+                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the leader is unknown.
+            RefusedError: A VM is not running, or the cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.pause_guests(vms=['D1'])
+        """
+        return self._send(ActionResult, "POST", "/pause-guests", body={"vms": vms})
+
+    def resume_guests(self, vms: Sequence[str]) -> ActionResult:
+        """Resume those of the VMs that are paused.
+
+        Args:
+            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
+                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the leader is unknown.
+            RefusedError: The cluster has no quorum.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.resume_guests(vms=['D1'])
+        """
+        return self._send(ActionResult, "POST", "/resume-guests", body={"vms": vms})
+
+    def split_guests(self, vms: Sequence[str]) -> ActionResult:
+        """Partition the network between guests: the VMs no longer reach the other VMs that have an image.
+
+        Clients and the array reach both sides. With `all`, every guest is alone. The split follows the VMs to other
+        hosts, and ends when all links, or the links `guests`, are healed.
+
+        Args:
+            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
+                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the leader is unknown.
+            RefusedError: A VM has no image, there is no other guest, or the lab does not allow faults.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.split_guests(vms=['db1'])
+        """
+        return self._send(ActionResult, "POST", "/split-guests", body={"vms": vms})
+
+    def power_cut(self, vms: Sequence[str]) -> ActionResult:
+        """Cut the power of VMs at the same moment, and start them again.
+
+        What a guest has not written to its disk is lost. The hosts do not count this as a failure of the VMs.
+
+        Args:
+            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
+                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the leader is unknown.
+            RefusedError: A VM is not running, the cluster has no quorum, or the lab does not allow faults.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.power_cut(vms=['D1'])
+        """
+        return self._send(ActionResult, "POST", "/power-cut", body={"vms": vms})
+
+    def kill_app(self, vms: Sequence[str]) -> ActionResult:
+        """Kill every process of the application in VMs (SIGKILL). It starts again after a second.
+
+        The guest keeps its page cache. This needs an image from `hvc vhd build`, without --system.
+
+        Args:
+            vms: A VM's name, `all`, `leader` or `minority`. In a lab with images, the words mean only VMs that have
+                one. `minority` includes the leader. That is known from `hvc chaos --client`, or else from a floating
+                address.
+
+        Returns:
+            What happened, and a suggested next step.
+
+        Raises:
+            NotFoundError: The lab has no such VM, or the leader is unknown.
+            RefusedError: A VM is not running, or has no such image.
+            LabTimeoutError: The result did not arrive in time.
+            UnreachableError: The API, or a process that it needs, does not respond.
+
+        Example:
+            >>> result = cluster.kill_app(vms=['db1'])
+        """
+        return self._send(ActionResult, "POST", "/kill-app", body={"vms": vms})
+
     def cut(
         self, name: str, *, links: Sequence[str] = (), direction: Literal["both", "out", "in"] = "both"
     ) -> ActionResult:
@@ -955,9 +1074,10 @@ class Calls(ABC):
     def heal(self, name: str, *, links: Sequence[str] = ()) -> ActionResult:
         """Restore links that were cut or degraded.
 
-        If no link is given, all links of the node, site or rack are restored. Healing all nodes also undoes what a
-        killed `hvc chaos` or `hvc run --running` has left. It starts or thaws no other process. If there is nothing
-        to restore, the message begins with "nothing changed".
+        If no link is given, all links of the node, site or rack are restored. Healing all nodes also ends a split
+        between guests, which is the link `guests`, and undoes what a killed `hvc chaos` or `hvc run --running` has
+        left. It starts or thaws no other process. If there is nothing to restore, the message begins with "nothing
+        changed".
 
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
@@ -3308,6 +3428,26 @@ class AsyncCalls(ABC):
     async def break_vm(self, vm: str, *, fault: str = "crash") -> ActionResult:
         """See `Lab.break_vm`."""
         return await self._send(ActionResult, "POST", "/break-vm", body={"vm": vm, "fault": fault})
+
+    async def pause_guests(self, vms: Sequence[str]) -> ActionResult:
+        """See `Lab.pause_guests`."""
+        return await self._send(ActionResult, "POST", "/pause-guests", body={"vms": vms})
+
+    async def resume_guests(self, vms: Sequence[str]) -> ActionResult:
+        """See `Lab.resume_guests`."""
+        return await self._send(ActionResult, "POST", "/resume-guests", body={"vms": vms})
+
+    async def split_guests(self, vms: Sequence[str]) -> ActionResult:
+        """See `Lab.split_guests`."""
+        return await self._send(ActionResult, "POST", "/split-guests", body={"vms": vms})
+
+    async def power_cut(self, vms: Sequence[str]) -> ActionResult:
+        """See `Lab.power_cut`."""
+        return await self._send(ActionResult, "POST", "/power-cut", body={"vms": vms})
+
+    async def kill_app(self, vms: Sequence[str]) -> ActionResult:
+        """See `Lab.kill_app`."""
+        return await self._send(ActionResult, "POST", "/kill-app", body={"vms": vms})
 
     async def cut(
         self, name: str, *, links: Sequence[str] = (), direction: Literal["both", "out", "in"] = "both"

@@ -281,12 +281,14 @@ class FloatingAddressStatus:
         name: Its name in the lab file.
         address: The IP address on the guests' network.
         holder: The VM that clients reach there; None if none has replied for 3 s.
+        contested_by: The VMs that answer for it, if several have done so for 10 s.
         ports: The HOST:PORT for each published port.
     """
 
     name: str
     address: str
     holder: str | None
+    contested_by: list[str]
     ports: dict[str, str]
 
 
@@ -329,6 +331,7 @@ class ClusterStatus:
         front_ends: The pids of the lab's `api`, `console` and `winrm`, if they run.
         vhds: The virtual disks of the VMs, followed by the detached ones.
         floating_addresses: The floating addresses of the lab file.
+        separated_guests: The pairs of VMs that `hvc guests split` has separated.
         attack: The run that has claimed the lab, if any.
         properties: The cluster properties, before time scaling.
     """
@@ -352,6 +355,7 @@ class ClusterStatus:
     front_ends: dict[str, int]
     vhds: list[Vhd]
     floating_addresses: list[FloatingAddressStatus]
+    separated_guests: list[list[str]]
     attack: AttackStatus | None
     properties: dict[str, int | float | bool | str]
 

@@ -17,6 +17,7 @@ from frontends.cli.terminal.reports import ReportPath, junit_option, junit_repor
 from model.errors import Exit
 from model.formats.wording import format_seconds, listed
 from model.scenario.criteria import WATCH_DOWNTIME_S, Criteria
+from model.scenario.faults import GuestFault
 from model.values import replace
 from orchestrator.safe_output import echo, styled
 from runtime.process import loop
@@ -38,7 +39,10 @@ def _split(_context: click.Context, _parameter: click.Parameter, values: tuple[s
 @click.option(
     "--minutes",
     type=MINUTES,
-    help="Start no new fault after this time. Default: 2; with --watch, until the workload exits.",
+    help=(
+        "Start no new fault after this time. Default: 2; with --client, after a covering set of faults; with --watch, "
+        "when the workload exits."
+    ),
 )
 @click.option("--seed", type=click.IntRange(min=0), metavar="N", help="Determines the faults. Default: a random one.")
 @click.option("--kind", "kinds", multiple=True, callback=_split, metavar="KIND,...", help="Inject only these kinds.")
@@ -54,6 +58,19 @@ def _split(_context: click.Context, _parameter: click.Parameter, values: tuple[s
 @click.option("--risky", is_flag=True, help="Also take away the array or a majority of the votes.")
 @click.option(
     "--overlap", type=click.IntRange(1, 8), default=1, metavar="N", help="With --risky: up to N faults at once."
+)
+@click.option(
+    "--client",
+    default="",
+    metavar="FILE|CMD",
+    help="Test the application in the guests with this Python file, or with a command that speaks JSON Lines.",
+)
+@click.option(
+    "--hold",
+    "hold_s",
+    type=SECONDS,
+    metavar="SECONDS",
+    help="How long a fault lasts. Default: 45 for guests; for hosts, a few detection times.",
 )
 @click.option("--watch", is_flag=True, help="Inject and repair nothing; judge while another program causes faults.")
 @click.option(
@@ -96,6 +113,7 @@ def chaos(
     targets: tuple[str, ...],
     risky: bool,
     overlap: int,
+    hold_s: float | None,
     seed: int | None,
     only_list: bool,
     interval_ms: float | None,
@@ -114,6 +132,10 @@ def chaos(
     is lost, no disk had two writers, VMs fail over in the time that their policies allow, and every outage has a cause.
     The schedule is saved as a scenario for `hvc run`. The failover threshold and quarantine are suspended meanwhile.
 
+    With --client, the faults aim at the cluster that your guests form instead: power cuts, partitions, pauses and kills
+    of the application. The client defines `add(address, value)` and `read(address)`, and optionally `PORT`,
+    `setup(address)` and `is_leader(address)`. The run ends at the first lost write.
+
     --workload and --verify find each VM in $HVC_ADDRESS_<VM>, or in $HVC_ADDRESS_<VM>_<PORT> if it has an image.
     A floating address is in $HVC_ADDRESS_<NAME>_<PORT>.
     `hvc` commands in them act on the same lab.
@@ -123,14 +145,15 @@ def chaos(
     \b
     hvc chaos --minutes 5 --seed 7 --junit chaos.xml --html chaos.html
     hvc chaos --compose --kind kill,freeze --max-downtime 10
+    hvc chaos --client client.py --html chaos.html
     hvc chaos --workload ./write.sh --verify ./check.sh
     hvc chaos --compose --watch --workload ./kill-containers.sh
     """
-    from orchestrator.chaos.run import MAX_SECONDS, USUAL_SECONDS, ChaosOptions
+    from orchestrator.chaos.run import MAX_SECONDS, ChaosOptions
 
     criteria = Criteria(containers=selector.compose, **demands)
-    if criteria.watch and (kinds or targets or risky or seed is not None):
-        raise click.UsageError("--watch injects nothing, so it takes no --kind, --target, --risky or --seed")
+    if criteria.watch and (kinds or targets or risky or hold_s or seed is not None):
+        raise click.UsageError("--watch injects nothing, so it takes no --kind, --target, --risky, --hold or --seed")
     if overlap > 1 and not risky:
         raise click.UsageError("several faults at once can take away quorum, so --overlap needs --risky")
     if only_list:
@@ -141,10 +164,10 @@ def chaos(
     history = history or ReportPath().convert(f"{str(schedule).removesuffix('.toml')}.jsonl", None, None)
     _require_replaceable(schedule, "Recorded by `hvc chaos`", "--save")
     _require_replaceable(history, '"RunBegan"', "--history")
-    default_s = MAX_SECONDS if criteria.watch and criteria.workload else USUAL_SECONDS
+    default_s = MAX_SECONDS if criteria.watch and criteria.workload else None
     seconds = default_s if minutes is None else 60 * minutes
     interval_s = None if interval_ms is None else interval_ms / 1000
-    options = ChaosOptions(seconds, seed, criteria, kinds, targets, risky, overlap, interval_s, history)
+    options = ChaosOptions(seconds, seed, criteria, kinds, targets, risky, overlap, interval_s, history, hold_s=hold_s)
     return _run_and_report(selector, options, schedule, junit=junit, html=html, as_json=as_json)
 
 
@@ -186,10 +209,13 @@ def _run_and_report(
         write_report(html, render(verdict, read_history(options.history)))
         progress(f"report: {html}")
     _save_schedule(schedule, result)
-    trust = " --trust" if options.criteria.workload or options.criteria.verify else ""
+    trust = " --trust" if options.criteria.commands else ""
     running = "--running --compose" if selector.compose else "--running"
     progress(f"history: {options.history}")
-    progress(f"replay: hvc run{trust} {shlex.quote(str(schedule))}   (add {running} for this lab)")
+    if options.criteria.client or any(isinstance(step.action, GuestFault) for step in result.steps):  # needs the images
+        progress(f"replay: hvc run{trust} {running} {shlex.quote(str(schedule))}")
+    else:
+        progress(f"replay: hvc run{trust} {shlex.quote(str(schedule))}   (add {running} for this lab)")
     if verdict.interrupted and not verdict.problems:
         raise KeyboardInterrupt
     return EXIT_STATUSES[verdict.outcome]
@@ -210,7 +236,7 @@ async def _run(driver: Driver, options: ChaosOptions) -> ChaosResult:
         progress(f"watching {lab} until the workload exits")
     else:
         what = f"watching {lab}" if criteria.watch else f"attacking {lab} with seed {options.seed}"
-        progress(f"{what} for {format_seconds(options.seconds)}")
+        progress(what if options.seconds is None else f"{what} for {format_seconds(options.seconds)}")
     run = ChaosRun(driver, options, progress)
     stopper = asyncio.create_task(stop_on_signal(), name="stop on a signal")
     try:
@@ -220,11 +246,12 @@ async def _run(driver: Driver, options: ChaosOptions) -> ChaosResult:
 
 
 async def _list_attacks(driver: Driver, *, as_json: bool) -> None:
-    from orchestrator.chaos.attacks import KINDS, possible_attacks
+    from orchestrator.chaos.attacks import KINDS
+    from orchestrator.chaos.run import all_attacks
     from orchestrator.scenario.run import attached, until_healthy
 
     async with attached(driver) as clusters:
-        attacks = possible_attacks(await until_healthy(clusters))
+        attacks = await all_attacks(clusters, await until_healthy(clusters))
     rows: list[dict[str, Any]] = []
     for kind, description in KINDS.items():
         risks = {attack.target: attack.risk for attack in attacks if attack.kind == kind}

@@ -20,7 +20,13 @@ from model.scenario.faults import BreakVm, Fault, HealLinks, StartOption, StartP
 from model.values import replace
 from orchestrator.operate import faults
 
-_EXPLAINED: Final = {Ref.PROCESS: "NAME", Ref.PROCESS_OR_DOMAIN: "NAME", Ref.NODE_OR_DOMAIN: "NODE", Ref.LINK: "LINK"}
+_EXPLAINED: Final = {
+    Ref.PROCESS: "NAME",
+    Ref.PROCESS_OR_DOMAIN: "NAME",
+    Ref.NODE_OR_DOMAIN: "NODE",
+    Ref.LINK: "LINK",
+    Ref.GUESTS: "VM",
+}
 """The arguments whose forms the help lists."""
 
 
@@ -113,8 +119,8 @@ break_vm = _command(
 )
 
 
-def _break_group() -> click.Group:
-    group = SuggestingGroup("break", [break_vm], help="Inject a fault into a VM or a resource.")
+def _group(group: click.Group) -> click.Group:
+    """Add the commands of the faults and operations that belong to a group."""
     for kind in interactive_faults().values():
         parent, _, name = kind.SPEC.command.rpartition(" ")
         if parent == group.name and name not in group.commands:
@@ -123,4 +129,5 @@ def _break_group() -> click.Group:
     return group
 
 
-break_ = _break_group()
+break_ = _group(SuggestingGroup("break", [break_vm], help="Inject a fault into a VM or a resource."))
+guests = _group(SuggestingGroup("guests", help="Inject a fault into several VMs at once."))

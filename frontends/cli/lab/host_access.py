@@ -65,8 +65,8 @@ def host_access(lab: Lab, lab_file: Path | None = None) -> list[HostAccess]:
 
 def commands_of(criteria: Criteria | None) -> list[HostAccess]:
     """Return the commands in a scenario's `[verdict]`."""
-    commands = {} if criteria is None else {"workload": criteria.workload, "verify": criteria.verify}
-    return [HostAccess(f"`{key}`", "runs the command", command) for key, command in commands.items() if command]
+    commands = {} if criteria is None else criteria.commands
+    return [HostAccess(f"`{key}`", "runs the command", command) for key, command in commands.items()]
 
 
 def _of_storage(lab: Lab) -> Iterator[HostAccess]:

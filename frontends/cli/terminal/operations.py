@@ -26,6 +26,7 @@ _COMPLETIONS: Final = {
     Ref.PROCESS_OR_DOMAIN: complete.processes_and_domains,
     Ref.NODE_OR_DOMAIN: complete.nodes_and_domains,
     Ref.LINK: complete.links,
+    Ref.GUESTS: complete.groups,
 }
 _METAVARS: Final = {
     Ref.NODE: "NODE",

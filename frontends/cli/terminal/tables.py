@@ -16,7 +16,8 @@ from rich.text import Text
 from model.cluster.creation import CREATE_REMEDY
 from model.cluster.force_epochs import format_term
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, ResourceState
-from model.formats.wording import describe_size, format_seconds
+from model.formats.wording import describe_size, format_seconds, listed
+from model.links.names import separated_guests
 from model.status import health, redundancy
 from model.status.cluster_view import OnlineProblem
 from model.status.unregistered import unregistered_vms
@@ -138,6 +139,7 @@ def _link_faults(snapshot: Snapshot, limit: int | None, qualify: Callable[[str],
         for fault in link_faults(snapshot, node.id):
             left = "" if fault["remaining_s"] is None else f"; {format_seconds(math.ceil(fault['remaining_s']))} left"
             rows.append((f"  {node.name}", " ".join(fault["links"]), fault["effect"] + left))
+    rows += [(f"  {one}", f"guest {other}", "cut") for one, other in separated_guests(snapshot.link_faults)]
     grid = Table.grid(padding=(0, 2))
     for row in rows[:limit]:
         grid.add_row(*map(Text, row))
@@ -274,9 +276,12 @@ def _groups(snapshot: Snapshot, addresses: Addresses, limit: int | None) -> list
 def _floating_addresses(addresses: Addresses) -> list[RenderableType]:
     table = _table("Floating address", "Held by", "Published at")
     for floating, vm in addresses.floating.items():
+        holder = Text("no guest", "yellow") if vm is None else Text(vm)
+        if rivals := addresses.contested.get(floating.address):
+            holder = Text(f"{listed(rivals)} all answer; clients reach {vm}", "red")
         table.add_row(
             Text(f"{floating.name} ({floating.address})"),
-            Text("no guest", "yellow") if vm is None else Text(vm),
+            holder,
             describe_address(None, addresses.ports_of(floating.address)) or "-",
         )
     return [table] if addresses.floating else []

@@ -50,6 +50,7 @@ echo "hvcluster: starting $program"
 (  # not in the background, where it would ignore SIGINT and SIGQUIT
     read -r pid _ < /proc/self/stat
     echo "$pid" > /var/run/application.pid
+    echo "$pid" > /root/sys/fs/cgroup/application/cgroup.procs
     # The variables are set after the last shell, which would drop a name such as discovery.type.
     eval "set -- env -i $(environment_words) /dev/busybox \"\$@\""
     exec chroot /root /dev/busybox sh -c 'cd "$1" && shift && exec "$@"' sh "$APP_FOLDER" /dev/busybox "$@"

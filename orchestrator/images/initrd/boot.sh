@@ -31,3 +31,12 @@ cp /bin/busybox /dev/busybox  # /dev is visible in the chroot, and is not on the
 for folder in dev proc sys; do mount -o rbind /$folder /root/$folder; done
 
 sh /etc/network.sh
+
+. /etc/environment.sh
+mv /agent /dev/hvcluster
+mv /etc/agent.sh /etc/run.sh /dev/hvcluster
+chmod 700 /dev/hvcluster
+environment_words > /dev/hvcluster/environment
+echo "$APP_FOLDER" > /dev/hvcluster/folder
+# This returns once the agent is in the chroot, where a full system's switch_root does not disturb it.
+chroot /root /dev/busybox sh -c 'setsid /dev/busybox sh /dev/hvcluster/agent.sh &' < /dev/null > /dev/null 2>&1

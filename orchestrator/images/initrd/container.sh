@@ -3,6 +3,7 @@ echo 0 > /proc/sys/net/ipv4/ip_unprivileged_port_start
 echo 0 2147483647 > /proc/sys/net/ipv4/ping_group_range
 echo 1048576 > /proc/sys/fs/file-max  # the default depends on the memory
 mount -t cgroup2 cgroup2 /root/sys/fs/cgroup
+mkdir /root/sys/fs/cgroup/application  # so that all its processes can be killed at once
 mkdir /dev/mqueue
 mount -t mqueue mqueue /root/dev/mqueue
 

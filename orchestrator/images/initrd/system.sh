@@ -1,7 +1,6 @@
 #!/bin/busybox sh
 # Process 1 of a full system, until it starts that system's own init.
 . /etc/boot.sh  # also sets the arguments to init's command
-. /etc/environment.sh
 
 # In the chroot, a symbolic link such as /lib leads to the right place.
 chroot /root /dev/busybox sh -c '

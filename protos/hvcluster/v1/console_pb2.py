@@ -24,7 +24,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ahvcluster/v1/console.proto\x12\x0chvcluster.v1\"F\n\x0f\x43onsolePosition\x12\x15\n\rfencing_token\x18\x01 \x01(\x04\x12\x0c\n\x04part\x18\x02 \x01(\x04\x12\x0e\n\x06offset\x18\x03 \x01(\r\"N\n\x12\x43onsoleReadRequest\x12\n\n\x02vm\x18\x01 \x01(\t\x12,\n\x05since\x18\x02 \x01(\x0b\x32\x1d.hvcluster.v1.ConsolePosition\"K\n\rConsoleOutput\x12,\n\x05start\x18\x01 \x01(\x0b\x32\x1d.hvcluster.v1.ConsolePosition\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"F\n\x13\x43onsoleWriteRequest\x12\n\n\x02vm\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\x12\x0c\n\x04keys\x18\x03 \x01(\x0c\"%\n\x11\x43onsoleWriteReply\x12\x10\n\x08\x61\x63\x63\x65pted\x18\x01 \x01(\r\"9\n\x14GuestShutdownRequest\x12\n\n\x02vm\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\"\x14\n\x12GuestShutdownReply2\xf3\x01\n\tVmConsole\x12G\n\x04Read\x12 .hvcluster.v1.ConsoleReadRequest\x1a\x1b.hvcluster.v1.ConsoleOutput0\x01\x12K\n\x05Write\x12!.hvcluster.v1.ConsoleWriteRequest\x1a\x1f.hvcluster.v1.ConsoleWriteReply\x12P\n\x08ShutDown\x12\".hvcluster.v1.GuestShutdownRequest\x1a .hvcluster.v1.GuestShutdownReplyb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ahvcluster/v1/console.proto\x12\x0chvcluster.v1\"F\n\x0f\x43onsolePosition\x12\x15\n\rfencing_token\x18\x01 \x01(\x04\x12\x0c\n\x04part\x18\x02 \x01(\x04\x12\x0e\n\x06offset\x18\x03 \x01(\r\"N\n\x12\x43onsoleReadRequest\x12\n\n\x02vm\x18\x01 \x01(\t\x12,\n\x05since\x18\x02 \x01(\x0b\x32\x1d.hvcluster.v1.ConsolePosition\"K\n\rConsoleOutput\x12,\n\x05start\x18\x01 \x01(\x0b\x32\x1d.hvcluster.v1.ConsolePosition\x12\x0c\n\x04\x64\x61ta\x18\x02 \x01(\x0c\"F\n\x13\x43onsoleWriteRequest\x12\n\n\x02vm\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\x12\x0c\n\x04keys\x18\x03 \x01(\x0c\"%\n\x11\x43onsoleWriteReply\x12\x10\n\x08\x61\x63\x63\x65pted\x18\x01 \x01(\r\"9\n\x14GuestShutdownRequest\x12\n\n\x02vm\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\"\x14\n\x12GuestShutdownReply\"Q\n\x0cGuestCommand\x12\n\n\x02vm\x18\x01 \x01(\t\x12\x15\n\rfencing_token\x18\x02 \x01(\x04\x12\x0f\n\x07\x63ommand\x18\x03 \x03(\t\x12\r\n\x05input\x18\x04 \x01(\x0c\"W\n\x12GuestCommandOutput\x12\x0e\n\x06output\x18\x01 \x01(\x0c\x12\x0e\n\x06\x65rrors\x18\x02 \x01(\x0c\x12\x0e\n\x06status\x18\x03 \x01(\r\x12\x11\n\ttruncated\x18\x04 \x01(\x08\x32\xbe\x02\n\tVmConsole\x12G\n\x04Read\x12 .hvcluster.v1.ConsoleReadRequest\x1a\x1b.hvcluster.v1.ConsoleOutput0\x01\x12K\n\x05Write\x12!.hvcluster.v1.ConsoleWriteRequest\x1a\x1f.hvcluster.v1.ConsoleWriteReply\x12P\n\x08ShutDown\x12\".hvcluster.v1.GuestShutdownRequest\x1a .hvcluster.v1.GuestShutdownReply\x12I\n\x07\x45xecute\x12\x1a.hvcluster.v1.GuestCommand\x1a .hvcluster.v1.GuestCommandOutput0\x01\x62\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -45,6 +45,10 @@ if not _descriptor._USE_C_DESCRIPTORS:
   _globals['_GUESTSHUTDOWNREQUEST']._serialized_end=441
   _globals['_GUESTSHUTDOWNREPLY']._serialized_start=443
   _globals['_GUESTSHUTDOWNREPLY']._serialized_end=463
-  _globals['_VMCONSOLE']._serialized_start=466
-  _globals['_VMCONSOLE']._serialized_end=709
+  _globals['_GUESTCOMMAND']._serialized_start=465
+  _globals['_GUESTCOMMAND']._serialized_end=546
+  _globals['_GUESTCOMMANDOUTPUT']._serialized_start=548
+  _globals['_GUESTCOMMANDOUTPUT']._serialized_end=635
+  _globals['_VMCONSOLE']._serialized_start=638
+  _globals['_VMCONSOLE']._serialized_end=956
 # @@protoc_insertion_point(module_scope)

@@ -49,6 +49,11 @@ class VmConsoleStub:
                 request_serializer=hvcluster_dot_v1_dot_console__pb2.GuestShutdownRequest.SerializeToString,
                 response_deserializer=hvcluster_dot_v1_dot_console__pb2.GuestShutdownReply.FromString,
                 _registered_method=True)
+        self.Execute = channel.unary_stream(
+                '/hvcluster.v1.VmConsole/Execute',
+                request_serializer=hvcluster_dot_v1_dot_console__pb2.GuestCommand.SerializeToString,
+                response_deserializer=hvcluster_dot_v1_dot_console__pb2.GuestCommandOutput.FromString,
+                _registered_method=True)
 
 
 class VmConsoleServicer:
@@ -75,6 +80,14 @@ class VmConsoleServicer:
         context.set_details('Method not implemented!')
         raise NotImplementedError('Method not implemented!')
 
+    def Execute(self, request, context):
+        """Run a command in a guest, and stream its output once it has ended. Fails with NOT_FOUND as Write does, and with
+        FAILED_PRECONDITION if the guest's agent does not answer.
+        """
+        context.set_code(grpc.StatusCode.UNIMPLEMENTED)
+        context.set_details('Method not implemented!')
+        raise NotImplementedError('Method not implemented!')
+
 
 def add_VmConsoleServicer_to_server(servicer, server):
     rpc_method_handlers = {
@@ -92,6 +105,11 @@ def add_VmConsoleServicer_to_server(servicer, server):
                     servicer.ShutDown,
                     request_deserializer=hvcluster_dot_v1_dot_console__pb2.GuestShutdownRequest.FromString,
                     response_serializer=hvcluster_dot_v1_dot_console__pb2.GuestShutdownReply.SerializeToString,
+            ),
+            'Execute': grpc.unary_stream_rpc_method_handler(
+                    servicer.Execute,
+                    request_deserializer=hvcluster_dot_v1_dot_console__pb2.GuestCommand.FromString,
+                    response_serializer=hvcluster_dot_v1_dot_console__pb2.GuestCommandOutput.SerializeToString,
             ),
     }
     generic_handler = grpc.method_handlers_generic_handler(
@@ -175,6 +193,33 @@ class VmConsole:
             '/hvcluster.v1.VmConsole/ShutDown',
             hvcluster_dot_v1_dot_console__pb2.GuestShutdownRequest.SerializeToString,
             hvcluster_dot_v1_dot_console__pb2.GuestShutdownReply.FromString,
+            options,
+            channel_credentials,
+            insecure,
+            call_credentials,
+            compression,
+            wait_for_ready,
+            timeout,
+            metadata,
+            _registered_method=True)
+
+    @staticmethod
+    def Execute(request,
+            target,
+            options=(),
+            channel_credentials=None,
+            call_credentials=None,
+            insecure=False,
+            compression=None,
+            wait_for_ready=None,
+            timeout=None,
+            metadata=None):
+        return grpc.experimental.unary_stream(
+            request,
+            target,
+            '/hvcluster.v1.VmConsole/Execute',
+            hvcluster_dot_v1_dot_console__pb2.GuestCommand.SerializeToString,
+            hvcluster_dot_v1_dot_console__pb2.GuestCommandOutput.FromString,
             options,
             channel_credentials,
             insecure,

@@ -27,6 +27,7 @@ class Frames(_message.Message):
     FRAMES_FIELD_NUMBER: _builtins.int
     SOURCE_NODE_FIELD_NUMBER: _builtins.int
     NETWORK_FIELD_NUMBER: _builtins.int
+    SOURCE_VM_FIELD_NUMBER: _builtins.int
     vm: _builtins.str
     """fields 1 and 2 are set only in the switch's first message"""
     fencing_token: _builtins.int
@@ -34,6 +35,8 @@ class Frames(_message.Message):
     """to a node: the host of the guest that sent the frames, or 0 if the switch did"""
     network: _builtins.str
     """from a node: the VM's network now. At the start and after a change, it comes without frames"""
+    source_vm: _builtins.str
+    """to a node: the VM of the guest that sent the frames, or empty if the switch did"""
     @_builtins.property
     def frames(self) -> _containers.RepeatedScalarFieldContainer[_builtins.bytes]: ...
     def __init__(
@@ -44,10 +47,11 @@ class Frames(_message.Message):
         frames: _abc.Iterable[_builtins.bytes] | None = ...,
         source_node: _builtins.int = ...,
         network: _builtins.str = ...,
+        source_vm: _builtins.str = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _Never  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["fencing_token", b"fencing_token", "frames", b"frames", "network", b"network", "source_node", b"source_node", "vm", b"vm"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["fencing_token", b"fencing_token", "frames", b"frames", "network", b"network", "source_node", b"source_node", "source_vm", b"source_vm", "vm", b"vm"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     def WhichOneof(self, oneof_group: _Never) -> None: ...
 

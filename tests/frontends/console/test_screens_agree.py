@@ -131,8 +131,14 @@ def test_floating_address_is_shown_with_the_vm_that_holds_it() -> None:
     lab, snapshot = monitored(HealLinks(), 1)
     status = as_json(snapshot, Addresses())
     status["floating_addresses"] = [
-        {"name": "shop", "address": "10.0.2.200", "holder": "OnB", "ports": {"80": "127.0.0.1:8080"}},
-        {"name": "spare", "address": "10.0.2.201", "holder": None, "ports": {}},
+        {
+            "name": "shop",
+            "address": "10.0.2.200",
+            "holder": "OnB",
+            "contested_by": [],
+            "ports": {"80": "127.0.0.1:8080"},
+        },
+        {"name": "spare", "address": "10.0.2.201", "holder": None, "contested_by": [], "ports": {}},
     ]
     lab._show(snapshot, status)
     shown = {row["Name"]: row["Address"] for row in group_rows(lab)}

@@ -16,6 +16,7 @@ from model.scenario.scenario import ScenarioStep
 from model.status.cluster_view import ClusterView
 from model.values import replace
 from orchestrator.chaos.attacks import KINDS, aimed_at_vms, draw_rounds, possible_attacks, select
+from orchestrator.chaos.guest_attacks import guest_attacks
 from sim.checkers.lab_state import cluster_view
 from sim.scenario.cluster import simulated_lab
 
@@ -51,14 +52,15 @@ def test_attack_is_risky_if_it_takes_the_majority_or_the_array(lab: tuple[str, .
 
 def test_every_attack_and_repair_can_be_saved_as_a_step() -> None:
     scenario, view = healthy("two-sites")
-    attacks = possible_attacks([view])
+    vms = [group.name for group in view.groups]
+    attacks = [*possible_attacks([view]), *guest_attacks(vms, knows_leader=True, can_kill=True)]
     actions = [attack.action for attack in attacks] + [attack.repair for attack in attacks if attack.repair]
     steps = tuple(map(ScenarioStep, actions))
     assert parse("saved", format_scenario(replace(scenario, steps=steps))).steps == steps
 
 
 def test_seed_determines_the_rounds_and_every_kind_comes_before_a_repeat() -> None:
-    attacks = possible_attacks([healthy("two-sites")[1]])
+    attacks = [*possible_attacks([healthy("two-sites")[1]]), *guest_attacks("ab", knows_leader=True, can_kill=True)]
     first, again, other = (list(islice(draw_rounds(attacks, seed, 3), len(KINDS))) for seed in (7, 7, 8))
     assert first == again != other
     assert {drawn.attacks[0].kind for drawn in first} == set(KINDS)

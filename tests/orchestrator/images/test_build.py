@@ -48,6 +48,27 @@ def test_missing_programs_are_named_with_the_install_command(tmp_path: Path, mon
     assert not any(tmp_path.iterdir())
 
 
+@needs_builder
+@pytest.mark.system
+def test_build_replaces_only_an_earlier_build_and_only_when_it_succeeds(tmp_path: Path) -> None:
+    root = tmp_path / "root.tar"
+    write_root(root)
+    application = Application(("sleep",))
+    file = tmp_path / "app.raw"
+    build(str(root), file, application, 64 * MIB, print)
+    with pytest.raises(Failure):
+        build(str(tmp_path / "missing.tar"), file, application, 80 * MIB, print)
+    assert file.stat().st_size == 64 * MIB
+    build(str(root), file, application, 80 * MIB, print)
+    assert file.stat().st_size == 80 * MIB
+    assert sorted(found.name for found in tmp_path.iterdir()) == ["app.raw", "root.tar"]
+    with file.open("r+b") as disk:
+        disk.seek(70 * MIB)
+        disk.write(b"what a guest has stored")
+    with pytest.raises(Failure, match="not the unchanged output"):
+        build(str(root), file, application, 64 * MIB, print)
+
+
 @pytest.mark.parametrize(("name", "number"), [("3", 3), ("quit", 3), ("SIGWINCH", 28), ("SIGRTMIN+3", 37)])
 def test_stop_signal_may_have_any_form_that_docker_accepts(name: str, number: int) -> None:
     assert signal_number(name) == number

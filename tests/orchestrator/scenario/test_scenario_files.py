@@ -14,7 +14,8 @@ from hypothesis import strategies as st
 from model.errors import Exit
 from model.lab.scenario_file import Scenario, parse
 from model.scenario.actions import name_of
-from model.scenario.faults import FAULTS, StepTarget, TargetedFault
+from model.scenario.fault_fields import StepTarget
+from model.scenario.faults import FAULTS, TargetedFault
 from model.scenario.scenario import ScenarioError
 
 LAB = 'why = "a test"\n[lab]\n'

@@ -8,9 +8,8 @@ from model import operations as op
 from model.cluster.definition import Extent
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, TRAILER_BLOCKS, US_PER_MS, GroupState, LunId
 from model.history.facts import FactKind
+from model.scenario.fault_fields import LEADER, OWNER_OF
 from model.scenario.faults import (
-    LEADER,
-    OWNER_OF,
     CutArrayPower,
     FreezeProcess,
     HideLun,

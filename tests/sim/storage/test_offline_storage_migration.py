@@ -8,7 +8,8 @@ from model import operations as op
 from model.cluster.vocabulary import OWN_LUN_ANCHOR, Instant, LunId
 from model.history.facts import FactKind
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import LEADER, OWNER_OF, CutArray, CutArrayPower, HideLun, KillProcess, RepairAll
+from model.scenario.fault_fields import LEADER, OWNER_OF
+from model.scenario.faults import CutArray, CutArrayPower, HideLun, KillProcess, RepairAll
 from model.storage.layers import HEADER_BLOCKS
 from model.storage.location import OrderState
 from model.storage.orders import OrderKind

@@ -8,7 +8,8 @@ from model import operations as op
 from model.cluster.vocabulary import US_PER_S
 from model.history.facts import FactKind
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import OWNER_OF, CrashVm, HoldPath
+from model.scenario.fault_fields import OWNER_OF
+from model.scenario.faults import CrashVm, HoldPath
 from sim.faults.run_seed import Plan, SeedVerdict, run_history, run_seed
 from sim.faults.schedule import ScheduledAction
 from tests.conftest import amount

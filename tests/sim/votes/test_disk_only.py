@@ -8,16 +8,8 @@ from model import operations as op
 from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import (
-    HOLDER,
-    CutArray,
-    HealLinks,
-    KillArray,
-    PartitionNodes,
-    StartArray,
-    StartForced,
-    StartProcess,
-)
+from model.scenario.fault_fields import HOLDER
+from model.scenario.faults import CutArray, HealLinks, KillArray, PartitionNodes, StartArray, StartForced, StartProcess
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld

@@ -1,0 +1,96 @@
+"""Lists the attacks on the cluster that guests form, and orders them into a covering set. Performs no I/O."""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+from model.scenario import faults
+from model.scenario.guest_aims import AIMS, ALL, LEADER, MINORITY, minority_size
+from model.scenario.link_changes import HEAL_GUESTS
+from orchestrator.verdict.records import FaultImpact
+
+from .attacks import Attack, AttackRound
+
+DEFAULT_HOLD_S: Final = 45.0
+"""It outlasts common failover timers of 30 s, and the election after them."""
+LEAD_IN_S: Final = 10.0
+"""How long the client writes before a fault, so that a power cut finds recent writes."""
+BOOT_S: Final = 45.0
+RECOVERY_S: Final = 20.0
+"""Rough times for the estimate of a run's length."""
+
+_POWER_CUT: Final = faults.CutGuestPower.NAME
+_SPLIT: Final = faults.SplitGuests.NAME
+_PAUSE: Final = faults.PauseGuests.NAME
+_KILL: Final = faults.KillApplications.NAME
+GUEST_KINDS: Final = (_POWER_CUT, _SPLIT, _PAUSE, _KILL)
+_MEMBER: Final = ""
+_MOST_REVEALING_FIRST: Final = (
+    (_POWER_CUT, ALL),
+    (_SPLIT, LEADER),
+    (_PAUSE, LEADER),
+    (_KILL, ALL),
+    (_POWER_CUT, LEADER),
+    (_KILL, LEADER),
+    *((kind, MINORITY) for kind in GUEST_KINDS),
+    *((kind, _MEMBER) for kind in GUEST_KINDS),
+    (_PAUSE, ALL),
+    (_SPLIT, ALL),
+    (_POWER_CUT, ALL),  # again, because a guest may have written back its cache just before the first
+)
+"""From the failures that Jepsen and the programs' own trackers have published."""
+
+
+def guest_attacks(members: Sequence[str], *, knows_leader: bool, can_kill: bool) -> Iterator[Attack]:
+    """Yield each kind of fault for each member, and for the leader, a minority and all, where those differ."""
+    targets = list(members)
+    if len(members) > 1:
+        targets += [LEADER] * knows_leader + [MINORITY] * (minority_size(len(members)) > 1) + [ALL]
+    lasting = FaultImpact.LASTING
+    for target in targets:
+        vms = (target,)
+        yield Attack(_POWER_CUT, target, faults.CutGuestPower(vms), impact=lasting)
+        yield Attack(_PAUSE, target, faults.PauseGuests(vms), faults.ResumeGuests((ALL,)), impact=lasting)
+        if len(members) > 1:
+            yield Attack(_SPLIT, target, faults.SplitGuests(vms), HEAL_GUESTS, impact=lasting)
+        if can_kill:
+            yield Attack(_KILL, target, faults.KillApplications(vms), impact=lasting)
+
+
+def covering_rounds(attacks: Sequence[Attack], seed: int) -> list[AttackRound]:
+    """Return a round for each kind and aim among `attacks`, the most revealing first, and then one for each other kind.
+
+    One random member stands for all members. But if the leader is unknown, each member takes its place in turn.
+    """
+    rng = random.Random(seed)
+    chosen: list[Attack] = []
+    for kind, aim in _MOST_REVEALING_FIRST:
+        of_kind = [attack for attack in attacks if attack.kind == kind]
+        on_members = [attack for attack in of_kind if attack.target not in AIMS]
+        aimed = [attack for attack in of_kind if attack.target == aim]
+        if aimed:
+            chosen += aimed
+        elif aim == ALL and len(on_members) == 1:
+            chosen += on_members if kind == _POWER_CUT or on_members[0] not in chosen else []
+        elif aim == LEADER and kind in (_SPLIT, _PAUSE):
+            chosen += rng.sample(on_members, len(on_members))
+        elif aim == _MEMBER and on_members and not any(attack in chosen for attack in on_members):
+            chosen.append(rng.choice(on_members))
+    rounds = [AttackRound((attack,), pause=2.0, brief=False, aim=None) for attack in chosen]
+    for kind in dict.fromkeys(attack.kind for attack in attacks if attack.kind not in GUEST_KINDS):
+        attack = rng.choice([attack for attack in attacks if attack.kind == kind])
+        rounds.append(AttackRound((attack,), pause=2.0, brief=False, aim=rng.random()))
+    return rounds
+
+
+def estimate_s(rounds: Collection[AttackRound], hold_s: float) -> float:
+    """Return about how long these rounds take if nothing goes wrong."""
+    total_s = 0.0
+    for attack_round in rounds:
+        attack = attack_round.attacks[0]
+        total_s += LEAD_IN_S + RECOVERY_S
+        if attack.kind != _KILL:
+            total_s += hold_s if attack.kind in (_SPLIT, _PAUSE) else BOOT_S
+    return total_s

@@ -1,0 +1,395 @@
+"""Drives the user's client: writes through every endpoint, reads until they agree, and follows the leader.
+
+Each endpoint has its own process, so a call that hangs holds up no other.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import itertools
+import time
+from collections.abc import Callable, Mapping
+from dataclasses import dataclass
+from typing import Final
+
+from model.errors import Exit, Failure
+from model.formats.counts import count
+from model.formats.wording import listed
+from model.status.health import summarize
+from orchestrator.clients.client_process import ClientBroken, ClientProcess, ClientReply, client_command
+from orchestrator.driver.driver import Addresses
+from orchestrator.verdict import records as rec
+from orchestrator.verdict.application_timeline import ApplicationTimeline
+from orchestrator.verdict.history import HistoryFile
+from orchestrator.waiting import waiting_for
+
+SEE_REFERENCE: Final = "see docs/reference/client.md"
+BY_CLIENT: Final = "is_leader"
+BY_ADDRESS: Final = "the floating address"
+BY_WRITES: Final = "which member takes writes"
+
+
+@dataclass(frozen=True, slots=True)
+class ApplicationTiming:
+    """Real seconds. The defaults suit emulated guests on a busy machine.
+
+    Attributes:
+        call_s: The limit on one call, after which its outcome is unknown. A read gets `read_s`.
+        write_every_s: The pause between an endpoint's writes. After an error, it is `retry_s`.
+        ask_every_s: The interval of `is_leader`. A claim to lead expires after `claim_s`.
+        start_s: How long the application may take to accept the first write.
+        reader_s: How long to wait at the start for a member that does not answer reads.
+        recovery_s: How long it may take to acknowledge a write, or to answer a read, after a fault.
+        after_s: How long the writes go on after that. A deposed leader may still accept some.
+        agree_s: How long the members may disagree.
+        missing_s: How long a value must be missing on all members to count as lost.
+    """
+
+    call_s: float = 20.0
+    read_s: float = 60.0
+    write_every_s: float = 0.25
+    retry_s: float = 1.0
+    ask_every_s: float = 2.0
+    claim_s: float = 6.0
+    start_s: float = 120.0
+    reader_s: float = 30.0
+    recovery_s: float = 300.0
+    after_s: float = 10.0
+    agree_s: float = 120.0
+    missing_s: float = 20.0
+
+
+@dataclass(frozen=True, slots=True)
+class ApplicationLayout:
+    """Where the application is. `endpoints` has the key in `Addresses.ports` and the guest's port, by name."""
+
+    members: tuple[str, ...]
+    endpoints: dict[str, tuple[str, int]]
+    floating: str = ""
+
+
+def find_application(addresses: Addresses, networks: Mapping[str, str], port: int | None) -> ApplicationLayout:
+    """Return the floating address that publishes a port, or else the VMs that have it. Raises Failure USAGE.
+
+    Args:
+        networks: The network of each running VM that has an image.
+        port: The client's port, or None for the first port of each.
+    """
+
+    def port_of(key: str) -> int | None:
+        return next((opened for opened in addresses.ports.get(key, ()) if port in (None, opened)), None)
+
+    for floating in addresses.floating:
+        if (found := port_of(floating.address)) is not None:
+            members = tuple(vm for vm, network in networks.items() if network == floating.network)
+            return ApplicationLayout(members, {floating.name: (floating.address, found)}, floating.name)
+    endpoints = {vm: (vm, found) for vm in networks if (found := port_of(vm)) is not None}
+    if not endpoints:
+        wanted = "a port" if port is None else f"the client's port {port}"
+        raise Failure(Exit.USAGE, f"no running VM with an image has {wanted}", "add it to `ports` in the lab file")
+    return ApplicationLayout(tuple(endpoints), endpoints)
+
+
+class ApplicationClient:
+    """The user's client during one run. Call `start`, and `close` in any case.
+
+    Args:
+        addresses: Returns the lab's present addresses.
+        problem: Receives the reason why the run cannot pass, if the client breaks the protocol later.
+    """
+
+    def __init__(
+        self,
+        client: str,
+        history: HistoryFile,
+        *,
+        addresses: Callable[[], Addresses],
+        variables: Mapping[str, str],
+        note: Callable[[str], None],
+        problem: Callable[[str], None],
+        timing: ApplicationTiming,
+    ) -> None:
+        self.timing = timing
+        self.is_broken = False
+        self._client = client
+        self._command = client_command(client)
+        self._history = history
+        self._addresses = addresses
+        self._variables = variables
+        self._note = note
+        self._problem = problem
+        self._layout = ApplicationLayout((), {})
+        self._processes: dict[str, ClientProcess] = {}
+        self._timeline: ApplicationTimeline | None = None
+        # The application keeps the values of earlier runs, which are all lower.
+        self._first_value = time.time_ns() // 1000
+        self._values = itertools.count(self._first_value)
+        self._writers: list[asyncio.Task[None]] = []
+        self._claims: dict[str, float] = {}
+        self._leaders: tuple[str, ...] = ()
+
+    @property
+    def members(self) -> tuple[str, ...]:
+        """The VMs that run the application."""
+        return self._layout.members
+
+    @property
+    def timeline(self) -> ApplicationTimeline:
+        assert self._timeline is not None, "call `start` first"
+        return self._timeline
+
+    @property
+    def is_writing(self) -> bool:
+        return bool(self._writers)
+
+    # The start
+
+    async def start(self, networks: Mapping[str, str]) -> None:
+        """Check that the client works, and start the writes. `networks` is for `find_application`. Raises Failure."""
+        try:
+            described = await self._describe()
+            self._layout = find_application(self._addresses(), networks, described.port)
+            self._processes = {name: ClientProcess(self._command, self._variables) for name in self._layout.endpoints}
+            if "setup" in described.operations:
+                await self._until_one_succeeds("setup")
+            value = await self._until_one_succeeds("add")
+            readers = await self._count_readers(value)
+            leader_from = await self._leader_source(described)
+        except ClientBroken as error:
+            raise Failure(Exit.USAGE, f"the client does not follow the protocol: {error}", SEE_REFERENCE) from None
+        self._first_value = next(self._values)
+        began = rec.ApplicationBegan(self.members, tuple(self._layout.endpoints), readers, leader_from)
+        self._timeline = ApplicationTimeline(began)
+        self._history.add(began)
+        self.resume()
+
+    async def _describe(self) -> ClientReply:
+        process = ClientProcess(self._command, self._variables)
+        try:
+            reply = await process.call("describe", self.timing.read_s)
+        finally:
+            await process.close()
+        if reply.error is not None:
+            is_python = self._command[0] != "/bin/sh"
+            remedy = f"it runs in {self._command[0]}, the first Python on PATH" if is_python else SEE_REFERENCE
+            raise Failure(Exit.USAGE, f"{self._client} did not start: {reply.error}", remedy)
+        if missing := [name for name in ("add", "read") if name not in reply.operations]:
+            raise Failure(Exit.USAGE, f"{self._client} has no {listed(missing)}", SEE_REFERENCE)
+        return reply
+
+    async def _until_one_succeeds(self, operation: str) -> int:
+        """Try `setup` or `add` on each endpoint in turn, and return the last value. Raises Failure."""
+        end_s = time.monotonic() + self.timing.start_s
+        errors: dict[str, str] = {}
+        with waiting_for(f"the client's first {operation} to succeed") as wait:
+            while time.monotonic() < end_s:
+                for endpoint in self._processes:
+                    value = next(self._values)
+                    fields = {"value": value} if operation == "add" else {}
+                    reply = await self._call(endpoint, operation, self.timing.read_s, **fields)
+                    if reply.error is None:
+                        return value
+                    wait.reason = errors[endpoint] = f"{endpoint}: {reply.error}"
+                await asyncio.sleep(self.timing.retry_s)
+        remedy = "it must also succeed when it is repeated" if operation == "setup" else "see `hvc connect VM --log`"
+        text = f"the client's {operation} fails before any fault: {summarize(list(errors.values()), limit=3)}"
+        raise Failure(Exit.INCONCLUSIVE, text, remedy)
+
+    async def _count_readers(self, value: int) -> int:
+        """Return how many endpoints answer reads. Raises Failure unless all those have an acknowledged value."""
+        began_s = time.monotonic()
+        with waiting_for("the first write to be read back"):
+            while True:
+                read = await self._read(began_s)
+                lacking = [endpoint for endpoint, values in read.values.items() if value not in values]
+                waited_s = time.monotonic() - began_s
+                if read.values and not lacking and (not read.errors or waited_s >= self.timing.reader_s):
+                    break
+                if waited_s >= self.timing.start_s:
+                    reasons = [f"{endpoint} lacks it" for endpoint in lacking]
+                    reasons += [f"{endpoint}: {error}" for endpoint, error in read.errors.items()]
+                    text = f"before any fault, read does not return what add has stored: {summarize(reasons, limit=3)}"
+                    raise Failure(
+                        Exit.INCONCLUSIVE, text, "correct the client, and check that the VMs form one cluster"
+                    )
+                await asyncio.sleep(self.timing.retry_s)
+        for endpoint, error in read.errors.items():
+            self._note(f"{endpoint} did not answer reads before the faults ({error}), so fewer members are compared")
+        return len(read.values)
+
+    async def _leader_source(self, described: ClientReply) -> str:
+        if self._layout.floating:
+            return BY_ADDRESS
+        if len(self.members) == 1:
+            return ""
+        if "is_leader" in described.operations:
+            return BY_CLIENT
+        adds = (self._call(name, "add", self.timing.call_s, value=next(self._values)) for name in self._processes)
+        accepted = sum(reply.error is None for reply in await asyncio.gather(*adds))
+        return BY_WRITES if accepted == 1 else ""
+
+    # Calls
+
+    async def _call(self, endpoint: str, operation: str, limit_s: float, **fields: object) -> ClientReply:
+        key, port = self._layout.endpoints[endpoint]
+        address = self._addresses().ports.get(key, {}).get(port)
+        if address is None:
+            return ClientReply(0, "the switch has not opened its port")
+        return await self._processes[endpoint].call(operation, limit_s, address=[address.host, address.port], **fields)
+
+    def _add(
+        self, record: rec.ApplicationWriting | rec.ApplicationWrite | rec.ApplicationRead | rec.LeadersObserved
+    ) -> None:
+        self.timeline.feed(record)
+        self._history.add(record)
+
+    def _broke(self, error: ClientBroken) -> None:
+        self.is_broken = True
+        self._problem(f"the client does not follow the protocol: {error}")
+
+    # Writes
+
+    def resume(self) -> None:
+        """Start the writes, unless they are running."""
+        if not self._writers:
+            self._add(rec.ApplicationWriting(is_on=True))
+            self._writers = [
+                asyncio.create_task(self._write(name), name=f"writes to {name}") for name in self._processes
+            ]
+
+    async def _pause(self, *, gave_up: bool) -> None:
+        """Stop the writes, and let the calls in progress end, so that none arrives during a read."""
+        writers, self._writers = self._writers, []
+        if writers:
+            self._add(rec.ApplicationWriting(is_on=False, gave_up=gave_up))
+            await asyncio.gather(*writers)
+
+    async def _write(self, endpoint: str) -> None:
+        timing = self.timing
+        leader_from = self.timeline.began.leader_from
+        asked_s = 0.0
+        try:
+            while self._writers:
+                error = await self._write_once(endpoint)
+                if leader_from == BY_WRITES:
+                    self._claim(endpoint, leads=not error)
+                elif leader_from == BY_CLIENT and self._writers and time.monotonic() - asked_s >= timing.ask_every_s:
+                    reply = await self._call(endpoint, "is_leader", timing.call_s)
+                    self._claim(endpoint, leads=bool(reply.leader))
+                    asked_s = time.monotonic()
+                self._observe_leaders()
+                await asyncio.sleep(timing.retry_s if error else timing.write_every_s)
+        except ClientBroken as broken:
+            self._broke(broken)
+
+    async def _write_once(self, endpoint: str) -> str:
+        value = next(self._values)
+        sent_s = time.monotonic()
+        error = "the client gave no valid reply"
+        try:
+            error = (await self._call(endpoint, "add", self.timing.call_s, value=value)).error or ""
+        finally:
+            self._add(rec.ApplicationWrite(endpoint, sent_s, value, error))
+        return error
+
+    # The leader
+
+    def _claim(self, member: str, *, leads: bool) -> None:
+        if leads:
+            self._claims[member] = time.monotonic()
+        else:
+            self._claims.pop(member, None)
+
+    def _observe_leaders(self) -> None:
+        if self._layout.floating:
+            holders = self._addresses().floating.items()
+            leaders = tuple(vm for floating, vm in holders if vm and floating.name == self._layout.floating)
+        else:
+            since_s = time.monotonic() - self.timing.claim_s
+            leaders = tuple(sorted(member for member, at_s in self._claims.items() if at_s >= since_s))
+        if leaders != self._leaders:
+            self._leaders = leaders
+            self._add(rec.LeadersObserved(leaders))
+
+    async def leader(self) -> str:
+        """Return the only member that leads. Wait for one for a while, and return "" if there is none."""
+        end_s = time.monotonic() + (self.timing.reader_s if self.timeline.began.leader_from else 0.0)
+        self._observe_leaders()
+        while len(self._leaders) != 1 and time.monotonic() < end_s:
+            await asyncio.sleep(self.timing.write_every_s)
+            self._observe_leaders()
+        return self._leaders[0] if len(self._leaders) == 1 else ""
+
+    # Reads
+
+    async def check(self) -> bool:
+        """Wait until the application serves again, stop the writes, and read. Return True if all is well."""
+        began_s = time.monotonic()
+        timeline = self.timeline
+        with waiting_for("the application to acknowledge a write"):
+            while not timeline.is_served_since(began_s) and not self.is_broken:
+                if time.monotonic() - began_s >= self.timing.recovery_s:
+                    break
+                await asyncio.sleep(self.timing.write_every_s)
+        is_served = timeline.is_served_since(began_s)
+        if is_served:
+            await asyncio.sleep(self.timing.after_s)
+        await self._pause(gave_up=not is_served and not self.is_broken)
+        if self.is_broken:
+            return False
+        try:
+            self._add(await self._read_until_settled(self.timing.recovery_s if is_served else self.timing.reader_s))
+        except ClientBroken as broken:
+            self._broke(broken)
+            return False
+        return is_served and timeline.findings[-1].is_sound
+
+    async def _read_until_settled(self, unreadable_s: float) -> rec.ApplicationRead:
+        """Read until the members agree and have every value, or until the same kind of problem has lasted."""
+        began_s = time.monotonic()
+        limits_s = {
+            "cannot be read": unreadable_s,
+            "disagree": self.timing.agree_s,
+            "lack values": self.timing.missing_s,
+        }
+        first_seen_s: dict[str, float] = {}
+        with waiting_for("the members to agree") as wait:
+            while True:
+                read = await self._read(began_s)
+                finding = self.timeline.examine(read)
+                if finding.is_sound:
+                    return read
+                problem = (
+                    "cannot be read" if not finding.is_complete else "disagree" if finding.lacking else "lack values"
+                )
+                wait.reason = f"they {problem}"
+                if problem != "lack values":  # members that are still recovering may yet bring them back
+                    first_seen_s.pop("lack values", None)
+                if time.monotonic() - first_seen_s.setdefault(problem, time.monotonic()) >= limits_s[problem]:
+                    return read
+                await asyncio.sleep(self.timing.retry_s)
+
+    async def _read(self, since_s: float) -> rec.ApplicationRead:
+        replies = await asyncio.gather(*(self._call(name, "read", self.timing.read_s) for name in self._processes))
+        values = {}
+        errors = {}
+        for endpoint, reply in zip(self._processes, replies, strict=True):
+            if reply.values is None:
+                errors[endpoint] = reply.error or ""
+            else:
+                values[endpoint] = tuple(sorted({value for value in reply.values if value >= self._first_value}))
+        return rec.ApplicationRead(since_s, values, errors)
+
+    async def close(self) -> None:
+        """Kill the client's processes."""
+        writers, self._writers = self._writers, []
+        for writer in writers:
+            writer.cancel()
+            with contextlib.suppress(asyncio.CancelledError):
+                await writer
+        for process in self._processes.values():
+            await process.close()
+        if crashes := sum(process.crashes for process in self._processes.values()):
+            self._note(f"the client exited {count(crashes, 'time')}, and was started again")
+        self._processes = {}

@@ -1,0 +1,146 @@
+"""Checks the application in the guests: its data, its service, its leadership and its floating addresses."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import Final
+
+from model.formats.counts import count
+from model.formats.wording import format_seconds, listed
+from model.status.health import summarize
+
+from .application_timeline import ApplicationTimeline, ReadFinding
+from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
+from .gaps import Gap
+from .records import ApplicationWrite
+from .timeline import RunTimeline
+
+KEEPS_WRITES: Final = "application: no acknowledged write is lost"
+AGREES: Final = "application: its members agree"
+SERVES: Final = "application: it serves again"
+FAILS_OVER: Final = "application: its leadership moves"
+ONE_HOLDER: Final = "application: one guest answers for a floating address"
+MAX_LEADERS_NAMED: Final = 6
+
+
+def check_application(timeline: RunTimeline, application: ApplicationTimeline) -> Iterator[CheckResult]:
+    """Yield the checks that rest on the user's client."""
+    yield _check_writes(timeline, application)
+    if len(application.began.endpoints) > 1:
+        yield _check_agreement(application)
+    yield _check_service(timeline, application)
+    if len(application.began.members) > 1:
+        yield _check_leadership(timeline, application)
+
+
+def _when(timeline: RunTimeline, write: ApplicationWrite, finding: ReadFinding) -> str:
+    """Say when a write was acknowledged, relative to the last fault before the read that missed it."""
+    faults = [fault for fault in timeline.faults.values() if fault.began.at_s < finding.read.at_s]
+    during = [fault for fault in faults if fault.began.at_s <= write.at_s <= fault.repaired_s]
+    earlier = [fault for fault in faults if fault.repaired_s < write.at_s <= fault.recovered_s]
+    if during:
+        return f"during {during[-1].began.text}"
+    if earlier and earlier[-1] is faults[-1]:
+        return f"after {earlier[-1].began.text}"
+    return f"before {faults[-1].began.text}" if faults else "without any fault"
+
+
+def describe_losses(timeline: RunTimeline, application: ApplicationTimeline) -> list[str]:
+    """Return a line for each group of lost writes: how many, which endpoint acknowledged them, and when."""
+    groups: dict[tuple[str, str], list[ApplicationWrite]] = {}
+    seen: set[int] = set()
+    for finding in application.findings:
+        if not finding.is_complete:
+            continue
+        for value in sorted(set(finding.lost) - seen):
+            write = application.writes[value]
+            groups.setdefault((write.endpoint, _when(timeline, write, finding)), []).append(write)
+        seen.update(finding.lost)
+    lines = []
+    for (endpoint, when), writes in groups.items():
+        first_s = writes[0].at_s - timeline.begin_s
+        last_s = writes[-1].at_s - timeline.begin_s
+        period = f"from second {first_s:.0f} to {last_s:.0f}, such as {writes[0].value}"
+        lines.append(f"{len(writes):,} acknowledged by {endpoint} {when} ({period})")
+    return lines
+
+
+def _check_writes(timeline: RunTimeline, application: ApplicationTimeline) -> CheckResult:
+    writes = count(len(application.acknowledged), "acknowledged write")
+    if lost := application.lost:
+        first = next(finding for finding in application.findings if finding.is_complete and finding.lost)
+        moments = Counter(_when(timeline, application.writes[value], first) for value in first.lost)
+        period = Gap(min(application.writes[value].at_s for value in lost), first.read.at_s)
+        text = f"{len(lost):,} of {writes} are lost; they were acknowledged {listed(list(moments))}"
+        return CheckResult(KEEPS_WRITES, FAILED, text, period=period)
+    for finding in application.findings:
+        if finding.invented:
+            return CheckResult(KEEPS_WRITES, FAILED, f"{finding.invented[0]} is stored but was never written")
+    last = application.findings[-1] if application.findings else None
+    if last is None or not last.is_complete or last.read.since_s < timeline.last_change_s:
+        remedy = "see `hvc status` and the guests' consoles"
+        return CheckResult(KEEPS_WRITES, INCONCLUSIVE, "its data was not read after the last fault", remedy)
+    return CheckResult(KEEPS_WRITES, PASSED, f"read back {writes} from {listed(list(last.read.values))}")
+
+
+def _check_agreement(application: ApplicationTimeline) -> CheckResult:
+    for finding in application.findings:
+        if finding.lacking:
+            period = Gap(finding.read.since_s, finding.read.at_s)
+            lacks = [f"{endpoint} lacks {count(number, 'value')}" for endpoint, number in finding.lacking.items()]
+            text = f"{period.seconds:.0f} s after the last write, {listed(lacks)} that another member has"
+            return CheckResult(AGREES, FAILED, text, period=period)
+    compared = sum(len(finding.read.values) > 1 for finding in application.findings)
+    if not compared:
+        return CheckResult(AGREES, NOT_CHECKED, "no two members have answered the same read")
+    return CheckResult(AGREES, PASSED, f"they had the same values in {count(compared, 'read')}")
+
+
+def _check_service(timeline: RunTimeline, application: ApplicationTimeline) -> CheckResult:
+    if application.has_given_up or not application.is_served_since(timeline.last_change_s):
+        text = f"it acknowledged no write in time after the last fault ({application.last_error or 'no reply'})"
+        return CheckResult(SERVES, FAILED, text, period=Gap(timeline.last_change_s, timeline.end_s))
+    for finding in application.findings:
+        if not finding.is_complete:
+            period = Gap(finding.read.since_s, finding.read.at_s)
+            errors = [f"{endpoint}: {error}" for endpoint, error in finding.read.errors.items()]
+            text = f"it could not be read for {period.seconds:.0f} s ({summarize(errors, limit=3)})"
+            return CheckResult(SERVES, FAILED, text, period=period)
+    if not application.gaps:
+        return CheckResult(SERVES, PASSED, "it was never down")
+    total = format_seconds(round(sum(gap.seconds for gap in application.gaps)))
+    longest = format_seconds(round(max(gap.seconds for gap in application.gaps)))
+    return CheckResult(SERVES, PASSED, f"it was down for {total} in all, and for {longest} at most")
+
+
+def _check_leadership(timeline: RunTimeline, application: ApplicationTimeline) -> CheckResult:
+    source = application.began.leader_from
+    if not source:
+        return CheckResult(FAILS_OVER, NOT_CHECKED, "the leader is unknown", "add `is_leader` to the client")
+    leaders = application.successive_leaders
+    # An election after a power cut of all members is no failover.
+    attacks = [fault for fault in timeline.faults.values() if fault.began.hits_leader and not fault.no_effect]
+    if attacks and not any(application.has_new_leader(fault.period) for fault in attacks):
+        text = "no other member took over from a leader that was paused or separated, so its failover was not tested"
+        return CheckResult(FAILS_OVER, INCONCLUSIVE, text, "raise --hold above the application's failover time")
+    if len(leaders) > 1:
+        named = ", ".join(leaders[:MAX_LEADERS_NAMED]) + (", ..." if len(leaders) > MAX_LEADERS_NAMED else "")
+        text = f"it had {count(len(leaders), 'leader')} in turn, judged by {source}: {named}"
+        if together := next((seen.leaders for seen in application.leaders if len(seen.leaders) > 1), None):
+            text += f"; for a time, {listed(together)} led at once"
+        return CheckResult(FAILS_OVER, PASSED, text)
+    text = f"it never moved from {leaders[0]}" if leaders else "no member has led"
+    return CheckResult(FAILS_OVER, NOT_CHECKED, f"{text}, and no lasting fault has aimed at the leader")
+
+
+def check_floating_addresses(timeline: RunTimeline) -> CheckResult:
+    """Pass if no floating address was contested."""
+    for seen in timeline.floating:
+        if len(seen.vms) > 1:
+            period = Gap(seen.at_s, seen.at_s + 1)
+            faults = listed([fault.began.text for fault in timeline.faults_during(period)] or ["no known fault"])
+            at_s = seen.at_s - timeline.begin_s
+            text = f"{listed(seen.vms)} kept answering for {seen.name} at second {at_s:.0f} ({faults})"
+            return CheckResult(ONE_HOLDER, FAILED, text, period=period)
+    return CheckResult(ONE_HOLDER, PASSED, listed(list(dict.fromkeys(seen.name for seen in timeline.floating))))

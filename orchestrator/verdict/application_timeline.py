@@ -1,0 +1,130 @@
+"""Folds the records of a user's client: the writes, what the reads have shown, the gaps and the leaders.
+
+The application is a set to which each write adds a unique value, as in Jepsen's `checker/set`.
+"""
+
+from __future__ import annotations
+
+import math
+from dataclasses import dataclass
+from typing import Final
+
+from . import records as rec
+from .gaps import Gap
+
+APPLICATION: Final = "the application"
+MIN_GAP_S: Final = 2.0
+"""A longer time without an acknowledged write is a gap in the service."""
+
+
+@dataclass(frozen=True, slots=True)
+class ReadFinding:
+    """What a read shows.
+
+    Attributes:
+        lost: The acknowledged values that no endpoint has.
+        lacking: For each endpoint, how many values it lacks that another one has.
+        invented: The values that were never sent.
+        is_complete: Whether enough endpoints have answered.
+    """
+
+    read: rec.ApplicationRead
+    lost: tuple[int, ...]
+    lacking: dict[str, int]
+    invented: tuple[int, ...]
+    is_complete: bool
+
+    @property
+    def is_sound(self) -> bool:
+        return self.is_complete and not (self.lost or self.lacking or self.invented)
+
+
+class ApplicationTimeline:
+    """What has happened to the application. `findings` has one entry for each read."""
+
+    def __init__(self, began: rec.ApplicationBegan) -> None:
+        self.began = began
+        self.writes: dict[int, rec.ApplicationWrite] = {}
+        self.acknowledged: set[int] = set()
+        self.has_given_up = False
+        self.last_error = ""
+        self.findings: list[ReadFinding] = []
+        self.leaders: list[rec.LeadersObserved] = []
+        self.gaps: list[Gap] = []
+        self._last_sent_s = -math.inf  # of an acknowledged write
+        self._served_s: float | None = None  # while writing, the time of the last acknowledgement or of the start
+
+    def feed(
+        self, record: rec.ApplicationWriting | rec.ApplicationWrite | rec.ApplicationRead | rec.LeadersObserved
+    ) -> None:
+        """Process the next record."""
+        match record:
+            case rec.ApplicationWriting():
+                self._end_gap(record.at_s)
+                self._served_s = record.at_s if record.is_on else None
+                self.has_given_up |= record.gave_up
+            case rec.ApplicationWrite():
+                self._write(record)
+            case rec.ApplicationRead():
+                self.findings.append(self.examine(record))
+            case rec.LeadersObserved():
+                self.leaders.append(record)
+
+    def _write(self, write: rec.ApplicationWrite) -> None:
+        self.writes[write.value] = write
+        if write.error:
+            self.last_error = f"{write.endpoint}: {write.error}"
+            return
+        self.acknowledged.add(write.value)
+        self._last_sent_s = max(self._last_sent_s, write.sent_s)
+        self._end_gap(write.at_s)
+        if self._served_s is not None:
+            self._served_s = write.at_s
+
+    def _end_gap(self, at_s: float) -> None:
+        if self._served_s is not None and at_s - self._served_s > MIN_GAP_S:
+            self.gaps.append(Gap(self._served_s, at_s))
+
+    def examine(self, read: rec.ApplicationRead) -> ReadFinding:
+        """Compare a read with the writes so far."""
+        stored = {endpoint: set(values) for endpoint, values in read.values.items()}
+        anywhere = set[int]().union(*stored.values())
+        return ReadFinding(
+            read,
+            lost=tuple(sorted(self.acknowledged - anywhere)) if stored else (),
+            lacking={endpoint: len(anywhere - values) for endpoint, values in stored.items() if values != anywhere},
+            invented=tuple(sorted(anywhere - self.writes.keys())),
+            is_complete=len(stored) >= self.began.readers,
+        )
+
+    def is_served_since(self, since_s: float) -> bool:
+        """Return True if a write that was sent after this time has been acknowledged."""
+        return self._last_sent_s > since_s
+
+    def has_new_leader(self, period: Gap) -> bool:
+        """Return True if a member has begun to lead in this period, other than those that led before it."""
+        earlier = [seen.leaders for seen in self.leaders if seen.at_s <= period.begin_s and seen.leaders]
+        before = set(earlier[-1] if earlier else ())
+        return any(set(seen.leaders) - before for seen in self.leaders if period.begin_s < seen.at_s <= period.end_s)
+
+    @property
+    def lost(self) -> set[int]:
+        """The acknowledged values that some complete read did not find."""
+        found: set[int] = set()
+        for finding in self.findings:
+            if finding.is_complete:
+                found.update(finding.lost)
+        return found
+
+    @property
+    def successive_leaders(self) -> list[str]:
+        """The members in the order in which they have led alone, or have begun to lead beside another."""
+        order: list[str] = []
+        before: tuple[str, ...] = ()
+        for seen in self.leaders:
+            newcomers = [leader for leader in seen.leaders if leader not in before]
+            for leader in seen.leaders if len(seen.leaders) == 1 else newcomers:
+                if order[-1:] != [leader]:
+                    order.append(leader)
+            before = seen.leaders
+        return order

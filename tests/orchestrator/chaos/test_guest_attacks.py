@@ -1,0 +1,43 @@
+"""Which faults a covering set has, and which VMs they hit."""
+
+from __future__ import annotations
+
+import pytest
+
+from model.errors import Failure
+from model.scenario.guest_aims import aimed_vms
+from orchestrator.chaos.guest_attacks import GUEST_KINDS, covering_rounds, guest_attacks
+from sim.faults.labs import Plan
+
+CLUSTER = Plan(3, 5).definition()
+VMS = [group.name for group in CLUSTER.groups]
+
+
+def covering_set(members: str, *, knows_leader: bool, seed: int = 1) -> list[tuple[str, str]]:
+    attacks = list(guest_attacks(members, knows_leader=knows_leader, can_kill=True))
+    return [(found.attacks[0].kind, found.attacks[0].target) for found in covering_rounds(attacks, seed)]
+
+
+@pytest.mark.parametrize("seed", range(3))
+def test_every_seed_begins_with_the_faults_behind_most_published_losses(seed: int) -> None:
+    found = covering_set("abcde", knows_leader=True, seed=seed)
+    assert found[:3] == [("power-cut", "all"), ("split-guests", "leader"), ("pause-guests", "leader")]
+    assert set(found) >= {(kind, aim) for kind in GUEST_KINDS for aim in ("leader", "minority", "all")}
+
+
+def test_each_member_stands_in_for_an_unknown_leader() -> None:
+    assert set(covering_set("abc", knows_leader=False)[1:4]) == {("split-guests", member) for member in "abc"}
+
+
+def test_single_guest_loses_power_twice_and_is_never_split() -> None:
+    kinds = [kind for kind, _ in covering_set("a", knows_leader=False)]
+    assert kinds == ["power-cut", "pause-guests", "kill-app", "power-cut"]
+
+
+def test_minority_includes_the_leader() -> None:
+    assert aimed_vms(CLUSTER, ["minority"], VMS, VMS[3]) == (VMS[3], VMS[0])
+
+
+def test_unknown_leader_is_refused() -> None:
+    with pytest.raises(Failure, match="unknown"):
+        aimed_vms(CLUSTER, ["leader"], VMS, "")

@@ -1,0 +1,122 @@
+"""`hvc exec`, `hvc guests` and the clock, with two guests from one image of `hvc vhd build`."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+import time
+from collections.abc import Iterator
+
+import pytest
+
+from model.errors import Exit
+from orchestrator.images.application import Application
+from orchestrator.images.build import MIB, build
+from tests.frontends.cli import preloaded
+from tests.orchestrator.images.root_trees import needs_builder, write_root
+from tests.support.hvc import Hvc
+from tests.support.waiting import until
+
+pytestmark = [pytest.mark.system, needs_builder]
+
+LAB = """
+cluster = { name = "EXEC" }
+node = [{ name = "HV-1" }]
+lun = [{ id = 2, size = "1 GiB" }]
+volume = [{ name = "Volume1", lun = 2 }]
+"""
+VM = """
+[[vm]]
+name = "{name}"
+volume = "Volume1"
+image = "app.raw"
+memory = "128 MiB"
+time_sync = {time_sync}
+ports = [7]
+readiness = {{ expect = "ready" }}
+"""
+PAUSE_S = 10
+
+
+@pytest.fixture(scope="module")
+def hvc(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Hvc]:
+    """Only the guest `one` has time synchronization."""
+    folder = tmp_path_factory.mktemp("exec")
+    write_root(folder / "root.tar", b"\necho $$ > /dev/shm/pid\nexec nc -ll -p 7 -e /bin/busybox echo ready\n")
+    build(
+        str(folder / "root.tar"),
+        folder / "app.raw",
+        Application(("sleep",), ("A=b c",), folder="/srv"),
+        64 * MIB,
+        print,
+    )
+    vms = VM.format(name="one", time_sync="true") + VM.format(name="two", time_sync="false")
+    (folder / "lab.toml").write_text(LAB + vms)
+    hvc = Hvc(folder)
+    try:
+        ok(hvc, "up", "--trust")
+        yield hvc
+    finally:
+        hvc("down", "--purge")
+
+
+def ok(hvc: Hvc, *arguments: str) -> str:
+    done = hvc(*arguments, timeout=300)
+    assert done.returncode == 0, done.stderr
+    return done.stdout
+
+
+def shell(hvc: Hvc, vm: str, script: str) -> str:
+    return ok(hvc, "exec", vm, "--", "sh", "-c", script).strip()
+
+
+def lag_s(hvc: Hvc, vm: str) -> float:
+    """Return how far a guest's clock is behind at least. A slow reply cannot raise the result."""
+    asked_s = time.time()
+    return asked_s - int(shell(hvc, vm, "date +%s"))
+
+
+def test_command_has_its_input_outputs_status_and_the_applications_environment(hvc: Hvc) -> None:
+    given = bytes(range(256)) * 1024
+    command = [preloaded.PROGRAM, "exec", "one", "--", "sh", "-c", 'cat; echo "$PWD $A" >&2; exit 3']
+    done = subprocess.run(command, input=given, capture_output=True, cwd=hvc.folder, env=hvc.environment, check=False)
+    assert (done.returncode, done.stderr, done.stdout) == (3, b"/srv b c\n", given)
+
+
+def test_clock_steps_after_a_pause_only_with_time_synchronization(hvc: Hvc) -> None:
+    ok(hvc, "guests", "pause", "all")
+    assert hvc("exec", "one", "--", "true").returncode == Exit.REFUSED
+    time.sleep(PAUSE_S)
+    ok(hvc, "guests", "resume", "all")
+    until(lambda: lag_s(hvc, "one") < PAUSE_S / 2)
+    assert lag_s(hvc, "two") > PAUSE_S / 2
+
+
+def test_clock_steps_after_a_restore(hvc: Hvc) -> None:
+    ok(hvc, "power", "one", "save")
+    time.sleep(PAUSE_S)
+    ok(hvc, "power", "one", "start")
+    ok(hvc, "wait", "one")
+    until(lambda: lag_s(hvc, "one") < PAUSE_S / 2)
+
+
+def test_split_separates_guests_on_one_host_but_not_their_clients(hvc: Hvc) -> None:
+    ping = ("exec", "one", "--", "ping", "-c", "2", "-W", "2", "two")
+    ok(hvc, *ping)
+    ok(hvc, "guests", "split", "two")
+    assert hvc(*ping).returncode == 1
+    assert json.loads(hvc("status", "--json").stdout)["separated_guests"] == [["two", "one"]]
+    ok(hvc, "wait", "two")
+    ok(hvc, "heal", "all", "guests")
+    until(lambda: hvc(*ping).returncode == 0)
+
+
+def test_killed_application_starts_again_and_only_a_power_cut_loses_the_page_cache(hvc: Hvc) -> None:
+    first = shell(hvc, "one", "cat /dev/shm/pid")
+    shell(hvc, "one", "echo 0 > /proc/sys/vm/dirty_writeback_centisecs; echo kept > file; sync; echo cached >> file")
+    ok(hvc, "guests", "kill-app", "one")
+    until(lambda: shell(hvc, "one", "cat /dev/shm/pid") != first)
+    assert shell(hvc, "one", "cat file") == "kept\ncached"
+    ok(hvc, "guests", "power-cut", "one")
+    ok(hvc, "wait", "one")
+    assert shell(hvc, "one", "cat file") == "kept"

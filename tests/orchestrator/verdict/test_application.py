@@ -1,0 +1,117 @@
+"""The checks of the application in the guests, on imagined histories."""
+
+from __future__ import annotations
+
+import pytest
+
+from model.scenario.criteria import Criteria
+from orchestrator.chaos import html_report
+from orchestrator.verdict import records as rec
+from orchestrator.verdict.application import AGREES, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
+from orchestrator.verdict.judge import judge
+from orchestrator.verdict.report import context_lines
+from tests.orchestrator.verdict.histories import ImaginedRun
+
+
+class ApplicationRun(ImaginedRun):
+    """The members `a` and `b` have stored 1 before a split, 2 during it and 3 after it. 4 was not acknowledged."""
+
+    def __init__(self, *, leader_moves: bool = True, serves_again: bool = True) -> None:
+        super().__init__(Criteria())
+        self.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), 2, "is_leader"))
+        self.add(rec.ApplicationWriting(is_on=True))
+        self.add(rec.LeadersObserved(("b",)))
+        self.add(rec.LeadersObserved(("a",)))
+        self.write(1)
+        self.add(rec.FaultBegan(1, "split-guests", "split-guests a", rec.FaultImpact.LASTING, hits_leader=True))
+        self.write(2)
+        if leader_moves:
+            self.add(rec.LeadersObserved(("b",)))
+        self.add(rec.FaultEnded(1))
+        self.write(3, "" if serves_again else "refused")
+        self.write(4, "no reply")
+        self.add(rec.ApplicationWriting(is_on=False))
+
+    def write(self, value: int, error: str = "") -> None:
+        self.serve(1)
+        self.add(rec.ApplicationWrite("a", self.now_s, value, error))
+
+    def read(self, **values: tuple[int, ...]) -> None:
+        errors = {member: "refused" for member in "ab" if member not in values}
+        self.add(rec.ApplicationRead(self.now_s, values, errors))
+
+
+@pytest.mark.parametrize(
+    ("values", "problems"),
+    [
+        ({"a": (1, 2, 3), "b": (1, 2, 3)}, {}),
+        ({"a": (1, 2, 3, 4), "b": (1, 2, 3, 4)}, {}),
+        ({"a": (1, 3), "b": (1, 3)}, {KEEPS_WRITES: "failed"}),
+        ({"a": (1, 2, 3, 5), "b": (1, 2, 3, 5)}, {KEEPS_WRITES: "failed"}),
+        ({"a": (1, 2, 3), "b": (1, 3)}, {AGREES: "failed"}),
+        ({"a": (1, 2, 3)}, {KEEPS_WRITES: "inconclusive", SERVES: "failed"}),
+    ],
+    ids=["sound", "unacknowledged write is stored", "lost", "invented", "disagreement", "a member cannot be read"],
+)
+def test_read_decides_the_checks(values: dict[str, tuple[int, ...]], problems: dict[str, str]) -> None:
+    run = ApplicationRun()
+    run.read(**values)
+    assert run.problems() == problems
+
+
+def test_run_without_a_read_cannot_pass() -> None:
+    assert ApplicationRun().problems() == {KEEPS_WRITES: "inconclusive"}
+
+
+def test_value_that_comes_back_was_still_lost() -> None:
+    run = ApplicationRun()
+    run.read(a=(1, 3), b=(1, 3))
+    run.read(a=(1, 2, 3), b=(1, 2, 3))
+    assert run.problems() == {KEEPS_WRITES: "failed"}
+
+
+def test_run_cannot_pass_if_the_leader_was_attacked_and_never_replaced() -> None:
+    run = ApplicationRun(leader_moves=False)
+    run.read(a=(1, 2, 3), b=(1, 2, 3))
+    assert run.problems() == {FAILS_OVER: "inconclusive"}
+
+
+def test_application_that_stays_read_only_fails() -> None:
+    run = ApplicationRun(serves_again=False)
+    run.read(a=(1, 2), b=(1, 2))
+    assert run.problems() == {SERVES: "failed"}
+
+
+def test_write_that_is_acknowledged_after_the_time_for_a_recovery_does_not_save_the_run() -> None:
+    run = ApplicationRun(serves_again=False)
+    run.add(rec.ApplicationWriting(is_on=False, gave_up=True))
+    run.write(5)
+    run.read(a=(1, 2, 5), b=(1, 2, 5))
+    assert run.problems() == {SERVES: "failed"}
+
+
+def test_late_reply_to_an_old_write_does_not_hide_the_recovery() -> None:
+    run = ApplicationRun()
+    run.add(rec.ApplicationWrite("b", 100.0, 5))
+    run.read(a=(1, 2, 3, 5), b=(1, 2, 3, 5))
+    assert run.problems() == {}
+
+
+def test_contested_floating_address_fails() -> None:
+    run = ApplicationRun()
+    run.add(rec.FloatingAddressObserved("shop", ("a", "b")))
+    run.add(rec.FloatingAddressObserved("shop", ("b",)))
+    run.read(a=(1, 2, 3), b=(1, 2, 3))
+    assert run.problems() == {ONE_HOLDER: "failed"}
+
+
+def test_reports_name_the_fault_of_a_lost_write_and_show_the_consoles() -> None:
+    run = ApplicationRun()
+    run.read(a=(1, 3), b=(1, 3))
+    run.add(rec.ConsoleRead("a", ("<b>demoted</b>",)))
+    history = run.end()
+    verdict = judge(history)
+    text = "\n".join(context_lines(verdict))
+    assert "1 acknowledged by a during split-guests a" in text
+    assert "<b>demoted</b>" in text
+    assert "&lt;b&gt;demoted" in html_report.render(verdict, history)
