@@ -26,7 +26,7 @@ from frontends.api.tokens import ServerAccess
 from runtime.process import logs
 from runtime.security.access import AccessRole
 from runtime.security.credentials import derive, matches
-from runtime.security.http_access import WEBSOCKET, http_callers, http_route
+from runtime.security.http_access import HTTP_ROUTES, WEBSOCKET, http_callers, http_route
 
 STORED_TOKEN: Final = 'JSON.parse(localStorage.getItem("authorized"))?.token?.value ?? ""'
 """The JavaScript expression for the token that login.html has stored."""
@@ -59,7 +59,8 @@ class ApiCaller:
 
 @functools.cache
 def _log() -> logs.OncePerSender:
-    return logs.OncePerSender(logs.get())
+    # A sender is a caller with a route. One scan of all routes must not keep later refusals out of the log.
+    return logs.OncePerSender(logs.get(), max_senders=8 * len(HTTP_ROUTES))
 
 
 def caller_of(request: HTTPConnection) -> ApiCaller:

@@ -2,35 +2,32 @@
 
 from __future__ import annotations
 
-import asyncio
 import contextlib
-import doctest
 import inspect
 import re
 import shutil
-import tempfile
-import textwrap
-import time
-import typing
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import Any
 
 import pytest
-from chaoslib.activity import ensure_activity_is_valid, run_activity
-from chaoslib.exceptions import ActivityFailed
-from chaoslib.loader import parse_experiment_from_file
 
 import hvcluster_client
 from chaoshvcluster import actions, control, labs, more_actions, probes
 from hvcluster_client import AsyncLab, Lab, LabError, NotFoundError, RefusedError, models, pytest_plugin
-from hvcluster_client.connection import _decode
 from hvcluster_client.process import ProcessPool
+from tests.clients.docstring_examples import (
+    METHODS,
+    NEED_IMAGES,
+    check_example,
+    run_example,
+    sections,
+    sessions,
+    yaml_example,
+)
 from tests.clients.plugin_runs import run
 from tests.support.timing import patient
 from tools import client
 
-METHODS = {name: method for name, method in inspect.getmembers(Lab, inspect.isroutine) if not name.startswith("_")}
 ACTIVITIES = {
     f"{module.__name__}.{name}": getattr(module, name)
     for module in (actions, more_actions, probes)
@@ -42,20 +39,8 @@ SUPPLIED = {"self", "configuration", "context", "request", "_process_pool", "_sh
 """The parameters that Python, the Chaos Toolkit or pytest fills in."""
 
 
-def sections(documented: object) -> dict[str, str]:
-    """Return the sections of a docstring by title."""
-    found = re.findall(r"^(\w+)::?\n((?:\n|    .*\n)+)", f"{inspect.getdoc(documented)}\n", re.MULTILINE)
-    return {title: textwrap.dedent(text).strip() for title, text in found}
-
-
 def entries(documented: object, title: str) -> list[str]:
     return re.findall(r"^\**(\w+): \S", sections(documented).get(title, ""), re.MULTILINE)
-
-
-def sessions() -> dict[str, str]:
-    """Return each different doctest, under the first name that has it."""
-    documented = {**METHODS, "AsyncLab": AsyncLab, "LabError": LabError}
-    return {name: text for text, name in {sections(method)["Example"]: n for n, method in documented.items()}.items()}
 
 
 def test_public_callables_document_arguments_result_errors_and_example() -> None:
@@ -82,46 +67,6 @@ def test_result_types_document_every_field() -> None:
         assert entries(kind, "Attributes") == list(kind.__annotations__), name
 
 
-def yaml_example(documented: object) -> Any:
-    """Return an example as the Chaos Toolkit reads it."""
-    with tempfile.NamedTemporaryFile("w", suffix=".yaml") as file:
-        print(sections(documented)["Example"], file=file, flush=True)
-        return parse_experiment_from_file(file.name)
-
-
-def run_example(activity: Callable[..., Any]) -> Any:
-    """Run the example of an action or a probe in the Chaos Toolkit, and return its output."""
-    provider = {"type": "python", "module": activity.__module__, **yaml_example(activity)}
-    step = {"type": "probe" if activity.__module__ == probes.__name__ else "action", "name": "x", "provider": provider}
-    ensure_activity_is_valid(step)
-    return run_activity(step, {}, {})
-
-
-class ThroughToolkit:
-    """A lab that replaces the first call of each of some methods with the example of the action of that name."""
-
-    def __init__(self, lab: Lab, names: set[str]) -> None:
-        self._lab = lab
-        self.remaining = names
-
-    def __getattr__(self, name: str) -> Any:
-        if name not in self.remaining:
-            return getattr(self._lab, name)
-        self.remaining.remove(name)
-
-        def call(*args: Any, **kwargs: Any) -> Any:
-            action = getattr(actions, name)
-            given = inspect.signature(action).bind(*args, **kwargs).arguments
-            assert given == yaml_example(action)["arguments"]
-            try:
-                output = run_example(action)
-            except ActivityFailed as error:
-                raise error.__context__ or error from None
-            return _decode(typing.get_type_hints(METHODS[name])["return"], output)
-
-        return call
-
-
 @pytest.fixture(scope="module")
 def pool() -> Iterator[ProcessPool]:
     with contextlib.closing(ProcessPool()) as made:
@@ -140,25 +85,11 @@ def lab(pool: ProcessPool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> I
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", list(sessions()))
+@pytest.mark.parametrize("name", [name for name in sessions() if name not in NEED_IMAGES])
 def test_example_of_the_client(lab: Lab, name: str) -> None:
     if name == "run_powershell" and shutil.which("pwsh") is None:
         pytest.skip("PowerShell is not installed")
     check_example(lab, name)
-
-
-def check_example(lab: Lab, name: str) -> None:
-    """Run a doctest, and the example of each generated action, which calls the method with the same arguments."""
-    text = sessions()[name]
-    cluster = ThroughToolkit(
-        lab, {action for action in actions.__all__ if sections(METHODS[action])["Example"] == text}
-    )
-    names = {"cluster": cluster, "asyncio": asyncio, "time": time, **vars(hvcluster_client)}
-    report: list[str] = []
-    results = doctest.DocTestRunner(verbose=False).run(
-        doctest.DocTestParser().get_doctest(text, names, name, None, 0), out=report.append
-    )
-    assert (results.failed, cluster.remaining) == (0, set()), "".join(report)
 
 
 @pytest.mark.system

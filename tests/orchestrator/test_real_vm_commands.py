@@ -9,9 +9,12 @@ from collections.abc import Iterator
 
 import pytest
 
+from chaoshvcluster import labs
+from hvcluster_client import Lab
 from model.errors import Exit
 from orchestrator.images.application import Application
 from orchestrator.images.build import MIB, build
+from tests.clients.docstring_examples import NEED_IMAGES, check_example
 from tests.frontends.cli import preloaded
 from tests.orchestrator.images.root_trees import needs_builder, write_root
 from tests.support.hvc import Hvc
@@ -120,3 +123,12 @@ def test_killed_application_starts_again_and_only_a_power_cut_loses_the_page_cac
     ok(hvc, "guests", "power-cut", "one")
     ok(hvc, "wait", "one")
     assert shell(hvc, "one", "cat file") == "kept"
+
+
+def test_examples_of_the_python_client(hvc: Hvc, monkeypatch: pytest.MonkeyPatch) -> None:
+    file = hvc.folder / "examples.toml"
+    file.write_text(LAB + VM.format(name="db1", time_sync="true") + VM.format(name="db2", time_sync="true"))
+    with Lab.up(file, trust=True) as lab:
+        monkeypatch.setattr(labs, "started", [lab])
+        for name in NEED_IMAGES:
+            check_example(lab, name)

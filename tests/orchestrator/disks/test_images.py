@@ -109,7 +109,7 @@ def test_dynamic_vhdx_of_127_gib_takes_only_the_space_of_its_data(tmp_path: Path
 
 async def test_interrupted_import_is_repeated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     write_disk(tmp_path)
-    lab, load = lab_file.load(tmp_path / "IMAGES.toml"), imports.load
+    lab = lab_file.load(tmp_path / "IMAGES.toml")
 
     def interrupt(percent: int) -> None:
         if percent:
@@ -117,7 +117,7 @@ async def test_interrupted_import_is_repeated(tmp_path: Path, monkeypatch: pytes
 
     async with launcher.tied(lab, LabDir(tmp_path / "lab")) as driver, Observer(driver) as observer:
         with monkeypatch.context() as patch:
-            patch.setattr(imports, "load", lambda observer, vm, file: load(observer, vm, file, interrupt))
+            patch.setattr(imports, "no_percent", interrupt)
             with pytest.raises(RuntimeError, match="interrupted"):
                 await images.install(observer, lab)
         row = (await observer.poll()).group("DB")
