@@ -1,4 +1,4 @@
-"""Tell the user what a command is waiting for, once the wait has become noticeable.
+"""Wait for work, and tell the user what a command is waiting for, once the wait has become noticeable.
 
 Any code that may wait for long does so inside `waiting_for`. The command line chooses where the messages go with
 `reporting`. By default they are discarded.
@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterable, Iterator
 from contextvars import ContextVar
 from dataclasses import dataclass
 from typing import Final
@@ -56,3 +56,10 @@ def waiting_for(goal: str) -> Iterator[ActiveWait]:
         yield wait
     finally:
         timer.cancel()
+
+
+async def together(changes: Iterable[Awaitable[object]]) -> None:
+    """Make changes at the same time. Raise the first error only when all have ended, so that none is left behind."""
+    for result in await asyncio.gather(*changes, return_exceptions=True):
+        if isinstance(result, BaseException):
+            raise result

@@ -152,10 +152,11 @@ class Attacker:
 
     async def _begin(self, attack: Attack, *, survivable: bool) -> _ActiveAttack:
         action = attack.action
-        hits_leader = False
+        absent: tuple[str, ...] = ()
         if isinstance(action, GuestFault):
             action = await self._clusters[0].injector.with_vm_names(action)
-            hits_leader = attack.repair is not None and await self._separates_leader(action.vms)
+            if attack.repair is not None:
+                absent = await self._absent_members(action.vms)
             if attack.target in (LEADER, MINORITY):
                 attack = replace(attack, detail=", ".join(action.vms))
         self._recorder.say(str(attack))
@@ -163,15 +164,17 @@ class Attacker:
         # Other VMs may depend on a guest node or on a real VM, but not on a built-in one.
         client = group.client if group is not None and group.service.kind is ClientKind.WRITER else ""
         fault = self._recorder.begin_fault(
-            attack.kind, str(attack), attack.impact, client=client, survivable=survivable, hits_leader=hits_leader
+            attack.kind, str(attack), attack.impact, client=client, survivable=survivable, absent=absent
         )
         return _ActiveAttack(attack, action, fault)
 
-    async def _separates_leader(self, vms: Sequence[str]) -> bool:
+    async def _absent_members(self, vms: Sequence[str]) -> tuple[str, ...]:
+        """Return the application's members among `vms`, unless no other member is left."""
         application = self._application
         if application is None or set(vms).issuperset(application.members):
-            return False
-        return await application.leader() in vms
+            return ()
+        await application.leader()  # so that the history says which member led when the fault began
+        return tuple(vm for vm in vms if vm in application.members)
 
     async def _perform(self, cluster: int, action: Action, step: Action) -> str:
         """Perform an action, and record it as `step`. Return why it did not take effect, or "". Raises Failure."""

@@ -36,6 +36,7 @@ from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.run import attached, attacking, healthy_limit_s, until_healthy
 from orchestrator.verdict.availability import ACCOUNTED
 from orchestrator.verdict.judge import RunVerdict
+from orchestrator.verdict.records import FaultsPlanned
 from orchestrator.verdict.writes import NO_LOSS
 
 from . import thresholds
@@ -139,6 +140,8 @@ class ChaosRun:
             matching = self._select(possible, risky=True)
             opening = [opening_round(matching, start[0])] if require_failover else []
             covering = self._covering_set(attacks, recorder)
+            if covering:
+                recorder.history.add(FaultsPlanned(len(opening) + len(covering)))
             rounds, seconds = self._plan(attacks, covering)
             self.began.set()
             _schedule_start(start, recorder, schedule)
@@ -154,9 +157,6 @@ class ChaosRun:
             )
             async with thresholds.suspended(list(zip(clusters, start, strict=True)), recorder, schedule):
                 await attacker.run(itertools.chain(opening, rounds), recorder.timeline.begin_s + seconds)
-            played = max(0, len(recorder.timeline.faults) - len(opening))
-            if played < len(covering):
-                recorder.note(f"only {played} of the {len(covering)} faults of the covering set were injected")
             tried = {fault.began.kind for fault in recorder.timeline.faults.values() if not fault.no_effect}
             if untried := {attack.kind for attack in possible} - tried:
                 recorder.note(f"kinds of fault that were not tried: {', '.join(sorted(untried))}")

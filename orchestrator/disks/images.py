@@ -17,6 +17,7 @@ from model.cluster.missing_files import missing_files
 from model.cluster.policy import Priority
 from model.cluster.vocabulary import BLOCK_BYTES, INITIAL_ID, OWN_LUN_OVERHEAD
 from model.errors import Exit, Failure
+from model.formats.wording import listed
 from model.lab.lab import Lab
 from model.storage import vhd
 from model.values import replace
@@ -33,6 +34,7 @@ from orchestrator.operate.new_real_vm import prepare_machine, require_free_host_
 from orchestrator.operate.operations import perform
 from orchestrator.operate.requests import send
 from orchestrator.operate.vm_disk import VmDisk, choose_disks, find_vm, locate_disks, session
+from orchestrator.waiting import together
 from runtime.process import qemu
 
 from . import imports
@@ -50,6 +52,7 @@ class _Target(NamedTuple):
 
     vm: str
     dvd_path: str = ""
+    is_dynamic: bool = False
 
 
 async def install(observer: Observer, lab: Lab, progress: Progress = no_progress, formed_s: float = FORMED_S) -> None:
@@ -79,7 +82,7 @@ async def install(observer: Observer, lab: Lab, progress: Progress = no_progress
                 if row.desired_online:
                     await send(observer, op.Offline(group.name))
                 dvd_path = disk.path if disk.definition.drive == DVD else ""
-                targets.setdefault(file, []).append(_Target(group.name, dvd_path))
+                targets.setdefault(file, []).append(_Target(group.name, dvd_path, disk.definition.dynamic))
         if group.policy.priority is not Priority.NO_AUTO_START:
             starting.append(group.name)
     for file, disks in targets.items():
@@ -165,8 +168,14 @@ async def _is_written(observer: Observer, disk: VmDisk) -> bool:
 
 async def _write(observer: Observer, file: Path, targets: Sequence[_Target], progress: Progress) -> None:
     """Convert an image once, and write it to each target."""
+    # A dynamic disk must see the space that the previous copy has taken, and a VM allows one import at a time.
+    in_turn = [target for target in targets if target.is_dynamic or target.dvd_path]
+    at_once = [target.vm for target in targets if target not in in_turn]
     progress(f"converting {file.name}")
     async with imports.converted(file) as image:
-        for target in targets:
+        if at_once:
+            progress(f"copying {file.name} to the disk of {listed(at_once)}")
+            await together(imports.load_converted(observer, vm, file, image) for vm in at_once)
+        for target in in_turn:
             progress(f"copying {file.name} to the {'DVD' if target.dvd_path else 'disk'} of {target.vm}")
             await imports.load_converted(observer, target.dvd_path or target.vm, file, image)

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Iterable, Sequence
+from collections.abc import Sequence
 from typing import Final
 
 from model import operations as op
@@ -16,6 +16,7 @@ from model.status.view import GroupView
 from model.values import replace
 from orchestrator.driver import chaos
 from orchestrator.observe.observer import Observer
+from orchestrator.waiting import together
 
 from . import groups as _groups  # noqa: F401  it registers the step of PowerVm
 from . import links
@@ -50,13 +51,13 @@ async def inject(observer: Observer, fault: GuestFault) -> OperationResult:
         case PauseGuests():
             _require_online(groups)
             running = [group.name for group in groups if not group.paused]
-            await _together(_power(observer, vm, "pause") for vm in running)
+            await together(_power(observer, vm, "pause") for vm in running)
             if not running:
                 return nothing_changed(f"already paused: {listed(fault.vms)}")
             return OperationResult(f"paused {listed(running)}", "end it", "hvc guests resume all")
         case ResumeGuests():
             paused = [group.name for group in groups if group.paused]
-            await _together(_power(observer, vm, "start") for vm in paused)
+            await together(_power(observer, vm, "start") for vm in paused)
             return OperationResult(f"resumed {listed(paused)}") if paused else nothing_changed("no such VM is paused")
         case SplitGuests():
             return await _split(observer, fault)
@@ -64,15 +65,15 @@ async def inject(observer: Observer, fault: GuestFault) -> OperationResult:
             _require_online(groups)
             # A reset takes a turn through the cluster's database, so the guests are first halted directly.
             try:
-                await _together(_halt(observer, group) for group in groups)
+                await together(_halt(observer, group) for group in groups)
             finally:  # no guest may stay halted
-                await asyncio.shield(_together(_power(observer, vm, "reset") for vm in fault.vms))
+                await asyncio.shield(together(_power(observer, vm, "reset") for vm in fault.vms))
             return OperationResult(f"cut the power of {listed(fault.vms)}, which started again")
         case KillApplications():
             if lacking := await without_application(observer, fault.vms):
                 remedy = "use an image from `hvc vhd build` without --system, or kill a process with `hvc exec`"
                 raise Failure(Exit.REFUSED, f"no application that can be killed runs in {listed(lacking)}", remedy)
-            await _together(_kill_application(observer, vm) for vm in fault.vms)
+            await together(_kill_application(observer, vm) for vm in fault.vms)
             return OperationResult(f"killed the application in {listed(fault.vms)}")
         case _:
             raise AssertionError(f"running labs have no handler for {fault.NAME}")
@@ -93,13 +94,6 @@ async def without_application(observer: Observer, vms: Sequence[str]) -> list[st
 
 async def _power(observer: Observer, vm: str, action: op.PowerAction) -> None:
     await run(op.PowerVm(vm, action), Caller(observer, None, no_progress))
-
-
-async def _together(changes: Iterable[Awaitable[object]]) -> None:
-    """Make changes at the same time. Raise the first error only when all have ended, so that none is left behind."""
-    for result in await asyncio.gather(*changes, return_exceptions=True):
-        if isinstance(result, BaseException):
-            raise result
 
 
 def _require_online(groups: Sequence[GroupView]) -> None:

@@ -25,6 +25,7 @@ from orchestrator.verdict.history import HistoryFile
 from orchestrator.waiting import waiting_for
 
 SEE_REFERENCE: Final = "see docs/reference/client.md"
+USUAL_ENDPOINTS: Final = 3
 BY_CLIENT: Final = "is_leader"
 BY_ADDRESS: Final = "the floating address"
 BY_WRITES: Final = "which member takes writes"
@@ -36,12 +37,13 @@ class ApplicationTiming:
 
     Attributes:
         call_s: The limit on one call, after which its outcome is unknown. A read gets `read_s`.
-        write_every_s: The pause between an endpoint's writes. After an error, it is `retry_s`.
+        write_every_s: The pause between an endpoint's writes. After an error, it is `retry_s`. Fewer than
+            USUAL_ENDPOINTS write faster, so that a pass rests on as many writes.
         ask_every_s: The interval of `is_leader`. A claim to lead expires after `claim_s`.
         start_s: How long the application may take to accept the first write.
         reader_s: How long to wait at the start for a member that does not answer reads.
         recovery_s: How long it may take to acknowledge a write, or to answer a read, after a fault.
-        after_s: How long the writes go on after that. A deposed leader may still accept some.
+        after_s: How long the writes continue after that. A deposed leader may still accept some.
         agree_s: How long the members may disagree.
         missing_s: How long a value must be missing on all members to count as lost.
     """
@@ -268,6 +270,7 @@ class ApplicationClient:
     async def _write(self, endpoint: str) -> None:
         timing = self.timing
         leader_from = self.timeline.began.leader_from
+        pause_s = timing.write_every_s * min(1.0, len(self._processes) / USUAL_ENDPOINTS)
         asked_s = 0.0
         try:
             while self._writers:
@@ -279,7 +282,7 @@ class ApplicationClient:
                     self._claim(endpoint, leads=bool(reply.leader))
                     asked_s = time.monotonic()
                 self._observe_leaders()
-                await asyncio.sleep(timing.retry_s if error else timing.write_every_s)
+                await asyncio.sleep(timing.retry_s if error else pause_s)
         except ClientBroken as broken:
             self._broke(broken)
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import AsyncIterator, Mapping
+from collections.abc import AsyncIterator, Mapping, Sequence
 from typing import Final
 
 from model.errors import Failure
@@ -68,14 +68,25 @@ class JudgedRun:
         roles = [group.role for group in hosts.groups.values()]
         await self.application.start({role.name: role.vm.network for role in roles if role.vm.is_real})
         recorder.say(f"the client writes through {listed(self.application.timeline.began.endpoints)}")
-        await asyncio.gather(*map(self._flush_guest, self.application.members))
+        await self._flush_guests(self.application.members)
 
-    async def _flush_guest(self, vm: str) -> None:
+    async def _flush_guests(self, vms: Sequence[str]) -> None:
         """Write out what the first boot and `setup` have stored. In a cluster that is in use, that is long on disk."""
+        results = await asyncio.gather(*map(self._flush_guest, vms))
+        failed = [vm for vm, is_flushed in zip(vms, results, strict=True) if not is_flushed]
+        if failed:
+            self.recorder.note(f"`sync` could not be run in {listed(failed)}, so a power cut may undo the first boot")
+        if len(failed) < len(vms):
+            self.recorder.note(
+                "the guests ran `sync` before the first fault, so what they stored earlier was not tested"
+            )
+
+    async def _flush_guest(self, vm: str) -> bool:
         try:
-            await run_in_guest(self.recorder.clusters[HOSTS].observer, vm, ("/dev/busybox", "sync"))
+            result = await run_in_guest(self.recorder.clusters[HOSTS].observer, vm, ("/dev/busybox", "sync"))
         except Failure:
-            self.recorder.note(f"{vm} has no agent to flush its cache, so a power cut may lose what `setup` stored")
+            return False
+        return result.status == 0
 
     async def _conclude_application(self, application: ApplicationClient) -> None:
         if application.is_writing:

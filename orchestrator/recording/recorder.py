@@ -226,11 +226,11 @@ class RunRecorder:
         client: str = "",
         survivable: bool = False,
         onset_s: float | None = None,
-        hits_leader: bool = False,
+        absent: tuple[str, ...] = (),
     ) -> int:
         """Record a `FaultBegan`, and return its number."""
         number = next(self._fault_numbers)
-        self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, hits_leader))
+        self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, absent))
         return number
 
     def end_fault(self, number: int, no_effect: str = "") -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 from model.formats.counts import count
@@ -14,7 +14,7 @@ from .application_timeline import ApplicationTimeline, ReadFinding
 from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
 from .gaps import Gap
 from .records import ApplicationWrite
-from .timeline import RunTimeline
+from .timeline import FaultPeriod, RunTimeline
 
 KEEPS_WRITES: Final = "application: no acknowledged write is lost"
 AGREES: Final = "application: its members agree"
@@ -22,6 +22,7 @@ SERVES: Final = "application: it serves again"
 FAILS_OVER: Final = "application: its leadership moves"
 ONE_HOLDER: Final = "application: one guest answers for a floating address"
 MAX_LEADERS_NAMED: Final = 6
+RAISE_HOLD: Final = "raise --hold above the application's failover time"
 
 
 def check_application(timeline: RunTimeline, application: ApplicationTimeline) -> Iterator[CheckResult]:
@@ -115,23 +116,56 @@ def _check_service(timeline: RunTimeline, application: ApplicationTimeline) -> C
 
 
 def _check_leadership(timeline: RunTimeline, application: ApplicationTimeline) -> CheckResult:
+    # An election after a power cut or a restart of the leader is no failover, so only lasting faults count.
+    faults = [fault for fault in timeline.faults.values() if fault.began.absent and not fault.no_effect]
     source = application.began.leader_from
+    if source:
+        faults = [fault for fault in faults if _hits_leader(application, fault)]
+    for fault in faults:
+        if not application.is_served_within(_second_half(fault)):
+            text = f"no write was acknowledged in the second half of {fault.began.text}, so no failover was shown"
+            return CheckResult(FAILS_OVER, INCONCLUSIVE, text, RAISE_HOLD)
+    # A separated member may rightly keep serving, as the winner in a cluster of two. That is no failover either.
+    replaced = [fault for fault in faults if application.is_served_within(_second_half(fault), fault.began.absent)]
     if not source:
-        return CheckResult(FAILS_OVER, NOT_CHECKED, "the leader is unknown", "add `is_leader` to the client")
+        return _check_without_known_leader(application, _absent_in(faults), _absent_in(replaced))
+    if faults and not any(application.has_new_leader(fault.period) for fault in replaced):
+        text = "no other member took over from a leader that was paused or separated, so no failover was shown"
+        return CheckResult(FAILS_OVER, INCONCLUSIVE, text, RAISE_HOLD)
     leaders = application.successive_leaders
-    # An election after a power cut of all members is no failover.
-    attacks = [fault for fault in timeline.faults.values() if fault.began.hits_leader and not fault.no_effect]
-    if attacks and not any(application.has_new_leader(fault.period) for fault in attacks):
-        text = "no other member took over from a leader that was paused or separated, so its failover was not tested"
-        return CheckResult(FAILS_OVER, INCONCLUSIVE, text, "raise --hold above the application's failover time")
     if len(leaders) > 1:
         named = ", ".join(leaders[:MAX_LEADERS_NAMED]) + (", ..." if len(leaders) > MAX_LEADERS_NAMED else "")
-        text = f"it had {count(len(leaders), 'leader')} in turn, judged by {source}: {named}"
+        text = f"it had {count(len(leaders), 'leader')} in turn, according to {source}: {named}"
         if together := next((seen.leaders for seen in application.leaders if len(seen.leaders) > 1), None):
             text += f"; for a time, {listed(together)} led at once"
         return CheckResult(FAILS_OVER, PASSED, text)
     text = f"it never moved from {leaders[0]}" if leaders else "no member has led"
     return CheckResult(FAILS_OVER, NOT_CHECKED, f"{text}, and no lasting fault has aimed at the leader")
+
+
+def _check_without_known_leader(application: ApplicationTimeline, attacked: set[str], spared: set[str]) -> CheckResult:
+    """Pass if the application has served without each member in turn, since one of them must have been the leader."""
+    if needed := sorted(attacked - spared):
+        text = f"the other members acknowledged no write without {listed(needed)}, so no failover was shown"
+        return CheckResult(FAILS_OVER, INCONCLUSIVE, text, RAISE_HOLD)
+    if untried := [member for member in application.began.members if member not in attacked]:
+        text = f"the leader is unknown, and no lasting fault has aimed at {listed(untried)}"
+        return CheckResult(FAILS_OVER, NOT_CHECKED, text, "add `is_leader` to the client, or run a whole covering set")
+    return CheckResult(FAILS_OVER, PASSED, "the leader is unknown, but it served without each member in turn")
+
+
+def _hits_leader(application: ApplicationTimeline, fault: FaultPeriod) -> bool:
+    leaders = application.leaders_at(fault.began.at_s)
+    return bool(leaders) and leaders.issubset(fault.began.absent)
+
+
+def _second_half(fault: FaultPeriod) -> Gap:
+    """Return the time in which a failover should have its effect. At a fault's start, it is not yet in force."""
+    return Gap((fault.began.at_s + fault.repaired_s) / 2, fault.repaired_s)
+
+
+def _absent_in(faults: Sequence[FaultPeriod]) -> set[str]:
+    return set[str]().union(*(fault.began.absent for fault in faults))
 
 
 def check_floating_addresses(timeline: RunTimeline) -> CheckResult:

@@ -6,6 +6,7 @@ The application is a set to which each write adds a unique value, as in Jepsen's
 from __future__ import annotations
 
 import math
+from collections.abc import Collection
 from dataclasses import dataclass
 from typing import Final
 
@@ -101,11 +102,23 @@ class ApplicationTimeline:
         """Return True if a write that was sent after this time has been acknowledged."""
         return self._last_sent_s > since_s
 
+    def leaders_at(self, at_s: float) -> set[str]:
+        """Return the members that led at this time or, if none did, the last that have led."""
+        earlier = [seen.leaders for seen in self.leaders if seen.at_s <= at_s and seen.leaders]
+        return set(earlier[-1] if earlier else ())
+
     def has_new_leader(self, period: Gap) -> bool:
         """Return True if a member has begun to lead in this period, other than those that led before it."""
-        earlier = [seen.leaders for seen in self.leaders if seen.at_s <= period.begin_s and seen.leaders]
-        before = set(earlier[-1] if earlier else ())
+        before = self.leaders_at(period.begin_s)
         return any(set(seen.leaders) - before for seen in self.leaders if period.begin_s < seen.at_s <= period.end_s)
+
+    def is_served_within(self, period: Gap, without: Collection[str] = ()) -> bool:
+        """Return True if a write was sent and acknowledged within a period, through no endpoint in `without`."""
+        for value in self.acknowledged:
+            write = self.writes[value]
+            if write.endpoint not in without and period.begin_s < write.sent_s and write.at_s <= period.end_s:
+                return True
+        return False
 
     @property
     def lost(self) -> set[int]:

@@ -13,6 +13,7 @@ from .records import CommandEnding, StepsEnded
 from .timeline import RunTimeline
 
 TESTED: Final = "the lab was put to a test"
+COVERED: Final = "the covering set of faults is complete"
 EXPECTED: Final = "the scenario's expectations are met"
 REPLAYED: Final = "the replay is complete"
 
@@ -35,6 +36,14 @@ def check_faults(timeline: RunTimeline) -> CheckResult:
     if timeline.facts or any(stats.failures for stats in timeline.clients.values()):
         return CheckResult(TESTED, PASSED, f"no fault was seen, but the nodes logged {count(timeline.facts, 'change')}")
     return CheckResult(TESTED, INCONCLUSIVE, "nothing has happened to the lab", "check that your faults reach this lab")
+
+
+def check_coverage(timeline: RunTimeline) -> CheckResult:
+    """Pass if all planned faults were injected. Otherwise, the headline of a run that passes names this check."""
+    planned = count(timeline.planned_faults, "fault")
+    if len(timeline.faults) >= timeline.planned_faults:
+        return CheckResult(COVERED, PASSED, planned)
+    return CheckResult(COVERED, NOT_CHECKED, f"the run ended after {len(timeline.faults)} of {planned}")
 
 
 def check_steps(steps: StepsEnded) -> CheckResult:

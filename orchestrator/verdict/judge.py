@@ -116,6 +116,8 @@ def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
         yield availability.check_recovery(timeline)
     yield availability.check_served(timeline)
     yield conduct.check_faults(timeline)
+    if timeline.planned_faults:
+        yield conduct.check_coverage(timeline)
     if criteria is None:
         return
     if criteria.workload:

@@ -272,8 +272,14 @@ class FaultBegan(_Record):
     client: str = ""
     survivable: bool = False
     onset_s: float | None = None
-    hits_leader: bool = False
-    """It takes the application's leader away from the other members, which should then choose another."""
+    absent: tuple[str, ...] = ()
+    """The application's members that it takes away from the others, which should then serve without them."""
+
+
+class FaultsPlanned(_Record):
+    """The run is to inject a covering set, so that it has this many `faults` in all."""
+
+    faults: int
 
 
 class FaultEnded(_Record):
@@ -387,6 +393,7 @@ HistoryRecord: TypeAlias = (
     | LeadersObserved
     | FloatingAddressObserved
     | ConsoleRead
+    | FaultsPlanned
     | FaultBegan
     | FaultEnded
     | RecoveryEnded

@@ -54,6 +54,7 @@ class RunTimeline:
         self.removed: set[str] = set()
         self._planned_stops: set[str] = set()
         self.faults: dict[int, FaultPeriod] = {}
+        self.planned_faults = 0
         self.clusters: defaultdict[int, FailoverTracker] = defaultdict(FailoverTracker)
         self.recoveries: list[rec.RecoveryEnded] = []
         self.stalls: list[Gap] = []
@@ -89,6 +90,8 @@ class RunTimeline:
                 survivable = any(fault.began.survivable for fault in self.active_faults())
                 must_keep_quorum = survivable and record.cluster == rec.HOSTS
                 self.clusters[record.cluster].observe(record, must_keep_quorum=must_keep_quorum)
+            case rec.FaultsPlanned():
+                self.planned_faults = record.faults
             case rec.FaultBegan():
                 self.faults[record.fault] = FaultPeriod(record)
             case rec.FaultEnded():

@@ -1,19 +1,22 @@
 """The guest cluster in examples/pacemaker. Without KVM it needs an idle machine: `make nightly ARGS=pacemaker`.
 
-The tests share one lab, in which the example's client writes all the time. The last two leave it damaged.
+The tests share one lab, and the last two leave it damaged.
 """
 
 from __future__ import annotations
 
+import contextlib
+import http.client
 import json
 import os
 import re
 import shutil
+import signal
 import socket
 import subprocess
 import sys
 import time
-import uuid
+import urllib.request
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any, NamedTuple
@@ -63,9 +66,7 @@ class PacemakerLab:
         self.folder = folder
         self.hvc = Hvc(folder)
         self.hvc.environment["PATH"] = f"{Path(sys.executable).parent}:{os.environ['PATH']}"
-        self.client = [sys.executable, "client.py", f"--address={ports.LOOPBACK}:{port}"]
-        self._acknowledged = folder / "acknowledged.txt"
-        self._acknowledged.write_text("")
+        self._url = f"http://{ports.LOOPBACK}:{port}"
 
     def run(self, *arguments: str) -> str:
         done = self.hvc(*arguments, timeout=2 * WAIT_S)
@@ -75,26 +76,43 @@ class PacemakerLab:
     def vms(self) -> dict[str, Any]:
         return {group["name"]: group for group in json.loads(self.hvc("status", "--json").stdout)["groups"]}
 
-    def servers(self) -> list[str]:
-        """Return the identity of the guest that acknowledged each record so far."""
-        return re.findall(r" (.*)\n", self._acknowledged.read_text())
+    def request(self, record: bytes | None = None) -> str:
+        """Store a record and return the identity of the guest, or return all records. Raises OSError."""
+        with urllib.request.build_opener(urllib.request.ProxyHandler({})).open(self._url, record, 10) as reply:
+            return str(reply.read().decode().strip())
 
     def next_server(self, *, other_than: PacemakerGuest | None = None) -> str:
-        """Wait for more acknowledged records, and return the identity of the guest that stored the last."""
-        count = len(self.servers())
-        if other_than is not None:
-            wait_for("a failover of the service", lambda: self.servers()[-1] != other_than.identity)
-        wait_for("more records", lambda: len(self.servers()) >= count + 5)
-        return self.servers()[-1]
+        """Wait until a guest stores a record, and return its identity."""
+        end = time.monotonic() + WAIT_S
+        while time.monotonic() < end:
+            with contextlib.suppress(OSError, http.client.HTTPException):
+                server = self.request(b"probe")
+                if other_than is None or server != other_than.identity:
+                    return server
+            time.sleep(2)
+        raise AssertionError("timed out waiting for the service")
 
-    def verify(self) -> None:
-        subprocess.run([*self.client, "verify"], cwd=self.folder, timeout=WAIT_S, check=True)
+    @contextlib.contextmanager
+    def watched(self) -> Iterator[None]:
+        """Let the example's client write during a block, as the guide does, and assert that the run passes."""
+        command = ["hvc", "chaos", "--client", "client.py", "--watch", "--minutes", "60"]
+        log = self.folder / "watch.log"
+        with (
+            log.open("w") as output,
+            subprocess.Popen(command, cwd=self.folder, env=self.hvc.environment, stdout=output, stderr=output) as watch,
+        ):
+            try:
+                wait_for("the client", lambda: "the client writes" in log.read_text() or watch.poll() is not None)
+                yield
+            finally:
+                watch.send_signal(signal.SIGINT)
+        print(log.read_text())
+        assert watch.returncode == 0
 
     def recovered(self) -> tuple[PacemakerGuest, PacemakerGuest]:
-        """Wait until both guests are ready, assert that no record is lost, and return the active and the standby."""
+        """Wait until both guests are ready, and return the active and the standby."""
         self.run("wait", "--timeout", str(WAIT_S))
         server = self.next_server()
-        self.verify()
         guests = {}
         for name, vm in self.vms().items():
             host, port = vm["ports"]["7000"].split(":")
@@ -109,25 +127,8 @@ class PacemakerLab:
     def console(self, vm: str) -> str:
         return self.run("connect", vm, "--log")
 
-    def type(self, vm: str, command: str) -> None:
-        """Enter a command on a guest's console, and detach with Ctrl-]."""
-        subprocess.run(
-            ["hvc", "connect", vm],
-            input=f"{command}\n\x1d".encode(),
-            cwd=self.folder,
-            env=self.hvc.environment,
-            stdout=subprocess.DEVNULL,
-            timeout=WAIT_S,
-            check=True,
-        )
-
-    def exit_status(self, vm: str, command: str) -> int:
-        """Run a command in a guest."""
-        marker = uuid.uuid4().hex[:8]
-        self.type(vm, f"{command}; echo {marker}=$?.")
-        result = re.compile(rf"{marker}=(\d+)\.")
-        wait_for(command, lambda: result.search(self.console(vm)))
-        return int(result.findall(self.console(vm))[0])
+    def shell(self, vm: str, script: str) -> str:
+        return self.run("exec", vm, "--", "sh", "-c", script)
 
     def rejected_writes(self, vm: str) -> list[str]:
         conflicts = self.run("get", "journal", "--lun", "3", "--conflicts")
@@ -140,9 +141,7 @@ def lab(docker_engine: None, tmp_path_factory: pytest.TempPathFactory) -> Iterat
     lab = PacemakerLab(tmp_path_factory.mktemp("pacemaker") / "example")
     try:
         subprocess.run(["sh", lab.folder / "up.sh"], env=lab.hvc.environment, timeout=3 * WAIT_S, check=True)
-        with subprocess.Popen([*lab.client, "write"], cwd=lab.folder) as client:
-            yield lab
-            client.terminate()
+        yield lab
     finally:
         for vm in ("guest1", "guest2"):
             (lab.folder / f"{vm}.log").write_text(lab.hvc("connect", vm, "--log").stdout)
@@ -154,48 +153,58 @@ def lab(docker_engine: None, tmp_path_factory: pytest.TempPathFactory) -> Iterat
 def test_live_migration_of_the_active_guest_causes_no_failover(lab: PacemakerLab) -> None:
     active, standby = lab.recovered()
     (spare,) = HOSTS - {active.host, standby.host}
-    lab.run("move", active.name, spare)
-    assert lab.recovered() == (active._replace(host=spare), standby)
+    with lab.watched():
+        lab.run("move", active.name, spare)
+        assert lab.recovered() == (active._replace(host=spare), standby)
 
 
 def test_split_fences_guest1_and_the_array_rejects_its_write(lab: PacemakerLab) -> None:
     active, standby = lab.recovered()
     assert active.name == "guest1"
     assert not lab.rejected_writes(active.name)
-    lab.run("cut", active.host, f"peers:{standby.host}")
-    assert lab.next_server(other_than=active) == standby.identity
-    assert lab.rejected_writes(active.name)
-    wait_for("the fenced guest's reboot", lambda: "has been fenced; rebooting" in lab.console(active.name))
-    lab.run("heal", active.host)
-    assert lab.recovered()[0] == standby
+    with lab.watched():
+        lab.run("cut", active.host, f"peers:{standby.host}")
+        assert lab.next_server(other_than=active) == standby.identity
+        assert lab.rejected_writes(active.name)
+        wait_for("the fenced guest's reboot", lambda: "has been fenced; rebooting" in lab.console(active.name))
+        lab.run("heal", active.host)
+        assert lab.recovered()[0] == standby
 
 
 @pytest.mark.parametrize(("fault", "repair"), [("kill", "start"), ("freeze", "thaw")])
 def test_standby_takes_over_when_the_active_host_fails(lab: PacemakerLab, fault: str, repair: str) -> None:
     active, standby = lab.recovered()
-    lab.run(fault, active.host)
-    assert lab.next_server(other_than=active) == standby.identity
-    count = len(lab.servers())
-    lab.run(repair, active.host)
-    assert lab.recovered()[0] == standby
-    assert set(lab.servers()[count:]) == {standby.identity}
+    with lab.watched():
+        lab.run(fault, active.host)
+        assert lab.next_server(other_than=active) == standby.identity
+        lab.run(repair, active.host)
+        assert lab.recovered()[0] == standby
+
+
+def test_chaos_pauses_the_holder_of_the_floating_address(lab: PacemakerLab) -> None:
+    active, standby = lab.recovered()
+    aim = ("--kind", "pause-guests", "--target", "leader", "--hold", "90s")
+    verdict = json.loads(lab.run("chaos", "--client", "client.py", *aim, "--json"))
+    assert verdict["application"]["leaders"][:2] == [active.name, standby.name]
 
 
 def test_death_of_a_host_with_both_guests_stops_the_service_until_they_boot(lab: PacemakerLab) -> None:
     active, standby = lab.recovered()
     lab.run("remove", "affinityrule", "apart")
     lab.run("move", standby.name, active.host)
-    lab.run("kill", active.host)
-    assert lab.next_server(other_than=active) != standby.identity
-    lab.run("start", active.host)
-    assert {guest.identity for guest in lab.recovered()}.isdisjoint({active.identity, standby.identity})
+    with lab.watched():
+        lab.run("kill", active.host)
+        assert lab.next_server(other_than=active) != standby.identity
+        lab.run("start", active.host)
+        assert {guest.identity for guest in lab.recovered()}.isdisjoint({active.identity, standby.identity})
 
 
 def test_service_survives_a_guest_whose_system_is_destroyed(lab: PacemakerLab) -> None:
     active, standby = lab.recovered()
-    lab.type(active.name, "sh /opt/example/destroy.sh")
+    records = lab.request()
+    lab.hvc("exec", active.name, "--", "sh", "/opt/example/destroy.sh")  # the guest resets before it can reply
     assert lab.next_server(other_than=active) == standby.identity
-    lab.verify()
+    assert lab.request().startswith(records)
     assert lab.vms()[active.name]["state"].lower() == "online"
     assert "no bootable device" in " ".join(lab.hvc("status").stdout.split())
 
@@ -203,6 +212,5 @@ def test_service_survives_a_guest_whose_system_is_destroyed(lab: PacemakerLab) -
 def test_shared_file_system_is_clean_after_the_faults(lab: PacemakerLab) -> None:
     vm = lab.next_server().split()[0]
     stop = "crm_resource -r service --meta -p target-role -v Stopped && crm_resource --wait"
-    assert lab.exit_status(vm, f"{stop} && ! mountpoint /srv/shared") == 0
-    assert lab.exit_status(vm, "e2fsck -fn /dev/sda") == 0
-    assert "? no" not in lab.console(vm)  # wrong free counts do not change e2fsck's exit status
+    lab.shell(vm, f"{stop} && ! mountpoint /srv/shared")
+    assert "? no" not in lab.shell(vm, "e2fsck -fn /dev/sda")  # wrong free counts do not change e2fsck's exit status

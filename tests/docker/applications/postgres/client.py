@@ -1,0 +1,24 @@
+"""Each value is a row."""
+
+import psycopg
+
+connections = {}
+
+
+def execute(address, *statement):
+    if address not in connections or connections[address].closed:
+        host, port = address
+        connections[address] = psycopg.connect(host=host, port=port, user="postgres", autocommit=True)
+    return connections[address].execute(*statement)
+
+
+def setup(address):
+    execute(address, "create table if not exists t (v bigint)")
+
+
+def add(address, value):
+    execute(address, "insert into t values (%s)", [value])
+
+
+def read(address):
+    return [row[0] for row in execute(address, "select v from t")]
