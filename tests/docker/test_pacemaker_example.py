@@ -183,7 +183,7 @@ def test_standby_takes_over_when_the_active_host_fails(lab: PacemakerLab, fault:
 
 def test_chaos_pauses_the_holder_of_the_floating_address(lab: PacemakerLab) -> None:
     active, standby = lab.recovered()
-    aim = ("--kind", "pause-guests", "--target", "leader", "--hold", "90s")
+    aim = ("--kind", "pause-guests", "--target", "leader", "--hold", "90")
     verdict = json.loads(lab.run("chaos", "--client", "client.py", *aim, "--json"))
     assert verdict["application"]["leaders"][:2] == [active.name, standby.name]
 
