@@ -20,7 +20,7 @@ from model.storage.damage import CAUGHT, DAMAGES
 from runtime.process.link_store import LinkStore
 from runtime.rpc import guard
 
-from .core.guest.health import SERVICE_PREFIX
+from .core.guest.health import HALT, SERVICE_PREFIX
 from .net.link_faults import LinkFaults
 
 SERVICE: Final = chaos_pb2.DESCRIPTOR.services_by_name["Chaos"].full_name
@@ -73,7 +73,7 @@ class ChaosService(chaos_pb2_grpc.ChaosServicer):
         """Inject a fault into a VM on this node. Another node may only pass on the emulated virus."""
         if (caller := guard.caller()) is not None and caller.node and request.how != CAUGHT:
             await guard.refuse(context, "a node may not inject faults")
-        if request.how not in (*FAULTS, CAUGHT) and not SERVICE_FAULT.fullmatch(request.how):
+        if request.how not in (*FAULTS, CAUGHT, HALT) and not SERVICE_FAULT.fullmatch(request.how):
             text = f"unknown VM fault {request.how[:80]!r}; choose from {', '.join(FAULTS)}, service:NAME"
             await context.abort(grpc.StatusCode.INVALID_ARGUMENT, text)
         if reason := self._why_no_effect(request.group, request.how):

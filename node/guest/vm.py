@@ -17,7 +17,7 @@ from model.errors import Failure
 from model.storage.scsi import Result
 from node.core.disk.interface import DrivesChanged, Frozen, Thawed, Transferred
 from node.core.guest.guest import Guest
-from node.core.guest.health import InjectedFaults
+from node.core.guest.health import HALT, InjectedFaults
 from node.core.guest.interface import (
     Acknowledge,
     Append,
@@ -56,6 +56,8 @@ from .qemu import QemuProgram
 from .qemu_drives import QemuError, drives_at_boot
 from .qemu_migration import Arrival, Departure
 
+HALT_S: Final = 30.0
+"""How long a halted VM waits for its reset. The command that would request it may have been killed."""
 HOST_STOP_S: Final = 2 * REAL_SHUTDOWN_S + 15
 """How long a VM whose guest was stopped waits for its host to stop, while other guests may still be shutting down."""
 
@@ -121,6 +123,7 @@ class VirtualMachine:
         self.restored = False
         self._suspended = False
         self._saving = False
+        self._halted = False
 
     def feed(self, event: GuestEvent) -> None:
         """Handle an event. Events raised while effects are being executed are queued and handled in order."""
@@ -192,15 +195,25 @@ class VirtualMachine:
         return obeyed
 
     def inject_fault(self, fault: str) -> None:
-        """Inject a fault. A hang also freezes the program."""
+        """Inject a fault. A hang also freezes the program. HALT only freezes it, so the cluster sees no failure."""
+        if fault == HALT:
+            self._halt()
+            return
         event = self.injected.inject_fault(fault)
         if event is not None:
             self.feed(event)
         elif fault == "hang":
             self._set_frozen(True)
 
+    def _halt(self) -> None:
+        """Stop the program at the start of a power cut. If no reset follows, the VM crashes."""
+        self._halted = True
+        self._set_frozen(True)
+        self._cancel(HALT)
+        self._timers[HALT] = self._loop.call_later(HALT_S, self.feed, PowerOff("its power was cut", "crashed"))
+
     def _set_frozen(self, frozen: bool) -> None:
-        paused = frozen or self._suspended or self._saving
+        paused = frozen or self._suspended or self._saving or self._halted
         (self._unpaused.clear if paused else self._unpaused.set)()
         if self._program is not None:
             (self._program.freeze if paused else self._program.thaw)()

@@ -119,7 +119,7 @@ async def _halt(observer: Observer, group: GroupView) -> None:
     address = (await observer.driver.addresses()).nodes.get(group.owner)
     if address is None:
         raise Failure(Exit.UNREACHABLE, f"the host of {group.name} is unreachable", "see `hvc status`")
-    await chaos.break_vm(address, observer.driver.definition.node_name(group.owner), group.name, "hang")
+    await chaos.break_vm(address, observer.driver.definition.node_name(group.owner), group.name, "halt")
 
 
 async def _kill_application(observer: Observer, vm: str) -> None:

@@ -19,6 +19,8 @@ from .interface import Append, Break, Check, Damaged, Fetch, GuestEvent, Infects
 
 SERVICE_PREFIX: Final = "service:"
 """The prefix of a fault that names a service, as in "service:Spooler"."""
+HALT: Final = "halt"
+"""The first step of a power cut. It is no fault of the guest, so the host performs it."""
 MAX_STALLED: Final = 4096
 """The maximum number of requests that may wait for a hung guest. A healthy guest has the same limit."""
 MAX_FAILED: Final = 64
@@ -74,7 +76,7 @@ class InjectedFaults:
 
     def why_no_effect(self, how: str) -> str:
         """Return why `inject_fault` would change nothing, or "" if it would take effect."""
-        if how == "crash":
+        if how in ("crash", HALT):
             return ""
         if how == "hang":
             return "it already hangs" if self._hangs else ""
