@@ -13,9 +13,10 @@ def call(address: tuple[str, int], method: str, **fields: str) -> Any:
     body = {name: base64.b64encode(text.encode()).decode() for name, text in fields.items()}
     with contextlib.closing(http.client.HTTPConnection(*address, timeout=15)) as connection:
         connection.request("POST", f"/v3/{method}", json.dumps(body))
-        reply = json.load(connection.getresponse())
-    if "error" in reply:
-        raise RuntimeError(reply["error"])
+        response = connection.getresponse()
+        reply = json.load(response)
+    if response.status != http.HTTPStatus.OK:  # not every build puts an "error" in the reply
+        raise RuntimeError(reply["message"])
     return reply
 
 

@@ -11,8 +11,9 @@ from pathlib import Path
 
 import pytest
 
-from model.cluster.vocabulary import FencingToken, NodeId
+from model.cluster.vocabulary import FencingToken, NodeId, VmHealth
 from model.formats import canonical_json
+from node.core.guest.health import HALT
 from node.guest.host import VmHost
 from node.guest.interface import VmEnvironment
 from node.guest.program import OFFER, BadProgram, MigratableProgram, ProgramFile, find_marked, load
@@ -91,6 +92,22 @@ async def test_program_and_its_children_run_only_as_long_as_the_vm(tmp_path: Pat
         assert node.host.break_vm("G1", "crash")
         assert [stop[2] for stop in node.stopped] == ["crashed"]
         assert not is_running(child)
+
+
+@pytest.mark.system
+async def test_halted_vm_seems_well_and_crashes_if_no_reset_follows(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.guest.vm.HALT_S", 0.01)
+    async with with_program(ProgramFile("process", (sys.executable, "-c", SERVES), str(tmp_path / "log"))) as node:
+        node.host.start(start_of("G1", FIRST, LUN))
+        await node.online("G1")
+        assert node.host.break_vm("G1", HALT)
+        injected = node.host.injected("G1", FIRST)
+        assert injected is not None
+        assert injected.health is VmHealth.WELL
+        await node.until(lambda: bool(node.stopped))
+        assert [stop[2] for stop in node.stopped] == ["crashed"]
 
 
 async def fencing_token_of(disk: str) -> object:
