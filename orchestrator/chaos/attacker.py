@@ -90,7 +90,7 @@ class Attacker:
             is_late = bool(self._timeline.faults) and time.monotonic() >= until_s
             if not is_late:
                 await self._lead_in()
-            if is_late or self._stop.is_set():
+            if is_late or self._stop.is_set() or self._has_harmed_application:
                 break
             try:
                 await self._play(attack_round)
@@ -106,6 +106,10 @@ class Attacker:
         else:
             self._application.resume()
             await self._pause(max(self._detection_s, LEAD_IN_S))
+            # A slow application must have a write at risk too. One that has stopped serving gets no further fault.
+            if not self._stop.is_set() and not await self._application.until_acknowledged():
+                self._has_harmed_application = True
+                self._recorder.error("the application acknowledged no write before the next fault")
 
     def _length_s(self, attack: Attack, attack_round: AttackRound) -> float:
         is_on_guests = isinstance(attack.action, GuestFault)
@@ -207,11 +211,13 @@ class Attacker:
         # A VM that an operator has paused stays paused.
         repair = ResumeGuests(active.action.vms) if isinstance(active.action, PauseGuests) else attack.repair
         try:
-            await self._perform(attack.cluster, repair, attack.repair)
+            was_over = bool(await self._perform(attack.cluster, repair, attack.repair))
         except Failure as error:
             self._recorder.error(f"{attack} could not be repaired: {error.text}")
-        else:
-            self._recorder.end_fault(active.fault, active.no_effect)
+            return
+        if was_over and not active.no_effect and isinstance(attack.action, GuestFault):
+            self._recorder.error(f"something else has ended {attack} before its repair, such as another operator")
+        self._recorder.end_fault(active.fault, active.no_effect)
 
     async def _pause(self, seconds: float) -> None:
         began_s = time.monotonic()

@@ -21,6 +21,7 @@ from model.operations.cluster import require_cluster
 from model.scenario.actions import Submit
 from model.scenario.criteria import Criteria
 from model.scenario.faults import KillApplications
+from model.scenario.guest_aims import ALL, LEADER
 from model.scenario.scenario import ScenarioStep
 from model.status import health
 from model.values import replace
@@ -169,7 +170,11 @@ class ChaosRun:
         options = self._options
         if options.criteria.client and not options.kinds:
             possible = [attack for attack in possible if attack.kind in GUEST_KINDS]
-        return select(possible, kinds=options.kinds, targets=options.targets, risky=risky)
+        guests = {attack.target for attack in possible if attack.kind in GUEST_KINDS}
+        targets = options.targets
+        if len(guests) == 1:  # a single guest has no attacks for the aims, since they would all be the same
+            targets = tuple(min(guests) if target in (ALL, LEADER) else target for target in targets)
+        return select(possible, kinds=options.kinds, targets=targets, risky=risky)
 
     def _covering_set(self, attacks: Sequence[Attack], recorder: RunRecorder) -> list[AttackRound]:
         """Return and announce the rounds that a run against guests must play. A run against hosts has none."""

@@ -30,11 +30,16 @@ async def run_in_guest(observer: Observer, vm: str, command: Sequence[str], give
     """Run a command as root, with `given` as its input, and wait for its end.
 
     Raises:
-        Failure: NOT_FOUND if there is no such VM; USAGE if the input is too large; REFUSED if the VM has no image, is
-            not running or has no agent, or if it stopped meanwhile; UNREACHABLE if its node does not reply.
+        Failure: NOT_FOUND if there is no such VM; USAGE if the input is too large, or the command is no text; REFUSED
+            if the VM has no image, is not running or has no agent, or if it stopped meanwhile; UNREACHABLE if its node
+            does not reply.
     """
     if len(given) > MAX_INPUT_BYTES:
         raise Failure(Exit.USAGE, f"the input is larger than {MAX_INPUT_BYTES >> 20} MiB", "send it in parts")
+    try:
+        "".join(command).encode()
+    except UnicodeEncodeError:
+        raise Failure(Exit.USAGE, "the command is not valid UTF-8", "pass such bytes on standard input") from None
     snapshot = await observer.poll()
     vm = find("VM", vm, [group.name for group in snapshot.definition.groups])
     if vm not in snapshot.definition.real_vms:

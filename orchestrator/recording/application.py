@@ -7,9 +7,8 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import itertools
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterable, Mapping
 from dataclasses import dataclass
 from typing import Final
 
@@ -26,6 +25,7 @@ from orchestrator.waiting import waiting_for
 
 SEE_REFERENCE: Final = "see docs/reference/client.md"
 USUAL_ENDPOINTS: Final = 3
+POLL_S: Final = 0.02
 BY_CLIENT: Final = "is_leader"
 BY_ADDRESS: Final = "the floating address"
 BY_WRITES: Final = "which member takes writes"
@@ -93,6 +93,10 @@ def find_application(addresses: Addresses, networks: Mapping[str, str], port: in
     return ApplicationLayout(tuple(endpoints), endpoints)
 
 
+def _now_us() -> int:
+    return time.time_ns() // 1000
+
+
 class ApplicationClient:
     """The user's client during one run. Call `start`, and `close` in any case.
 
@@ -124,9 +128,9 @@ class ApplicationClient:
         self._layout = ApplicationLayout((), {})
         self._processes: dict[str, ClientProcess] = {}
         self._timeline: ApplicationTimeline | None = None
-        # The application keeps the values of earlier runs, which are all lower.
-        self._first_value = time.time_ns() // 1000
-        self._values = itertools.count(self._first_value)
+        # Each run counts up from its start in microseconds, and much slower than the clock, so no two share a value.
+        self._first_value = _now_us()
+        self._next_value = self._first_value
         self._writers: list[asyncio.Task[None]] = []
         self._claims: dict[str, float] = {}
         self._leaders: tuple[str, ...] = ()
@@ -160,7 +164,7 @@ class ApplicationClient:
             leader_from = await self._leader_source(described)
         except ClientBroken as error:
             raise Failure(Exit.USAGE, f"the client does not follow the protocol: {error}", SEE_REFERENCE) from None
-        self._first_value = next(self._values)
+        self._first_value = self._next_value
         began = rec.ApplicationBegan(self.members, tuple(self._layout.endpoints), readers, leader_from)
         self._timeline = ApplicationTimeline(began)
         self._history.add(began)
@@ -187,7 +191,7 @@ class ApplicationClient:
         with waiting_for(f"the client's first {operation} to succeed") as wait:
             while time.monotonic() < end_s:
                 for endpoint in self._processes:
-                    value = next(self._values)
+                    value = self._new_value()
                     fields = {"value": value} if operation == "add" else {}
                     reply = await self._call(endpoint, operation, self.timing.read_s, **fields)
                     if reply.error is None:
@@ -227,11 +231,20 @@ class ApplicationClient:
             return ""
         if "is_leader" in described.operations:
             return BY_CLIENT
-        adds = (self._call(name, "add", self.timing.call_s, value=next(self._values)) for name in self._processes)
+        adds = (self._call(name, "add", self.timing.call_s, value=self._new_value()) for name in self._processes)
         accepted = sum(reply.error is None for reply in await asyncio.gather(*adds))
         return BY_WRITES if accepted == 1 else ""
 
     # Calls
+
+    def _new_value(self) -> int:
+        self._next_value += 1
+        return self._next_value - 1
+
+    def _without_other_runs(self, values: Iterable[int]) -> tuple[int, ...]:
+        """Leave out the values of earlier runs, and of runs that began later. No run has written a future time."""
+        later_runs = range(self._next_value, _now_us())
+        return tuple(sorted({value for value in values if value >= self._first_value and value not in later_runs}))
 
     async def _call(self, endpoint: str, operation: str, limit_s: float, **fields: object) -> ClientReply:
         key, port = self._layout.endpoints[endpoint]
@@ -287,7 +300,7 @@ class ApplicationClient:
             self._broke(broken)
 
     async def _write_once(self, endpoint: str) -> str:
-        value = next(self._values)
+        value = self._new_value()
         sent_s = time.monotonic()
         error = "the client gave no valid reply"
         try:
@@ -295,6 +308,16 @@ class ApplicationClient:
         finally:
             self._add(rec.ApplicationWrite(endpoint, sent_s, value, error))
         return error
+
+    async def until_acknowledged(self) -> bool:
+        """Wait until a write that is sent from now on is acknowledged. Return False after `recovery_s`."""
+        began_s = time.monotonic()
+        with waiting_for("the application to acknowledge a write"):
+            while not self.timeline.is_served_since(began_s):
+                if self.is_broken or time.monotonic() - began_s >= self.timing.recovery_s:
+                    return False
+                await asyncio.sleep(POLL_S)
+        return True
 
     # The leader
 
@@ -328,14 +351,7 @@ class ApplicationClient:
 
     async def check(self) -> bool:
         """Wait until the application serves again, stop the writes, and read. Return True if all is well."""
-        began_s = time.monotonic()
-        timeline = self.timeline
-        with waiting_for("the application to acknowledge a write"):
-            while not timeline.is_served_since(began_s) and not self.is_broken:
-                if time.monotonic() - began_s >= self.timing.recovery_s:
-                    break
-                await asyncio.sleep(self.timing.write_every_s)
-        is_served = timeline.is_served_since(began_s)
+        is_served = await self.until_acknowledged()
         if is_served:
             await asyncio.sleep(self.timing.after_s)
         await self._pause(gave_up=not is_served and not self.is_broken)
@@ -346,7 +362,7 @@ class ApplicationClient:
         except ClientBroken as broken:
             self._broke(broken)
             return False
-        return is_served and timeline.findings[-1].is_sound
+        return is_served and self.timeline.findings[-1].is_sound
 
     async def _read_until_settled(self, unreadable_s: float) -> rec.ApplicationRead:
         """Read until the members agree and have every value, or until the same kind of problem has lasted."""
@@ -362,6 +378,8 @@ class ApplicationClient:
                 read = await self._read(began_s)
                 finding = self.timeline.examine(read)
                 if finding.is_sound:
+                    if "lack values" in first_seen_s:
+                        self._note("reads lacked acknowledged values for a while; stale reads do not count as a loss")
                     return read
                 problem = (
                     "cannot be read" if not finding.is_complete else "disagree" if finding.lacking else "lack values"
@@ -381,7 +399,7 @@ class ApplicationClient:
             if reply.values is None:
                 errors[endpoint] = reply.error or ""
             else:
-                values[endpoint] = tuple(sorted({value for value in reply.values if value >= self._first_value}))
+                values[endpoint] = self._without_other_runs(reply.values)
         return rec.ApplicationRead(since_s, values, errors)
 
     async def close(self) -> None:

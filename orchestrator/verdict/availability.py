@@ -111,11 +111,15 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
     limit_s = criteria.max_unexplained_s
     problems = []
     longest_s = 0.0
+    members = () if timeline.application is None else timeline.application.began.members
     for client, stats in timeline.clients.items():
         cluster = timeline.cluster_of(client)
         if cluster is None:
             continue
         for gap in stats.all_gaps:
+            # The user's writes load these guests. The lab file says how long their probes may take.
+            if client in members and gap in stats.slow_replies:
+                continue
             accounted = _accounted_periods(timeline, client, gap)
             # A gap begins at the last success, which is up to one interval before the outage.
             unexplained_s = gap.seconds - gap.covered_s(accounted) - stats.interval_s
@@ -129,6 +133,7 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
             onset = Gap(gap.begin_s - NOTICE_S, gap.begin_s + NOTICE_S)
             is_like_a_failover = gap != stats.open_gap and unexplained_s <= cluster.conditions[client].allowed_s
             may_have_starved = is_like_a_failover and onset.covered_s(timeline.stalls) > 0
+            may_have_starved |= is_like_a_failover and client in members and onset.covered_s(timeline.busy) > 0
             has_stalled = unexplained_s - gap.covered_s(timeline.stalls) <= limit_s
             problems.append(_too_busy(problem) if may_have_starved or has_stalled else problem)
     if problems:

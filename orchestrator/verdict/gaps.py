@@ -40,6 +40,7 @@ class ClientStats:
     Attributes:
         acknowledged: The number of its successes that were writes.
         gaps: The gaps that have ended.
+        slow_replies: The gaps that consist of one slow request that succeeded.
         open_gap: The gap up to the latest request, if that did not succeed.
         first_s: When its first request succeeded. For a writer, its first write.
         last_s: When its latest request succeeded.
@@ -55,6 +56,7 @@ class ClientStats:
     failures: int = 0
     acknowledged: int = 0
     gaps: list[Gap] = field(default_factory=list)
+    slow_replies: set[Gap] = field(default_factory=set)
     open_gap: Gap | None = None
     first_s: float | None = None
     last_s: float | None = None
@@ -93,6 +95,8 @@ class ClientStats:
     def _success(self, request: RequestEnded) -> None:
         if self.open_gap is not None:
             self.gaps.append(self.open_gap)
+            if not self.error:
+                self.slow_replies.add(self.open_gap)
         self.open_gap = None
         self.error = ""
         self.successes += 1

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import subprocess
 import time
 from collections.abc import Iterator
@@ -14,6 +15,7 @@ from hvcluster_client import Lab
 from model.errors import Exit
 from orchestrator.images.application import Application
 from orchestrator.images.build import MIB, build
+from orchestrator.verdict.conduct import TESTED
 from tests.clients.docstring_examples import NEED_IMAGES, check_example
 from tests.frontends.cli import preloaded
 from tests.orchestrator.images.root_trees import needs_builder, write_root
@@ -112,6 +114,22 @@ def test_split_separates_guests_on_one_host_but_not_their_clients(hvc: Hvc) -> N
     ok(hvc, "wait", "two")
     ok(hvc, "heal", "all", "guests")
     until(lambda: hvc(*ping).returncode == 0)
+
+
+def test_chaos_cannot_pass_if_an_operator_heals_its_split(hvc: Hvc) -> None:
+    aim = ("--kind", "split-guests", "--target", "all", "--hold", "15", "--json")
+    with subprocess.Popen(
+        [preloaded.PROGRAM, "chaos", *aim], cwd=hvc.folder, env=hvc.environment, stdout=subprocess.PIPE
+    ) as chaos:
+        until(lambda: json.loads(hvc("status", "--json").stdout)["separated_guests"])
+        ok(hvc, "heal", "all", "guests")
+        verdict = json.loads(chaos.communicate()[0])
+    assert [check["name"] for check in verdict["checks"] if check["outcome"] == "inconclusive"] == [TESTED]
+
+
+def test_command_that_is_no_text_is_refused(hvc: Hvc) -> None:
+    command = [preloaded.PROGRAM, "exec", "one", "-n", "--", "echo", os.fsdecode(b"\xff")]
+    assert subprocess.run(command, cwd=hvc.folder, env=hvc.environment, check=False).returncode == Exit.USAGE
 
 
 def test_killed_application_starts_again_and_only_a_power_cut_loses_the_page_cache(hvc: Hvc) -> None:

@@ -156,6 +156,20 @@ async def test_check_finds_lost_values_and_members_that_disagree(
         assert list(application.timeline.findings[-1].lacking) == lacking
 
 
+async def test_values_of_a_run_that_began_later_are_ignored_but_garbage_is_not(tmp_path: Path) -> None:
+    client = write_client(tmp_path, REPLICATED)
+    async with started(client) as first:
+        async with started(client) as second:
+            assert await second.check()
+        assert await first.check()
+        for member in ("one", "two"):
+            with (tmp_path / member).open("a") as file:
+                file.write(f"{10**18}\n")
+        first.resume()
+        assert not await first.check()
+        assert first.timeline.findings[-1].invented == (10**18,)
+
+
 async def test_only_member_that_takes_writes_is_the_leader(tmp_path: Path) -> None:
     source = REPLICATED.replace(
         "    def add(address, value):\n", "    def add(address, value):\n        assert address[0] == 'two'\n"

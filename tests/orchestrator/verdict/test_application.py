@@ -8,6 +8,7 @@ from model.scenario.criteria import Criteria
 from orchestrator.chaos import html_report
 from orchestrator.verdict import records as rec
 from orchestrator.verdict.application import AGREES, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
+from orchestrator.verdict.availability import ACCOUNTED
 from orchestrator.verdict.conduct import COVERED
 from orchestrator.verdict.judge import judge
 from orchestrator.verdict.report import context_lines
@@ -160,3 +161,26 @@ def test_headline_names_a_covering_set_that_was_cut_short(planned: int) -> None:
     run.add(rec.FaultsPlanned(planned))
     run.read(a=(1, 2, 3, 6), b=(1, 2, 3, 6))
     assert (COVERED in judge(run.end()).headline) == (planned == 2)
+
+
+@pytest.mark.parametrize(
+    ("member", "fails", "is_busy", "outcome"),
+    [
+        ("D1", False, False, None),
+        ("D1", True, False, "failed"),
+        ("D1", True, True, "inconclusive"),
+        ("other", False, False, "failed"),
+    ],
+)
+def test_slow_probe_of_a_member_is_no_outage(member: str, fails: bool, is_busy: bool, outcome: str | None) -> None:
+    run = ImaginedRun(Criteria(), kind=rec.ClientKind.READER)
+    run.add(rec.ApplicationBegan((member,), (member,), 1))
+    run.serve()
+    sent_s = run.now_s
+    if fails:
+        run.down(1)
+    run.now_s += 5
+    run.add(rec.RequestEnded("D1", sent_s, rec.RequestOutcome.ACKNOWLEDGED))
+    if is_busy:
+        run.add(rec.MachineBusy(since_s=sent_s))
+    assert run.problems().get(ACCOUNTED) == outcome
