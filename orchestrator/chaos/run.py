@@ -35,6 +35,7 @@ from orchestrator.recording.schedule import FaultSchedule
 from orchestrator.recording.visible_faults import link_fault, process_faults
 from orchestrator.scenario.cluster import ClusterUnderTest
 from orchestrator.scenario.run import attached, attacking, healthy_limit_s, until_healthy
+from orchestrator.verdict.application import FAILS_OVER
 from orchestrator.verdict.availability import ACCOUNTED
 from orchestrator.verdict.judge import RunVerdict
 from orchestrator.verdict.records import FaultsPlanned
@@ -272,6 +273,8 @@ def _result(run: JudgedRun, verdict: RunVerdict, start: Sequence[Snapshot], sche
         omits.append("the unknown cause of an outage")
     elif NO_LOSS in unmet:
         omits.append("what the recorded lab's disks held, and what other programs did to them")
+    if FAILS_OVER in unmet:
+        omits.append("the check that another member takes over")
     criteria = replace(
         run.criteria,
         time_scale=definition.properties.time_scale,

@@ -71,7 +71,7 @@ def resolve(source: str, given: Application, work: Path, progress: Callable[[str
         given = replace(given, command=(INIT,))
     path = Path(source)
     dockerfile = path / "Dockerfile" if path.is_dir() else path
-    if dockerfile.is_file() and ("Dockerfile" in dockerfile.name or dockerfile.name == "Containerfile"):
+    if dockerfile.is_file() and is_dockerfile(dockerfile):
         progress(f"building {dockerfile}")
         built = work / "image-id"
         options = (*_PLATFORM, "--iidfile", built, "--file", dockerfile)
@@ -86,6 +86,11 @@ def resolve(source: str, given: Application, work: Path, progress: Callable[[str
         raise Failure(Exit.NOT_FOUND, f"{source} does not exist")
     progress(f"exporting {source}")
     return _export(source, given, work)
+
+
+def is_dockerfile(file: Path) -> bool:
+    """Return True if a file is named as a Dockerfile is."""
+    return "Dockerfile" in file.name or file.name == "Containerfile"
 
 
 def _engine(source: str) -> str:

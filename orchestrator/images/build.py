@@ -23,7 +23,7 @@ from model.errors import Exit, Failure
 from model.formats.wording import describe_size
 
 from . import capabilities, debian, vhd_file
-from .application import Application, resolve
+from .application import Application, is_dockerfile, resolve
 from .bootable import APPLICATION_LABEL, SYSTEM_LABEL
 from .formats import output_options
 from .partitions import BOOT_CODE_BYTES, BOOT_SIGNATURE
@@ -71,14 +71,15 @@ def build(source: str, file: Path, given: Application, size: int | None, progres
     options = output_options(file)
     require_installed()
     with _replacing(file) as unfinished, debian.scratch() as work:
-        root, application = resolve(source, given, work, progress)
-        boot_files = debian.boot_files(progress)
-        agent_files = debian.agent_files(progress)
-        progress(f"writing {file}")
-        disk = work / "disk"
-        start = ROOT_START + MODULES_BYTES if application.is_system else ROOT_START
-        size = _write_root(disk, root, start, size, work)
-        capabilities.copy(root, disk, start, progress)
+        with _kept_out_of(Path(source), (file, unfinished), work):
+            root, application = resolve(source, given, work, progress)
+            boot_files = debian.boot_files(progress)
+            agent_files = debian.agent_files(progress)
+            progress(f"writing {file}")
+            disk = work / "disk"
+            start = ROOT_START + MODULES_BYTES if application.is_system else ROOT_START
+            size = _write_root(disk, root, start, size, work)
+            capabilities.copy(root, disk, start, progress)
         if application.is_system:
             _make_ext4(("fakeroot",), debian.modules_folder(boot_files), disk, range(ROOT_START, start))
         _write_boot(disk, boot_files, _initrd(boot_files, agent_files, application, work), work)
@@ -101,6 +102,18 @@ def _replacing(file: Path) -> Iterator[Path]:
     receipt = _receipt(file)
     receipt.parent.mkdir(exist_ok=True)
     receipt.touch()
+
+
+@contextlib.contextmanager
+def _kept_out_of(source: Path, outputs: Sequence[Path], work: Path) -> Iterator[None]:
+    """Move outputs out of the source's folder during a block, or each image would contain the one before."""
+    folder = source.parent if source.is_file() and is_dockerfile(source) else source
+    with contextlib.ExitStack() as stack:
+        for number, output in enumerate(outputs):
+            if output.exists() and output.resolve().is_relative_to(folder.resolve()):
+                moved = shutil.move(output, work / f"output-{number}")
+                stack.callback(shutil.move, moved, output)
+        yield
 
 
 def _receipt(file: Path) -> Path:

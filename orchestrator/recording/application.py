@@ -160,7 +160,7 @@ class ApplicationClient:
             if "setup" in described.operations:
                 await self._until_one_succeeds("setup")
             value = await self._until_one_succeeds("add")
-            readers = await self._count_readers(value)
+            readers = await self._find_readers(value)
             leader_from = await self._leader_source(described)
         except ClientBroken as error:
             raise Failure(Exit.USAGE, f"the client does not follow the protocol: {error}", SEE_REFERENCE) from None
@@ -202,8 +202,8 @@ class ApplicationClient:
         text = f"the client's {operation} fails before any fault: {summarize(list(errors.values()), limit=3)}"
         raise Failure(Exit.INCONCLUSIVE, text, remedy)
 
-    async def _count_readers(self, value: int) -> int:
-        """Return how many endpoints answer reads. Raises Failure unless all those have an acknowledged value."""
+    async def _find_readers(self, value: int) -> tuple[str, ...]:
+        """Return the endpoints that answer reads. Raises Failure unless all those have an acknowledged value."""
         began_s = time.monotonic()
         with waiting_for("the first write to be read back"):
             while True:
@@ -222,7 +222,7 @@ class ApplicationClient:
                 await asyncio.sleep(self.timing.retry_s)
         for endpoint, error in read.errors.items():
             self._note(f"{endpoint} did not answer reads before the faults ({error}), so fewer members are compared")
-        return len(read.values)
+        return tuple(read.values)
 
     async def _leader_source(self, described: ClientReply) -> str:
         if self._layout.floating:

@@ -156,3 +156,9 @@ def stopped_group(group: GroupView, client: str) -> VisibleFault:
     offline = Submit(op.Offline(group.name, "group"), retry=True)
     online = Submit(op.Online(group.name, "group"), retry=True)
     return VisibleFault("offline", f"take {group.name} offline", FaultImpact.LASTING, (offline,), online, client)
+
+
+def power_cut(vms: tuple[str, ...]) -> VisibleFault:
+    """Return the fault for VMs that an operator has reset."""
+    cut = faults.CutGuestPower(vms)
+    return VisibleFault(cut.NAME, f"{cut.NAME} {' '.join(vms)}", FaultImpact.LASTING, (cut,))

@@ -7,6 +7,7 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from model.cluster.vocabulary import RESET_BY_OPERATOR, FencingToken
 from model.errors import Failure
 from model.links.table import unexpired
 from orchestrator.driver.driver import LabMember
@@ -17,7 +18,7 @@ from .conditions import onset_s
 from .recorder import POLL_S as CLUSTER_POLL_S
 from .recorder import RunRecorder
 from .schedule import FaultSchedule
-from .visible_faults import VisibleFault, link_fault, process_fault, process_faults, stopped_group
+from .visible_faults import VisibleFault, link_fault, power_cut, process_fault, process_faults, stopped_group
 
 POLL_S: Final = 0.2
 GUEST_NODE: Final = "guest-node"
@@ -33,6 +34,7 @@ class FaultWatcher:
         self._active: dict[str, tuple[int, VisibleFault]] = {}
         self._onset_s = max(onset_s(cluster.snapshot.definition) for cluster in recorder.clusters)
         self._instances: dict[str, str] = {}
+        self._fencing_tokens: dict[str, FencingToken] = {}
         self._polling = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
 
@@ -87,6 +89,7 @@ class FaultWatcher:
             members = await self._driver.members()
             visible = {fault.text: fault for fault in self._visible(members)}
             self._begin_missed_restarts(members)
+            self._begin_power_cut()
             for text in [text for text in self._active if text not in visible]:
                 self._end(text)
             for text, fault in visible.items():
@@ -119,6 +122,17 @@ class FaultWatcher:
             if self._instances.get(member.name, member.instance) != member.instance and fault.text not in self._active:
                 self._begin(fault)
             self._instances[member.name] = member.instance
+
+    def _begin_power_cut(self) -> None:
+        """Record the VMs that were reset since the last poll. A scenario records its own steps of this kind."""
+        earlier = self._fencing_tokens
+        groups = self._recorder.clusters[rec.HOSTS].snapshot.groups
+        self._fencing_tokens = earlier | {group.name: group.fencing_token for group in groups}
+        criteria = self._recorder.timeline.began.criteria
+        restarted = [group for group in groups if group.fencing_token > earlier.get(group.name, group.fencing_token)]
+        reset = tuple(group.name for group in restarted if group.reason.startswith(RESET_BY_OPERATOR))
+        if reset and criteria is not None and criteria.watch and power_cut(reset).text not in self._active:
+            self._begin(power_cut(reset))
 
     def _begin(self, fault: VisibleFault) -> None:
         self._recorder.say(fault.text)

@@ -36,15 +36,17 @@ def check_application(timeline: RunTimeline, application: ApplicationTimeline) -
 
 
 def _when(timeline: RunTimeline, write: ApplicationWrite, finding: ReadFinding) -> str:
-    """Say when a write was acknowledged, relative to the last fault before the read that missed it."""
+    """Say when a write was acknowledged, relative to the faults before the read that missed it."""
     faults = [fault for fault in timeline.faults.values() if fault.began.at_s < finding.read.at_s]
     during = [fault for fault in faults if fault.began.at_s <= write.at_s <= fault.repaired_s]
-    earlier = [fault for fault in faults if fault.repaired_s < write.at_s <= fault.recovered_s]
     if during:
         return f"during {during[-1].began.text}"
-    if earlier and earlier[-1] is faults[-1]:
-        return f"after {earlier[-1].began.text}"
-    return f"before {faults[-1].began.text}" if faults else "without any fault"
+    # The value has outlived the faults before the last read that had it.
+    reads = [] if timeline.application is None else [seen.read.at_s for seen in timeline.application.findings]
+    kept_s = max([write.at_s, *(at_s for at_s in reads if at_s < finding.read.at_s)])
+    if suspects := [fault for fault in faults if fault.began.at_s > kept_s]:
+        return f"before {suspects[0].began.text}"
+    return f"after {faults[-1].began.text}" if faults else "without any fault"
 
 
 def describe_losses(timeline: RunTimeline, application: ApplicationTimeline) -> list[str]:
@@ -118,7 +120,8 @@ def _check_service(timeline: RunTimeline, application: ApplicationTimeline) -> C
 def _check_leadership(timeline: RunTimeline, application: ApplicationTimeline) -> CheckResult:
     # An election after a power cut or a restart of the leader is no failover, so only lasting faults count.
     faults = [fault for fault in timeline.faults.values() if fault.began.absent and not fault.no_effect]
-    source = application.began.leader_from
+    has_one_leader = all(len(application.leaders_at(fault.began.at_s)) == 1 for fault in faults)
+    source = application.began.leader_from if has_one_leader else ""
     if source:
         faults = [fault for fault in faults if _hits_leader(application, fault)]
     for fault in faults:
@@ -133,7 +136,8 @@ def _check_leadership(timeline: RunTimeline, application: ApplicationTimeline) -
         text = "no other member took over from a leader that was paused or separated, so no failover was shown"
         return CheckResult(FAILS_OVER, INCONCLUSIVE, text, RAISE_HOLD)
     leaders = application.successive_leaders
-    if len(leaders) > 1:
+    # Members that only ever lead side by side show no failover.
+    if faults or application.has_lost_a_leader:
         named = ", ".join(leaders[:MAX_LEADERS_NAMED]) + (", ..." if len(leaders) > MAX_LEADERS_NAMED else "")
         text = f"it had {count(len(leaders), 'leader')} in turn, according to {source}: {named}"
         if together := next((seen.leaders for seen in application.leaders if len(seen.leaders) > 1), None):
@@ -155,8 +159,7 @@ def _check_without_known_leader(application: ApplicationTimeline, attacked: set[
 
 
 def _hits_leader(application: ApplicationTimeline, fault: FaultPeriod) -> bool:
-    leaders = application.leaders_at(fault.began.at_s)
-    return bool(leaders) and leaders.issubset(fault.began.absent)
+    return application.leaders_at(fault.began.at_s).issubset(fault.began.absent)
 
 
 def _second_half(fault: FaultPeriod) -> Gap:

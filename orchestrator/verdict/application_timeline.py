@@ -95,8 +95,14 @@ class ApplicationTimeline:
             lost=tuple(sorted(self.acknowledged - anywhere)) if stored else (),
             lacking={endpoint: len(anywhere - values) for endpoint, values in stored.items() if values != anywhere},
             invented=tuple(sorted(anywhere - self.writes.keys())),
-            is_complete=len(stored) >= self.began.readers,
+            is_complete=self._has_enough_readers(stored.keys()),
         )
+
+    def _has_enough_readers(self, answered: Collection[str]) -> bool:
+        readers = self.began.readers
+        if len(readers) == 1:  # perhaps only the leader answers, and that changes
+            return bool(answered)
+        return all(reader in answered for reader in readers)
 
     def is_served_since(self, since_s: float) -> bool:
         """Return True if a write that was sent after this time has been acknowledged."""
@@ -128,6 +134,16 @@ class ApplicationTimeline:
             if finding.is_complete:
                 found.update(finding.lost)
         return found
+
+    @property
+    def has_lost_a_leader(self) -> bool:
+        """Whether members have led without one that had led before."""
+        have_led: set[str] = set()
+        for seen in self.leaders:
+            if seen.leaders and not have_led.issubset(seen.leaders):
+                return True
+            have_led.update(seen.leaders)
+        return False
 
     @property
     def successive_leaders(self) -> list[str]:

@@ -193,13 +193,12 @@ class ReadBackEnded(_Record):
 class ApplicationBegan(_Record):
     """The user's client works. It writes through `endpoints`: the `members`, or a floating address.
 
-    A read needs `readers` of the endpoints, because that many answered at the start. `leader_from` says how the leader
-    is known, or is "".
+    The endpoints in `readers` have answered a read at the start. `leader_from` says how the leader is known, or is "".
     """
 
     members: tuple[str, ...]
     endpoints: tuple[str, ...]
-    readers: int
+    readers: tuple[str, ...]
     leader_from: str = ""
 
 

@@ -7,7 +7,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import Role
-from model.cluster.vocabulary import NO_NODE, GroupState, OfflineAction
+from model.cluster.vocabulary import NO_NODE, RESET_BY_OPERATOR, GroupState, OfflineAction
 from model.errors import Exit, Failure, not_emulated
 from model.values import replace
 from model.vms import unclustered, vm_rules
@@ -100,7 +100,7 @@ def _power(operation: op.PowerVm, cluster: Cluster) -> Decision:
     wait = PowerSettles(GroupSettles(cluster.ref(group), action not in _STOPS), saved=action == "save")
     if action == "reset":
         require_no_order(cluster, name)
-        cause, rule = "an operator reset the VM", "the VM restarts on its owner"
+        cause, rule = RESET_BY_OPERATOR, "the VM restarts on its owner"
         counts = group.restarts, group.failovers
         return Decision(
             wait, (AssignGroup(name, group.fencing_token, group.owner, cause, (group.owner,), rule, *counts),)

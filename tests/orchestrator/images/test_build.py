@@ -69,6 +69,19 @@ def test_build_replaces_only_an_earlier_build_and_only_when_it_succeeds(tmp_path
         build(str(root), file, application, 64 * MIB, print)
 
 
+@needs_builder
+@pytest.mark.system
+def test_rebuild_inside_its_source_does_not_contain_the_earlier_image(tmp_path: Path) -> None:
+    marker = b"the only file of this root"
+    (tmp_path / "file").write_bytes(marker)
+    file = tmp_path / "app.raw"
+    for _ in range(2):
+        build(str(tmp_path), file, Application(("sleep",)), 64 * MIB, print)
+    with pytest.raises(Failure, match="need a disk"):
+        build(str(tmp_path), file, Application(("sleep",)), MIB, print)
+    assert file.read_bytes().count(marker) == 1
+
+
 @pytest.mark.parametrize(("name", "number"), [("3", 3), ("quit", 3), ("SIGWINCH", 28), ("SIGRTMIN+3", 37)])
 def test_stop_signal_may_have_any_form_that_docker_accepts(name: str, number: int) -> None:
     assert signal_number(name) == number

@@ -8,7 +8,9 @@ from model.scenario.criteria import Criteria
 from orchestrator.chaos import html_report
 from orchestrator.verdict import records as rec
 from orchestrator.verdict.application import AGREES, FAILS_OVER, KEEPS_WRITES, ONE_HOLDER, SERVES
+from orchestrator.verdict.application_timeline import ApplicationTimeline
 from orchestrator.verdict.availability import ACCOUNTED
+from orchestrator.verdict.check import NOT_CHECKED
 from orchestrator.verdict.conduct import COVERED
 from orchestrator.verdict.judge import judge
 from orchestrator.verdict.report import context_lines
@@ -20,7 +22,7 @@ class ApplicationRun(ImaginedRun):
 
     def __init__(self, *, leader_moves: bool = True, serves_again: bool = True) -> None:
         super().__init__(Criteria())
-        self.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), 2, "is_leader"))
+        self.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), ("a", "b"), "is_leader"))
         self.add(rec.ApplicationWriting(is_on=True))
         self.add(rec.LeadersObserved(("b",)))
         self.add(rec.LeadersObserved(("a",)))
@@ -123,7 +125,7 @@ def test_reports_name_the_fault_of_a_lost_write_and_show_the_consoles() -> None:
 def leadership(leader_from: str, *rounds: tuple[str, str]) -> str:
     """Return the outcome of FAILS_OVER. Each round names the absent member, and the one that serves and leads then."""
     run = ImaginedRun(Criteria())
-    run.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), 2, leader_from))
+    run.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), ("a", "b"), leader_from))
     run.add(rec.LeadersObserved(("a",)))
     for number, (absent, server) in enumerate(rounds, 1):
         run.add(rec.FaultBegan(number, "split-guests", "split-guests", rec.FaultImpact.LASTING, absent=(absent,)))
@@ -174,7 +176,7 @@ def test_headline_names_a_covering_set_that_was_cut_short(planned: int) -> None:
 )
 def test_slow_probe_of_a_member_is_no_outage(member: str, fails: bool, is_busy: bool, outcome: str | None) -> None:
     run = ImaginedRun(Criteria(), kind=rec.ClientKind.READER)
-    run.add(rec.ApplicationBegan((member,), (member,), 1))
+    run.add(rec.ApplicationBegan((member,), (member,), (member,)))
     run.serve()
     sent_s = run.now_s
     if fails:
@@ -184,3 +186,28 @@ def test_slow_probe_of_a_member_is_no_outage(member: str, fails: bool, is_busy: 
     if is_busy:
         run.add(rec.MachineBusy(since_s=sent_s))
     assert run.problems().get(ACCOUNTED) == outcome
+
+
+def test_member_that_can_no_longer_be_read_is_not_made_up_for_by_a_late_starter() -> None:
+    application = ApplicationTimeline(rec.ApplicationBegan(("a", "b", "c"), ("a", "b", "c"), ("a", "b")))
+    assert not application.examine(rec.ApplicationRead(0.0, {"b": (), "c": ()}, {"a": "corrupt"})).is_complete
+
+
+def test_members_that_always_lead_side_by_side_show_no_failover() -> None:
+    run = ImaginedRun(Criteria())
+    run.add(rec.ApplicationBegan(("a", "b"), ("a", "b"), ("a", "b"), "is_leader"))
+    run.add(rec.LeadersObserved(("a",)))
+    run.add(rec.LeadersObserved(("a", "b")))
+    assert FAILS_OVER in [check.name for check in judge(run.end()).checks if check.outcome is NOT_CHECKED]
+
+
+@pytest.mark.parametrize(("is_read_between", "culprit"), [(False, "first"), (True, "second")])
+def test_loss_is_put_before_the_first_fault_that_it_has_not_outlived(is_read_between: bool, culprit: str) -> None:
+    run = ApplicationRun()
+    for number, text in ((2, "first"), (3, "second")):
+        run.add(rec.FaultBegan(number, "power-cut", text))
+        run.add(rec.FaultEnded(number))
+        if is_read_between and text == "first":
+            run.read(a=(1, 2, 3, 6), b=(1, 2, 3, 6))
+    run.read(a=(1, 2, 3), b=(1, 2, 3))
+    assert f"1 acknowledged by a before {culprit}" in "\n".join(context_lines(judge(run.end())))
