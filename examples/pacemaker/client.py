@@ -2,6 +2,7 @@
 
 import contextlib
 import http.client
+import re
 
 PORT = 80
 
@@ -20,4 +21,5 @@ def add(address: tuple[str, int], value: int) -> None:
 
 
 def read(address: tuple[str, int]) -> list[str]:
-    return [record for record in call(address, "GET", None, timeout_s=50).splitlines() if record.isdigit()]
+    # The service also has the records of other clients, and a failure can cut off one that was not acknowledged.
+    return re.findall(r"^\d{16}$", call(address, "GET", None, timeout_s=50), re.MULTILINE)

@@ -39,7 +39,7 @@ PathName = NewType("PathName", str)
 
 NO_NODE: Final = NodeId(0)
 RESET_BY_OPERATOR: Final = "an operator reset the VM"
-"""The start of a group's `reason` after a reset or a power cut."""
+"""The start of the reason for a group's assignment after a reset or a power cut."""
 INITIAL_ID: Final = ObjectId(0)
 """The id of the objects that the cluster was created with."""
 NO_INCARNATION: Final = Incarnation(0)

@@ -26,6 +26,8 @@ from orchestrator.waiting import waiting_for
 SEE_REFERENCE: Final = "see docs/reference/client.md"
 USUAL_ENDPOINTS: Final = 3
 POLL_S: Final = 0.02
+RECENT_US: Final = 24 * 3600 * 10**6
+"""A write of an earlier run whose outcome was unknown may still appear."""
 BY_CLIENT: Final = "is_leader"
 BY_ADDRESS: Final = "the floating address"
 BY_WRITES: Final = "which member takes writes"
@@ -131,6 +133,7 @@ class ApplicationClient:
         # Each run counts up from its start in microseconds, and much slower than the clock, so no two share a value.
         self._first_value = _now_us()
         self._next_value = self._first_value
+        self._earlier_values: set[int] = set()
         self._writers: list[asyncio.Task[None]] = []
         self._claims: dict[str, float] = {}
         self._leaders: tuple[str, ...] = ()
@@ -242,9 +245,14 @@ class ApplicationClient:
         return self._next_value - 1
 
     def _without_other_runs(self, values: Iterable[int]) -> tuple[int, ...]:
-        """Leave out the values of earlier runs, and of runs that began later. No run has written a future time."""
-        later_runs = range(self._next_value, _now_us())
-        return tuple(sorted({value for value in values if value >= self._first_value and value not in later_runs}))
+        """Leave out what was stored before this run, and what a recent run may have written. The rest must be ours."""
+        found = set(values)
+        if self._timeline is None:
+            self._earlier_values |= found
+        own = range(self._first_value, self._next_value)
+        recent = range(self._first_value - RECENT_US, _now_us())
+        unknown = {value for value in found - self._earlier_values if value not in recent}
+        return tuple(sorted(value for value in found if value in own or value in unknown))
 
     async def _call(self, endpoint: str, operation: str, limit_s: float, **fields: object) -> ClientReply:
         key, port = self._layout.endpoints[endpoint]
@@ -342,9 +350,11 @@ class ApplicationClient:
         """Return the only member that leads. Wait for one for a while, and return "" if there is none."""
         end_s = time.monotonic() + (self.timing.reader_s if self.timeline.began.leader_from else 0.0)
         self._observe_leaders()
-        while len(self._leaders) != 1 and time.monotonic() < end_s:
-            await asyncio.sleep(self.timing.write_every_s)
-            self._observe_leaders()
+        with waiting_for("one member to lead") as wait:
+            while len(self._leaders) != 1 and time.monotonic() < end_s:
+                wait.reason = f"{listed(self._leaders)} claim to" if self._leaders else "none does"
+                await asyncio.sleep(self.timing.write_every_s)
+                self._observe_leaders()
         return self._leaders[0] if len(self._leaders) == 1 else ""
 
     # Reads
@@ -373,7 +383,7 @@ class ApplicationClient:
             "lack values": self.timing.missing_s,
         }
         first_seen_s: dict[str, float] = {}
-        with waiting_for("the members to agree") as wait:
+        with waiting_for("a read with exactly the written values") as wait:
             while True:
                 read = await self._read(began_s)
                 finding = self.timeline.examine(read)
@@ -384,7 +394,7 @@ class ApplicationClient:
                 problem = (
                     "cannot be read" if not finding.is_complete else "disagree" if finding.lacking else "lack values"
                 )
-                wait.reason = f"they {problem}"
+                wait.reason = "a value was never written" if finding.invented else f"the members {problem}"
                 if problem != "lack values":  # members that are still recovering may yet bring them back
                     first_seen_s.pop("lack values", None)
                 if time.monotonic() - first_seen_s.setdefault(problem, time.monotonic()) >= limits_s[problem]:

@@ -7,7 +7,6 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Final
 
-from model.cluster.vocabulary import RESET_BY_OPERATOR, FencingToken
 from model.errors import Failure
 from model.links.table import unexpired
 from orchestrator.driver.driver import LabMember
@@ -34,7 +33,7 @@ class FaultWatcher:
         self._active: dict[str, tuple[int, VisibleFault]] = {}
         self._onset_s = max(onset_s(cluster.snapshot.definition) for cluster in recorder.clusters)
         self._instances: dict[str, str] = {}
-        self._fencing_tokens: dict[str, FencingToken] = {}
+        self._known_resets: set[tuple[str, str]] = set()
         self._polling = asyncio.Lock()
         self._task: asyncio.Task[None] | None = None
 
@@ -125,12 +124,10 @@ class FaultWatcher:
 
     def _begin_power_cut(self) -> None:
         """Record the VMs that were reset since the last poll. A scenario records its own steps of this kind."""
-        earlier = self._fencing_tokens
-        groups = self._recorder.clusters[rec.HOSTS].snapshot.groups
-        self._fencing_tokens = earlier | {group.name: group.fencing_token for group in groups}
-        criteria = self._recorder.timeline.began.criteria
-        restarted = [group for group in groups if group.fencing_token > earlier.get(group.name, group.fencing_token)]
-        reset = tuple(group.name for group in restarted if group.reason.startswith(RESET_BY_OPERATOR))
+        timeline = self._recorder.timeline
+        reset = tuple(dict.fromkeys(vm for vm, _ in sorted(timeline.resets - self._known_resets)))
+        self._known_resets |= timeline.resets
+        criteria = timeline.began.criteria
         if reset and criteria is not None and criteria.watch and power_cut(reset).text not in self._active:
             self._begin(power_cut(reset))
 

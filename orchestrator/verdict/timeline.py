@@ -9,6 +9,8 @@ from collections.abc import Iterable
 from dataclasses import dataclass
 from typing import Final
 
+from model.cluster.vocabulary import RESET_BY_OPERATOR
+
 from . import records as rec
 from .application_timeline import APPLICATION, ApplicationTimeline
 from .failovers import FailoverTracker, OwedFailover
@@ -68,6 +70,8 @@ class RunTimeline:
         self.notes: list[str] = []
         self.errors: list[str] = []
         self.facts = 0
+        self.resets: set[tuple[str, str]] = set()
+        """The VM and its new fencing token, for each reset by an operator."""
         self.end_s = 0.0
         """The time of `ended`, or of the latest record."""
         for record in records:
@@ -116,9 +120,15 @@ class RunTimeline:
             case rec.GroupExplained():
                 self.explanations[record.client] = record.lines
             case rec.FactLogged():
-                self.facts += 1
+                self._fact(record)
             case _:
                 self._guests(record)
+
+    def _fact(self, record: rec.FactLogged) -> None:
+        self.facts += 1
+        fact = record.fact
+        if record.cluster == rec.HOSTS and fact.kind == "GROUP_ASSIGNED" and fact.reason.startswith(RESET_BY_OPERATOR):
+            self.resets.add((fact.about["group"], fact.about["fencing_token"]))
 
     def _guests(self, record: rec.HistoryRecord) -> None:
         match record:

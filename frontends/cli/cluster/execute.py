@@ -22,8 +22,9 @@ def exec_(vm: str, command: tuple[str, ...], no_input: bool, selector: LabSelect
 
     The command runs as root, in the application's folder and with its environment. BusyBox's commands stand in for
     those that the image lacks. Unless standard input is a terminal, it is read to its end first (up to 3 MiB). The
-    output follows when the command has ended, so redirect that of a process that it leaves in the background. For an
-    interactive shell, use `hvc connect`.
+    output follows when the command has ended, so redirect that of a process that it leaves in the background. It
+    may have 16 MiB, and needs several times its size of the guest's memory. For an interactive shell, use
+    `hvc connect`.
 
     Exit status: that of the command. If hvc itself fails, its message begins with "hvc:".
 

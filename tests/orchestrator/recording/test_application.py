@@ -158,16 +158,18 @@ async def test_check_finds_lost_values_and_members_that_disagree(
 
 async def test_values_of_a_run_that_began_later_are_ignored_but_garbage_is_not(tmp_path: Path) -> None:
     client = write_client(tmp_path, REPLICATED)
+    for member in ("one", "two"):
+        (tmp_path / member).write_text("5\n")  # the user's own data
     async with started(client) as first:
         async with started(client) as second:
             assert await second.check()
         assert await first.check()
         for member in ("one", "two"):
             with (tmp_path / member).open("a") as file:
-                file.write(f"{10**18}\n")
+                file.write(f"17\n{10**18}\n")
         first.resume()
         assert not await first.check()
-        assert first.timeline.findings[-1].invented == (10**18,)
+        assert first.timeline.findings[-1].invented == (17, 10**18)
 
 
 async def test_only_member_that_takes_writes_is_the_leader(tmp_path: Path) -> None:
