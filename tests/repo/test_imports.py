@@ -63,6 +63,8 @@ def test_every_imported_package_is_declared() -> None:
     for_tools = for_product | {canonicalize_name(Requirement(line).name) for line in dev}
     broken = []
     for path in tree.python_files():
+        if path.is_relative_to(tree.ROOT / "tests/docker/applications"):
+            continue  # their test installs what they need in an environment of its own
         declared = for_tools if tree.module_name(path) is None else for_product
         for line, imported in imports(".".join(path.relative_to(tree.ROOT).with_suffix("").parts), path):
             top = imported.partition(".")[0]
