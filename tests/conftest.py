@@ -78,9 +78,9 @@ GROUPS = (
 SMOKE_LABS = (
     "tests/clients/powershell/test_hvc_cmdlet.py",
     "tests/orchestrator/scenario/test_scenarios.py",
-    "tests/orchestrator/test_guest_clusters.py",
-    "tests/orchestrator/test_lab_end_to_end.py",
-    "tests/orchestrator/test_real_vm_moves.py",
+    "tests/orchestrator/operate/test_guest_clusters.py",
+    "tests/orchestrator/launch/test_lab_end_to_end.py",
+    "tests/orchestrator/switch/test_real_vm_moves.py",
 )
 """The other labs of `make test`. They mostly wait, so they follow the first group while two workers fill the cores."""
 INDEPENDENT = (
@@ -90,7 +90,8 @@ INDEPENDENT = (
 )
 """Long files whose tests share nothing. Each test goes to the next free worker."""
 LONG_FILES = (
-    "tests/orchestrator/test_postgres",
+    "tests/orchestrator/clients/test_postgres.py",
+    "tests/orchestrator/disks/test_postgres_disks.py",
     "tests/sim/test_mutant_detection.py",
     "tests/tools/test_exhaust.py",
     "tests/sim/",

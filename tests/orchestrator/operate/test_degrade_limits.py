@@ -14,8 +14,8 @@ from model.values import replace
 from orchestrator.driver.driver import Driver
 from orchestrator.operate import guest_lab, links
 from sim.faults.labs import Plan
-from tests.orchestrator.fake_links import FakeLinks
-from tests.orchestrator.recording_driver import RecordingDriver
+from tests.orchestrator.driver.fake_links import FakeLinks
+from tests.orchestrator.driver.recording_driver import RecordingDriver
 from tests.sim.small_cluster import snapshot, two_hosts
 
 LAB = """

@@ -49,7 +49,7 @@ from orchestrator.scenario.injector import LabFaultInjector
 from orchestrator.scenario.lab import lab_for, require_real
 from runtime.process.link_store import LinkStore
 from runtime.rpc import operation_codec
-from tests.orchestrator.fake_links import FakeLinks
+from tests.orchestrator.driver.fake_links import FakeLinks
 
 LAB = 'why = "a test"\n[lab]\nnodes = 4\npaths = 2\n'
 ONE, TWO, THREE, FOUR = (f"HyperV-{number}" for number in (1, 2, 3, 4))

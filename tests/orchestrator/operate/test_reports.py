@@ -30,7 +30,7 @@ from tests.support.lab import Lab, running
 
 pytestmark = pytest.mark.system
 
-ROOT = Path(__file__).parents[2]
+ROOT = Path(__file__).parents[3]
 LAB = """
 cluster = { name = "REPORTS", timing = "lab" }
 node = [{ name = "HyperV-1" }, { name = "HyperV-2" }]

@@ -19,7 +19,7 @@ from runtime.process import config, ports, qemu
 from runtime.process.config import TARGET_NAME, ArrayConfig, GuestNetworkConfig, HostPort, LunMask
 from runtime.process.ethernet import EthernetSocket
 from tests.node.net.link_faults import set_fault
-from tests.orchestrator.network_bench import network_bench, qemu_on
+from tests.orchestrator.switch.network_bench import network_bench, qemu_on
 from tests.support.programs import needs, run
 from tools.bench.labs import running_array
 

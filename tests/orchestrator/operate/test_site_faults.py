@@ -10,7 +10,7 @@ from model.errors import Exit, Failure
 from model.scenario.faults import DegradeLinks
 from orchestrator.driver.driver import Driver, StartMode
 from orchestrator.operate import faults
-from tests.orchestrator.recording_driver import RecordingDriver
+from tests.orchestrator.driver.recording_driver import RecordingDriver
 
 
 @pytest.fixture

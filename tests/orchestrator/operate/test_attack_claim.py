@@ -17,7 +17,7 @@ from orchestrator.operate import faults
 from orchestrator.operate.attack_claim import AttackClaim
 from orchestrator.operate.done import no_progress
 from runtime.process.link_store import LinkStore
-from tests.orchestrator.recording_driver import RecordingDriver
+from tests.orchestrator.driver.recording_driver import RecordingDriver
 
 KILL = AttackChange(AttackChangeKind.KILL, "A1")
 THRESHOLD = AttackChange(AttackChangeKind.PROPERTY, "failover_threshold", "GUESTS", 2)

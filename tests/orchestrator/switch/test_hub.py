@@ -21,7 +21,7 @@ from runtime.process.config import GuestNetworkConfig
 from runtime.process.connections import ConnectionLimit
 from tests.echo_guest import ECHO_IMAGE
 from tests.node.net.link_faults import set_fault
-from tests.orchestrator.network_bench import NetworkBench, network_bench, qemu_on
+from tests.orchestrator.switch.network_bench import NetworkBench, network_bench, qemu_on
 
 pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="needs qemu-system-x86")]
 

@@ -8,7 +8,7 @@ from model.cluster.vocabulary import NO_NODE
 from model.lab import lab_file
 from orchestrator.driver.driver import LabMember, StartMode
 from orchestrator.driver.state import ProcessRole, ProcessState
-from tests.orchestrator.fake_links import FakeLinks
+from tests.orchestrator.driver.fake_links import FakeLinks
 
 LAB = """
 cluster = { name = "TWO", profile = "ws2022" }
