@@ -85,8 +85,7 @@ class ClientProcess:
                 raise
             if not line:
                 self.crashes += 1
-                await self.close()
-                last_line = self._last_errors.decode(errors="replace").strip().rpartition("\n")[2]
+                last_line = await self._close_after_exit()
                 return ClientReply(number, f"the client exited: {last_line or 'no message'}"[:MAX_ERROR_CHARACTERS])
             return _checked(line, number, operation)
 
@@ -118,6 +117,15 @@ class ClientProcess:
     async def _read_errors(self, errors: asyncio.StreamReader) -> None:
         while received := await errors.read(1 << 16):
             self._last_errors = (self._last_errors + received)[-4096:]
+
+    async def _close_after_exit(self) -> str:
+        """Let a process that has closed its replies finish its error output, and return the last line of that."""
+        assert self._error_reader is not None, "set with the process"
+        try:
+            await asyncio.wait([self._error_reader], timeout=LAST_OUTPUT_S)
+        finally:
+            await self.close()
+        return self._last_errors.decode(errors="replace").strip().rpartition("\n")[2]
 
     async def close(self) -> None:
         """Kill the process and its children, if it runs."""

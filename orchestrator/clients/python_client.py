@@ -14,7 +14,7 @@ import runpy
 import sys
 import threading
 import traceback
-from typing import Any
+from typing import Any, TextIO
 
 OPERATIONS = ("setup", "add", "read", "is_leader")
 
@@ -44,6 +44,19 @@ def _perform(client: dict[str, Any], request: dict[str, Any], loop: asyncio.Abst
     return {"error": f"{name} returned False"} if result is False else {}
 
 
+def _serve(file: str, requests: queue.SimpleQueue[bytes], replies: TextIO) -> None:
+    loop = asyncio.new_event_loop()
+    asyncio.set_event_loop(loop)
+    client = runpy.run_path(file, run_name="hvc_client")
+    while True:
+        request = json.loads(requests.get())
+        try:
+            reply = _perform(client, request, loop)
+        except Exception as error:  # noqa: BLE001 - whatever the client raises, the outcome is unknown
+            reply = {"error": traceback.format_exception_only(type(error), error)[-1].strip()}
+        print(json.dumps({"id": request["id"], **reply}), file=replies, flush=True)
+
+
 def main() -> None:
     # The client's own output and input must not disturb the protocol.
     replies = os.fdopen(os.dup(1), "w", encoding="utf-8")
@@ -54,16 +67,14 @@ def main() -> None:
 
     sys.argv = sys.argv[1:]
     sys.path.insert(0, os.path.dirname(os.path.abspath(sys.argv[0])))
-    loop = asyncio.new_event_loop()
-    asyncio.set_event_loop(loop)
-    client = runpy.run_path(sys.argv[0], run_name="hvc_client")
-    while True:
-        request = json.loads(requests.get())
-        try:
-            reply = _perform(client, request, loop)
-        except Exception as error:  # noqa: BLE001 - whatever the client raises, the outcome is unknown
-            reply = {"error": traceback.format_exception_only(type(error), error)[-1].strip()}
-        print(json.dumps({"id": request["id"], **reply}), file=replies, flush=True)
+    try:
+        _serve(sys.argv[0], requests, replies)
+    except SystemExit as exiting:
+        if exiting.code is None or isinstance(exiting.code, int):
+            raise
+        # Since 3.12, Python closes the replies before it prints the message, and hvc would kill the client in between.
+        print(exiting.code, file=sys.stderr, flush=True)
+        sys.exit(1)
 
 
 if __name__ == "__main__":

@@ -13,7 +13,7 @@ import pytest
 from model.errors import Exit, Failure
 from model.values import replace
 from model.vms.guest_network import FloatingAddress
-from orchestrator.clients.client_process import ClientBroken, ClientProcess, client_command
+from orchestrator.clients.client_process import LAST_OUTPUT_S, ClientBroken, ClientProcess, client_command
 from orchestrator.driver.driver import Address, Addresses
 from orchestrator.recording.application import ApplicationClient, ApplicationTiming, find_application
 from orchestrator.verdict.history import HistoryFile
@@ -93,6 +93,26 @@ async def test_failed_write_is_not_acknowledged_and_the_next_one_works(tmp_path:
     async with client_process(write_client(tmp_path, source)) as process:
         assert (await process.call("add", TIMEOUT_S, address=ADDRESS, value=1)).error == error
         assert (await process.call("add", TIMEOUT_S, address=ADDRESS, value=2)).error is None
+
+
+async def test_python_client_that_is_slow_to_exit_keeps_its_message(tmp_path: Path) -> None:
+    source = f"""
+        import time
+        class SlowMessage:
+            def __str__(self):
+                time.sleep({2 * LAST_OUTPUT_S})  # as on a busy machine
+                return "giving up"
+        def add(address, value):
+            raise SystemExit(SlowMessage())
+    """
+    async with client_process(write_client(tmp_path, source)) as process:
+        assert (await process.call("add", TIMEOUT_S, address=ADDRESS, value=1)).error == "the client exited: giving up"
+
+
+async def test_client_that_closes_its_replies_first_keeps_its_message(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("orchestrator.clients.client_process.LAST_OUTPUT_S", TIMEOUT_S)
+    async with client_process("read request; exec >&-; sleep 0.5; echo giving up >&2") as process:
+        assert (await process.call("add", TIMEOUT_S, address=ADDRESS, value=1)).error == "the client exited: giving up"
 
 
 async def test_client_that_hangs_is_killed_and_started_again(tmp_path: Path) -> None:
