@@ -20,6 +20,7 @@ from model.lab.lab_file import LabInvalid
 from model.lab.schema import LAB_KEYS
 from orchestrator.changes.steps import RefusedStep
 from orchestrator.images.bootable import APPLICATION_LABEL
+from runtime.process import qemu
 from tests.conftest import nightly
 from tests.orchestrator.images.disk_files import MIB, bootable_vhd
 from tests.uefi_image import GIVE_UP, master_boot_record
@@ -236,6 +237,12 @@ def folder(tmp_path_factory: pytest.TempPathFactory) -> Path:
     (folder / "setup.iso").write_bytes((bytes(32768) + b"\x00CD001\x01EL TORITO").ljust(MIB, b"\0"))
     (folder / "account").write_text("AccountName=lab;AccountKey=a2V5;BlobEndpoint=http://192.0.2.1:10000/lab")
     return folder
+
+
+@pytest.fixture(autouse=True)
+def _uefi_firmware(monkeypatch: pytest.MonkeyPatch, folder: Path) -> None:
+    """A VM of generation 2 is refused without OVMF. No VM boots here, so nothing reads these files."""
+    monkeypatch.setattr(qemu, "uefi_files", lambda: (folder / "code.fd", folder / "variables.fd"))
 
 
 @pytest.fixture(scope="module")
