@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import importlib.util
+import importlib
 import re
 import subprocess
 import sys
@@ -28,7 +28,9 @@ def test_generated_code_is_current() -> None:
 def test_generated_code_is_importable(proto: str) -> None:
     """`from hvcluster.v1 import node_pb2` works without rewriting imports."""
     for suffix in ("_pb2", "_pb2_grpc"):
-        assert importlib.util.find_spec(f"hvcluster.v1.{proto}{suffix}") is not None
+        module = importlib.import_module(f"hvcluster.v1.{proto}{suffix}")
+        assert module.__file__ is not None
+        assert (FOLDER / f"{proto}{suffix}.py").samefile(module.__file__)
 
 
 def test_dependency_bounds_match_the_compiler() -> None:
