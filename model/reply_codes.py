@@ -65,6 +65,7 @@ CODES: Final = {
     "no-leader": "The cluster has no leader. Nothing was changed.",
     "overloaded": "Too many requests are pending. Nothing was changed.",
     "no-host": "The host is not responding.",
+    "other-version": "Another version of hvcluster runs the lab. Nothing was changed.",
     "edit-refused": "An edit of the lab file cannot be applied. Nothing was changed.",
     "edit-unfinished": "An edit of the lab file was applied in part. The next `hvc up` continues it.",
     "no-service": "The host's cluster service is not running.",

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from model.cluster.definition import ClusterDefinition, FileWitnessKind
 from model.cluster.vocabulary import NodeId
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
 from model.lab import blob_account
 from model.storage.isid import MAX_PATH_NAME, is_encodable
 from model.storage.scsi import Transport
@@ -158,7 +158,7 @@ def validate(arguments: argparse.Namespace) -> NodeSetup:
 
 def _definition(file: Path) -> ClusterDefinition:
     try:
-        return canonical_json.load(ClusterDefinition, file.read_bytes())
+        return upgrades.load(ClusterDefinition, file.read_bytes())
     except OSError as error:
         raise BadConfig(f"cannot read the cluster definition {file}: {error.strerror}") from None
     except canonical_json.Malformed as error:

@@ -57,6 +57,15 @@ def _compose() -> dict[Path, str]:
     return {options.output: render(lab_file.load(file), options) for options in (project, stack)}
 
 
+def _stored_fields() -> dict[Path, str]:
+    from tools import stored_fields
+
+    try:
+        return stored_fields.generate()
+    except stored_fields.IncompatibleChange as change:
+        raise click.ClickException(str(change)) from None
+
+
 RENDERED: Final[dict[str, Callable[[], dict[Path, str]]]] = {
     "operations": _operations,
     "view": _view,
@@ -64,8 +73,9 @@ RENDERED: Final[dict[str, Callable[[], dict[Path, str]]]] = {
     "conformance": _conformance,
     "references": _references,
     "compose": _compose,
+    "stored": _stored_fields,
 }
-FAST: Final = ("operations", "view", "protobuf", "client", "conformance", "references", "compose")
+FAST: Final = ("operations", "view", "protobuf", "client", "conformance", "references", "compose", "stored")
 SLOW: Final = {
     "pictures": (sys.executable, "-m", "tools.docs.pictures"),
     "locks": ("tools/lock.sh",),
@@ -103,6 +113,7 @@ def main(name: str | None, arguments: tuple[str, ...], check: bool) -> None:
     conformance  docs/reference/conformance.md
     references   the references of the CLI, cmdlets, steps and lab file, its schema, and SECURITY.md's tables
     compose      compose.yaml and compose/stack.yaml, from compose/lab.toml
+    stored       tests/upgrade/stored-fields.txt, unless a change would break stored labs
 
     The slow ones run only by NAME, and take further ARGUMENTS:
 

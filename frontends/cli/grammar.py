@@ -6,6 +6,7 @@ as in `hvc vm export`, or is a short verb for a lab, a fault or a move. See deci
 
 from __future__ import annotations
 
+import shlex
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
@@ -234,6 +235,11 @@ REPLACED_OPTIONS: Final[Mapping[tuple[str, str], str]] = {
 """What to use in place of a command's option of an earlier version."""
 
 _VERB_SYNONYMS: Final = {"list": "get", "ls": "get", "show": "get", "create": "add", "delete": "remove", "rm": "remove"}
+
+
+def with_present_options(line: str, command: str) -> str:
+    """Return a command line that an earlier version has stored, with the present names of the options of `command`."""
+    return shlex.join(REPLACED_OPTIONS.get((command, word), word) for word in shlex.split(line))
 
 
 def remedy_for_command(words: Sequence[str]) -> str:

@@ -21,7 +21,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field, fields
 from enum import IntEnum
-from typing import Any, Final, TypeAlias
+from typing import TYPE_CHECKING, Any, Final, Literal, TypeAlias
 
 from model.values import field_names, replace
 
@@ -315,7 +315,13 @@ FIXED: Final = ("profile", "time_scale")
 CHANGEABLE: Final = tuple(sorted(field.name for field in fields(Properties) if field.name not in FIXED))
 """The properties that can change at run time. Decision 0078 explains why leases stay safe."""
 
-Changes: TypeAlias = tuple[tuple[str, int], ...]
+# Stored names are checked when they are read, so that a change of a renamed property is never ignored.
+if TYPE_CHECKING:
+    PropertyName: TypeAlias = str
+else:
+    PropertyName = Literal[CHANGEABLE]
+
+Changes: TypeAlias = tuple[tuple[PropertyName, int], ...]
 """Run-time changes as (name, value), sorted by name. Booleans are 0 and 1, as in Windows Server."""
 
 

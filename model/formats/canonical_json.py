@@ -1,8 +1,8 @@
-"""Converts values to and from JSON with msgspec, for node stores, the witness and network messages.
+"""Converts values to JSON with msgspec, and reads network messages. `upgrades` reads what is stored.
 
 Fields are written in the order of their definition, enums by value and bytes in base64. A missing field gets its
 default. Input is untrusted: any other mismatch raises `Malformed`, and nothing is executed or imported by name.
-A stored class should be a `Value`, because msgspec ignores the unknown fields of a dataclass.
+A message should be a `Value`, because msgspec ignores the unknown fields of a dataclass.
 """
 
 from __future__ import annotations
@@ -17,6 +17,7 @@ T = TypeVar("T")
 
 MAX_ERROR_CHARACTERS: Final = 300
 """An error may quote the input, which can be of any length."""
+DECODE_ERRORS: Final = (msgspec.DecodeError, UnicodeDecodeError, RecursionError)
 
 
 class Malformed(ValueError):
@@ -38,9 +39,13 @@ def load_tagged(kinds: tuple[type[T], ...], data: bytes) -> T:
     decoder: msgspec.json.Decoder[T] = _decoder(kinds)
     try:
         return decoder.decode(data)
-    except (msgspec.DecodeError, UnicodeDecodeError, RecursionError) as error:
-        printable = repr(str(error)[:MAX_ERROR_CHARACTERS])[1:-1]
-        raise Malformed(printable) from None
+    except DECODE_ERRORS as error:
+        raise malformed(error) from None
+
+
+def malformed(error: Exception) -> Malformed:
+    """Return a decoder's error with a short, printable message."""
+    return Malformed(repr(str(error)[:MAX_ERROR_CHARACTERS])[1:-1])
 
 
 @cache

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import zlib
+from collections.abc import Callable
 from typing import Final, TypeVar
 
 from model.cluster.layout import Layout
@@ -24,9 +25,9 @@ def unpack(data: bytes) -> Layout:
     return unpack_as(Layout, data)
 
 
-def unpack_as(kind: type[_T], data: bytes) -> _T:
-    """Parse a packed value. Raises Malformed."""
+def unpack_as(kind: type[_T], data: bytes, load: Callable[[type[_T], bytes], _T] = canonical_json.load) -> _T:
+    """Parse a packed value. For a stored one, `load` is `upgrades.load`. Raises Malformed."""
     try:
-        return canonical_json.load(kind, zlib.decompressobj().decompress(data, MAX_BYTES))
+        return load(kind, zlib.decompressobj().decompress(data, MAX_BYTES))
     except zlib.error as error:
         raise canonical_json.Malformed(f"not compressed with zlib: {error}") from None

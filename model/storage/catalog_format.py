@@ -16,7 +16,9 @@ from collections.abc import Callable
 from typing import Final, TypeVar
 
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, HEADER_BLOCKS, OWN_LUN_ANCHOR, LunId
-from model.formats.canonical_json import Malformed, dump, load
+from model.formats import upgrades
+from model.formats.canonical_json import Malformed, dump
+from model.formats.version import USE_NEWER_VERSION
 from model.values import Value, replace
 
 from .catalog import Catalog, CatalogError, ListedDisk, after_moves, check_catalog, check_disks, damaged
@@ -25,7 +27,7 @@ from .disk_format import sealed
 T = TypeVar("T")
 
 VOLUME_FORMAT: Final = 1
-"""The version of the label, the catalog and the anchors. It is independent of the format of a lab's other state."""
+"""The version of the binary layout of the label, the catalog and the anchors. `upgrades` reads the catalog's JSON."""
 LABEL_LBA: Final = 0
 MAX_JSON_BYTES: Final = 256 << 20
 
@@ -118,9 +120,11 @@ def pack(value: Value) -> bytes:
 def unpack(kind: type[T], packed: bytes) -> T:
     """Return the value that `pack` was given. Raises CatalogError."""
     try:
-        return load(kind, zlib.decompressobj().decompress(packed, MAX_JSON_BYTES))
-    except (zlib.error, Malformed) as error:
+        return upgrades.load(kind, zlib.decompressobj().decompress(packed, MAX_JSON_BYTES))
+    except zlib.error as error:
         raise damaged(str(error)) from None
+    except Malformed as error:  # the checksum matches, so this is what was written
+        raise CatalogError(f"has a catalog that this version cannot read ({error}); {USE_NEWER_VERSION}") from None
 
 
 def stamped(packed: bytes, attempt: int) -> bytes:

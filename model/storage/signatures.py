@@ -74,7 +74,13 @@ class NewSignature(Value):
 
     def _tree(self, tree: LayerTree) -> LayerTree:
         layers = tuple(replace(layer, checkpoint=self._id(layer.checkpoint)) for layer in tree.layers)
-        generation = tree.generation + 1
         return replace(
-            tree, disk=self._id(tree.disk), lun=self.lun, layers=layers, generation=generation, order=0, saved=None
+            tree,
+            disk=self._id(tree.disk),
+            lun=self.lun,
+            layers=layers,
+            generation=tree.generation + 1,
+            order=0,
+            restored=True,  # as after an import, the fencing tokens on the disk mean nothing here
+            saved=None,
         )

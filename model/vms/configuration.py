@@ -13,6 +13,8 @@ from model.cluster import identity
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.guest_setup import GuestSetup
 from model.errors import Exit, Failure
+from model.formats import upgrades
+from model.formats.canonical_json import Malformed
 from model.values import Value, replace
 
 from . import vm_settings
@@ -69,10 +71,13 @@ class VmConfiguration(Value):
 def decode(data: bytes, source: str) -> VmConfiguration:
     """Parse a configuration file, which the error calls `source`. Raises Failure USAGE."""
     try:
-        vm = msgspec.json.decode(data, type=VmConfiguration)
-    except (msgspec.DecodeError, UnicodeError, RecursionError) as error:
+        vm = upgrades.load(VmConfiguration, data)
+    except Malformed as error:
         text = f"{source} is not a VM configuration of hvcluster: {error}"
-        raise Failure(Exit.USAGE, text, "for a VM from Hyper-V, create a new VM from its disk") from None
+        remedy = (
+            "for a VM from Hyper-V, create a new VM from its disk; for one from a newer hvcluster, use that version"
+        )
+        raise Failure(Exit.USAGE, text, remedy) from None
     # The keys of settings ignore case and can name a device, so these would attach a disk that no import has checked.
     misplaced = [key for key in vm.settings if key.lower().endswith(".path")]
     for settings in vm.devices.values():

@@ -173,7 +173,7 @@ class Parts:
         return DiskWitness(
             self._context,
             lun=resource.lun,
-            initial_challenge_us=self.initial.timing().challenge,
+            initial=self.initial,
             state=self.state,
             replication=self.replication,
             election=self.election,

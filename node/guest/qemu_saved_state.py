@@ -11,7 +11,7 @@ from collections.abc import AsyncIterator
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
 from model.values import Value
 from node.core.disk.interface import MEMORY
 
@@ -50,7 +50,7 @@ async def save(departure: Departure, requests: DiskRequests) -> int:
 async def read_header(requests: DiskRequests) -> SavedStateHeader:
     """Return the header of the saved state. Raises QemuError."""
     try:
-        return canonical_json.load(SavedStateHeader, (await _read(requests, 0, HEADER_BYTES)).rstrip())
+        return upgrades.load(SavedStateHeader, (await _read(requests, 0, HEADER_BYTES)).rstrip())
     except canonical_json.Malformed:
         raise QemuError("its header is damaged") from None
 

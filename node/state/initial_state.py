@@ -14,11 +14,14 @@ from pathlib import Path
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import Incarnation, NodeId, StoreId
-from node.core.database import bootstrap
+from model.formats.canonical_json import Malformed
+from model.formats.version import USE_NEWER_VERSION
+from model.values import replace
+from node.core.database import bootstrap, upgrade
 from node.core.interface.saved_state import SavedState
 from runtime.process import durable_files
 
-from .store import Store, set_aside
+from .store import CorruptState, Store, set_aside
 from .vm_disk_store import SystemDisk
 
 STORE_BITS = 63
@@ -74,7 +77,7 @@ def load_initial_state(
     if Store.exists(folder):
         store = Store.open(folder, power_loss_safe)
         try:
-            state = store.load()
+            state = _upgraded(store.load(), definition, folder)
             _mark(marker, definition, node)  # restores a lost marker
             return InitialState(store, state, StateOrigin.KEPT)
         except BaseException:
@@ -93,10 +96,20 @@ def _load_from_vm_disk(
     rolled_back = disk.rolled_back()
     if exists and not rolled_back and not rejoin_empty:
         _mark(marker, definition, node)
-        return InitialState(disk, disk.load(), StateOrigin.KEPT)
+        return InitialState(disk, _upgraded(disk.load(), definition, "the VM's disk"), StateOrigin.KEPT)
     state, origin = _first_state(marker, definition, node, rejoin_empty or rolled_back)
     disk.create(state)
     return InitialState(disk, disk.load(), StateOrigin.ROLLED_BACK if exists and rolled_back else origin)
+
+
+def _upgraded(state: SavedState, definition: ClusterDefinition, place: Path | str) -> SavedState:
+    """Return a stored state whose snapshot has the present format. Raises CorruptState."""
+    if state.snapshot is None:
+        return state
+    try:
+        return replace(state, snapshot=upgrade.snapshot(state.snapshot, definition))
+    except Malformed as error:
+        raise CorruptState(place, f"this version cannot read its snapshot ({error})", USE_NEWER_VERSION) from None
 
 
 def _first_state(

@@ -1,7 +1,8 @@
 """Stores a node's saved state in one SQLite file, which a crash or power failure cannot leave half written.
 
 Once `save` returns, the data survives a process crash, and also a machine crash if `power_loss_safe` is set. A damaged
-file is rejected, never repaired. `node/core` defines what the state means.
+file is rejected, never repaired. A file of an earlier format gets the present one with the first save, so that reading
+changes nothing. `node/core` defines what the state means.
 """
 
 from __future__ import annotations
@@ -15,8 +16,8 @@ from pathlib import Path
 from typing import Any, Final
 
 from model.cluster.vocabulary import MAX_NODES, Incarnation, NodeId, StoreId
-from model.formats import canonical_json
-from model.formats.version import FORMAT, KEEP_DISKS
+from model.formats import canonical_json, upgrades
+from model.formats.version import FORMAT, USE_NEWER_VERSION, format_problem
 from node.core.interface.commands import COMMANDS, Command, Configuration
 from node.core.interface.effects import Save
 from node.core.interface.messages import Entry
@@ -33,10 +34,12 @@ REMEDY: Final = (
     "the other nodes"
 )
 
+_GUARANTEE_TABLE: Final = "CREATE TABLE guarantee (one INTEGER PRIMARY KEY CHECK (one = 1), duration, sum)"
+"""Missing before format 13."""
 _SCHEMA: Final = (
     "CREATE TABLE identity (one INTEGER PRIMARY KEY CHECK (one = 1), store, incarnation, sum)",
     "CREATE TABLE vote (one INTEGER PRIMARY KEY CHECK (one = 1), term, voted_for, sum)",
-    "CREATE TABLE guarantee (one INTEGER PRIMARY KEY CHECK (one = 1), duration, sum)",
+    _GUARANTEE_TABLE,
     "CREATE TABLE snapshot (one INTEGER PRIMARY KEY CHECK (one = 1), position, term, configuration, database, sum)",
     "CREATE TABLE log (position INTEGER PRIMARY KEY, term, command, sum)",
     "CREATE TABLE tail (one INTEGER PRIMARY KEY CHECK (one = 1), first, last, sum)",
@@ -72,8 +75,9 @@ class CannotSave(Exception):
 class Store:
     """A node's saved state, with one connection and one owner."""
 
-    def __init__(self, path: Path, connection: sqlite3.Connection) -> None:
+    def __init__(self, path: Path, connection: sqlite3.Connection, version: int) -> None:
         self._path = path
+        self._version = version
         self._db = connection
         self._first, self._last = 1, 0  # first and last log index; last = first - 1 if the log is empty
 
@@ -107,14 +111,15 @@ class Store:
 
     @classmethod
     def open(cls, folder: Path, power_loss_safe: bool = True) -> Store:
-        """Open an existing store. Raises CorruptState if the file is damaged or has another format.
+        """Open an existing store. Raises CorruptState if the file is damaged or has an unknown format.
 
         If `power_loss_safe` is set, every save waits for fsync, which also delays the node's heartbeats.
         """
         path = folder / FILE_NAME
-        if (damage := sqlite_files.find_damage(path, FORMAT)) is not None:
-            is_foreign = damage.startswith(sqlite_files.OTHER_VERSION)
-            raise CorruptState(path, damage, f"use that version; {KEEP_DISKS}" if is_foreign else REMEDY)
+        if version := sqlite_files.stored_version(path):
+            _require_format(path, version)
+        if (damage := sqlite_files.find_damage(path)) is not None:
+            raise CorruptState(path, damage)
         try:
             # check_same_thread stays on: all saves happen on the loop's thread.
             db = sqlite3.connect(path, isolation_level=None, timeout=1.0)
@@ -123,18 +128,18 @@ class Store:
             version = db.execute("PRAGMA user_version").fetchone()[0]
         except sqlite3.DatabaseError as error:
             raise CorruptState(path, f"not a readable database ({error})") from None
-        if identity != APPLICATION_ID or version != FORMAT:
+        if identity != APPLICATION_ID or format_problem(version):
             db.close()
-            raise CorruptState(
-                path, f"not a saved state of format {FORMAT} (application id {identity:#x}, format {version})"
-            )
+            if identity == APPLICATION_ID:
+                _require_format(path, version)
+            raise CorruptState(path, f"not a saved state (application id {identity:#x})")
         try:
             db.execute("PRAGMA journal_mode = WAL")
             db.execute(f"PRAGMA wal_autocheckpoint = {CHECKPOINT_PAGES}")
         except sqlite3.DatabaseError as error:
             db.close()
             raise CorruptState(path, f"not a readable database ({error})") from None
-        return cls(path, db)
+        return cls(path, db, version)
 
     def load(self) -> SavedState:
         """Read and verify the whole state. Raises CorruptState."""
@@ -153,6 +158,8 @@ class Store:
         first, last = self._first, self._last
         try:
             with _transaction(self._db):
+                if self._version < FORMAT:
+                    self._upgrade()
                 for save in saves:
                     self._apply(save)
                 if (first, last) != (self._first, self._last):
@@ -160,10 +167,20 @@ class Store:
         except sqlite3.Error as error:
             self._first, self._last = first, last
             raise CannotSave(f"{self._path}: {error}") from None
+        self._version = FORMAT
 
     def close(self) -> None:
         """Checkpoint the write-ahead log and close the file."""
         self._db.close()
+
+    def _has_guarantee(self) -> bool:
+        return self._db.execute("SELECT 1 FROM sqlite_master WHERE name = 'guarantee'").fetchone() is not None
+
+    def _upgrade(self) -> None:
+        if not self._has_guarantee():
+            self._db.execute(_GUARANTEE_TABLE)
+            _put(self._db, "guarantee", (1, 0))
+        self._db.execute(f"PRAGMA user_version = {FORMAT}")
 
     def _apply(self, save: Save) -> None:
         if save.identity is not None:
@@ -195,12 +212,14 @@ class Store:
     def _read(self) -> SavedState:
         store, incarnation = self._single("identity", (int, int))
         term, voted_for = self._single("vote", (int, int))
-        (guarantee_us,) = self._single("guarantee", (int,))
+        guarantee_us = 0
+        if self._version == FORMAT or self._has_guarantee():
+            (guarantee_us,) = self._single("guarantee", (int,))
         first, last = self._single("tail", (int, int))
         row = self._row("snapshot", (int, int, bytes, bytes))
         snapshot = None
         if row is not None:
-            snapshot = RaftSnapshot(row[0], row[1], canonical_json.load(Configuration, row[2]), row[3])
+            snapshot = RaftSnapshot(row[0], row[1], upgrades.load(Configuration, row[2]), row[3])
         if not 0 <= voted_for <= MAX_NODES or min(store, incarnation, term, guarantee_us) < 0:
             raise CorruptState(self._path, "a number is out of range")
         if first != (snapshot.index + 1 if snapshot else 1):
@@ -218,7 +237,7 @@ class Store:
             position, term, command = self._verified("log", row, kinds)
             if position != expected:
                 raise CorruptState(self._path, f"the log has a gap: entry {expected} is missing")
-            kind: Command = canonical_json.load_tagged(COMMANDS, command)
+            kind: Command = upgrades.load_tagged(COMMANDS, command)
             yield Entry(position, term, kind)
             expected += 1
         if expected != last + 1:
@@ -255,6 +274,11 @@ def set_aside(folder: Path, suffix: str) -> list[Path]:
             moved.append(target)
     durable_files.sync_directory(folder)
     return moved
+
+
+def _require_format(path: Path, version: int) -> None:
+    if problem := format_problem(version):
+        raise CorruptState(path, problem, USE_NEWER_VERSION if version > FORMAT else "use that version")
 
 
 def _put_first(db: sqlite3.Connection, state: SavedState) -> None:

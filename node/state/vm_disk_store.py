@@ -21,7 +21,8 @@ from typing import Final
 from urllib.parse import urlsplit
 
 from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, Incarnation, NodeId, StoreId
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
+from model.formats.version import USE_NEWER_VERSION
 from model.storage.scsi import MAX_TRANSFER_BLOCKS
 from model.values import Value
 from node.core.interface.commands import COMMANDS, Command
@@ -56,7 +57,7 @@ class _Written(Value):
     reset_log: bool
     truncate_from: int | None
     append: tuple[tuple[int, int, bytes], ...]
-    guarantee_us: int | None
+    guarantee_us: int | None = None
 
 
 class _Frame(Value):
@@ -167,10 +168,12 @@ class SystemDisk:
         state = _EMPTY
         try:
             for body in bodies:
-                for save in canonical_json.load(_Frame, zlib.decompress(body)).saves:
+                for save in upgrades.load(_Frame, zlib.decompress(body)).saves:
                     state = saved_after(state, _read_save(save))
-        except (canonical_json.Malformed, zlib.error) as error:
+        except zlib.error as error:
             raise CorruptState(self._url, f"a save cannot be read ({error})", REMEDY) from None
+        except canonical_json.Malformed as error:  # the checksum matches, so this is what was written
+            raise CorruptState(self._url, f"this version cannot read a save ({error})", USE_NEWER_VERSION) from None
         self._state = state
         return state
 
@@ -245,5 +248,5 @@ def _read_save(written: _Written) -> Save:
 
 
 def _command(raw: bytes) -> Command:
-    command: Command = canonical_json.load_tagged(COMMANDS, raw)
+    command: Command = upgrades.load_tagged(COMMANDS, raw)
     return command

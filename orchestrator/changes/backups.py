@@ -13,11 +13,16 @@ from pathlib import Path
 from typing import Final
 
 from model import operations as op
+from model.cluster.definition import NO_WITNESS, ClusterDefinition, DiskDefinition, Role, WitnessResource
+from model.cluster.policy import AffinityRule, GroupSet
+from model.cluster.properties import Changes, with_changes
+from model.cluster.settings import ClusterSettings
+from model.cluster.vocabulary import NO_NODE, NodeId
 from model.errors import Exit, Failure
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
 from model.operations.cluster import require_cluster
-from model.status.configuration import ClusterConfiguration
-from model.values import Value
+from model.status.configuration import ClusterConfiguration, GroupActivity
+from model.values import Value, replace
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.operations import perform
 
@@ -26,6 +31,9 @@ from .planning import LeaderCopy, Planning
 from .steps import RefusedStep, Step
 
 FORM: Final = 6
+"""The shape of a backup. `upgrades` reads the types in it, so a change of those needs no new number."""
+OLDEST_FORM: Final = 3
+"""That of the oldest lab that can be upgraded."""
 MAX_BYTES: Final = 64 << 20
 _COMPARISONS: Final[tuple[settings.Comparison, ...]] = (
     settings.hosts,
@@ -52,6 +60,56 @@ class Backup(Value):
     configuration: ClusterConfiguration
     form: int = FORM
 
+    @property
+    def cluster(self) -> str:
+        return self.configuration.definition.name
+
+    @property
+    def cluster_id(self) -> str:
+        return self.configuration.definition.instance_id
+
+
+class FlatBackup(Value):
+    """A backup of an earlier form, which has only the settings that operators could change then.
+
+    `voters` are the members with a vote, and `offline` the groups whose desired state is Offline.
+    """
+
+    cluster: str
+    cluster_id: str
+    groups: tuple[Role, ...]
+    rules: tuple[AffinityRule, ...]
+    voters: tuple[NodeId, ...]
+    witness: bool
+    form: int
+    changes: Changes = ()
+    disk_only: bool = False
+    witness_resource: WitnessResource | None = None
+    sets: tuple[GroupSet, ...] = ()
+    settings: ClusterSettings = ClusterSettings()
+    disks: tuple[DiskDefinition, ...] = ()
+    offline: tuple[str, ...] = ()
+
+    def over(self, now: ClusterDefinition) -> ClusterConfiguration:
+        """Return the configuration in which all that the backup lacks stays as it is `now`."""
+        witness = self.witness_resource or NO_WITNESS
+        nodes = (node if node.outside else replace(node, weight=int(node.id in self.voters)) for node in now.nodes)
+        definition = replace(
+            now,
+            nodes=tuple(nodes),
+            groups=self.groups,
+            rules=self.rules,
+            sets=self.sets,
+            properties=with_changes(now.properties, self.changes),
+            settings=self.settings,
+            disks=self.disks,
+            witness_lun=witness.lun,
+            file_witness=witness.kind,
+            witness_name=witness.name,
+        )
+        conditions = {role.name: GroupActivity(NO_NODE, role.name not in self.offline) for role in self.groups}
+        return ClusterConfiguration(definition, conditions, self.witness, self.disk_only)
+
 
 def save(path: Path, backup: Backup) -> None:
     """Write a backup to a new file. Raises Failure if the file exists or cannot be written."""
@@ -64,29 +122,29 @@ def save(path: Path, backup: Backup) -> None:
         raise Failure(Exit.REFUSED, f"cannot write {path}: {error.strerror}") from None
 
 
-def load(path: Path) -> Backup:
+def load(path: Path) -> Backup | FlatBackup:
     """Read a backup. Raises Failure if the file is unreadable or invalid."""
     try:
         with path.open("rb") as file:
             data = file.read(MAX_BYTES + 1)
     except OSError as error:
         raise Failure(Exit.NOT_FOUND, f"cannot read {path}: {error.strerror}") from None
-    if (form := _form(data)) not in (None, FORM):
-        text = f"{path} has backup format {form}; this version reads format {FORM}"
+    form = _form(data)
+    if not OLDEST_FORM <= form <= FORM:
+        text = f"{path} has backup format {form}; this version reads formats {OLDEST_FORM} to {FORM}"
         raise Failure(Exit.USAGE, text, "restore it with the version that wrote it")
     try:
-        return canonical_json.load(Backup, data)
+        return upgrades.load(Backup, data) if form == FORM else upgrades.load(FlatBackup, data)
     except canonical_json.Malformed as error:
-        raise Failure(
-            Exit.USAGE, f"{path} is not a cluster backup: {error}", "make one with `hvc settings save`"
-        ) from None
+        remedy = "make one with `hvc settings save`; or, if a newer version wrote it, use that version"
+        raise Failure(Exit.USAGE, f"{path} is not a cluster backup: {error}", remedy) from None
 
 
-def _form(data: bytes) -> object:
+def _form(data: bytes) -> int:
     try:
-        return json.loads(data)["form"]
-    except (ValueError, RecursionError, KeyError, TypeError):
-        return None
+        return int(json.loads(data)["form"])
+    except (ValueError, OverflowError, RecursionError, KeyError, TypeError):
+        return FORM  # decoding says what is wrong
 
 
 async def current(observer: Observer) -> Backup:
@@ -97,32 +155,35 @@ async def current(observer: Observer) -> Backup:
     return Backup(configuration)
 
 
-async def plan_restore(rehearsal: LeaderCopy, backup: Backup) -> list[Step]:
+async def plan_restore(rehearsal: LeaderCopy, backup: Backup | FlatBackup) -> list[Step]:
     """Return the steps that restore a backup.
 
     Raises Failure if the backup is from another cluster or has a group that no longer exists, or if the cluster would
     refuse a step.
     """
     planning = Planning(rehearsal)
-    saved, now = backup.configuration.definition, (await planning.configuration()).definition
+    now = (await planning.configuration()).definition
     require_cluster(now)
-    if saved.instance_id != now.instance_id:
-        text = f"the backup is from cluster {saved.name} ({saved.instance_id}), but this is {now.name}"
+    if backup.cluster_id != now.instance_id:
+        text = f"the backup is from cluster {backup.cluster} ({backup.cluster_id}), but this is {now.name}"
         raise Failure(Exit.REFUSED, f"{text} ({now.instance_id})", "use a backup of this cluster")
+    wanted = backup.configuration if isinstance(backup, Backup) else backup.over(now)
     ids = {group.name: group.id for group in now.groups}
-    for group in saved.groups:
+    for group in wanted.definition.groups:
         if ids.get(group.name) != group.id:
             other = f"; the current {group.name} is a new VM with the same name" if group.name in ids else ""
             text = f"group {group.name} is in the backup but no longer exists{other}"
             raise Failure(Exit.REFUSED, text, "use a backup that was made after it was removed")
     try:
-        await planning.add([partial(comparison, backup.configuration) for comparison in _COMPARISONS])
+        await planning.add([partial(comparison, wanted) for comparison in _COMPARISONS])
     except RefusedStep as step:
         raise step.error.reworded(f"nothing was restored: {step}", step.error.remedy) from None
     return planning.steps
 
 
-async def restore(observer: Observer, backup: Backup, progress: Callable[[str], None], *, dry_run: bool = False) -> int:
+async def restore(
+    observer: Observer, backup: Backup | FlatBackup, progress: Callable[[str], None], *, dry_run: bool = False
+) -> int:
     """Restore the settings and return the number of steps. With `dry_run`, only report them to `progress`.
 
     Raises Failure as `plan_restore` does, or at the first step that fails; the message then lists the remaining steps.

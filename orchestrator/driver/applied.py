@@ -7,7 +7,7 @@ import shlex
 from collections.abc import Callable, Collection
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Any, Final, TypeVar
+from typing import Any, Final
 
 import msgspec
 
@@ -19,6 +19,8 @@ from model.changes.version import AmbiguousDisks, ImageFile, LabVersion, read_af
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
+from model.formats import upgrades
+from model.formats.canonical_json import Malformed
 from model.lab.lab import Lab
 from model.lab.lab_file import LabInvalid
 from model.values import Value, replace
@@ -26,7 +28,6 @@ from runtime.process import durable_files
 
 from .state import APPLIED, Unreadable
 
-_T = TypeVar("_T")
 EDIT_REFUSED: Final = "edit-refused"
 
 
@@ -242,17 +243,16 @@ def refusal(version: LabVersion, refused: list[RefusedEdit], status: Exit = Exit
     return Failure(status, "\n".join(texts), code=EDIT_REFUSED)
 
 
-def load(folder: Path) -> AppliedLab:
-    """Read the record in a folder. Raises Unreadable."""
-    remedy = "restore the file, or start over with `hvc up --fresh` (its VMs' data is lost)"
+def load(folder: Path, remedy: str = "restore the file") -> AppliedLab:
+    """Read the record in a folder. Raises Unreadable, with `remedy`."""
     try:
-        return decode(AppliedLab, (folder / APPLIED).read_bytes())
+        return upgrades.load(AppliedLab, (folder / APPLIED).read_bytes())
     except FileNotFoundError:
         raise Unreadable(folder / APPLIED, "the file is missing, but the lab has data", remedy) from None
     except OSError as error:
         raise Unreadable(folder / APPLIED, str(error.strerror), remedy) from None
-    except (msgspec.DecodeError, UnicodeDecodeError):
-        raise Unreadable(folder / APPLIED, "it is damaged or from another version", remedy) from None
+    except Malformed as error:
+        raise Unreadable(folder / APPLIED, f"it is damaged ({error})", remedy) from None
 
 
 def save(folder: Path, applied: AppliedLab) -> None:
@@ -261,10 +261,5 @@ def save(folder: Path, applied: AppliedLab) -> None:
 
 
 def encode(value: object) -> bytes:
-    """Return a value that has labs in it as JSON."""
+    """Return a value that has labs in it as JSON, for `upgrades.load`."""
     return msgspec.json.encode(value, enc_hook=os.fspath)
-
-
-def decode(kind: type[_T], data: bytes) -> _T:
-    """Parse the output of `encode`. Raises msgspec.DecodeError."""
-    return msgspec.json.decode(data, type=kind, dec_hook=lambda _, text: Path(text))

@@ -13,7 +13,7 @@ from pathlib import Path
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition
 from model.cluster.layout import Layout, without_database
-from model.formats import packed_layout
+from model.formats import packed_layout, upgrades
 from model.formats.canonical_json import Malformed
 from model.values import replace
 
@@ -44,7 +44,7 @@ class KnownLayout:
                 status = self.file.stat()
                 if (status.st_ino, status.st_mtime_ns) != self._read:
                     self._read = (status.st_ino, status.st_mtime_ns)
-                    stored = packed_layout.unpack(self.file.read_bytes())
+                    stored = packed_layout.unpack_as(Layout, self.file.read_bytes(), upgrades.load)
                     self._layout = max(self._layout, stored, key=lambda layout: layout.version)
         return self._layout
 

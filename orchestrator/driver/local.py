@@ -55,7 +55,7 @@ class Local:
     ) -> None:
         self.directory = directory
         self._forks = forks
-        stored.check_format(directory)
+        stored.require_own_processes(directory)
         runtime = directory.load()
         if runtime is None:
             raise Failure(Exit.NOT_FOUND, f"lab {directory.name!r} is not running", "start it with `hvc up`")

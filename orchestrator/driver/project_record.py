@@ -12,7 +12,7 @@ from model.changes.keys import HOSTS
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import INITIAL_ID, NodeId
 from model.errors import Exit, Failure
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
 from model.lab.lab import Lab
 from model.lab.names import require_portable_names
 from model.lab.readiness import ReadinessProbe
@@ -101,12 +101,11 @@ def record_of(lab: Lab) -> ProjectRecord:
     )
 
 
-def load(folder: Path) -> ProjectRecord:
-    """Read the record in a folder. Raises Failure."""
+def load(folder: Path, remedy: str = "use the version of hvcluster that is in the project's image") -> ProjectRecord:
+    """Read the record in a folder. Raises Failure, with `remedy`."""
     try:
-        return canonical_json.load(ProjectRecord, (folder / FILE).read_bytes())
+        return upgrades.load(ProjectRecord, (folder / FILE).read_bytes())
     except (OSError, canonical_json.Malformed) as error:
-        remedy = "use the version of hvcluster that is in the project's image"
         raise Failure(Exit.NOT_FOUND, f"cannot read the project's record: {error}", remedy) from None
 
 

@@ -18,7 +18,7 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition, FileWitnessKind, WitnessResource
 from model.errors import Exit, Failure
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
 from model.values import Value, replace
 from orchestrator.switch import assignments
 from orchestrator.waiting import waiting_for
@@ -31,6 +31,7 @@ RECORD: Final = "runtime.json"
 APPLIED: Final = "applied.json"
 RECORD_VERSION: Final = 1
 GUESTS: Final = "guests"
+START_OVER: Final = "start over with `hvc up --fresh` (its VMs' data is lost)"
 LOCK_TIMEOUT_S: Final = 120.0
 """How long a command waits for another command that starts or stops processes of the same lab."""
 _LOCK_POLL_S: Final = 0.02
@@ -43,6 +44,14 @@ class Unreadable(Failure):
 
     def __init__(self, path: Path, problem: str, remedy: str) -> None:
         super().__init__(Exit.REFUSED, f"{path} cannot be used: {problem}", remedy)
+
+
+def keep_data_remedy(lun_files: str) -> str:
+    """Return the remedy for a lab that cannot be opened. `lun_files` says where the files of its array are."""
+    return (
+        f"restore the file; or keep all disks, checkpoints and roles' data by giving each of {lun_files} to "
+        "`hvc lun import` in a lab with another name (docs/how-to/upgrade.md)"
+    )
 
 
 class ProcessRole(Enum):
@@ -240,6 +249,12 @@ class LabDir:
         """The file that tells all nodes how QEMU runs real VMs. They must agree, or a VM could not migrate."""
         return self.path / "accelerator"
 
+    @property
+    def remedy(self) -> str:
+        """What the user can do if one of the lab's files is missing or damaged."""
+        keep = keep_data_remedy(str((self.hosts or self).data("array") / "lun-*.blocks"))
+        return f"{keep}; or {START_OVER}"
+
     def data(self, name: str) -> Path:
         """Return the data directory of a process."""
         return self.path / "data" / name
@@ -331,7 +346,7 @@ class LabDir:
         path = self.path / RECORD
         try:
             data = path.read_bytes()
-            runtime = _LAST.get(data) or _cache(data, canonical_json.load(Runtime, data))
+            runtime = _LAST.get(data) or _cache(data, upgrades.load(Runtime, data))
         except FileNotFoundError:
             return None
         except canonical_json.Malformed as error:

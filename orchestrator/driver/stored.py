@@ -1,6 +1,6 @@
 """Check that the data of a stopped lab is readable, before anything is started or written.
 
-    format        the version that wrote the lab (see `model.formats.version`)
+    format        the version that last started the lab (see `model.formats.version`)
     options.json  the options of the last `hvc up`
     cluster.json  the initial cluster definition, with the cluster id that all saved state belongs to
     layout        a cache of the groups, volumes and witness, if they have changed since (see `known_layout`)
@@ -16,7 +16,7 @@ Missing or unreadable state raises `Unreadable`. Such a lab is never treated as 
 from __future__ import annotations
 
 import json
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final, TypeVar
 
@@ -24,8 +24,8 @@ from model.changes.keys import HOSTS
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import INITIAL_ID
 from model.errors import Exit, Failure
-from model.formats import canonical_json
-from model.formats.version import FORMAT, KEEP_DISKS
+from model.formats import canonical_json, upgrades
+from model.formats.version import FORMAT, OTHER_VERSION, USE_NEWER_VERSION, format_problem
 from model.lab.lab import Lab
 from model.lab.readiness import ReadinessProbe
 from model.values import Value
@@ -33,14 +33,12 @@ from runtime.process import durable_files
 from runtime.witness import witness_file
 
 from . import host_data, owner
-from .state import LabDir, Unreadable, labs
+from .state import START_OVER, LabDir, Unreadable, keep_data_remedy, labs
 
 T = TypeVar("T")
 
 PROBES_FILE: Final = "probes.json"
-_START_OVER: Final = "start over with `hvc up --fresh` (its VMs' data is lost)"
 _START_PROJECT_OVER: Final = "start over with `docker compose -p {} down --volumes` (the VMs' data is lost)"
-_RESTORE: Final = f"restore the file, use the version of hvcluster that wrote it, or {_START_OVER}"
 
 
 class UpOptions(Value):
@@ -68,23 +66,51 @@ def check_location(directory: LabDir) -> None:
             raise Failure(Exit.REFUSED, text, f"write {other.name!r} in the lab file, or choose another name")
 
 
-def check_format(directory: LabDir) -> None:
-    """Raise Unreadable if another version of hvcluster wrote the lab."""
-    version = _load(int, directory.format, "restore the file, or remove it if this version of hvcluster wrote the lab")
-    if version not in (None, FORMAT):
-        text = f"another version of hvcluster wrote lab {directory.title!r} in format {version}"
-        problem = f"{text}, and this version reads format {FORMAT}; nothing was changed"
-        raise Unreadable(directory.format, problem, f"use that version, or {_START_OVER}; {KEEP_DISKS}")
+def check_format(directory: LabDir) -> int:
+    """Return the format of a lab. Raises Unreadable if this version can neither read nor upgrade it."""
+    found = _load(int, directory.format, f"restore the file, which holds a number such as {FORMAT}")
+    return _readable(directory.format, FORMAT if found is None else found, START_OVER)
 
 
-def claim_volume(definition: Path, project: str) -> None:
-    """Record the format next to a compose project's `definition`. Raises Unreadable if another version wrote that."""
-    file = definition.with_name(f"{definition.name}.format")
-    start_over = _START_PROJECT_OVER.format(project)
-    if definition.exists() and _load(int, file, start_over) != FORMAT:
-        problem = "another version of hvcluster wrote the project's volumes; nothing was changed"
-        raise Unreadable(definition, problem, f"use that version's image, or {start_over}; {KEEP_DISKS}")
-    _save(file, FORMAT)
+def require_own_processes(directory: LabDir) -> None:
+    """Raise Failure REFUSED if another version has started a lab, so that no process of this one joins it."""
+    if check_format(directory) != FORMAT and directory.is_started:
+        text = f"an earlier version of hvcluster started lab {directory.title!r}; nothing was changed"
+        remedy = (
+            f"upgrade it with `hvc down --lab {(directory.hosts or directory).name}` and `hvc up`, which keep its data"
+        )
+        raise Failure(Exit.REFUSED, text, remedy, code=OTHER_VERSION)
+
+
+def check_project_format(definition: Path, project: str) -> int:
+    """Return the format of the compose project that has the file `definition`. Raises as `check_format` does."""
+    file = _project_format(definition)
+    found = _load(int, file, project_remedy(project))
+    if found is None:
+        raise Unreadable(file, "the file is missing, but the lab has data", project_remedy(project))
+    return _readable(file, found, _START_PROJECT_OVER.format(project))
+
+
+def save_project_format(definition: Path) -> None:
+    """Record that this version writes the volumes of a compose project. Raises OSError."""
+    _save(_project_format(definition), FORMAT)
+
+
+def project_remedy(project: str) -> str:
+    """Return what the user can do if one of a compose project's files is missing or damaged."""
+    keep = keep_data_remedy(f"the files lun-*.blocks in the volume {project}_array-data")
+    return f"{keep}; or {_START_PROJECT_OVER.format(project)}"
+
+
+def _project_format(definition: Path) -> Path:
+    return definition.with_name(f"{definition.name}.format")
+
+
+def _readable(file: Path, version: int, start_over: str) -> int:
+    if problem := format_problem(version):
+        remedy = USE_NEWER_VERSION if version > FORMAT else "use that version, which keeps all data"
+        raise Unreadable(file, f"{problem}; nothing was changed", f"{remedy}; or {start_over}")
+    return version
 
 
 def last_options(directory: LabDir) -> tuple[str, ...]:
@@ -112,7 +138,7 @@ def check(lab: Lab, directory: LabDir) -> None:
     if not (directory.hosts or directory).has_data:
         return
     if known is None:
-        raise Unreadable(directory.definition, "the file is missing, but the lab has data", _RESTORE)
+        raise Unreadable(directory.definition, "the file is missing, but the lab has data", directory.remedy)
     if directory.hosts is None:
         check_array(directory)
     _check_witness((lab.witness_directory or directory.data("witness")) / known.id / witness_file.FILE)
@@ -124,7 +150,7 @@ def check_array(directory: LabDir) -> None:
     """Raise Unreadable if nodes have run but the array's database is missing, since the LUNs would then be blank."""
     database = directory.data("array") / "array.sqlite"
     if not database.exists() and any((directory.path / "genesis").glob("*")):
-        raise Unreadable(database, "the file is missing, but the lab has data", _RESTORE)
+        raise Unreadable(database, "the file is missing, but the lab has data", directory.remedy)
 
 
 def _check_witness(path: Path) -> None:
@@ -148,7 +174,7 @@ def _check_witness(path: Path) -> None:
 
 def cluster(directory: LabDir) -> ClusterDefinition | None:
     """Return the stored cluster definition, or None if there is no such file. Raises Unreadable."""
-    return _load(ClusterDefinition, directory.definition, _RESTORE)
+    return _load(ClusterDefinition, directory.definition, directory.remedy)
 
 
 def save_cluster(directory: LabDir, definition: ClusterDefinition) -> None:
@@ -156,12 +182,12 @@ def save_cluster(directory: LabDir, definition: ClusterDefinition) -> None:
     _save(directory.definition, definition)
 
 
-def definitions(directory: LabDir, lab: Lab) -> dict[str, ClusterDefinition]:
-    """Return the stored definitions of a lab with data, by the first part of a `LabKey`. Raises Unreadable."""
+def definitions(directory: LabDir, guests: Iterable[str]) -> dict[str, ClusterDefinition]:
+    """Return the stored definitions of a lab and its `guests`, by the first part of a `LabKey`. Raises Unreadable."""
     found = {}
-    for name, there in ((HOSTS, directory), *((guest.name, directory.guest(guest.name)) for guest in lab.guests)):
+    for name, there in ((HOSTS, directory), *((guest, directory.guest(guest)) for guest in guests)):
         if (definition := cluster(there)) is None:
-            raise Unreadable(there.definition, "the file is missing, but the lab has data", _RESTORE)
+            raise Unreadable(there.definition, "the file is missing, but the lab has data", there.remedy)
         found[name] = definition
     return found
 
@@ -191,13 +217,13 @@ def probes(directory: LabDir, definition: ClusterDefinition) -> dict[str, Readin
 
 def _load(kind: type[T], path: Path, remedy: str) -> T | None:
     try:
-        return canonical_json.load(kind, path.read_bytes())
+        return upgrades.load(kind, path.read_bytes())
     except FileNotFoundError:
         return None
     except OSError as error:
         raise Unreadable(path, str(error.strerror), remedy) from None
     except canonical_json.Malformed as error:
-        raise Unreadable(path, f"it is damaged or from another version ({error})", remedy) from None
+        raise Unreadable(path, f"it is damaged ({error})", remedy) from None
 
 
 def _save(path: Path, value: object) -> None:

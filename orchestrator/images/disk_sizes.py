@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from model.cluster.definition import Extent, Role, VirtualDisk
+from model.cluster.definition import ClusterDefinition, Extent, Role, VirtualDisk
 from model.cluster.guest_setup import GuestSetup
 from model.cluster.vocabulary import BLOCK_BYTES, FIRST_EXTENT, OWN_LUN_OVERHEAD, LunId
 from model.errors import Exit, Failure
@@ -14,7 +14,7 @@ from model.storage.layers import HEADER_BLOCKS
 from model.storage.space import initial_space
 from model.values import Value, replace
 from model.vms import real_settings, vm_settings
-from model.vms.real_machine import FIRMWARE_DISK_BLOCKS, new_dvd_disk, new_firmware_disk
+from model.vms.real_machine import FIRMWARE_DISK_BLOCKS, machine_of, new_dvd_disk, new_firmware_disk
 from model.vms.vm_settings import DVD
 from runtime.process import qemu
 
@@ -41,14 +41,24 @@ def new_guest(lab: Lab, vm: LabVm) -> NewGuest:
     return NewGuest(plan.generation, plan.setup, blocks)
 
 
-def with_image_disks(lab: Lab) -> Lab:
-    """Return a new lab with the final extents of its VMs. Raises Failure if an image is unusable or does not fit."""
+def _existing_guest(vm: LabVm, existing: Role) -> NewGuest:
+    generation = vm.generation or vm_settings.value(existing, "Generation")
+    setup = replace(vm.setup, uefi_loader=machine_of(existing).setup.uefi_loader)
+    return NewGuest(generation, setup, vm.role.disk.blocks + 1 if vm.size_given else existing.disk.blocks)
+
+
+def with_image_disks(lab: Lab, created: ClusterDefinition | None = None) -> Lab:
+    """Return a new lab with the final extents of its VMs. Raises Failure if an image is unusable or does not fit.
+
+    The VMs of a cluster that was `created` already keep what their images gave them, which may be gone by now.
+    """
     if not lab.real_vms:
         return lab
+    existing = {} if created is None else {role.name: role for role in created.groups if role.vm.is_real}
     vms: list[LabVm] = []
     ends: dict[LunId, int] = {}
     for vm in lab.vms:
-        sized = vm if vm.image is None else _for_image(lab, vm)
+        sized = vm if vm.image is None else _for_image(lab, vm, existing.get(vm.name))
         disks = [_placed(disk, ends) for disk in sized.role.disks]
         vms.append(replace(sized, role=sized.role.with_disks(disks)))
     for volume in lab.volumes:
@@ -60,14 +70,15 @@ def with_image_disks(lab: Lab) -> Lab:
     return replace(lab, vms=tuple(vms))
 
 
-def _for_image(lab: Lab, vm: LabVm) -> LabVm:
+def _for_image(lab: Lab, vm: LabVm, existing: Role | None) -> LabVm:
     """Return a real VM with its generation, and with all its disks in their final sizes. Raises Failure."""
     role = vm.role
-    guest = new_guest(lab, vm)
+    guest = new_guest(lab, vm) if existing is None else _existing_guest(vm, existing)
     if role.disk.extent is not None:
         role = replace(role, disk=_sized(role.disk, guest.blocks))
     if vm.iso_image is not None:
-        dvd = _sized(new_dvd_disk(role, lab.volumes), iso_blocks(vm.iso_image) + 1)
+        copies = {} if existing is None else {disk.drive: disk.blocks for disk in existing.disks}
+        dvd = _sized(new_dvd_disk(role, lab.volumes), copies.get(DVD) or iso_blocks(vm.iso_image) + 1)
         role = role.with_disks((*role.disks, dvd))
     return replace(vm, setup=guest.setup, role=role if guest.generation == 1 else _as_generation_2(lab, role))
 

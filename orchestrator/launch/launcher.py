@@ -56,7 +56,7 @@ from runtime.process.process_table import start_time
 from runtime.security import consent
 from runtime.witness import witness_file
 
-from . import plan, real_vms
+from . import plan, real_vms, unrecorded
 from .preloader import Preloader
 
 Progress = Callable[[str], None]
@@ -222,11 +222,26 @@ def _create(lab: Lab, directory: LabDir, options: StartOptions) -> tuple[Applied
     return AppliedLab.created(LabVersion.of(lab, options.lab_file)), plan.new_definitions(sized, directory)
 
 
+def applied_lab(directory: LabDir, version: LabVersion) -> tuple[AppliedLab, dict[str, ClusterDefinition]]:
+    """Return the record of a lab with data, and its `stored.definitions`. Changes no file. Raises Failure.
+
+    `version` is the lab file as it is now, which a lab without a record needs.
+    """
+    if not unrecorded.is_unrecorded(directory.path, stored.check_format(directory)):
+        applied = records.load(directory.path, directory.remedy)
+        return applied, stored.definitions(directory, (guest.name for guest in applied.version.lab.guests))
+    initial = stored.definitions(directory, (guest.name for guest in directory.guests()))
+    sizes: dict[int, int] = {}
+    for there in (*directory.guests(), directory):
+        sizes |= unrecorded.lun_sizes(there.path / "luns.json", "sizes")
+    return unrecorded.record_of(version, initial, sizes), initial
+
+
 def _resume(lab: Lab, directory: LabDir, options: StartOptions) -> tuple[AppliedLab, dict[str, ClusterDefinition]]:
     """Return the record and the definitions of a lab with data, whose processes get the addresses of `lab`."""
-    applied = records.load(directory.path)
-    initial = stored.definitions(directory, applied.version.lab)
-    edited = EditedLab.compare(applied, LabVersion.of(lab, options.lab_file), initial[HOSTS])
+    version = LabVersion.of(lab, options.lab_file)
+    applied, initial = applied_lab(directory, version)
+    edited = EditedLab.compare(applied, version, initial[HOSTS])
     if not options.applies_edits and any(edit.key[1] not in limits.OUTSIDE_CLUSTER for edit in edited.edits):
         raise Failure(Exit.REFUSED, f"the file of lab {directory.name!r} has changed", "apply it with `hvc up`")
     applied = applied.with_processes_for(edited.version.lab, initial[HOSTS])
@@ -291,7 +306,7 @@ async def reconfigure(directory: LabDir, applied: AppliedLab) -> list[str]:
                 running.tied_to,
                 running.tied_started,
                 running.lab_file,
-                definitions=applied.definitions(stored.definitions(directory, applied.version.lab)),
+                definitions=applied.definitions(stored.definitions(directory, (guest.name for guest in lab.guests))),
                 added_hosts=applied.added_hosts,
                 running=running,
             )

@@ -19,7 +19,7 @@ from model.cluster.force_epochs import epoch_of
 from model.cluster.vocabulary import NO_NODE, GroupState, NodeId
 from model.errors import Exit, Failure
 from model.formats import packed_layout
-from model.formats.version import FORMAT, KEEP_DISKS
+from model.formats.version import FORMAT, OTHER_VERSION
 from model.history.recorded import RecordedFact
 from model.links.table import LinkRule, unexpired
 from model.status import health, served
@@ -240,7 +240,8 @@ class Observer:
         found = {node: r for node, r in replies if r is not None and r.cluster_id == cluster and r.node == node}
         if others := [reply.name for reply in found.values() if reply.format != FORMAT]:
             text = f"another version of hvcluster runs {', '.join(others)}; nothing was changed"
-            raise Failure(Exit.REFUSED, text, f"use that version; {KEEP_DISKS}")
+            remedy = "use that version; or, if it is an earlier one, upgrade the lab with `hvc up --compose`"
+            raise Failure(Exit.REFUSED, text, remedy, code=OTHER_VERSION)
         views = ((node, view_codec.from_proto(reply.view)) for node, reply in found.items())
         return {node: view for node, view in views if view is not None}
 

@@ -120,7 +120,7 @@ class GuestLab(GuestDriver):
     hosts: Local
 
     def __init__(self, directory: LabDir) -> None:
-        stored.check_format(directory)
+        stored.require_own_processes(directory)
         hosts, runtime = directory.hosts, directory.load()
         if hosts is None or runtime is None:
             raise Failure(Exit.NOT_FOUND, f"guest cluster {directory.name!r} is not running", "start it with `hvc up`")

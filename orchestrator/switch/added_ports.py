@@ -11,7 +11,7 @@ import contextlib
 from pathlib import Path
 from typing import Final
 
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
 from model.values import Value
 from model.vms.guest_network import FloatingAddress
 from runtime.process import durable_files
@@ -34,7 +34,7 @@ class AddedPorts(Value):
 def load(file: Path) -> AddedPorts:
     """Return the recorded addresses. Without a usable file there are none, and the switch opens new ports."""
     try:
-        return canonical_json.load(AddedPorts, file.read_bytes())
+        return upgrades.load(AddedPorts, file.read_bytes())
     except (OSError, canonical_json.Malformed):
         return AddedPorts()
 

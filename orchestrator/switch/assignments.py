@@ -7,6 +7,8 @@ from typing import Final
 
 import msgspec
 
+from model.formats import upgrades
+from model.formats.canonical_json import Malformed
 from runtime.process import durable_files
 
 MAX_REMEMBERED: Final = 2048
@@ -33,8 +35,8 @@ def file_of(added_ports: Path) -> Path:
 def load(added_ports: Path) -> Assignments:
     """Return the record. It holds only preferences, so without a usable file the switch chooses again."""
     try:
-        return msgspec.json.decode(file_of(added_ports).read_bytes(), type=Assignments)
-    except (OSError, msgspec.DecodeError, UnicodeDecodeError):
+        return upgrades.load(Assignments, file_of(added_ports).read_bytes())
+    except (OSError, Malformed):
         return Assignments()
 
 

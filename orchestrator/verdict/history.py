@@ -6,15 +6,17 @@ import contextlib
 import tempfile
 from collections.abc import Callable, Iterator
 from pathlib import Path
-from typing import IO, Final
+from typing import IO, Final, get_args
 
 import msgspec
 
 from model.errors import Exit, Failure
+from model.formats import upgrades
 
 from .records import HistoryRecord
 
 READ_BYTES: Final = 1 << 20
+_RECORDS: Final[tuple[type[HistoryRecord], ...]] = get_args(HistoryRecord)
 _DECODER: Final[msgspec.json.Decoder[HistoryRecord]] = msgspec.json.Decoder(HistoryRecord)
 
 
@@ -62,9 +64,10 @@ class HistoryFile:
 
 
 def read_history(path: Path) -> Iterator[HistoryRecord]:
-    """Yield the records of a finished history. Raises OSError, or msgspec.DecodeError for any other file."""
+    """Yield the records of a finished history. Raises OSError, or Malformed for any other file."""
     with path.open("rb") as file:
-        yield from map(_DECODER.decode, file)
+        for line in file:
+            yield upgrades.load_tagged(_RECORDS, line)
 
 
 def _create(path: Path | None) -> IO[bytes]:

@@ -10,7 +10,7 @@ from pathlib import Path
 from typing import Final
 
 from model.errors import Exit, Failure
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
 from model.links.table import LinkTable
 from model.values import replace
 
@@ -36,7 +36,7 @@ class LinkStore:
         if self.file is None:
             return self._table
         try:
-            return canonical_json.load(LinkTable, self.file.read_bytes())
+            return upgrades.load(LinkTable, self.file.read_bytes())
         except FileNotFoundError:
             return LinkTable()
         except (OSError, canonical_json.Malformed) as error:

@@ -11,7 +11,6 @@ import struct
 from pathlib import Path
 from typing import Final
 
-OTHER_VERSION: Final = "another version of hvcluster wrote it"
 _MAGIC: Final = b"SQLite format 3\0"
 _HEADER: Final = struct.Struct(">16sH10xI28xI36x")  # magic, page size, pages, user_version
 _INDEX: Final = struct.Struct("=12x?3xI12x8s8x")  # initialized, frames in the log, salt; stored twice
@@ -21,20 +20,28 @@ _LOG_VERSION: Final = 3_007_000
 _FRAME_HEADER_BYTES: Final = 24
 
 
-def find_damage(path: Path, version: int) -> str | None:
+def stored_version(path: Path) -> int:
+    """Return `PRAGMA user_version` as the file's header has it, or 0 if it has none. Raises OSError.
+
+    A later value may still be in the write-ahead log.
+    """
+    header, _ = _head(path, _HEADER.size)
+    if len(header) < _HEADER.size or not header.startswith(_MAGIC):
+        return 0
+    return int(_HEADER.unpack(header)[-1])
+
+
+def find_damage(path: Path) -> str | None:
     """Return what is wrong with the database at `path`, or None if SQLite may open it. No file is modified.
 
-    `version` is the expected `PRAGMA user_version`. A stored version of 0 is accepted,
-    because the real value may still be in the write-ahead log. Raises OSError if a file cannot be read.
+    Raises OSError if a file cannot be read.
     """
     header, size = _head(path, _HEADER.size)
     if not size:
         return "the file is empty" if path.exists() else "the file is missing"
     if len(header) < _HEADER.size or not header.startswith(_MAGIC):
         return "the file is not a database"
-    _, page_bytes, pages, found = _HEADER.unpack(header)
-    if found not in (0, version):
-        return f"{OTHER_VERSION} (format {found}; this version reads format {version})"
+    _, page_bytes, pages, _ = _HEADER.unpack(header)
     log = path.with_name(f"{path.name}-wal")
     log_header, log_size = _head(log, _LOG_HEADER.size)
     page_bytes = 65_536 if page_bytes <= 1 else page_bytes

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition, initiator_name
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
 from model.values import Value, replace
 from runtime.process import durable_files
 
@@ -79,7 +79,7 @@ class Authority:
     def roster(self) -> Roster | None:
         """Return the roster, or None if no credentials have been issued."""
         try:
-            return canonical_json.load(Roster, (self._own / "roster.json").read_bytes())
+            return upgrades.load(Roster, (self._own / "roster.json").read_bytes())
         except FileNotFoundError:
             return None
         except canonical_json.Malformed:

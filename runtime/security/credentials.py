@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Any, Final
 
 from model.cluster.addresses import is_loopback
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
 from model.values import Value
 from runtime.process import termination
 
@@ -162,7 +162,7 @@ class Credentials:
         if stamps == self._stamps:
             return
         try:
-            identity = canonical_json.load(Identity, (self.folder / IDENTITY_FILE).read_bytes())
+            identity = upgrades.load(Identity, (self.folder / IDENTITY_FILE).read_bytes())
             holder = identity.holder.name
             tls = load_tls(self.folder, CERTIFICATE_FILE, holder, identity.checked) if identity.secure else None
         except OSError as error:

@@ -23,7 +23,7 @@ from pathlib import Path
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
-from model.formats import canonical_json
+from model.formats import canonical_json, upgrades
 from runtime.process import durable_files, sqlite_files
 from runtime.process.lun_file import LOCK_FILE, LunFile, segments
 from san.core.interface import ArrayImage, LunImage
@@ -117,7 +117,8 @@ class Media:
     def _open_database(self) -> sqlite3.Connection:
         path = self._directory / _DATABASE
         is_new = not any(self._directory.glob("lun-*")) and not (path.exists() and path.stat().st_size)
-        if not is_new and (damage := sqlite_files.find_damage(path, FORMAT)) is not None:
+        _require_format(path, sqlite_files.stored_version(path))
+        if not is_new and (damage := sqlite_files.find_damage(path)) is not None:
             raise _corrupt(path, damage)
         database = None
         try:
@@ -134,9 +135,7 @@ class Media:
                     "(lun INTEGER PRIMARY KEY, image BLOB NOT NULL, checksum INTEGER NOT NULL)"
                 )
                 database.execute(f"PRAGMA user_version={FORMAT}")
-            elif version != FORMAT:
-                problem = f"written by another version of the array (format {version}, expected {FORMAT})"
-                raise MediaError(path, problem, "Start the version that wrote it, or give the array a new directory.")
+            _require_format(path, version)
         except sqlite3.Error as error:
             if database is not None:
                 database.close()
@@ -167,7 +166,7 @@ class Media:
             if not isinstance(data, bytes) or zlib.crc32(data) != checksum:
                 raise _corrupt(path, f"the state of LUN {lun} does not match its checksum")
             try:
-                image = canonical_json.load(LunImage, data)
+                image = upgrades.load(LunImage, data)
             except canonical_json.Malformed as error:
                 raise _corrupt(path, f"the state of LUN {lun} cannot be read: {error}") from None
             if image.lun != lun:
@@ -354,6 +353,12 @@ def _has_data(path: Path) -> bool:
         except OSError as error:
             return error.errno != errno.ENXIO
     return True
+
+
+def _require_format(path: Path, version: int) -> None:
+    if version not in (0, FORMAT):
+        problem = f"another version of hvcluster wrote it (format {version}, expected {FORMAT})"
+        raise MediaError(path, problem, "Start the version that wrote it, or give the array a new directory.")
 
 
 def _corrupt(path: Path, problem: str) -> MediaError:

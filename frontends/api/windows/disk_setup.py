@@ -6,6 +6,7 @@ from typing import Final
 
 import msgspec
 
+from model.formats import upgrades
 from model.lab.windows import Windows, setting
 from model.values import Value, replace
 
@@ -37,7 +38,7 @@ def setup_of(view: WindowsView, lun: int) -> DiskSetup:
     """Return what scripts have made of a LUN, or else what the lab file says."""
     stored = view.changes.get(_KIND, {}).get(str(lun))
     if stored is not None:
-        return msgspec.convert(stored, DiskSetup)
+        return upgrades.load(DiskSetup, msgspec.json.encode(stored))
     return DiskSetup().formatted() if lun in setting(view.declared, "formatted_luns") else DiskSetup()
 
 

@@ -9,6 +9,7 @@ from pathlib import Path
 
 import click
 
+from frontends.cli.grammar import with_present_options
 from frontends.cli.terminal.options import TIME, trust_option
 from model.cluster.vocabulary import NodeStatus
 from model.errors import Exit, Failure
@@ -45,7 +46,6 @@ def definition(
     trust: bool,
 ) -> None:
     """Write a lab's cluster definition to OUTPUT, and each service's configuration to processes/ next to it."""
-    from orchestrator.driver import stored
     from orchestrator.launch.compose_file import FORMAT_PART
 
     from .project_start import ComposeFile, create_project, resume_project
@@ -53,13 +53,11 @@ def definition(
     if output.resolve() == lab.resolve():
         raise Failure(Exit.USAGE, f"{output} is the lab file and would be overwritten", "choose another file name")
     if parts is not None and FORMAT_PART not in parts.split(","):
-        remedy = f"run `{regenerate}` in the compose file's folder"
+        remedy = f"run `{with_present_options(regenerate, 'new compose')}` in the compose file's folder"
         raise Failure(Exit.REFUSED, "another version of hvcluster wrote the compose file", remedy)
     file = ComposeFile(lab, parts, ports, regenerate, trust, trusted_lab, swarm)
-    project = os.environ.get("HVC_PROJECT")
     if output.exists():
-        stored.claim_volume(output, project or "PROJECT")
-        record = resume_project(file, output, root)
+        record = resume_project(file, output, root, os.environ.get("HVC_PROJECT") or "PROJECT")
     else:
         record = create_project(file, output, root)
     cluster = record.cluster

@@ -20,6 +20,7 @@ from frontends.cli.terminal.new_file import write_new
 from frontends.cli.terminal.options import LabSelector, progress
 from model.changes.version import LabVersion
 from model.errors import Exit, Failure
+from model.formats.version import OTHER_VERSION
 from model.lab.lab import Lab
 from model.values import replace
 from orchestrator.driver import applied as records
@@ -127,8 +128,13 @@ async def _compare(lab: Lab, lab_file: Path, project: str) -> tuple[Compose | No
     edited = EditedLab.compare(applied, version, initial, adapt=container_mounts.as_in_containers)
     if not all(member.state is ProcessState.RUNNING for member in await driver.members()):
         return None, applied, edited
-    async with Observer(driver) as observer:
-        replies = (await observer.poll()).replies
+    try:
+        async with Observer(driver) as observer:
+            replies = (await observer.poll()).replies
+    except Failure as error:
+        if error.code != OTHER_VERSION:
+            raise
+        return None, applied, edited  # Compose replaces those containers
     return driver if replies else None, applied, edited
 
 

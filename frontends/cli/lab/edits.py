@@ -15,7 +15,6 @@ from frontends.cli.terminal.options import timeout_or_default
 from model.errors import Exit, Failure
 from model.formats.counts import count
 from orchestrator import safe_output
-from orchestrator.driver import stored
 from orchestrator.driver.state import LabDir, ProcessRole, ProcessState
 
 if TYPE_CHECKING:
@@ -188,11 +187,10 @@ class LocalEditor:
     def _compare(self) -> tuple[AppliedLab, EditedLab]:
         from model.changes.keys import HOSTS
         from orchestrator.driver import applied as records
+        from orchestrator.launch import launcher
 
-        stored.check_format(self._directory)
-        applied = records.load(self._directory.path)
-        initial = stored.definitions(self._directory, applied.version.lab)[HOSTS]
-        return applied, records.EditedLab.compare(applied, self._version, initial)
+        applied, initial = launcher.applied_lab(self._directory, self._version)
+        return applied, records.EditedLab.compare(applied, self._version, initial[HOSTS])
 
     async def preview(self) -> None:
         """Do the work of --dry-run. Raises Failure if the edit cannot be applied."""

@@ -2,6 +2,7 @@
 
 `definition` has no network, and all other services wait for it. So it never fails because of an edit: it leaves the
 services as they were, and `ready` reports the reason. `ready` then applies an edit that `definition` has accepted.
+Only in an upgrade, `definition` fails itself, and leaves the volumes as the earlier version wrote them.
 """
 
 from __future__ import annotations
@@ -18,6 +19,8 @@ import click
 from model.changes.keys import HOSTS
 from model.changes.version import LabVersion
 from model.errors import Exit, Failure
+from model.formats import upgrades
+from model.formats.version import FORMAT
 from model.lab.lab import Lab
 from model.values import Value, replace
 from orchestrator.driver import applied as records
@@ -32,6 +35,7 @@ from orchestrator.launch import (
     container_mounts,
     container_ports,
     launcher,
+    unrecorded,
 )
 from orchestrator.trust import require
 from orchestrator.waiting import reporting
@@ -107,7 +111,7 @@ def _prepare_services(lab: Lab, record: ProjectRecord, root: Path | None) -> Non
 def create_project(file: ComposeFile, definition: Path, root: Path | None) -> ProjectRecord:
     """Write all that a new project needs. `root` is the folder for the credentials. Raises Failure."""
     lab = file.read(was_secure=_was_secure(root))
-    stored.claim_volume(definition, lab.name.lower())
+    stored.save_project_format(definition)
     record = project_record.record_of(with_image_disks(lab))
     if file.ports is not None:
         record = replace(record, ports=container_ports.of_switches(lab, file.listed_ports(), None))
@@ -122,27 +126,35 @@ def create_project(file: ComposeFile, definition: Path, root: Path | None) -> Pr
     return record
 
 
-def resume_project(file: ComposeFile, definition: Path, root: Path | None) -> ProjectRecord:
+def resume_project(file: ComposeFile, definition: Path, root: Path | None, project: str) -> ProjectRecord:
     """Configure the services of a project with data for its lab file, if that can be applied. Raises Failure."""
     folder = definition.parent
-    earlier = project_record.load(folder)
+    found_format = stored.check_project_format(definition, project)
+    earlier = project_record.load(folder, stored.project_remedy(project))
     with contextlib.ExitStack() as stack:
         try:
             stack.enter_context(one_at_a_time(folder))
         except Failure:  # `docker compose start` during an `up`
             return earlier
-        applied = records.load(folder)
+        is_unrecorded = unrecorded.is_unrecorded(folder, found_format)
+        applied = None if is_unrecorded else records.load(folder, stored.project_remedy(project))
         try:
             lab = file.read(was_secure=_was_secure(root))
             version = LabVersion.of(lab, file.lab_file.name)
+            if applied is None:
+                sizes = unrecorded.lun_sizes(folder / project_record.FILE, "lun_sizes")
+                applied = unrecorded.record_of(version, earlier.definitions, sizes)
             edited = EditedLab.compare(applied, version, earlier.cluster, container_mounts.relocate)
         except Failure as error:
+            if found_format != FORMAT:  # the services cannot start with the configuration of another version
+                raise
             click.echo(f"The services keep their configuration, because {error}", err=True)
             _save_checked(definition, CheckedFile(None, error.status, error.text, error.remedy))
             return earlier
         applied = applied.with_processes_for(edited.version.lab, earlier.definitions[HOSTS])
         ports = container_ports.of_switches(edited.version.lab, file.listed_ports(), earlier.ports)
         records.save(folder, applied)
+        stored.save_project_format(definition)
         record = container_configs.save_edited(applied, earlier, ports, definition)
         _prepare_services(applied.process_lab, record, root)
         _save_checked(definition, CheckedFile(edited.version))
@@ -176,7 +188,7 @@ async def finish_start(definition: Path, request: EditRequest, timeout_s: float 
 
     driver: Driver = InContainer(definition)
     with reporting(print_progress), one_at_a_time(definition.parent):
-        checked = records.decode(CheckedFile, definition.with_name(CHECKED_FILE).read_bytes())
+        checked = upgrades.load(CheckedFile, definition.with_name(CHECKED_FILE).read_bytes())
         if checked.version is None:
             raise Failure(Exit(checked.status), checked.text, checked.remedy)
         applied = records.load(definition.parent)

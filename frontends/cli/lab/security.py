@@ -59,7 +59,7 @@ def renew(selector: LabSelector) -> None:
     from orchestrator.operate import access
 
     if not selector.compose and not os.environ.get("HVC_INSIDE"):  # repair the files that a driver would need
-        stored.check_format(selector.directory())
+        stored.require_own_processes(selector.directory())
         access.apply(selector.directory().authority.root, access.AccessChange.RENEW_DUE)
     operate(selector, access.renew)
 

@@ -28,6 +28,7 @@ from frontends.cli.terminal.options import (
 from model.cluster.vocabulary import NodeState, NodeStatus
 from model.errors import Exit, Failure
 from model.formats.counts import count
+from model.formats.version import OTHER_VERSION
 from model.lab.lab import Lab
 from orchestrator.driver import stored
 from orchestrator.driver.state import LabDir, Unreadable, marked
@@ -157,6 +158,8 @@ def _up_locally(
     from orchestrator.launch.launcher import StartOptions, is_running, secured
 
     directory = LabDir(home / lab.name)
+    if not flags.fresh:
+        stored.check_format(directory)  # before a file of a newer version is taken for a damaged one
     last = stored.last_options(directory)
     lab = secured(lab, requested="--secure" in last if flags.secure is None else flags.secure)
     allow_faults = "--no-chaos" not in last if flags.chaos is None else flags.chaos
@@ -510,6 +513,8 @@ def down(purge: bool, turn_off: bool, selector: LabSelector) -> None:
     if not purge and not directory.is_started and not marked(directory.path):
         remedy = "remove its data with `hvc down --purge`, or start it with `hvc up`"
         raise Failure(Exit.NOT_FOUND, f"lab {directory.name!r} is not running", remedy)
+    if not (purge or turn_off):
+        _require_guests_reachable(directory)
     if purge:
         stopped = asyncio.run(launcher.down(directory, purge, print_progress))
     else:
@@ -520,6 +525,17 @@ def down(purge: bool, turn_off: bool, selector: LabSelector) -> None:
         stored.check_format(directory)
     except Unreadable as error:
         click.echo(f"This version cannot start it again: {error}", err=True)
+
+
+def _require_guests_reachable(directory: LabDir) -> None:
+    """Raise Failure (REFUSED) if another version runs a lab with real VMs, whose guests this one cannot shut down."""
+    try:
+        stored.require_own_processes(directory)
+    except Failure:
+        if directory.accelerator.exists() and marked(directory.path):
+            text = f"another version of hvcluster runs lab {directory.name!r}, so this one cannot shut down its guests"
+            remedy = f"use that version's `hvc down`; or cut their power: `hvc down --turn-off --lab {directory.name}`"
+            raise Failure(Exit.REFUSED, text, remedy, code=OTHER_VERSION) from None
 
 
 def _require_intended(directory: LabDir) -> None:

@@ -1,7 +1,7 @@
 """Commands of the replicated cluster database, applied by `database.Database`.
 
 Most commands carry the value that their proposer observed (`seen`), so a duplicate or stale command has no effect.
-Class and field names are part of the stored format.
+Class and field names are stored, and old logs are replayed, so a command whose meaning changes gets a new name.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ from typing import TypeAlias, get_args
 from model.cluster.core_groups import CoreGroups
 from model.cluster.definition import NodeDefinition, Role, WitnessResource
 from model.cluster.policy import AffinityRule, GroupSet, Policy
+from model.cluster.properties import PropertyName
 from model.cluster.resources import ResourceDefinition
 from model.cluster.settings import ClusterSettings, GroupSettings
 from model.cluster.vocabulary import (
@@ -372,7 +373,7 @@ class AddMember(Tagged):
 class SetProperty(Tagged):
     """Set one of the cluster properties listed in `properties.CHANGEABLE`."""
 
-    name: str
+    name: PropertyName
     value: int
 
 

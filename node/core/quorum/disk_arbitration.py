@@ -15,6 +15,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, Instant, LunId, PathName, ReservationKey
+from model.formats.canonical_json import Malformed
 from model.history.facts import FactKind
 from model.storage.scsi import Capacity, Read, ReadCapacity, Status, Write
 from model.values import Value
@@ -190,7 +191,10 @@ def write(paths: Paths, lun: LunId, lba: int, data: bytes) -> Steps[Status]:
 
 
 def read(paths: Paths, lun: LunId) -> Steps[Content | None]:
-    """Read the whole witness. Return None if the LUN is unreadable, or is neither a valid witness nor blank."""
+    """Read the whole witness.
+
+    Return None if the LUN is unreadable, is neither a valid witness nor blank, or is from a newer version.
+    """
     answers = yield from send_on_any_path(paths, lun, ReadCapacity(), Read(0, 1))
     capacity, block = answers[0].payload, answers[1].payload
     if not isinstance(capacity, Capacity) or not isinstance(block, bytes):
@@ -205,10 +209,13 @@ def read(paths: Paths, lun: LunId) -> Steps[Content | None]:
     if header.log_start > header.end:
         return None
     data = yield from _read_blocks(paths, lun, header.start, header.log_start)
-    snapshot = decode_snapshot(header, data) if data is not None else None
-    if snapshot is None:
+    try:
+        snapshot = decode_snapshot(header, data) if data is not None else None
+        if snapshot is None:
+            return None
+        return (yield from _read_log(paths, lun, header, snapshot))
+    except Malformed:
         return None
-    return (yield from _read_log(paths, lun, header, snapshot))
 
 
 def _read_blocks(paths: Paths, lun: LunId, start: int, end: int) -> Steps[bytes | None]:

@@ -14,10 +14,13 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import ClassVar
 
+from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import FencingToken, Instant, LunId, PathName, ReservationKey
+from model.formats.canonical_json import Malformed
 from model.history.facts import FactKind
 from model.storage.scsi import Status
 from model.values import replace
+from node.core.database import upgrade
 from node.core.database.context import NodeContext
 from node.core.fencing.reservation import give_up
 from node.core.interface.procedure import Paths, Procedures, Steps
@@ -48,7 +51,7 @@ class DiskWitness(Witness):
         context: NodeContext,
         *,
         lun: LunId,
-        initial_challenge_us: int,
+        initial: ClusterDefinition,
         state: RaftState,
         replication: Replication,
         election: Election,
@@ -66,7 +69,8 @@ class DiskWitness(Witness):
         )
         self._lun = lun
         self._paths = paths
-        self._initial_challenge_us = initial_challenge_us  # applies while the header states none
+        self._initial = initial
+        self._initial_challenge_us = initial.timing().challenge  # applies while the header states none
         self._behind_since: Instant | None = None
         self._key: ReservationKey | None = None
         self._registered: tuple[PathName, ...] = ()
@@ -132,12 +136,22 @@ class DiskWitness(Witness):
         if result is not ArbitrationResult.YES:
             return result, NEVER, None
         checked_at = self._out.now
-        content = yield from read(self._paths, self._lun)
+        content = yield from self._read()
         if content is None:
             return ArbitrationResult.UNREADABLE, checked_at, None
         if (content.header.challenge_us or self._initial_challenge_us) == self._stated_us:
             return ArbitrationResult.YES, checked_at, content
         return (yield from self._state_challenge(key, content))
+
+    def _read(self) -> Steps[Content | None]:
+        """Return the witness's contents in the present format, or None if they cannot be read."""
+        content = yield from read(self._paths, self._lun)
+        if content is None or content.snapshot is None:
+            return content
+        try:
+            return replace(content, snapshot=upgrade.snapshot(content.snapshot, self._initial))
+        except Malformed:
+            return None
 
     def _state_challenge(
         self, key: ReservationKey, content: Content

@@ -11,7 +11,8 @@ import zlib
 from functools import lru_cache
 
 from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, WITNESS_MAGIC, NodeId
-from model.formats.canonical_json import Malformed, dump, load, load_tagged
+from model.formats import upgrades
+from model.formats.canonical_json import dump
 from model.values import Value, replace
 from node.core.interface.commands import COMMANDS, Command
 from node.core.interface.messages import Entry
@@ -20,6 +21,7 @@ from node.core.interface.saved_state import RaftSnapshot
 MAGIC = WITNESS_MAGIC
 RECORD_MAGIC = 0x4856_5245
 _HEADER = struct.Struct(">8sQQIIQQIQ")  # the magic, and then the fields of `Header`
+_HEADER_WITHOUT_CHALLENGE = struct.Struct(">8sQQIIQQI")  # before format 13
 _RECORD = struct.Struct(">IQQQII")  # magic, epoch, index, term, payload bytes, payload checksum
 MAX_RECORD_BYTES = 1 << 20
 IMAGE_BITS = 16
@@ -55,14 +57,14 @@ class Header(Value):
     @staticmethod
     def decode(block: bytes) -> Header | None:
         """Parse a header block. Return None if it is invalid."""
-        body = block[: _HEADER.size]
-        if len(block) != BLOCK_BYTES or struct.unpack_from(">I", block, _HEADER.size)[0] != zlib.crc32(body):
+        if len(block) != BLOCK_BYTES or not block.startswith(MAGIC):
             return None
-        magic, *rest = _HEADER.unpack(body)
-        if magic != MAGIC:
-            return None
-        epoch, term, vote, area, size, blocks, crc, challenge_us = rest
-        return Header(epoch, term, NodeId(vote), area, size, blocks, crc, challenge_us)
+        for layout in (_HEADER, _HEADER_WITHOUT_CHALLENGE):
+            body = block[: layout.size]
+            if struct.unpack_from(">I", block, layout.size)[0] == zlib.crc32(body):
+                _, *fields = layout.unpack(body)
+                return Header(*fields)
+        return None
 
     @property
     def start(self) -> int:
@@ -101,7 +103,7 @@ def _payload(command: Command) -> bytes:
 
 @lru_cache(maxsize=CACHE_SIZE)
 def _command(payload: bytes) -> Command:
-    return load_tagged(COMMANDS, payload)
+    return upgrades.load_tagged(COMMANDS, payload)
 
 
 def encode_record(epoch: int, entry: Entry) -> bytes:
@@ -135,18 +137,18 @@ def new_image(old: Header, term: int, snapshot: RaftSnapshot, entries: tuple[Ent
 
 
 def decode_snapshot(header: Header, data: bytes) -> RaftSnapshot | None:
-    """Parse the snapshot in an area. Return None if it does not match the header's checksum or is malformed."""
+    """Parse the snapshot in an area. Return None if it does not match the header's checksum. Raises Malformed."""
     body = data[: header.snapshot_bytes]
     if zlib.crc32(body) != header.snapshot_crc:
         return None
-    try:
-        return load(RaftSnapshot, body)
-    except Malformed:
-        return None
+    return upgrades.load(RaftSnapshot, body)
 
 
 def decode_record(header: Header, data: bytes, offset: int, index: int) -> tuple[Entry, int] | None:
-    """Parse the record for log `index` at byte `offset`. Return the entry and its size in bytes, or None."""
+    """Parse the record for log `index` at byte `offset`. Return the entry and its size in bytes, or None.
+
+    Raises Malformed for an intact record that this version cannot read. The log does not end there.
+    """
     if len(data) < offset + _RECORD.size + 4:
         return None
     head = data[offset : offset + _RECORD.size]
@@ -159,11 +161,7 @@ def decode_record(header: Header, data: bytes, offset: int, index: int) -> tuple
     payload = data[start : start + size]
     if len(payload) < size or zlib.crc32(payload) != crc:
         return None
-    try:
-        command = _command(payload)
-    except Malformed:
-        return None
-    return Entry(index, term, command), blocks_of(_RECORD.size + 4 + size) * BLOCK_BYTES
+    return Entry(index, term, _command(payload)), blocks_of(_RECORD.size + 4 + size) * BLOCK_BYTES
 
 
 def record_bytes(data: bytes | memoryview, offset: int) -> int | None:

@@ -17,7 +17,8 @@ from functools import lru_cache
 from typing import TypeAlias
 
 from model.cluster.vocabulary import NO_NODE, Incarnation, Instant, NodeId
-from model.formats.canonical_json import Malformed, dump, load
+from model.formats import upgrades
+from model.formats.canonical_json import Malformed, dump
 from model.history.facts import FactKind
 from model.storage.witness_file import NO_FILE, ReadFile, ShareOutcome, ShareReply, WriteFile
 from model.values import Value, replace
@@ -50,7 +51,7 @@ class TagRecord(Value):
     tag_term: int
     tag_index: int
     challenge_us: int = 0
-    """How long a challenger must wait for the owner."""
+    """How long a challenger must wait for the owner. It is 0 in a file from before format 13."""
 
     @staticmethod
     def blank() -> TagRecord:
@@ -87,7 +88,7 @@ class TagRecord(Value):
 @lru_cache(maxsize=8)  # the owner rereads the file every few seconds, and it rarely changes
 def _decoded(data: bytes) -> TagRecord | None:
     try:
-        record = load(TagRecord, data)
+        record = upgrades.load(TagRecord, data)
     except Malformed:
         return None
     numbers = (record.owner.node, record.owner.incarnation, record.term, record.vote, *record.tag, record.challenge_us)
@@ -183,10 +184,11 @@ def hold(
             continue  # a conflict or a timeout: reread to find out who owns the file
         if challenged != NO_FILE:
             return ArbitrationResult.NO, found, checked_at  # the owner defended, or another challenger won
+        wait_us = record.challenge_us or delay_us
         if not recorded:
             recorded = True
             owner = out.name(record.owner.node)
-            reason = f"{owner} holds the witness and has {record.challenge_us // 1000} ms to defend it"
+            reason = f"{owner} holds the witness and has {wait_us // 1000} ms to defend it"
             out.fact(FactKind.WITNESS_CHALLENGED, reason, holder=record.owner.node)
         if record.challenger == FREE:
             reply = yield ShareCall(WriteFile(replace(record, challenger=me).encode(), found.version))
@@ -195,7 +197,7 @@ def hold(
             challenged = reply.version
         else:
             challenged = found.version  # join the existing challenge; the first node to finish waiting wins
-        yield Wait(record.challenge_us)
+        yield Wait(wait_us)
     return ArbitrationResult.NO_PATH, None, out.now
 
 

@@ -1,0 +1,15 @@
+"""Fixtures for the state that earlier builds have stored."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from .archives import FORMATS, Frozen
+
+
+@pytest.fixture(params=FORMATS, ids="format-{}".format)
+def frozen(request: pytest.FixtureRequest, tmp_path: Path) -> Frozen:
+    """A private copy of each archive."""
+    return Frozen.unpack(request.param, tmp_path)
