@@ -148,10 +148,8 @@ def problems(
     names = {rename.earlier: rename.present for rename in renamed}
     listed = {_WORD.sub(lambda word: names.get(word[0], word[0]), line) for line in listed}
     upgraded = {(step.record, step.field) for step in steps}
-    found = []
-    for line in sorted(listed - present):
-        if not line.endswith(f": {_REQUIRED}") and not _is_upgraded(line, listed, upgraded):
-            found.append(f"gone: {line}")
+    gone = [line for line in sorted(listed - present) if not line.endswith(f": {_REQUIRED}")]
+    found = [f"gone: {line}" for line in gone if not _is_upgraded(line, listed, upgraded)]
     classes = {_owner(line)[0] for line in listed}
     for line in sorted(present - listed):
         is_new_requirement = line.endswith(f": {_REQUIRED}") and _owner(line)[0] in classes

@@ -50,7 +50,7 @@ WEB_RECORDS = (b"before monday", b"before tuesday", b"before wednesday", b"after
 
 
 def test_archives_are_never_edited() -> None:
-    listed = dict(reversed(line.split()) for line in (FOLDER / "SHA256SUMS").read_text().splitlines())
+    listed = {name: digest for digest, name in map(str.split, (FOLDER / "SHA256SUMS").read_text().splitlines())}
     assert listed == {file.name: hashlib.sha256(file.read_bytes()).hexdigest() for file in FOLDER.glob("*.tar.xz")}
     assert FORMATS[0] == OLDEST_FORMAT
 
@@ -274,7 +274,8 @@ def test_compose_project_is_upgraded_or_left_untouched(frozen: Frozen) -> None:
 
 def test_remedy_for_an_old_compose_file_works_as_printed(tmp_path: Path) -> None:
     hvc = Hvc(Frozen.unpack(OLDEST_FORMAT, tmp_path).folder)
-    stored_command = "hvc new compose shop.toml -o compose.yaml --port-offset=0 --force"
+    earlier_option = "-o"
+    stored_command = f"hvc new compose shop.toml {earlier_option} compose.yaml --port-offset=0 --force"
     options = ("--parts", "format 2,node HV1,node HV2", "--regenerate", stored_command)
     refused = hvc("compose", "definition", "shop.toml", "project/cluster.json", *options)
     assert refused.returncode == Exit.REFUSED

@@ -209,10 +209,10 @@ def read(paths: Paths, lun: LunId) -> Steps[Content | None]:
     if header.log_start > header.end:
         return None
     data = yield from _read_blocks(paths, lun, header.start, header.log_start)
+    snapshot = decode_snapshot(header, data) if data is not None else None
+    if snapshot is None:
+        return None
     try:
-        snapshot = decode_snapshot(header, data) if data is not None else None
-        if snapshot is None:
-            return None
         return (yield from _read_log(paths, lun, header, snapshot))
     except Malformed:
         return None

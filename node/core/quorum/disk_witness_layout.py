@@ -12,7 +12,7 @@ from functools import lru_cache
 
 from model.cluster.vocabulary import BLOCK_BYTES, NO_NODE, WITNESS_MAGIC, NodeId
 from model.formats import upgrades
-from model.formats.canonical_json import dump
+from model.formats.canonical_json import Malformed, dump
 from model.values import Value, replace
 from node.core.interface.commands import COMMANDS, Command
 from node.core.interface.messages import Entry
@@ -137,11 +137,14 @@ def new_image(old: Header, term: int, snapshot: RaftSnapshot, entries: tuple[Ent
 
 
 def decode_snapshot(header: Header, data: bytes) -> RaftSnapshot | None:
-    """Parse the snapshot in an area. Return None if it does not match the header's checksum. Raises Malformed."""
+    """Parse the snapshot in an area. Return None if it does not match the header's checksum or is malformed."""
     body = data[: header.snapshot_bytes]
     if zlib.crc32(body) != header.snapshot_crc:
         return None
-    return upgrades.load(RaftSnapshot, body)
+    try:
+        return upgrades.load(RaftSnapshot, body)
+    except Malformed:
+        return None
 
 
 def decode_record(header: Header, data: bytes, offset: int, index: int) -> tuple[Entry, int] | None:

@@ -15,6 +15,7 @@ import pytest
 from model.cluster.definition import ClusterDefinition, NodeDefinition
 from model.cluster.vocabulary import NO_NODE, Incarnation, NodeId, StoreId
 from model.cluster.votes import Configuration, Voter
+from model.formats.version import FORMAT
 from node.core.interface.commands import NodeDown, Noop
 from node.core.interface.effects import Save
 from node.core.interface.messages import Entry
@@ -30,8 +31,11 @@ WIPED = SavedState(StoreId(7), Incarnation(0), 0, NO_NODE, None, ())
 SAVE_FOREVER = """
 import sys
 from pathlib import Path
+from model.formats.version import FORMAT
 from node.core.interface.commands import Noop
+from model.formats.version import FORMAT
 from node.core.interface.effects import Save
+from model.formats.version import FORMAT
 from node.core.interface.messages import Entry
 from node.state.store import Store
 store = Store.open(Path(sys.argv[1]), power_loss_safe=False)
@@ -160,11 +164,14 @@ def test_damaged_state_is_rejected_with_path_and_remedy(tmp_path: Path, statemen
     assert "--rejoin-empty" in str(caught.value)
 
 
-def test_state_of_another_version_is_refused_untouched_with_a_way_to_keep_the_disks(tmp_path: Path) -> None:
+@pytest.mark.parametrize(
+    ("version", "text"), [(1, "too old.*use that version"), (FORMAT + 1, "newer version.*upgrade")]
+)
+def test_state_of_an_unknown_format_is_refused_untouched(tmp_path: Path, version: int, text: str) -> None:
     Store.create(tmp_path, SavedState(StoreId(1), Incarnation(1), 2, NO_NODE, snapshot(4), ())).close()
-    damaged(tmp_path, "PRAGMA user_version = 1")
+    damaged(tmp_path, f"PRAGMA user_version = {version}")
     before = (tmp_path / FILE_NAME).read_bytes()
-    with pytest.raises(CorruptState, match=r"another version.*hvc vhd export"):
+    with pytest.raises(CorruptState, match=text):
         load_initial_state(tmp_path, tmp_path.parent / "marker", DEFINITION, NodeId(1))
     assert (tmp_path / FILE_NAME).read_bytes() == before
 

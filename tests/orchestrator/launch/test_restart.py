@@ -97,6 +97,6 @@ def test_compose_project_stays_secure_unless_overridden(tmp_path: Path, monkeypa
 def test_volumes_of_another_version_are_refused_untouched(tmp_path: Path, capsys: pytest.CaptureFixture[str]) -> None:
     (tmp_path / "cluster.json").write_text("{}")
     assert define(tmp_path) == Exit.REFUSED
-    assert "hvc vhd export" in capsys.readouterr().err
+    assert "`hvc lun import`" in capsys.readouterr().err
     assert sorted(path.name for path in tmp_path.iterdir()) == ["cluster.json", "lab.toml"]
     assert (tmp_path / "cluster.json").read_text() == "{}"
