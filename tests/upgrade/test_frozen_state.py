@@ -274,7 +274,7 @@ def test_compose_project_is_upgraded_or_left_untouched(frozen: Frozen) -> None:
 
 def test_remedy_for_an_old_compose_file_works_as_printed(tmp_path: Path) -> None:
     hvc = Hvc(Frozen.unpack(OLDEST_FORMAT, tmp_path).folder)
-    earlier_option = "-o"
+    earlier_option = "-o"  # apart from its command, because tests/repo/ refuses a command that no longer works
     stored_command = f"hvc new compose shop.toml {earlier_option} compose.yaml --port-offset=0 --force"
     options = ("--parts", "format 2,node HV1,node HV2", "--regenerate", stored_command)
     refused = hvc("compose", "definition", "shop.toml", "project/cluster.json", *options)
