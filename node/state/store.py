@@ -35,7 +35,7 @@ REMEDY: Final = (
 )
 
 _GUARANTEE_TABLE: Final = "CREATE TABLE guarantee (one INTEGER PRIMARY KEY CHECK (one = 1), duration, sum)"
-"""Missing before format 13."""
+_FIRST_FORMAT_WITH_GUARANTEE: Final = 13
 _SCHEMA: Final = (
     "CREATE TABLE identity (one INTEGER PRIMARY KEY CHECK (one = 1), store, incarnation, sum)",
     "CREATE TABLE vote (one INTEGER PRIMARY KEY CHECK (one = 1), term, voted_for, sum)",
@@ -213,7 +213,7 @@ class Store:
         store, incarnation = self._single("identity", (int, int))
         term, voted_for = self._single("vote", (int, int))
         guarantee_us = 0
-        if self._version == FORMAT or self._has_guarantee():
+        if self._version >= _FIRST_FORMAT_WITH_GUARANTEE or self._has_guarantee():
             (guarantee_us,) = self._single("guarantee", (int,))
         first, last = self._single("tail", (int, int))
         row = self._row("snapshot", (int, int, bytes, bytes))

@@ -82,6 +82,25 @@ def require_own_processes(directory: LabDir) -> None:
         raise Failure(Exit.REFUSED, text, remedy, code=OTHER_VERSION)
 
 
+def files_before_upgrade(directory: LabDir) -> dict[Path, bytes | None]:
+    """Return the files that an upgrade of a lab replaces, with None for a missing one. Raises Unreadable or OSError."""
+    if check_format(directory) == FORMAT:
+        return {}
+    files = []
+    for there in (directory, *directory.guests()):
+        files += [there.format, there.definition, there.path / PROBES_FILE, there.options, there.applied]
+    return {file: file.read_bytes() if file.exists() else None for file in files}
+
+
+def undo_upgrade(files: Mapping[Path, bytes | None]) -> None:
+    """Put back the `files_before_upgrade`, so that the earlier version opens the lab again. Raises OSError."""
+    for file, data in files.items():
+        if data is None:
+            file.unlink(missing_ok=True)
+        elif not file.exists() or file.read_bytes() != data:
+            durable_files.write(file, data)
+
+
 def check_project_format(definition: Path, project: str) -> int:
     """Return the format of the compose project that has the file `definition`. Raises as `check_format` does."""
     file = _project_format(definition)

@@ -17,7 +17,7 @@ from orchestrator import trust
 from orchestrator.trust import HostAccess, TrustRequest
 
 from . import container_image, container_ports
-from .compose_file import MAX_OFFSET, ComposeOptions, parts_of, render
+from .compose_file import FORMAT_PART, MAX_OFFSET, ComposeOptions, parts_of, render
 
 
 def override_of(file: Path) -> Path:
@@ -105,6 +105,12 @@ def _variable(file: Path, name: str) -> str:
 def has_parts(file: Path, lab: Lab, lab_file: Path) -> bool:
     """Return True if a compose file has exactly the services, fixed ports and mounts that the lab needs."""
     return _variable(file, "HVC_PARTS").split(",") == parts_of(lab, lab_file, swarm=False)
+
+
+def outdated_command(file: Path) -> str:
+    """Return the command that wrote a compose file which this version's services refuse, or "" for any other file."""
+    parts = _variable(file, "HVC_PARTS")
+    return _variable(file, "HVC_REGENERATE") if parts and FORMAT_PART not in parts.split(",") else ""
 
 
 def _is_generated(file: Path, lab: Lab, lab_file: Path) -> bool:

@@ -121,8 +121,11 @@ async def _up(
     """Start a lab. Return its driver, and the descriptor that must stay open while a tied lab runs (otherwise -1)."""
     lab = secured(lab)
     require_startable(lab)
-    with await directory.lock(create=True):
+    with await directory.lock(create=True), contextlib.ExitStack() as until_nodes_start:
         _require_stopped(directory, fresh=options.fresh, spared=preloader.pid)
+        # Only the nodes make an upgrade final. A lab that fails before they start stays as it was.
+        if not options.fresh and (earlier_files := stored.files_before_upgrade(directory)):
+            until_nodes_start.callback(stored.undo_upgrade, earlier_files)
         runtime = _prepare(lab, directory, options)
         if KnownLayout(directory.layout).apply_to(runtime.definition).real_vms:  # including those added later
             await real_vms.choose_accelerator(directory)
@@ -130,7 +133,8 @@ async def _up(
         try:
             forks = await preloader.server_for(directory)
             tie = Tie(own=True) if options.tied else NO_TIE
-            return Local(directory, await _start(runtime, directory, tie, forks, progress), forks), tie_fd
+            children = await _start(runtime, directory, tie, forks, progress, until_nodes_start.pop_all)
+            return Local(directory, children, forks), tie_fd
         except BaseException:
             preloader.close()
             await _stop(directory, silent)
@@ -160,10 +164,17 @@ def _require_supported(lab: Lab) -> None:
 
 
 async def _start(
-    runtime: Runtime, directory: LabDir, tie: Tie, forks: ForkServer | None, progress: Progress
+    runtime: Runtime,
+    directory: LabDir,
+    tie: Tie,
+    forks: ForkServer | None,
+    progress: Progress,
+    before_nodes: Callable[[], object],
 ) -> dict[str, Child]:
     children: dict[str, Child] = {}
     for wave in _WAVES:
+        if ProcessRole.NODE in wave:
+            before_nodes()
         specs = [p.spec for p in runtime.processes if p.spec.role in wave]
         progress(f"starting {', '.join(spec.name for spec in specs)}")
         children |= await processes.start(specs, directory, tie, server=forks, tolerated=_STORE_FAILURES)

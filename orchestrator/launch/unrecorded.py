@@ -12,17 +12,20 @@ from typing import Any, Final
 
 from model.changes.keys import HOSTS
 from model.changes.version import LabVersion
-from model.cluster.definition import ClusterDefinition, Role
+from model.cluster.definition import ClusterDefinition, Extent, Role
 from model.cluster.resources import IP_ADDRESS, ResourceDefinition
 from model.errors import Exit, Failure
-from model.formats.wording import listed
+from model.formats.canonical_json import dump
+from model.formats.wording import format_size
 from model.lab.lab import Lab
-from model.values import field_names, replace
+from model.values import field_names, is_record, replace
+from orchestrator.driver import project_record
 from orchestrator.driver.applied import EDIT_REFUSED, AppliedLab
 from orchestrator.driver.state import APPLIED, Unreadable
 from orchestrator.images.disk_sizes import with_image_disks
 
 FIRST_RECORDED_FORMAT: Final = 13
+MAX_DIFFERENCES: Final = 10
 
 
 def is_unrecorded(folder: Path, version: int) -> bool:
@@ -47,19 +50,27 @@ def record_of(version: LabVersion, initial: Mapping[str, ClusterDefinition], siz
     """
     lab = version.lab
     clusters = {HOSTS: with_image_disks(lab, initial[HOSTS])} | {guest.name: guest for guest in lab.guests}
-    edited = [f"guest cluster {name}" for name in sorted(clusters.keys() ^ initial.keys())]
+    edited = [f"guest cluster {name} was added or removed" for name in sorted(clusters.keys() ^ initial.keys())]
     for name in sorted(clusters.keys() & initial.keys()):
         stored = initial[name]
-        edited += _differences(_comparable(stored), _comparable(clusters[name].running_definition(stored.id)))
-        edited += [
-            f"LUN {lun.id}" for lun in clusters[name].luns if sizes.get(lun.id, lun.size_bytes) != lun.size_bytes
-        ]
+        edited += _differences(
+            stored.name, _comparable(stored), _comparable(clusters[name].running_definition(stored.id))
+        )
+        for lun in clusters[name].luns:
+            if sizes.get(lun.id, lun.size_bytes) != lun.size_bytes:
+                edited.append(f"the size of LUN {lun.id} was {format_size(sizes[lun.id])}")
     if edited:
-        text = f"lab {lab.name!r} is from an earlier version, and {version.file} was edited since; nothing was changed"
-        remedy = f"undo the edit of {listed(edited)}, start the lab once to upgrade it, and then edit the file again"
-        raise Failure(Exit.REFUSED, text, remedy, code=EDIT_REFUSED)
+        head = f"lab {lab.name!r} is from an earlier version, and its file has changed since; nothing was changed"
+        remedy = "undo the edit, start the lab once to upgrade it, and then edit the file again"
+        raise Failure(Exit.REFUSED, "\n".join([head, *edited[:MAX_DIFFERENCES]]), remedy, code=EDIT_REFUSED)
     guests = tuple(_as_stored(guest, initial[guest.name]) for guest in lab.guests)
     return AppliedLab.created(replace(version, lab=replace(_as_stored(lab, initial[HOSTS]), guests=guests)))
+
+
+def record_of_project(version: LabVersion, folder: Path) -> AppliedLab:
+    """Do what `record_of` does for a compose project. `folder` has the files of its volume `definition`."""
+    sizes = lun_sizes(folder / project_record.FILE, "lun_sizes")
+    return record_of(version, project_record.load(folder).definitions, sizes)
 
 
 def _as_stored(lab: Lab, stored: ClusterDefinition) -> Lab:
@@ -68,19 +79,29 @@ def _as_stored(lab: Lab, stored: ClusterDefinition) -> Lab:
     return replace(lab, roles=roles, cluster_networks=stored.cluster_networks)
 
 
-def _differences(stored: ClusterDefinition, wanted: ClusterDefinition) -> Iterator[str]:
-    """Yield the names of the hosts, groups and other objects that differ, or else those of the fields."""
-    for field in field_names(ClusterDefinition):
-        before, after = getattr(stored, field), getattr(wanted, field)
-        if before != after:
-            objects = _by_name(before).items() ^ _by_name(after).items()
-            yield from sorted({name for name, _ in objects}) or [f"the {field.replace('_', ' ')} of {stored.name}"]
+def _differences(where: str, before: Any, after: Any) -> Iterator[str]:
+    """Yield a line for each value that differs, with the one that is stored."""
+    if before == after:
+        return
+    earlier_parts, parts = _parts(before), _parts(after)
+    if earlier_parts is None or parts is None:
+        yield f"{where} was {dump(before).decode()}"
+    elif earlier_parts == parts:
+        yield f"{where} had the order {', '.join(earlier_parts)}"
+    else:
+        yield from (f"{where}: {name} was removed" for name in earlier_parts if name not in parts)
+        yield from (f"{where}: {name} was added" for name in parts if name not in earlier_parts)
+        for name in sorted(earlier_parts.keys() & parts.keys()):
+            yield from _differences(f"{where}.{name}", earlier_parts[name], parts[name])
 
 
-def _by_name(objects: Any) -> dict[str, object]:
-    if not isinstance(objects, tuple):
-        return {}
-    return {item.name: item for item in objects if hasattr(item, "name")}
+def _parts(value: Any) -> dict[str, Any] | None:
+    """Return the fields of a record or the named objects in a tuple, or None for any other value."""
+    if is_record(type(value)):
+        return {name: getattr(value, name) for name in field_names(type(value))}
+    if isinstance(value, tuple) and all(hasattr(item, "name") for item in value):
+        return {item.name: item for item in value}
+    return None
 
 
 def _comparable(cluster: ClusterDefinition) -> ClusterDefinition:
@@ -95,9 +116,11 @@ def _comparable(cluster: ClusterDefinition) -> ClusterDefinition:
 
 
 def _comparable_group(group: Role) -> Role:
+    # The place of a disk follows from those before it, so one edit would seem to change the other VMs too.
+    disks = (replace(disk, extent=disk.extent and Extent(0, disk.extent.blocks)) for disk in group.disks)
     classes = tuple(sorted(group.policy.anti_affinity_class_names)) if group.clustered else ()
     return replace(
-        group,
+        group.with_disks(disks),
         policy=replace(group.policy, anti_affinity_class_names=classes),
         resources=tuple(map(_without_network, group.resources)),
     )

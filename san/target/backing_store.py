@@ -362,6 +362,8 @@ def _require_format(path: Path, version: int) -> None:
 
 
 def _corrupt(path: Path, problem: str) -> MediaError:
-    return MediaError(
-        path, problem, "Restore the directory from a copy, or start over without its data (`hvc up --fresh`)."
+    remedy = (
+        "Restore the directory from a copy; or keep the data of its intact files lun-*.blocks with `hvc lun import` in "
+        "a lab with another name (docs/how-to/upgrade.md); or start over without its data (`hvc up --fresh`)."
     )
+    return MediaError(path, problem, remedy)

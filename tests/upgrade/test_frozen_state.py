@@ -37,6 +37,7 @@ from orchestrator.disks.saved_lun import open_lun
 from orchestrator.driver.applied import EditedLab
 from orchestrator.driver.known_layout import KnownLayout
 from orchestrator.launch import launcher
+from orchestrator.launch.compose_file import CHECKSUM, FORMAT_PART
 from orchestrator.observe import records
 from orchestrator.verdict.history import read_history
 from orchestrator.verdict.judge import judge
@@ -209,10 +210,10 @@ def test_unchanged_lab_file_has_no_edits(frozen: Frozen, lab: str) -> None:
 @pytest.mark.parametrize(
     ("before", "after", "named"),
     [
-        ("quarantine_threshold = 77", "quarantine_threshold = 5", "the properties of SHOP"),
-        ('"256 MiB"', '"512 MiB"', "LUN 2"),
-        ('name = "Mail"', 'name = "Post"', "Mail and Post"),
-        ("32768", "65536", "HV2"),
+        ("quarantine_threshold = 77", "quarantine_threshold = 5", "SHOP.properties.quarantine_threshold was 77"),
+        ('"256 MiB"', '"512 MiB"', "the size of LUN 2 was 256 MiB"),
+        ('name = "Mail"', 'name = "Post"', "SHOP.groups: Mail was removed"),
+        ("32768", "65536", "SHOP.nodes.HV2.memory_mb was 30720"),
     ],
 )
 def test_edit_during_an_upgrade_never_counts_as_applied(frozen: Frozen, before: str, after: str, named: str) -> None:
@@ -222,7 +223,7 @@ def test_edit_during_an_upgrade_never_counts_as_applied(frozen: Frozen, before: 
         return
     with pytest.raises(Failure) as refused:
         edits(frozen, "SHOP", text)
-    assert named in refused.value.remedy
+    assert named in refused.value.text.splitlines()
 
 
 def with_unknown_key(file: Path, place: bytes) -> None:
@@ -282,3 +283,30 @@ def test_remedy_for_an_old_compose_file_works_as_printed(tmp_path: Path) -> None
     program, *arguments = refused.stderr.split("`")[1].split()
     assert (program, hvc(*arguments).returncode) == ("hvc", Exit.OK)
     assert (tmp_path / "compose.yaml").is_file()
+
+
+def test_up_refuses_an_old_compose_file_before_it_asks_docker(tmp_path: Path) -> None:
+    hvc = Hvc(Frozen.unpack(OLDEST_FORMAT, tmp_path).folder)
+    assert hvc("new", "compose", "shop.toml").returncode == Exit.OK
+    file = tmp_path / "compose.yaml"
+    without_checksum, _, _ = file.read_text().rpartition(CHECKSUM)
+    file.write_text(without_checksum.replace(FORMAT_PART, "format 2"))
+    hvc.environment["PATH"] = ""
+    done = hvc("up", "--compose", "shop.toml")
+    assert (done.returncode, "`hvc new compose shop.toml" in done.stderr) == (Exit.REFUSED, True), done.stderr
+
+
+def test_dry_run_announces_the_upgrade_and_changes_nothing(frozen: Frozen) -> None:
+    before = checksums(frozen.lab("SHOP").path)
+    done = Hvc(frozen.folder)("up", "shop.toml", "--dry-run")
+    assert done.returncode == Exit.OK
+    assert (f"from format {frozen.format} to {FORMAT}" in done.stderr) == (frozen.format != FORMAT)
+    assert checksums(frozen.lab("SHOP").path) == before
+
+
+def test_refused_edit_of_an_example_names_a_file_that_the_user_can_edit(tmp_path: Path) -> None:
+    """An example may differ in the next version. Here, the lab was started with another file altogether."""
+    frozen = Frozen.unpack(OLDEST_FORMAT, tmp_path)
+    frozen.lab("NEST").path.rename(frozen.lab("HOSTS").path)
+    done = Hvc(tmp_path)("up", "guest-cluster")
+    assert (done.returncode, "`hvc new examples`" in done.stderr) == (Exit.REFUSED, True), done.stderr

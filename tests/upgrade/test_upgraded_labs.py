@@ -21,7 +21,7 @@ from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
 from tests.support.timing import TIMEOUT_S
 
-from .archives import Frozen
+from .archives import Frozen, checksums
 
 pytestmark = pytest.mark.system
 
@@ -148,6 +148,18 @@ def test_sigkill_during_the_first_start_loses_nothing(operator: Operator, moment
     asyncio.run(processes.sweep(shop))  # SIGKILL
     operator.run("up", "shop.toml")
     operator.check_shop()
+
+
+def test_lab_whose_array_cannot_start_stays_with_the_earlier_version(operator: Operator) -> None:
+    shop = operator.frozen.lab("SHOP")
+    (shop.data("array") / "array.sqlite").write_text("damaged")
+    before = checksums(shop.path)
+    done = operator.hvc("up", "shop.toml")
+    assert (done.returncode, "`hvc lun import`" in done.stderr) == (Exit.REFUSED, True)
+    after = checksums(shop.path)
+    changed = [file.name for file in before if after.get(file) != before[file]]
+    assert changed in ([], ["link-faults.json"])  # every start repairs the links
+    assert (shop.applied in after) == (shop.applied in before)
 
 
 def test_exports_are_imported_in_a_new_lab(operator: Operator) -> None:

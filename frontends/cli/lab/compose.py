@@ -9,14 +9,13 @@ from pathlib import Path
 
 import click
 
-from frontends.cli.grammar import with_present_options
 from frontends.cli.terminal.options import TIME, trust_option
 from model.cluster.vocabulary import NodeStatus
 from model.errors import Exit, Failure
 from model.formats.counts import count
 from runtime.process import container_health, loop
 
-from .edits import EditRequest
+from .edits import EditRequest, outdated_compose_file
 
 
 @click.group(hidden=True)
@@ -53,8 +52,7 @@ def definition(
     if output.resolve() == lab.resolve():
         raise Failure(Exit.USAGE, f"{output} is the lab file and would be overwritten", "choose another file name")
     if parts is not None and FORMAT_PART not in parts.split(","):
-        remedy = f"run `{with_present_options(regenerate, 'new compose')}` in the compose file's folder"
-        raise Failure(Exit.REFUSED, "another version of hvcluster wrote the compose file", remedy)
+        raise outdated_compose_file(regenerate)
     file = ComposeFile(lab, parts, ports, regenerate, trust, trusted_lab, swarm)
     if output.exists():
         record = resume_project(file, output, root, os.environ.get("HVC_PROJECT") or "PROJECT")

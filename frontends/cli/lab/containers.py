@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import os
 import shlex
 import shutil
@@ -24,14 +25,21 @@ from model.formats.version import OTHER_VERSION
 from model.lab.lab import Lab
 from model.values import replace
 from orchestrator.driver import applied as records
-from orchestrator.driver import compose, compose_projects, project_record
+from orchestrator.driver import compose, compose_projects, project_record, stored
 from orchestrator.driver.applied import AppliedLab, EditedLab
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.compose_projects import run_docker
 from orchestrator.driver.driver import Addresses
 from orchestrator.driver.engine import PROJECT, SERVICE
-from orchestrator.driver.state import APPLIED, ProcessState
-from orchestrator.launch import compose_file, compose_folder, container_image, container_mounts, container_ports
+from orchestrator.driver.state import ProcessState
+from orchestrator.launch import (
+    compose_file,
+    compose_folder,
+    container_image,
+    container_mounts,
+    container_ports,
+    unrecorded,
+)
 from orchestrator.launch.compose_file import ComposeOptions
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -39,7 +47,7 @@ from orchestrator.operate.guest_lab import guest_labs
 from orchestrator.operate.guest_power import power_cuts_at_stop, shut_down_guests
 from orchestrator.trust import remember, require
 
-from .edits import ERASE_VARIABLE, EditRequest
+from .edits import ERASE_VARIABLE, EditRequest, outdated_compose_file
 from .host_access import lab_request
 
 
@@ -111,21 +119,40 @@ def _options_to_write(lab: Lab, lab_file: Path, file: Path, project: str, *, fre
     return replace(options, ports=ports, trusted_lab=trusted_lab)
 
 
+def _record_of(lab: Lab, lab_file: Path, project: str) -> AppliedLab | None:
+    """Return a project's record, or None if it has no container or no data to read that from.
+
+    Raises Failure if `definition` would refuse the volumes. By then, Compose would have stopped the running lab.
+    """
+    with tempfile.TemporaryDirectory(prefix="hvc-record-") as temporary:
+        folder = Path(temporary, project_record.DEFINITION.parent.name)
+        with contextlib.suppress(Failure):
+            compose_projects.copy_out(project, project_record.DEFINITION.parent, Path(temporary))
+        definition = folder / project_record.DEFINITION.name
+        if not definition.exists():
+            return None
+        try:
+            is_unrecorded = unrecorded.is_unrecorded(folder, stored.check_project_format(definition, project))
+            if not is_unrecorded:
+                return records.load(folder, stored.project_remedy(project))
+            return unrecorded.record_of_project(
+                LabVersion.of(container_mounts.as_in_containers(lab), lab_file.name), folder
+            )
+        except Failure as error:
+            raise error.reworded(error.text.replace(str(folder), f"{project}_definition"), error.remedy) from None
+
+
 async def _compare(lab: Lab, lab_file: Path, project: str) -> tuple[Compose | None, AppliedLab, EditedLab] | None:
     """Compare a lab file with a project's record, or return None if it has no container to read that from.
 
     The driver is None unless the whole lab runs and replies to this machine. Raises Failure for a refused edit.
     """
     driver = Compose(project)
-    with tempfile.TemporaryDirectory(prefix="hvc-record-") as folder:
-        try:
-            compose_projects.copy_out(project, project_record.DEFINITION.with_name(APPLIED), Path(folder))
-            applied = records.load(Path(folder))
-            initial = driver.initial_definition
-        except Failure:
-            return None
+    applied = _record_of(lab, lab_file, project)
+    if applied is None:
+        return None
     version = LabVersion.of(replace(lab, secure=applied.version.lab.secure), lab_file.name)
-    edited = EditedLab.compare(applied, version, initial, adapt=container_mounts.as_in_containers)
+    edited = EditedLab.compare(applied, version, driver.initial_definition, adapt=container_mounts.as_in_containers)
     if not all(member.state is ProcessState.RUNNING for member in await driver.members()):
         return None, applied, edited
     try:
@@ -185,6 +212,8 @@ def start(
     """Start a lab with `docker compose up`, which waits for `ready`, and return its project. Raises Failure."""
     file, name = _find_file(lab, lab_file, project)
     options = _options_to_write(lab, lab_file, file, project, fresh=fresh)
+    if options is None and (written_by := compose_folder.outdated_command(file)):
+        raise outdated_compose_file(written_by)
     requests = compose_folder.trust_requests(file, lab, lab_file, is_replaced=options is not None)
     require(lab_request(lab_file, lab), *requests, consent=trust)
     run_docker("compose", "version", remedy="install Docker's Compose plugin")

@@ -11,10 +11,13 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
+from frontends.cli.grammar import with_present_options
 from frontends.cli.terminal.options import timeout_or_default
 from model.errors import Exit, Failure
 from model.formats.counts import count
+from model.formats.version import FORMAT
 from orchestrator import safe_output
+from orchestrator.driver import stored
 from orchestrator.driver.state import LabDir, ProcessRole, ProcessState
 
 if TYPE_CHECKING:
@@ -39,6 +42,12 @@ erase_option = click.option(
 
 def print_progress(text: str) -> None:
     safe_output.echo(safe_output.styled(f"  {text}", dim=True), err=True)
+
+
+def outdated_compose_file(command: str) -> Failure:
+    """Return the error for a compose file that another version has written with `command`."""
+    remedy = f"run `{with_present_options(command, 'new compose')}` in the compose file's folder"
+    return Failure(Exit.REFUSED, "another version of hvcluster wrote the compose file", remedy)
 
 
 @dataclass
@@ -206,7 +215,19 @@ class LocalEditor:
         if launcher.is_running(self._directory):
             launcher.require_ports(edited.version.lab, self._directory)
             driver = Local(self._directory)
+        self._note_upgrade()
+        if not self._directory.applied.exists() and not edited.edits:
+            click.echo(
+                "The cluster is as its file describes it. The lab has no record of its ports and LUNs to compare."
+            )
+            return
         await self._request.preview(driver, applied, edited, self._timeout_s)
+
+    def _note_upgrade(self) -> None:
+        if (found := stored.check_format(self._directory)) != FORMAT:
+            self.report.note(
+                f"`hvc up` upgrades the lab from format {found} to {FORMAT}, which earlier versions refuse"
+            )
 
     async def can_continue(self, stop_lab: Callable[[LabDir], Awaitable[object]]) -> bool:
         """Return True if the lab runs, and its processes can stay. Raises Failure if the edit cannot be applied.
@@ -221,6 +242,7 @@ class LocalEditor:
         if not launcher.is_running(directory):
             if directory.has_data:
                 self._compare()  # so that a refusal names the file as the user has written it
+                self._note_upgrade()
             return False
         with await directory.lock():  # another `hvc up` may be starting the lab
             applied, edited = self._compare()

@@ -142,8 +142,7 @@ def resume_project(file: ComposeFile, definition: Path, root: Path | None, proje
             lab = file.read(was_secure=_was_secure(root))
             version = LabVersion.of(lab, file.lab_file.name)
             if applied is None:
-                sizes = unrecorded.lun_sizes(folder / project_record.FILE, "lun_sizes")
-                applied = unrecorded.record_of(version, earlier.definitions, sizes)
+                applied = unrecorded.record_of_project(version, folder)
             edited = EditedLab.compare(applied, version, earlier.cluster, container_mounts.relocate)
         except Failure as error:
             if found_format != FORMAT:  # the services cannot start with the configuration of another version

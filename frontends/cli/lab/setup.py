@@ -7,13 +7,13 @@ import contextlib
 import dataclasses
 import json
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
 import click
 
-from frontends.cli.terminal.examples import FileOrExample
+from frontends.cli.terminal.examples import EXAMPLES, FileOrExample
 from frontends.cli.terminal.extras import require_extra
 from frontends.cli.terminal.options import (
     LabSelector,
@@ -134,10 +134,26 @@ def up(
             lab = read_trusted_lab(file, consent=trust)
             scheme = "https" if winrm_https else "http" if winrm else ""
             flags = _LocalFlags(secure, chaos, console, scheme, foreground, fresh)
-            status = _up_locally(lab, file, LabSelector(lab.name, state, False, "").home(), flags, timeout, request)
+            with _explaining_changed_example(file):
+                status = _up_locally(lab, file, LabSelector(lab.name, state, False, "").home(), flags, timeout, request)
     if as_json and status == Exit.OK:
         click.echo(json.dumps(dataclasses.asdict(request.report) | {"dry_run": dry_run}))
     return status
+
+
+@contextlib.contextmanager
+def _explaining_changed_example(file: Path) -> Iterator[None]:
+    """Give a refused edit of an example another remedy, because that file is not the user's."""
+    try:
+        yield
+    except Failure as error:
+        if error.code != "edit-refused" or not file.is_relative_to(EXAMPLES):
+            raise
+        remedy = (
+            "the example differs from the file that the lab was started with; to keep the lab, run `hvc new examples`, "
+            f"undo these edits in examples/labs/{file.name}, and start the lab with that file from now on"
+        )
+        raise error.reworded(error.text, remedy) from None
 
 
 @dataclasses.dataclass(frozen=True)
