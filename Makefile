@@ -15,6 +15,9 @@ IMAGE ?= hvcluster:dev
 TEST_JOBS ?= 3
 PYTEST_ARGS ?=
 ARGS ?=
+PYTEST := $(BIN)/python -m pytest -W error -W ignore::ResourceWarning
+# `make test` and `make check` divide these tests between them.
+EVERY_PUSH := (smoke or not (system or nightly))
 # Each part of the system tests has its own number of processes, unless the caller sets TEST_JOBS.
 SYSTEM_TESTS = $(BIN)/python -m tools.system_tests $(if $(filter-out file,$(origin TEST_JOBS)),--jobs $(TEST_JOBS))
 export PYTHON
@@ -54,9 +57,12 @@ windows-zip: setup-dev ## Build dist/hvcluster-*-windows-x64.zip, which needs no
 
 ##@ Test
 
-.PHONY: test
-test: setup-dev ## Lint, types, unit tests, the simulator and a smoke set with real parts (about five minutes)
-	$(BIN)/python -m pytest -n $(TEST_JOBS) -W error -W ignore::ResourceWarning -m "smoke or not (system or nightly)" $(PYTEST_ARGS)
+.PHONY: test check
+test: setup-dev ## Example tests, the regression scenarios and a smoke set with real parts (about four minutes)
+	$(PYTEST) -n $(TEST_JOBS) -m "$(EVERY_PUSH) and not (search or lint)" $(PYTEST_ARGS)
+
+check: setup-dev ## Lint, types, import contracts and the searches: Hypothesis, seeds, mutants and oracles
+	$(PYTEST) -n $(TEST_JOBS) -m "$(EVERY_PUSH) and (search or lint)" $(PYTEST_ARGS)
 
 PARTS := test-lab test-containers test-qemu test-powershell test-browser
 .PHONY: test-system $(PARTS)

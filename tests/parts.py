@@ -4,41 +4,36 @@ from __future__ import annotations
 
 from typing import Final
 
+import pytest
+
+from tests import programs
+
 LAB: Final = "lab"
-"""The part of every system test that PREFIXES does not name."""
-PREFIXES: Final = {
-    "containers": ("tests/docker/",),
-    "qemu": (
-        "tests/clients/test_real_vm.py",
-        "tests/node/guest/test_nbd.py",
-        "tests/orchestrator/disks/test_every_kind_of_vm.py",
-        "tests/orchestrator/disks/test_images.py",
-        "tests/orchestrator/images/",
-        "tests/orchestrator/switch/test_guest_network.py",
-        "tests/orchestrator/switch/test_hub.py",
-        "tests/orchestrator/clients/test_postgres.py",
-        "tests/orchestrator/disks/test_postgres_disks.py",
-        "tests/orchestrator/switch/test_published_ports.py",
-        "tests/orchestrator/changes/test_real_vm_",
-        "tests/orchestrator/launch/test_real_vm_",
-        "tests/orchestrator/observe/test_real_vm_",
-        "tests/orchestrator/operate/test_real_vm_",
-        "tests/orchestrator/switch/test_real_vm_",
-        "tests/san/test_iscsi_programs.py",
-    ),
-    "powershell": (
-        "tests/analysis/assess/test_cmdlets.py",
-        "tests/analysis/importer/",
-        "tests/clients/powershell/",
-        "tests/frontends/cli/test_documented_commands.py",
-        "tests/frontends/winrm/",
-        "tests/tools/test_windows_zip.py",
-    ),
-    "browser": ("tests/analysis/explain/test_html_report.py", "tests/frontends/console/"),
+NAMES: Final = (LAB, "containers", "qemu", "powershell", "browser")
+BY_FOLDER: Final = {
+    "tests/docker/": "containers",
+    "tests/clients/powershell/": "powershell",
+    "tests/frontends/winrm/": "powershell",
+    "tests/frontends/console/": "browser",
 }
-NAMES: Final = (LAB, *PREFIXES)
+BY_PROGRAM: Final = {
+    "docker": "containers",
+    "qemu-system-x86_64": "qemu",
+    "qemu-img": "qemu",
+    "qemu-io": "qemu",
+    "pwsh": "powershell",
+    "wine": "powershell",
+    "chromium": "browser",
+}
 
 
-def part_of(path: str) -> str:
-    """Return the part of the system tests in a file, given its path from the repository's root."""
-    return next((part for part, prefixes in PREFIXES.items() if path.startswith(prefixes)), LAB)
+def part_of(item: pytest.Item) -> str:
+    """Return the part of a test's folder, or else that of the first program that it needs, or else LAB."""
+    for folder, part in BY_FOLDER.items():
+        if item.nodeid.startswith(folder):
+            return part
+    needed = programs.needed_by(item)
+    for program, part in BY_PROGRAM.items():
+        if program in needed:
+            return part
+    return LAB

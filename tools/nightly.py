@@ -49,6 +49,7 @@ def commands(first: int, seeds: int) -> dict[str, list[str]]:
     explore = ["-m", "hvcluster", "sim", "explore", "--minutes=3", f"--first={first}", f"--findings={OUTPUT}"]
     pytest = ["-m", "pytest"]
     return {
+        # Those of `make test` and `make check`, with longer loops.
         "tests": [*pytest, "-m", "not system", "-n", "2", f"--junit-xml={OUTPUT / 'tests.xml'}"],
         **{part: _system_part(part) for part in system_tests.WORKERS},
         "pacemaker": [*pytest, "-x", "-s", _PACEMAKER, f"--junit-xml={OUTPUT / 'pacemaker.xml'}"],

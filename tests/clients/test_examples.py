@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import inspect
 import re
-import shutil
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -27,6 +26,8 @@ from tests.clients.docstring_examples import (
 from tests.clients.plugin_runs import run
 from tests.support.timing import patient
 from tools import client
+
+pytestmark = pytest.mark.independent
 
 ACTIVITIES = {
     f"{module.__name__}.{name}": getattr(module, name)
@@ -89,10 +90,14 @@ def lab(
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("name", [name for name in sessions() if name not in NEED_IMAGES])
+@pytest.mark.parametrize(
+    "name",
+    [
+        pytest.param("run_powershell", marks=pytest.mark.needs("pwsh")),
+        *(name for name in sessions() if name not in (*NEED_IMAGES, "run_powershell")),
+    ],
+)
 def test_example_of_the_client(lab: Lab, name: str) -> None:
-    if name == "run_powershell" and shutil.which("pwsh") is None:
-        pytest.skip("PowerShell is not installed")
     check_example(lab, name)
 
 

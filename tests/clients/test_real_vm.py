@@ -2,19 +2,17 @@
 
 from __future__ import annotations
 
-import shutil
 import socket
 from collections.abc import Iterator
 
 import pytest
 
 from hvcluster_client import Lab
-from runtime.process import qemu
 from tests.echo_guest import ECHO_IMAGE
 from tests.support.echo_lab import LAB, echo
 from tests.support.timing import REAL_VM_DETECTION_S, WAIT_S, patient
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("qemu-system-x86_64")]
 
 
 @pytest.fixture(scope="module")
@@ -37,7 +35,7 @@ def test_endpoint_reaches_the_guest_after_a_kill_and_a_reset(lab: Lab) -> None:
         assert echo(connection, b"hello") == b"hello"
 
 
-@pytest.mark.skipif(shutil.which("pwsh") is None, reason="PowerShell (pwsh) is not installed")
+@pytest.mark.needs("pwsh")
 def test_cmdlets_report_the_missing_agent_move_the_guest_and_take_a_checkpoint(lab: Lab) -> None:
     owner = lab.vm("Echo").owner
     script = """
@@ -54,7 +52,7 @@ def test_cmdlets_report_the_missing_agent_move_the_guest_and_take_a_checkpoint(l
     assert lab.vm("Echo").owner != owner
 
 
-@pytest.mark.skipif(shutil.which("pwsh") is None, reason="PowerShell (pwsh) is not installed")
+@pytest.mark.needs("pwsh")
 def test_cmdlet_warns_of_a_power_cut(lab: Lab) -> None:
     script = "(Stop-VM Echo -TurnOff -Force 3>&1).Message; Start-VM Echo"
     done = lab.run_powershell(script, node=lab.vm("Echo").owner, timeout=240)

@@ -14,7 +14,7 @@ import pytest
 
 from model.errors import Exit
 from tests.docker import engine
-from tests.docker.guest_programs import MISSING
+from tests.programs import IMAGE_BUILDER
 from tests.support.hvc import Hvc
 
 TIMEOUT_S = 3600
@@ -24,7 +24,7 @@ pytestmark = [
     pytest.mark.system,
     pytest.mark.nightly,
     pytest.mark.timeout(2 * TIMEOUT_S),
-    pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}"),
+    pytest.mark.needs("docker", *IMAGE_BUILDER),
 ]
 
 
@@ -81,13 +81,13 @@ def attack(hvc: Hvc, expected: Exit) -> dict[str, Any]:
 
 
 @pytest.mark.parametrize("name", PROGRAMS)
-def test_every_seed_finds_the_loss(docker_engine: None, tmp_path: Path, name: str) -> None:
+def test_every_seed_finds_the_loss(tmp_path: Path, name: str) -> None:
     hvc = prepare(name, tmp_path / name, cured=False)
     for _ in range(SEEDS):
         assert attack(hvc, Exit.FAILED)["lost"]
 
 
 @pytest.mark.parametrize("name", [name for name, program in PROGRAMS.items() if program.cure])
-def test_safe_setting_passes(docker_engine: None, tmp_path: Path, name: str) -> None:
+def test_safe_setting_passes(tmp_path: Path, name: str) -> None:
     hvc = prepare(name, tmp_path / name, cured=True)
     assert attack(hvc, Exit.OK)["acknowledged"] >= 500

@@ -16,7 +16,7 @@ PROJECT = f"{engine.PREFIX}-campaign"
 FILE = ("-f", "compose/campaign.yaml")
 SEEDS = 100
 
-pytestmark = [pytest.mark.nightly, pytest.mark.system]
+pytestmark = [pytest.mark.nightly, pytest.mark.system, pytest.mark.needs("docker")]
 
 
 @pytest.fixture

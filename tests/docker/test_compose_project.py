@@ -9,7 +9,6 @@ import asyncio
 import hashlib
 import json
 import re
-import shutil
 import time
 from collections.abc import AsyncIterator, Iterator
 from dataclasses import dataclass
@@ -37,9 +36,9 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 from tests.clients import plugin_runs
-from tests.clients.powershell.scripts import PWSH
 from tests.docker import engine
-from tests.frontends.console.conftest import CHROMIUM, QUIET, SOON_MS, needs_browser
+from tests.frontends.console.conftest import QUIET, SOON_MS
+from tests.programs import CHROMIUM
 from tests.support.hvc import Hvc
 from tests.support.network_faults import NETWORK_FAULTS, NetworkFault, check_running_lab
 from tests.support.timing import DETECTION_S
@@ -48,7 +47,7 @@ PROJECT = engine.PREFIX
 CONSOLE = f"http://127.0.0.1:{engine.CONSOLE_PORT}"
 WAIT_S = 60.0
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("docker")]
 
 
 def _compose(*arguments: str) -> None:
@@ -465,12 +464,12 @@ async def test_engine_proxy_refuses_containers_and_networks_outside_the_project(
         await docker("rm", "--force", outsider)
 
 
-@needs_browser
+@pytest.mark.needs("chromium")
 @pytest.mark.usefixtures("console")
 async def test_browser_kills_host_and_shows_why_vm_moved(lab: Lab) -> None:
     name, _, fencing_token = await lab.owner()
     async with async_playwright() as playwright:
-        browser = await playwright.chromium.launch(executable_path=shutil.which(CHROMIUM or ""), args=QUIET)
+        browser = await playwright.chromium.launch(executable_path=CHROMIUM, args=QUIET)
         page = await browser.new_page(viewport={"width": 1280, "height": 900})
         page.set_default_timeout(SOON_MS)
         await page.goto(re.findall(r"http://\S+", _console_prints("--link"))[0])
@@ -493,11 +492,10 @@ def _hvc_in(service: str, *arguments: str) -> str:
     return engine.compose(PROJECT, "exec", "-T", service, "hvc", *arguments)
 
 
-@pytest.mark.skipif(PWSH is None, reason="PowerShell (pwsh) is not installed")
+@pytest.mark.needs("pwsh")
 @pytest.mark.usefixtures("lab")
 def test_powershell_on_this_machine_reads_the_project(tmp_path: Path) -> None:
     hvc = Hvc(tmp_path)
-    hvc.environment["HVC_PWSH"] = str(PWSH)
     done = hvc("pwsh", "--compose", "--project", PROJECT, "-c", "(Get-ClusterNode).Name")
     assert (done.returncode, done.stdout.split()) == (Exit.OK, ["HyperV-1", "HyperV-2", "HyperV-3"]), done.stderr
 

@@ -17,7 +17,7 @@ import pytest
 
 from runtime.process import ports
 from tests.docker import engine
-from tests.docker.guest_programs import MISSING
+from tests.programs import IMAGE_BUILDER
 from tests.support.hvc import Hvc
 from tests.support.waiting import until
 
@@ -27,7 +27,7 @@ pytestmark = [
     pytest.mark.system,
     pytest.mark.nightly,
     pytest.mark.timeout(2 * TIMEOUT_S),
-    pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}"),
+    pytest.mark.needs("docker", *IMAGE_BUILDER),
 ]
 
 
@@ -37,7 +37,7 @@ class EtcdLab(NamedTuple):
 
 
 @pytest.fixture(params=["processes", "containers"])
-def etcd(request: pytest.FixtureRequest, docker_engine: None, tmp_path: Path) -> Iterator[EtcdLab]:
+def etcd(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[EtcdLab]:
     """Start a copy of the example with its own command, on free ports."""
     folder = shutil.copytree(engine.ROOT / "examples" / "etcd", tmp_path / "etcd")
     text = (folder / "lab.toml").read_text()

@@ -32,7 +32,7 @@ LABS = ("converged-networks", "guest-cluster", "two-nodes", "two-sites")
 """contoso has flaws on purpose, and bare-hosts has no cluster."""
 WAIT_S = 60.0
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("docker")]
 
 
 @dataclass
@@ -58,7 +58,7 @@ class UserFolder:
 
 
 @pytest.fixture(scope="module")
-def program(docker_engine: None, tmp_path_factory: pytest.TempPathFactory) -> Path:
+def program(tmp_path_factory: pytest.TempPathFactory) -> Path:
     venv = tmp_path_factory.mktemp("venv")
     install_wheels(venv)
     return venv / "bin" / "hvc"

@@ -15,7 +15,7 @@ PROJECT = f"{engine.PREFIX}-failover"
 SERVICES = ("bus-a", "bus-b", "array", "hyperv-1", "hyperv-2", "hyperv-3", "switch")
 WAIT_S = 60.0
 
-pytestmark = [pytest.mark.system, pytest.mark.smoke]
+pytestmark = [pytest.mark.system, pytest.mark.smoke, pytest.mark.needs("docker")]
 
 
 @pytest.mark.usefixtures("image")

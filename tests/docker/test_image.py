@@ -6,7 +6,7 @@ import pytest
 
 from orchestrator.launch import container_image
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("docker")]
 
 
 def test_image_from_compose_is_reused_until_a_file_changes(image: str, monkeypatch: pytest.MonkeyPatch) -> None:

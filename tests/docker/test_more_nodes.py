@@ -34,7 +34,7 @@ size = "1 GiB"
 owner = "HyperV-4"
 """
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("docker")]
 
 
 @pytest.fixture

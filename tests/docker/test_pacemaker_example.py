@@ -26,7 +26,7 @@ import pytest
 from model.vms.guest_network import guest_initiator
 from runtime.process import ports
 from tests.docker import engine
-from tests.docker.guest_programs import MISSING
+from tests.programs import IMAGE_BUILDER
 from tests.support.hvc import Hvc
 
 WAIT_S = 600
@@ -36,7 +36,7 @@ pytestmark = [
     pytest.mark.system,
     pytest.mark.nightly,
     pytest.mark.timeout(6 * WAIT_S),
-    pytest.mark.skipif(bool(MISSING), reason=f"needs {', '.join(MISSING)}"),
+    pytest.mark.needs("docker", *IMAGE_BUILDER),
 ]
 
 
@@ -136,7 +136,7 @@ class PacemakerLab:
 
 
 @pytest.fixture(scope="module")
-def lab(docker_engine: None, tmp_path_factory: pytest.TempPathFactory) -> Iterator[PacemakerLab]:
+def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[PacemakerLab]:
     """Start the example with its own command. The consoles and the array's journal remain in its folder."""
     lab = PacemakerLab(tmp_path_factory.mktemp("pacemaker") / "example")
     try:

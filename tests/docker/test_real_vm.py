@@ -33,11 +33,11 @@ memory_mb = 32
 ports = [7]
 """
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("docker")]
 
 
 @pytest.fixture
-def project(docker_engine: None, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
+def project(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Iterator[None]:
     """Run the project with the echo guest, from an image of its own, and with a detection time of 6 s."""
     image = tmp_path / "echo.raw"
     image.write_bytes(ECHO_IMAGE)

@@ -9,7 +9,7 @@ import pytest
 from tests.docker import engine
 from tests.support.recovery_drills import drill
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("docker", "curl")]
 
 
 def test_restored_vhd_has_only_the_records_of_the_backup(image: str, tmp_path: Path) -> None:

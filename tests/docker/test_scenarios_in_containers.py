@@ -33,7 +33,7 @@ SCENARIOS = (
     *nightly("slow-network", "site-cut-off", "demo-both", "node-killed", "minority-cut-off", "site-link-cut"),
 )
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("docker")]
 
 
 def leftovers(messages: Sequence[str]) -> set[str]:
@@ -87,7 +87,6 @@ async def test_scenario_interrupted_during_startup_leaves_no_docker_objects(imag
     assert leftovers(messages) == set()
 
 
-@pytest.mark.usefixtures("docker_engine")
 async def test_missing_image_is_refused_with_build_command(tmp_path: Path) -> None:
     with pytest.raises(Failure, match="hvc new image") as raised:
         await run(parse("x", 'why = "a test"\n[[step]]\nwait_s = 1\n'), tmp_path, image="hvcluster:never-built")

@@ -20,7 +20,7 @@ STACK = "hvcluster-stack"
 OURS = f"label=com.docker.stack.namespace={STACK}"
 WAIT_S = 120.0
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("docker")]
 
 
 def docker(*arguments: str) -> str:
@@ -94,7 +94,7 @@ def test_vm_fails_over_when_its_host_container_is_killed(stack: None) -> None:
     assert served()["fencing_token"] > before["fencing_token"]
 
 
-def test_stack_is_refused_unless_its_services_are_pinned(docker_engine: None, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_stack_is_refused_unless_its_services_are_pinned(monkeypatch: pytest.MonkeyPatch) -> None:
     """An array that the swarm moved to another engine would start with empty disks."""
     for name in ("1", "2", "3"):
         monkeypatch.setenv(f"HVC_ENGINE_{name}", "any")

@@ -14,12 +14,12 @@ from frontends.powershell.build import built
 from orchestrator.driver.compose import remove
 from runtime.process import ports
 from tests.docker import engine, restart_over_winrm
-from tests.frontends.winrm.lab import ansible, needs_powershell
+from tests.frontends.winrm.lab import ansible
 from tests.support.hvc import Hvc
 
 PROJECT = f"{engine.PREFIX}-winrm"
 
-pytestmark = [pytest.mark.system, needs_powershell]
+pytestmark = [pytest.mark.system, pytest.mark.needs("docker", "pwsh")]
 
 
 @pytest.fixture(scope="module")

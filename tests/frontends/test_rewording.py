@@ -33,6 +33,8 @@ from tests.scenarios.files import find, read
 from tests.scenarios.simulations import played
 from tests.sim.lab import perform, running, send_request
 
+pytestmark = pytest.mark.xdist_group("scenarios")
+
 OTHER_WORDS = "in other words"
 History = tuple[ClusterDefinition, Sequence[Fact]]
 

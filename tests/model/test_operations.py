@@ -66,6 +66,7 @@ def test_example_is_a_scenario_step(kind: type[op.Operation]) -> None:
     assert not {field.name for field in kind.fields()} & {*STEP_KEYS, "target"}
 
 
+@pytest.mark.search
 def test_campaigns_draw_every_field_of_every_operation() -> None:
     actions = (scheduled.action for seed in range(200) for scheduled in draw(Plan(minutes=0.5), seed))
     drawn = {

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -73,15 +72,15 @@ def test_blank_footer_is_called_missing() -> None:
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 def test_qemu_reads_exact_disk_size(tmp_path: Path) -> None:
     """QEMU must not round the size to the geometry."""
-    tool = shutil.which("qemu-img")
-    if tool is None:
-        pytest.skip("qemu-img is not installed (package qemu-utils)")
     image = tmp_path / "D1.vhd"
     with image.open("wb") as file:
         file.truncate(20_480 * 512)
         file.seek(20_480 * 512)
         file.write(_footer())
-    done = subprocess.run([tool, "info", "-f", "vpc", image], capture_output=True, text=True, check=True, timeout=30)
+    done = subprocess.run(
+        ["qemu-img", "info", "-f", "vpc", image], capture_output=True, text=True, check=True, timeout=30
+    )
     assert f"({20_480 * 512} bytes)" in done.stdout

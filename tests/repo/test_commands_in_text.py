@@ -14,6 +14,8 @@ from frontends.cli.grammar import REPLACED
 from tests.repo import tree
 from tests.repo.command_tree import commands, options_of
 
+pytestmark = pytest.mark.lint
+
 WITH_WRONG_COMMANDS = ("tests/repo/test_grammar.py", "tests/repo/test_commands_in_text.py")
 RUNNERS = {"hvc", "_hvc", "_hvc_in", "ok", "run", "done", "on_host", "refusal", "after", "output_of"}
 """The functions through which tests and tools run `hvc`."""

@@ -20,6 +20,8 @@ from packaging.utils import canonicalize_name
 from tests.repo import tree
 from tests.repo.tree import imports
 
+pytestmark = [pytest.mark.xdist_group("syntax-trees"), pytest.mark.lint]
+
 # Top-level names that this repository provides.
 PRODUCT: Final = frozenset({*tree.IMPORT_ROOTS, "hvcluster"})
 OURS: Final = PRODUCT | {"tests", "tools", "generate", "clients", "hvcluster_client", "chaoshvcluster"}

@@ -5,9 +5,13 @@ from __future__ import annotations
 import re
 from typing import Final
 
+import pytest
+
 from tests.repo import tree
 from tools import generate
 from tools.bench import __main__ as bench
+
+pytestmark = pytest.mark.lint
 
 MAKEFILE: Final = (tree.ROOT / "Makefile").read_text(encoding="utf-8")
 TARGETS: Final = {name for names in re.findall(r"^([a-z][a-z -]*):", MAKEFILE, re.MULTILINE) for name in names.split()}

@@ -168,6 +168,7 @@ def product() -> Sources:
     return Sources({relative(path): parsed(path) for path in files})
 
 
+@pytest.mark.lint
 def test_no_code_matches_our_own_messages() -> None:
     """If this fails, give the reply a note (model/reply_codes.py), or the fact a code (model/history/fact_codes.py)."""
     assert product().offences() == []

@@ -5,7 +5,11 @@ from __future__ import annotations
 import ast
 from collections import defaultdict
 
+import pytest
+
 from tests.repo import tree
+
+pytestmark = [pytest.mark.xdist_group("syntax-trees"), pytest.mark.lint]
 
 OWN_NAMESPACES = ("clients/", "examples/", "orchestrator/observe/json_models.py")
 """The HTTP API and its clients publish a type under the name of the value that it presents."""

@@ -1,4 +1,4 @@
-"""Runs ruff and mypy, so that `make test` covers them."""
+"""Runs ruff and mypy, so that `make check` covers them."""
 
 from __future__ import annotations
 
@@ -9,7 +9,10 @@ import pytest
 
 from tests.repo import tree
 
+pytestmark = pytest.mark.lint
 
+
+@pytest.mark.early
 @pytest.mark.parametrize(
     ("tool", "arguments"),
     [("ruff", ["check", "."]), ("ruff", ["format", "--check", "--quiet", "."]), ("mypy", [])],

@@ -5,7 +5,11 @@ from __future__ import annotations
 import ast
 import re
 
+import pytest
+
 from tests.repo import tree
+
+pytestmark = [pytest.mark.xdist_group("syntax-trees"), pytest.mark.lint]
 
 MAX_MODULE_LINES = 800
 MAX_FUNCTION_LINES = 70

@@ -15,7 +15,7 @@ from san.target.backing_store import Media
 from san.target.command_journal import CommandJournal
 from san.target.driver import Target
 from tests.san.san_process import LUN, array
-from tests.support.programs import needs, run
+from tests.support.programs import run
 
 pytestmark = pytest.mark.system
 
@@ -28,15 +28,15 @@ async def identifiers(folder: Path) -> list[str]:
         return (await run("iscsi-inq", "-i", "a", "-e", "1", "-c", "128", url)).splitlines()
 
 
+@pytest.mark.needs("iscsi-inq")
 async def test_serial_number_differs_between_arrays_and_survives_a_restart(tmp_path: Path) -> None:
-    needs("iscsi-inq", "libiscsi-bin")
     first = await identifiers(tmp_path / "first")
     assert await identifiers(tmp_path / "second") != first
     assert await identifiers(tmp_path / "first") == first
 
 
+@pytest.mark.needs("iscsi-ls")
 async def test_discovery_on_a_wildcard_address_names_the_address_that_was_reached(tmp_path: Path) -> None:
-    needs("iscsi-ls", "libiscsi-bin")
     async with contextlib.AsyncExitStack() as cleanup:
         media = cleanup.enter_context(contextlib.closing(Media(tmp_path, power_loss_safe=False)))
         target = Target(media, cleanup.enter_context(contextlib.closing(CommandJournal(tmp_path))))

@@ -6,16 +6,14 @@ from pathlib import Path
 
 import pytest
 
-from tests.san.iscsi.libiscsi import needed
 from tools.bench.iscsi_kills import campaign
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("libiscsi")]
 
 KILLS = 3
 
 
 async def test_acknowledged_writes_and_reservations_survive_kills(tmp_path: Path) -> None:
     """Covers registrations, reservations, and writes that used FUA or were flushed."""
-    needed()
     tally = await campaign(tmp_path, KILLS, seed=1)
     assert tally.kills == KILLS

@@ -16,10 +16,10 @@ import pytest
 from runtime.process import ports
 from tests.san.iscsi.commands import GOOD, read, write
 from tests.san.iscsi.initiator import NAME, TARGET, login_request
-from tests.san.iscsi.libiscsi import Broken, Initiator, initiator, needed
+from tests.san.iscsi.libiscsi import Broken, Initiator, initiator
 from tests.san.san_process import DEADLINE_S, LUN, SanProcess, array
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("libiscsi")]
 
 HALF_OPEN = 1_000
 FILES = 1_024
@@ -34,11 +34,6 @@ GARBAGE = [
     login_request(0x87, {"InitiatorName": NAME, "TargetName": TARGET}, version=1),
     *(random.Random(seed).randbytes(4_096) for seed in range(20)),
 ]
-
-
-@pytest.fixture(autouse=True)
-def _library() -> None:
-    needed()
 
 
 @asynccontextmanager

@@ -10,15 +10,15 @@ import pytest
 
 from orchestrator.images import vhd_file
 from tests.boot_image import boot_image
-from tests.support.programs import needs, run
+from tests.support.programs import run
 from tools.bench.iscsi_conformance import BLOCKS, TARGET, UNITS, array, parse_output, suite
 
 pytestmark = pytest.mark.system
 
 
+@pytest.mark.needs("iscsi-test-cu")
 async def test_libiscsi_conformance_suite_passes(tmp_path: Path) -> None:
     """All test families, on a thin LUN with a removable medium, over two portals."""
-    needs("iscsi-test-cu", "libiscsi-bin")
     async with array(tmp_path) as (one, two):
         found = await asyncio.to_thread(suite, one, 1, two, "ALL")
     assert found.failed == {}
@@ -47,9 +47,9 @@ Run Summary:    Type  Total
 
 
 @pytest.mark.smoke
+@pytest.mark.needs("iscsi-ls")
 async def test_discovery_and_inquiry(tmp_path: Path) -> None:
     """iscsi-ls and iscsi-inq list the target, its portals and its LUNs."""
-    needs("iscsi-ls", "libiscsi-bin")
     async with array(tmp_path) as (one, two):
         listed = await run("iscsi-ls", "-s", f"iscsi://127.0.0.1:{one}")
         assert {f"Target:{TARGET} Portal:127.0.0.1:{one},1", f"Target:{TARGET} Portal:127.0.0.1:{two},2"} <= set(
@@ -60,10 +60,9 @@ async def test_discovery_and_inquiry(tmp_path: Path) -> None:
         assert "Page:0xb2 LOGICAL_BLOCK_PROVISIONING" in pages
 
 
+@pytest.mark.needs("qemu-io", "iscsi-ls")
 async def test_additional_target_exposes_only_its_own_luns(tmp_path: Path) -> None:
     """One initiator can have sessions with both targets at the same time."""
-    needs("qemu-io", "qemu-utils, qemu-block-extra")
-    needs("iscsi-ls", "libiscsi-bin")
     other = "iqn.2026-01.lab.hvcluster:backup"
     async with array(tmp_path, f"--target={other}=2") as (one, _):
         listed = (await run("iscsi-ls", "-s", f"iscsi://127.0.0.1:{one}")).splitlines()
@@ -80,8 +79,8 @@ async def test_additional_target_exposes_only_its_own_luns(tmp_path: Path) -> No
         assert "identical" in await run("qemu-img", "compare", "-f", "raw", "-F", "raw", exposed, same)
 
 
+@pytest.mark.needs("qemu-img")
 async def test_qemu_image_round_trips_through_a_lun(tmp_path: Path) -> None:
-    needs("qemu-img", "qemu-utils, qemu-block-extra")
     image, back = tmp_path / "image.raw", tmp_path / "back.raw"
     image.write_bytes(b"".join(bytes((at % 251,)) * 4096 for at in range(512)) + bytes(102_760_448))
     async with array(tmp_path) as (one, _):
@@ -94,9 +93,9 @@ async def test_qemu_image_round_trips_through_a_lun(tmp_path: Path) -> None:
 
 
 @pytest.mark.smoke
+@pytest.mark.needs("qemu-io")
 async def test_qemu_reads_writes_and_discards(tmp_path: Path) -> None:
     """Discarded blocks read as zeros, and adjacent blocks are unchanged."""
-    needs("qemu-io", "qemu-utils, qemu-block-extra")
     async with array(tmp_path) as (one, _):
         unit = f"iscsi://127.0.0.1:{one}/{TARGET}/1"
         output = await run(
@@ -110,9 +109,9 @@ async def test_qemu_reads_writes_and_discards(tmp_path: Path) -> None:
     assert next(row["start"] for row in mapped if row["data"]) == 1152 << 10, "discarded blocks must be unmapped"
 
 
+@pytest.mark.needs("qemu-img")
 async def test_qcow2_image_on_a_lun_passes_qemu_img_check(tmp_path: Path) -> None:
     """A lost or misplaced write would corrupt the qcow2 tables."""
-    needs("qemu-img", "qemu-utils, qemu-block-extra")
     async with array(tmp_path) as (one, _):
         unit = f"iscsi://127.0.0.1:{one}/{TARGET}/2"
         await run("qemu-img", "create", "-f", "qcow2", unit, "64M")
@@ -121,9 +120,9 @@ async def test_qcow2_image_on_a_lun_passes_qemu_img_check(tmp_path: Path) -> Non
         assert "failed" not in await run("qemu-io", "-f", "qcow2", "-c", "read -P 8 60M 1M", unit)
 
 
+@pytest.mark.needs("qemu-img")
 async def test_fixed_vhd_on_a_lun_is_readable_by_qemu(tmp_path: Path) -> None:
     """VM disks are stored on their LUNs as fixed VHDs; another program must see the exact size."""
-    needs("qemu-img", "qemu-utils, qemu-block-extra")
     file, back = tmp_path / "D1.vhd", tmp_path / "back.raw"
     size = (BLOCKS - 1) * 512
     vhd_file.create(file, size)
@@ -139,9 +138,9 @@ async def test_fixed_vhd_on_a_lun_is_readable_by_qemu(tmp_path: Path) -> None:
     assert back.read_bytes() == file.read_bytes()[:size]
 
 
+@pytest.mark.needs("iscsi-dd")
 async def test_iscsi_dd_copies_one_lun_to_another(tmp_path: Path) -> None:
     """iscsi-dd keeps fifty reads in flight and writes each result in a second session."""
-    needs("iscsi-dd", "not in Debian; build it from libiscsi's examples")
     image, back = tmp_path / "image.raw", tmp_path / "back.raw"
     image.write_bytes(b"".join(number.to_bytes(512, "big") for number in range(BLOCKS)))
     async with array(tmp_path) as (one, two):
@@ -152,10 +151,9 @@ async def test_iscsi_dd_copies_one_lun_to_another(tmp_path: Path) -> None:
     assert back.read_bytes() == image.read_bytes()
 
 
+@pytest.mark.needs("qemu-img", "qemu-system-x86_64")
 async def test_qemu_guest_boots_from_a_lun_and_keeps_its_data(tmp_path: Path) -> None:
     """The guest's boot counter survives restarts of both the guest and the array."""
-    needs("qemu-img", "qemu-utils, qemu-block-extra")
-    needs("qemu-system-x86_64", "qemu-system-x86")
     image = tmp_path / "boot.raw"
     image.write_bytes(boot_image("reset"))
     for starts in ((1, 2), (3,)):

@@ -30,21 +30,16 @@ from tests.san.iscsi.commands import (
     WE_RO,
     write,
 )
-from tests.san.iscsi.libiscsi import Initiator, Reply, initiator, needed
+from tests.san.iscsi.libiscsi import Initiator, Reply, initiator
 from tests.san.san_process import LUN, SanProcess, array, host
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("libiscsi")]
 
 A, B = "iqn.2026-01.lab:a", "iqn.2026-01.lab:b"
 WRITE = write(0, 1)
 BLOCK = bytes(range(256)) * 2
 INVALID_PARAMETER = (5, 0x26, 0)
 RELEASED, PREEMPTED = (0x2A, 0x04), (0x2A, 0x05)
-
-
-@pytest.fixture(autouse=True)
-def _library() -> None:
-    needed()
 
 
 @asynccontextmanager

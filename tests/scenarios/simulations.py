@@ -2,14 +2,17 @@
 
 from __future__ import annotations
 
+import math
 from functools import cache
 from pathlib import Path
 
 from sim.scenario.run import SimulationResult, run
+from tests import event_limit
 from tests.scenarios.files import read
 
 
 @cache
 def played(path: Path) -> SimulationResult:
     """Run a scenario in the simulator, once for all tests that read its facts."""
-    return run(read(path))
+    with event_limit.budget(math.inf):  # `make test` runs every scenario, whichever test asks for it first
+        return run(read(path))

@@ -14,6 +14,8 @@ from tests.scenarios.covering import COVERING, kinds_in
 from tests.scenarios.files import ALL, find, read
 from tests.scenarios.simulations import played
 
+pytestmark = pytest.mark.xdist_group("scenarios")
+
 
 def test_scenario_names_are_unique() -> None:
     assert [find(path.stem) for path in ALL] == ALL

@@ -35,6 +35,7 @@ def asks_the_leader(path: Path) -> bool:
     return bool(checked - {op.Shutdown})
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("path", [path for path in ALL if asks_the_leader(path)], ids=lambda path: path.stem)
 def test_scenario_fails_if_the_leader_refuses_every_request(path: Path) -> None:
     """This includes the scenarios that expect a refusal, because they expect a different one."""

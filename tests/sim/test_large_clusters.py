@@ -86,6 +86,7 @@ def test_every_node_detects_follower_failure_and_return(threshold: int, buses: b
     assert all(m.core.reachable(node) for m in world.machines.values() for node in world.machines)
 
 
+@pytest.mark.simulates(40_000)
 def test_cluster_survives_half_of_hosts_dying_and_flapping_rack() -> None:
     """Runs the scenarios of `make bench NAME=limit` in a smaller lab."""
     lab = LargeLab(NODES, 2 * NODES)

@@ -21,6 +21,8 @@ from tests.mutants.patching import Mutant, Patch, applied
 from tests.sim.lab import leader, running, wait
 
 
+@pytest.mark.early
+@pytest.mark.search
 @pytest.mark.parametrize("mutant", MUTANTS, ids=lambda mutant: mutant.name)
 def test_scenario_fails_with_its_mutant_and_passes_without(mutant: Mutant) -> None:
     failing = stored.replay(mutant, stored.load(mutant))

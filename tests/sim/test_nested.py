@@ -112,6 +112,7 @@ def test_same_nested_seed_gives_same_history() -> None:
     assert one.guest_facts
 
 
+@pytest.mark.search
 def test_random_nested_labs_keep_invariants_at_both_levels() -> None:
     """Hosts and guests are killed, frozen and migrated, as in `hvc sim explore --nested`."""
     seeds = amount(8, 500)

@@ -9,6 +9,8 @@ import pytest
 from tests.mutants.in_nesting import NESTING, find_nested_violation
 from tests.mutants.patching import Mutant
 
+pytestmark = pytest.mark.search
+
 SEEDS: Final = 80
 
 

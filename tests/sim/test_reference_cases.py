@@ -265,6 +265,7 @@ def test_dynamic_quorum_allows_stopping_four_of_five_nodes() -> None:
     assert "5925" in stop(world, 5)
 
 
+@pytest.mark.simulates(70_000)
 @BOTH
 @pytest.mark.conforms("case-13", "failover-budget")
 def test_group_that_fails_on_every_node_is_retried_after_an_hour(profile: str) -> None:
@@ -306,6 +307,7 @@ def test_node_rejoins_after_three_failures_in_an_hour_without_quarantine() -> No
     assert world.checker.problems() == []
 
 
+@pytest.mark.simulates(150_000)
 @pytest.mark.conforms("case-16", "quarantine")
 def test_node_is_quarantined_for_two_hours_after_three_failures_in_an_hour() -> None:
     """Reference case 16 on 2016: event 1672, then events 1675 and 1676 when its join is refused."""
@@ -329,6 +331,7 @@ def test_node_is_quarantined_for_two_hours_after_three_failures_in_an_hour() -> 
     assert world.checker.problems() == []
 
 
+@pytest.mark.simulates(80_000)
 @pytest.mark.conforms("quarantine")
 def test_node_loss_count_survives_leader_change_and_expires_after_an_hour() -> None:
     """A third loss after the hour does not quarantine the node."""

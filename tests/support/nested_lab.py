@@ -10,6 +10,8 @@ from model.errors import Exit
 from tests.support.hvc import Hvc, Seen
 from tests.support.timing import WAIT_S
 
+POLL_S = 0.5
+"""Each `hvc status` is a process. Without a pause, they would fill a core while a VM boots."""
 LAB = """[cluster]
 name = "HOSTS"
 timing = "lab"
@@ -87,6 +89,7 @@ class NestedLab:
         end = time.monotonic() + WAIT_S
         while (group := self.group(lab, name))["owner"] != owner or group["state"] != "ONLINE":
             assert time.monotonic() < end, f"{name} is not online on {owner}: {group}"
+            time.sleep(POLL_S)
         return group
 
     def probe(self) -> Seen:

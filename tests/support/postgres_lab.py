@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-import shutil
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
 
@@ -13,18 +12,17 @@ from model import operations as op
 from model.cluster.vocabulary import MigrationState
 from orchestrator.clients.postgres import BOOT_S, Writer
 from orchestrator.demos.stage import Owner, owner_in
-from orchestrator.images import programs
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import faults
 from orchestrator.operate.operations import perform
-from runtime.process import qemu
+from tests.programs import IMAGE_BUILDER
 
-MISSING = [*programs.missing_packages(), *([] if shutil.which(qemu.PROGRAM) else ["qemu-system-x86"])]
 MARKS = [
     pytest.mark.system,
+    pytest.mark.early,
     pytest.mark.timeout(3600),  # 13 boots, each of which can take minutes without KVM and beside other labs
-    pytest.mark.skipif(bool(MISSING), reason=f"not installed: {' '.join(MISSING)}"),
+    pytest.mark.needs(*IMAGE_BUILDER),
 ]
 NODES = ("HV-1", "HV-2", "HV-3")
 COMMITS = 30

@@ -1,17 +1,9 @@
-"""Runs other programs, and skips the tests that need a missing one."""
+"""Runs other programs."""
 
 from __future__ import annotations
 
 import asyncio
-import shutil
 import subprocess
-
-import pytest
-
-
-def needs(program: str, package: str) -> None:
-    if shutil.which(program) is None:
-        pytest.skip(f"{program} is not installed (package {package})")
 
 
 async def run(*command: str) -> str:

@@ -11,7 +11,6 @@ from pathlib import Path
 
 from tests.repo.tree import ROOT
 from tests.support.hvc import Hvc
-from tests.support.programs import needs
 from tests.support.timing import REAL_VM_DETECTION_S, patient
 from tests.support.transcripts import assert_output, commands
 
@@ -27,7 +26,6 @@ def _first_block(language: str) -> str:
 @contextlib.contextmanager
 def drill(heading: str, folder: Path, **variables: str) -> Iterator[list[str]]:
     """Run a section's commands, and yield their outputs. Its last command, which removes the lab, runs on exit."""
-    needs("curl", "curl")
     (folder / "lab.toml").write_text(patient(_first_block("toml"), REAL_VM_DETECTION_S))
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     environment = Hvc(folder).environment | {"PATH": path, "no_proxy": "*", **variables}

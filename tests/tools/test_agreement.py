@@ -111,6 +111,7 @@ def test_order_of_detection_is_varied_when_a_link_fails() -> None:
     assert {vm.host for outcome in outcomes for vm in outcome.vms if vm.name == "VM6"} == {"HV1", "HV2"}
 
 
+@pytest.mark.simulates(40_000)
 def test_only_the_partner_of_a_vm_without_a_disk_may_end_on_any_host() -> None:
     """VM1 takes VM4 along to HV3 only if VM2's start times out first, so that VM2 has made room there."""
     lab, case = parse(random_lab(13)), FailureCase(SingleFailure(FailureKind.VOLUME, "Volume1"))

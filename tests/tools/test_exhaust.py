@@ -26,6 +26,8 @@ from tools.exhaust.bounds import BOUNDS, Bound, start
 from tools.exhaust.fingerprint import digests, fingerprint, plain
 from tools.exhaust.search import Limits, Search, SearchReport
 
+pytestmark = pytest.mark.early
+
 BY_NAME = {bound.name: bound for bound in BOUNDS}
 
 
@@ -34,6 +36,7 @@ def _search(bound: Bound, *, states: int = 0, depth: int = 0) -> SearchReport:
     return Search(bound.name, world, bound.faults, Limits(until, states, depth)).run()
 
 
+@pytest.mark.search
 @pytest.mark.parametrize(
     "name", ["witness-crash", *nightly("nodes-loss", "nodes-crash", "nodes-frozen", "votes-nodes")]
 )
@@ -48,6 +51,7 @@ def test_every_event_order_within_bound_keeps_invariants(name: str) -> None:
         assert 0 < report.refused < report.ends, "the late write should be rejected in some runs and accepted in others"
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("name", ["nodes-crash", "witness-frozen", "nodes-frozen", "votes-nodes"])
 def test_larger_bounds_keep_invariants_up_to_state_limit(name: str) -> None:
     """Covers vote changes and a frozen owner that wakes mid-takeover. `tools.exhaust` searches further."""
@@ -92,6 +96,7 @@ def vote_change_is_not_provisional(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(planner, "Configure", lambda voters, reason, provisional, **more: Configure(voters, reason, **more))
 
 
+@pytest.mark.search
 @pytest.mark.parametrize(
     ("mutant", "name", "words"),
     [
@@ -116,6 +121,7 @@ def test_search_finds_mutant_and_prints_counterexample(
     assert sum("node" in line for line in report.counterexample) >= 2
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("bound", BOUNDS, ids=lambda bound: bound.name)
 def test_state_fingerprint_is_reproducible(bound: Bound) -> None:
     """Incremental digests of a live state must equal full digests of the same state reached by replay."""
@@ -151,6 +157,7 @@ def test_local_variables_of_a_procedure_distinguish_states() -> None:
     assert plain(procedure(1), {}) == plain(procedure(1), {}) != plain(procedure(2), {})
 
 
+@pytest.mark.search
 def test_message_order_distinguishes_states_only_within_one_link() -> None:
 
     def after(*sent: tuple[int, int, int]) -> bytes:
@@ -164,6 +171,7 @@ def test_message_order_distinguishes_states_only_within_one_link() -> None:
     assert after((2, 3, 8), (3, 2, 9)) == after((3, 2, 9), (2, 3, 8))
 
 
+@pytest.mark.search
 def test_truncated_search_is_reported_as_incomplete() -> None:
     result = CliRunner().invoke(main, "nodes-woken --states 50 --json")
     assert result.exit_code == 0

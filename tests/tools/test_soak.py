@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -16,7 +15,7 @@ ROOT = Path(__file__).parents[2]
 
 
 @pytest.mark.system
-@pytest.mark.skipif(not (shutil.which("wrk") and shutil.which("curl")), reason="wrk or curl is not installed")
+@pytest.mark.needs("wrk", "curl")
 def test_lab_serves_third_party_clients_without_leaking() -> None:
     """Twenty seconds under `ulimit -n 1024`, with more connections than a switch that leaks could relay."""
     options = ["--minutes=0.33", "--connections=4300", "--no-browser", "--json"]

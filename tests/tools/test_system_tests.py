@@ -1,12 +1,10 @@
-"""The parts of the system tests: each has its files and its command, and all run even if one fails."""
+"""The parts of the system tests: each has its tests and its command, and all run even if one fails."""
 
 from __future__ import annotations
 
-import itertools
-
 import pytest
 
-from tests import parts
+from tests import parts, programs
 from tests.repo import tree
 from tools import system_tests
 
@@ -18,10 +16,10 @@ def test_every_part_has_workers_a_make_target_and_a_ci_job() -> None:
     assert f"part: [{', '.join(parts.NAMES)}]" in (tree.ROOT / ".github/workflows/ci.yml").read_text()
 
 
-def test_every_prefix_matches_a_file_and_none_overlap() -> None:
-    prefixes = list(itertools.chain(*parts.PREFIXES.values()))
-    assert [prefix for prefix in prefixes if not any(tree.ROOT.glob(f"{prefix}*"))] == []
-    assert [(one, other) for one, other in itertools.permutations(prefixes, 2) if one.startswith(other)] == []
+def test_parts_are_assigned_by_existing_folders_and_known_programs() -> None:
+    assert [folder for folder in parts.BY_FOLDER if not (tree.ROOT / folder).is_dir()] == []
+    assert parts.BY_PROGRAM.keys() <= programs.PROGRAMS.keys()
+    assert {parts.LAB, *parts.BY_FOLDER.values(), *parts.BY_PROGRAM.values()} == set(parts.NAMES)
 
 
 @pytest.mark.parametrize(

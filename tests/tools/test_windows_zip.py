@@ -5,9 +5,7 @@ HVC_WINE is the command that runs a Windows program; the default is `wine`.
 
 from __future__ import annotations
 
-import os
 import re
-import shlex
 import shutil
 import subprocess
 import tempfile
@@ -24,13 +22,12 @@ from model.errors import Exit
 from tests.analysis.explain.evtx_writer import chunk, evtx
 from tests.analysis.explain.xml_events import event
 from tests.frontends.cli.preloaded import PROGRAM
+from tests.programs import WINE
 from tests.repo.tree import ROOT
 from tools import windows_zip
 from tools.bench.explain import messages
 
-pytestmark = pytest.mark.system
-WINE = shlex.split(os.environ.get("HVC_WINE", "wine"))
-MIN_WINE = 10
+pytestmark = [pytest.mark.system, pytest.mark.needs("wine", "micromamba")]
 LOG_BYTES = 20 << 20
 
 
@@ -45,16 +42,10 @@ def run(command: Sequence[str | Path], folder: Path) -> tuple[int, str]:
 @pytest.fixture(scope="module")
 def program(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Path]:
     """Yield hvc.exe, unpacked in a folder whose name has a space and letters outside the code page."""
-    for needed in (WINE[0], "micromamba"):
-        if shutil.which(needed) is None:
-            pytest.skip(f"{needed} is not installed")
     folder = tmp_path_factory.mktemp("windows")
     with pytest.MonkeyPatch.context() as patch:
         patch.setenv("WINEPREFIX", str(folder / "prefix"))
         patch.setenv("WINEDEBUG", "-all")
-        version = re.search(r"wine-(\d+)", run([*WINE, "--version"], folder)[1])
-        if version is None or int(version[1]) < MIN_WINE:
-            pytest.skip(f"Wine {MIN_WINE} or newer is not installed")
         run([*WINE, "cmd", "/c", "exit"], folder)  # the first program creates the prefix, and says so
         windows_zip.build(folder / "hvcluster.zip")
         with zipfile.ZipFile(folder / "hvcluster.zip") as archive:

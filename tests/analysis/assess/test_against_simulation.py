@@ -22,6 +22,8 @@ from tests.analysis.assess.designs import DISK, SHARE, case, design, random_desi
 from tests.conftest import nightly
 from tools.bench.agreement.labs import random_lab
 
+pytestmark = pytest.mark.search
+
 
 def some_cases(lab: Lab, seed: int) -> list[FailureCase]:
     """Return two failures that move VMs, any single failure, and a pair."""

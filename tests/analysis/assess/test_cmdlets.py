@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -25,7 +24,7 @@ def test_name_is_kept_and_its_quotes_are_doubled() -> None:
 
 
 @pytest.mark.system
-@pytest.mark.skipif(shutil.which("pwsh") is None, reason="needs PowerShell")
+@pytest.mark.needs("pwsh")
 def test_powershell_selects_exactly_the_named_group(tmp_path: Path) -> None:
     """The stand-in treats a name as a pattern, as the cmdlets of Windows do."""
     (tmp_path / "names.json").write_text(json.dumps(NAMES), encoding="ascii")

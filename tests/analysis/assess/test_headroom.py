@@ -43,6 +43,7 @@ def survives(hosts: Sequence[str], vms: Sequence[str], added: Sequence[NewVm], f
     return not assessment.already_down and all(result.survives for result in assessment.results)
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("seed", range(amount(3, 200)))
 def test_stated_amount_can_be_added_and_a_little_more_cannot(seed: int) -> None:
     """More may fit only where the result says that the search was not exhaustive."""

@@ -100,6 +100,7 @@ def test_free_memory_that_is_split_between_hosts_is_not_enough() -> None:
     assert "H2 has 1024 MB of free memory" in outcome.vms[0].detail
 
 
+@pytest.mark.simulates(50_000)
 def test_static_quorum_does_not_survive_failures_one_after_the_other() -> None:
     """Dynamic quorum survives them, but not the same two failures at once."""
     static, dynamic = design([""] * 4, [""], STATIC), design([""] * 4, [""], DISK)
@@ -116,6 +117,7 @@ def test_only_voter_is_a_single_point_of_failure() -> None:
     assert [result_of(lab, f"host H{n}").worst.quorum for n in (1, 2, 3)] == [False, True, True]
 
 
+@pytest.mark.simulates(90_000)
 def test_tie_breaking_vote_makes_the_outcome_depend_unless_it_is_pinned() -> None:
     """Without a witness, either of two sites may hold the majority. A preferred site settles which one does."""
     lab = design(TWO_SITES, [""], profile="ws2022")

@@ -33,6 +33,7 @@ def replayed(lab: Lab, result: CaseResult) -> str:
     return run(scenario_file.parse("case.toml", format_scenario(scenario_of(lab, result)))).problem
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("seed", SEEDS)
 def test_verdicts_and_downtimes_equal_those_of_the_plain_simulator(seed: int) -> None:
     """The plain way has clients, runs every check, skips no time, and runs on long after the cluster has settled."""
@@ -68,6 +69,7 @@ def test_case_that_the_lab_does_not_have_is_refused() -> None:
         result_of(design(["", ""], [""]), "site A")
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("seed", SEEDS)
 def test_written_scenarios_pass_in_the_simulator(seed: int) -> None:
     """A scenario needs a healthy lab to start from, so overcommitted designs are left out."""
@@ -78,6 +80,7 @@ def test_written_scenarios_pass_in_the_simulator(seed: int) -> None:
     assert {str(result.case): problem for result in found.results if (problem := replayed(lab, result))} == {}
 
 
+@pytest.mark.search
 def test_written_scenario_sets_up_the_worst_condition_and_fails_on_another_outcome() -> None:
     """H2 normally has no vote, so its loss costs quorum only after the setup. With a witness, the scenario fails."""
     lab = design(["", ""], [""])
@@ -86,6 +89,7 @@ def test_written_scenario_sets_up_the_worst_condition_and_fails_on_another_outco
     assert "was not seen" in replayed(design(["", ""], [""], DISK), result)
 
 
+@pytest.mark.search
 def test_written_scenario_replays_a_pair_in_order() -> None:
     """The second host fails only after the first failover, or the cluster would lose quorum."""
     lab = design([""] * 3, [""], SHARE, profile="ws2022")

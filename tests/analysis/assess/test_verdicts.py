@@ -44,6 +44,7 @@ def failures(tiny: Tiny, hosts: Sequence[str]) -> Iterator[tuple[FailureCase, li
         yield case(one, other, PairOrder.AFTER), [(0,), (1,)]
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("batch", BATCHES)
 def test_verdicts_agree_with_a_search_of_all_orders_and_choices(batch: int) -> None:
     """hvcluster's joint placement can save VMs that have rules or possible owners, although every order fails."""
@@ -61,6 +62,7 @@ def test_verdicts_agree_with_a_search_of_all_orders_and_choices(batch: int) -> N
     assert len(seen) == 3
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("batch", BATCHES)
 def test_survives_holds_wherever_vms_without_an_owner_start(batch: int) -> None:
     """A failure is survived only if it is after every first placement, and fails only if it does after every one."""
@@ -114,6 +116,7 @@ def test_simulated_start_that_ignores_an_owner_changes_no_verdict(monkeypatch: p
     assert ("V8",) in vms_down
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("batch", BATCHES)
 @pytest.mark.parametrize("limit", [search.MAX_EFFORT, 0])
 def test_renaming_and_reordering_change_no_verdict(batch: int, limit: int, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import re
-import shutil
 from pathlib import Path
 
 import pytest
@@ -100,7 +99,7 @@ def test_report_is_written_without_the_plot_extra(
 
 
 @pytest.mark.system
-@pytest.mark.skipif(shutil.which("chromium") is None, reason="Chromium is not installed")
+@pytest.mark.needs("chromium")
 @pytest.mark.parametrize(("width", "is_dark"), [(760, True), (1100, False)])
 def test_page_is_legible_in_a_browser(weeks: str, width: int, is_dark: bool) -> None:
     """In a narrower window, the charts scroll."""

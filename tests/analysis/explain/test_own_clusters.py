@@ -48,6 +48,8 @@ from tests.analysis.explain.inline_logs import causes_in, read_lines
 from tests.scenarios.files import ALL, find, read
 from tests.scenarios.simulations import played
 
+pytestmark = pytest.mark.xdist_group("scenarios")
+
 BEGAN_US: Final = 1_700_000_000_000_000
 _VM: Final = frozenset({"resource-failed"})
 _STORAGE: Final = frozenset({"storage-lost"})

@@ -30,14 +30,11 @@ from tests.analysis.importer.documents import Document, imported
 HERE = Path(__file__).parent
 EXPORT = HERE / "cluster.json"
 """What the script writes for the stand-ins. A test keeps it current, so that the other tests need no PowerShell."""
-PWSH = shutil.which("pwsh") or shutil.which("pwsh", path="/opt/pwsh/bin")
-needs_powershell = pytest.mark.skipif(PWSH is None, reason="PowerShell (pwsh) is not installed")
 
 
 def powershell(commands: str, folder: Path) -> str:
     """Run PowerShell commands in a folder, and return what they print."""
-    assert PWSH is not None
-    line = [PWSH, "-NoProfile", "-NonInteractive", "-Command", f"$ErrorActionPreference = 'Stop'; {commands}"]
+    line = ["pwsh", "-NoProfile", "-NonInteractive", "-Command", f"$ErrorActionPreference = 'Stop'; {commands}"]
     done = subprocess.run(line, cwd=folder, capture_output=True, text=True, timeout=120, check=False)
     assert done.returncode == 0, done.stderr
     return done.stdout
@@ -50,7 +47,7 @@ def document() -> Document:
 
 
 @pytest.mark.system
-@needs_powershell
+@pytest.mark.needs("pwsh")
 def test_script_exports_a_cluster_with_each_kind_of_witness(tmp_path: Path) -> None:
     """`-Minimal` has one of everything and lacks the newer cmdlets, like a small Windows Server 2012 R2 cluster."""
     assert run(["new", "export-script", str(tmp_path / SCRIPT.name)]) == Exit.OK
@@ -75,7 +72,7 @@ def test_script_exports_a_cluster_with_each_kind_of_witness(tmp_path: Path) -> N
 
 
 @pytest.mark.system
-@needs_powershell
+@pytest.mark.needs("pwsh")
 def test_script_on_a_workstation_names_the_cluster_in_every_query(tmp_path: Path) -> None:
     selected_by = {
         "Name": "Cluster",
@@ -94,7 +91,7 @@ def test_script_on_a_workstation_names_the_cluster_in_every_query(tmp_path: Path
 
 
 @pytest.mark.system
-@needs_powershell
+@pytest.mark.needs("pwsh")
 def test_script_only_reads_and_avoids_syntax_newer_than_powershell_5(tmp_path: Path) -> None:
     """Windows PowerShell 5.1 is not available here, so this looks for the operators that version 7 added.
 
@@ -353,6 +350,7 @@ def test_import_replaces_neither_a_lab_nor_the_export(tmp_path: Path) -> None:
     assert run(["import", str(tmp_path / "missing.json")]) == Exit.NOT_FOUND
 
 
+@pytest.mark.search
 def test_a_wrong_value_anywhere_is_reported_or_tolerated() -> None:
     """Each key of the export is replaced in turn. The only exception allowed is ExportInvalid."""
     export = document()
@@ -380,7 +378,7 @@ def test_a_wrong_value_anywhere_is_reported_or_tolerated() -> None:
 
 
 @pytest.mark.system
-@needs_powershell
+@pytest.mark.needs("pwsh")
 def test_differences_between_hosts_are_imported(tmp_path: Path) -> None:
     """Only ACME-HV1 has the switch of ACME-DC1, whose ISO is local. ACME-HV4 is down, so its switches are unknown."""
     hardware = (
@@ -408,7 +406,7 @@ def test_differences_between_hosts_are_imported(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
-@needs_powershell
+@pytest.mark.needs("pwsh")
 def test_script_collects_what_ties_a_vm_to_its_host(tmp_path: Path) -> None:
     """The query for GPU partitions fails for every VM, which is recorded once per host and loses no VM."""
     ties = (

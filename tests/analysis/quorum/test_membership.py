@@ -17,6 +17,8 @@ from sim.checkers.lab import CheckedWorld
 from sim.world.machine import Machine
 from tests.conftest import amount
 
+pytestmark = pytest.mark.search
+
 DYNAMIC = defaults("ws2012r2")
 CLUSTERS = {
     "two hosts": (2, False, DYNAMIC),

@@ -6,13 +6,12 @@ import pytest
 
 from frontends.cli import run
 from tests.clients.powershell.scripts import HERE, assert_passes
-from tests.clients.powershell.scripts import powershell as powershell
 from tests.support.client_lab import client_lab
 
 pytestmark = pytest.mark.system
 
 
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_script_operates_cluster_group_and_updates_every_node(capsys: pytest.CaptureFixture[str]) -> None:
     """See core_group.ps1."""
     with client_lab(HERE / "small.toml") as lab:

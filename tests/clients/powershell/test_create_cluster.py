@@ -6,17 +6,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
+from tests.clients.powershell.scripts import HERE, assert_passes
 from tests.support.client_lab import client_lab
 
-pytestmark = pytest.mark.system
-
-
-@pytest.fixture(autouse=True)
-def _powershell(monkeypatch: pytest.MonkeyPatch) -> None:
-    if PWSH is None:
-        pytest.skip("PowerShell (pwsh) is not installed")
-    monkeypatch.setenv("HVC_PWSH", PWSH)
+pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
 
 def test_bare_hosts_become_a_cluster_and_are_bare_again_after_its_removal() -> None:

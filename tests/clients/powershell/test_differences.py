@@ -12,7 +12,7 @@ import pytest
 from frontends.powershell import build, differences
 from hvcluster_client import Lab
 from hvcluster_client.process import find_hvc
-from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
+from tests.clients.powershell.scripts import HERE, assert_passes
 from tests.frontends.difference_cases import SHOWN
 from tests.repo.tree import ROOT
 from tests.support.client_lab import client_lab
@@ -47,15 +47,12 @@ def test_each_difference_is_triggered_by_a_test() -> None:
 
 @pytest.fixture(scope="module")
 def lab() -> Iterator[Lab]:
-    if PWSH is None:
-        pytest.skip("PowerShell (pwsh) is not installed")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("HVC_PWSH", PWSH)
-        with client_lab(HERE / "differences.toml", trust=True) as started:
-            yield started
+    with client_lab(HERE / "differences.toml", trust=True) as started:
+        yield started
 
 
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 def test_strict_session_lists_each_difference_once_and_fails(lab: Lab) -> None:
     script = "$null = Test-Connection Web, Solo -Quiet; exit 0"
     command = [find_hvc(), "pwsh", "--state", str(lab.state_dir), "--strict", "-c", script]
@@ -66,6 +63,7 @@ def test_strict_session_lists_each_difference_once_and_fails(lab: Lab) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 @pytest.mark.parametrize("subject", ["session", "vms", "cluster"])
 def test_session_reports_exactly_the_differences_that_a_script_meets(lab: Lab, subject: str) -> None:
     assert_passes(lab.run_powershell(HERE / f"differences_{subject}.ps1", node="HV1", timeout=280))

@@ -20,9 +20,7 @@ from model.errors import Exit
 from model.lab import lab_file
 from model.values import replace
 from tests.clients.powershell.sandbox import sandboxed
-from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
-from tests.clients.powershell.scripts import powershell as powershell
-from tests.docker import engine
+from tests.clients.powershell.scripts import HERE, assert_passes
 from tests.repo.tree import ROOT
 from tests.support.client_lab import client_lab
 from tests.support.timing import patient
@@ -30,12 +28,8 @@ from tests.support.timing import patient
 
 @pytest.fixture(scope="module")
 def shared_lab() -> Iterator[Lab]:
-    if PWSH is None:
-        pytest.skip("PowerShell (pwsh) is not installed")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("HVC_PWSH", PWSH)
-        with client_lab(HERE / "lab.toml", trust=True) as lab:
-            yield lab
+    with client_lab(HERE / "lab.toml", trust=True) as lab:
+        yield lab
 
 
 @pytest.fixture
@@ -47,19 +41,15 @@ def lab(shared_lab: Lab) -> Lab:
     return shared_lab
 
 
-@pytest.fixture
-def docker() -> None:
-    if reason := engine.missing():
-        pytest.skip(f"scripts that restart a computer run only in a container: {reason}")
-
-
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 def test_cmdlets_that_read_have_windows_types_pipelines_and_errors(lab: Lab) -> None:
     """See read.ps1."""
     assert_passes(lab.run_powershell(HERE / "read.ps1", timeout=240))
 
 
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 def test_export_of_a_lab_imports_as_an_equivalent_lab(lab: Lab, tmp_path: Path) -> None:
     """`hvc import` leaves out roles other than VMs, and always writes Windows' timing."""
     done = lab.run_powershell(SCRIPT, "-Path", str(tmp_path / "cluster.json"))
@@ -89,6 +79,7 @@ def test_export_of_a_lab_imports_as_an_equivalent_lab(lab: Lab, tmp_path: Path) 
 
 
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 def test_session_looks_like_a_node_and_passes_arguments_input_and_status(lab: Lab) -> None:
     """See session.ps1."""
     done = lab.run_powershell(HERE / "session.ps1", "-Label", "two words", "-NoLogo", node="hv2", input="from stdin\n")
@@ -96,6 +87,7 @@ def test_session_looks_like_a_node_and_passes_arguments_input_and_status(lab: La
 
 
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 def test_hvc_pwsh_serves_the_api_itself_and_leaves_nothing_behind(lab: Lab, tmp_path: Path) -> None:
     """Without --api, the command has its own API and drive for as long as PowerShell runs."""
     command = [find_hvc(), "pwsh", "--state", str(lab.state_dir), "-NoLogo", "-c", "(Get-Cluster).Name; $env:HVC_API"]
@@ -108,7 +100,7 @@ def test_hvc_pwsh_serves_the_api_itself_and_leaves_nothing_behind(lab: Lab, tmp_
 
 
 @pytest.mark.system
-@pytest.mark.usefixtures("docker")
+@pytest.mark.needs("pwsh", "docker")
 def test_no_spelling_of_restart_computer_reaches_the_machine(lab: Lab) -> None:
     """See shutdown.ps1."""
     with sandboxed(lab, "ghost", "-File", str(HERE / "shutdown.ps1")) as process:
@@ -116,7 +108,7 @@ def test_no_spelling_of_restart_computer_reaches_the_machine(lab: Lab) -> None:
 
 
 @pytest.mark.system
-@pytest.mark.usefixtures("docker")
+@pytest.mark.needs("pwsh", "docker")
 def test_patch_night_stops_before_a_restart_if_another_host_is_killed(lab: Lab) -> None:
     """HV1 is restarted. HV3 dies while HV2 is drained, so HV2 is resumed without a restart, and no VM stays down."""
     before = {node.name: node.incarnation for node in lab.nodes()}
@@ -138,7 +130,7 @@ def test_patch_night_stops_before_a_restart_if_another_host_is_killed(lab: Lab) 
 
 
 @pytest.mark.system
-@pytest.mark.usefixtures("docker")
+@pytest.mark.needs("pwsh", "docker")
 def test_remote_command_that_restarts_its_own_node_returns_before_its_session_ends(lab: Lab) -> None:
     """Scripts use `Invoke-Command NODE { Restart-Computer }`, which succeeds on Windows."""
     before = lab.node("HV3").incarnation
@@ -154,7 +146,7 @@ def test_remote_command_that_restarts_its_own_node_returns_before_its_session_en
 
 
 @pytest.mark.system
-@pytest.mark.usefixtures("docker")
+@pytest.mark.needs("pwsh", "docker")
 def test_scheduled_shutdown_can_be_aborted_and_outlives_its_session(lab: Lab) -> None:
     """See shutdown_timer.ps1, whose last command schedules a restart of HV3."""
     before = lab.node("HV3").incarnation
@@ -164,13 +156,14 @@ def test_scheduled_shutdown_can_be_aborted_and_outlives_its_session(lab: Lab) ->
 
 
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 def test_fault_cmdlets_inject_and_repair_faults(lab: Lab) -> None:
     """See faults.ps1."""
     assert_passes(lab.run_powershell(HERE / "faults.ps1", node="HV1", timeout=280))
 
 
 @pytest.mark.system
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_cmdlets_that_act_change_the_cluster() -> None:
     """See act.ps1. It changes settings, so it has a lab of its own."""
     with client_lab(HERE / "lab.toml", trust=True) as lab:
@@ -194,10 +187,9 @@ def test_missing_powershell_is_reported_with_the_install_command(
 
 
 @pytest.mark.system
-@pytest.mark.skipif(PWSH is None, reason="PowerShell (pwsh) is not installed")
+@pytest.mark.needs("pwsh")
 def test_concurrent_first_uses_share_one_build(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     """Each caller gets the complete build, and no partial one remains."""
-    monkeypatch.setenv("HVC_PWSH", str(PWSH))
     monkeypatch.setenv("XDG_CACHE_HOME", str(tmp_path))
     with ThreadPoolExecutor() as pool:
         builds = set(pool.map(lambda _: (build.built() / "bin/powershell").resolve(strict=True), range(3)))

@@ -12,12 +12,11 @@ from model.errors import Exit
 from tests.clients.powershell.scripts import (
     HERE,
     assert_passes,
-    powershell,  # noqa: F401  a fixture
 )
 from tests.orchestrator.images.vhdx_files import MIB, ZERO, crashed_vhdx, vhdx
 from tests.support.client_lab import client_lab
 
-pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
 WITHOUT_VOLUMES = """
 cluster = { name = "PS", timing = "lab" }

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import re
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -19,7 +18,6 @@ from hvcluster_client import Lab
 from node.core.requests.vhds import MAX_STORAGE_MIGRATIONS
 from orchestrator.observe.inventory import NOUNS
 from tests.clients.powershell.scripts import HERE, assert_passes
-from tests.clients.powershell.scripts import powershell as powershell
 from tests.support.client_lab import client_lab
 
 pytestmark = pytest.mark.system
@@ -52,43 +50,43 @@ def error_id(lab: Lab, path: str, values: object = None, method: str = "PATCH") 
     return reply["windows"]["id"] if "windows" in reply else None
 
 
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_host_commands_have_windows_types_pipelines_and_errors(lab: Lab) -> None:
     """See hosts.ps1."""
     assert_passes(lab.run_powershell(HERE / "hosts.ps1", node="HV1", timeout=240))
 
 
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_host_is_described_by_its_tables_and_not_by_the_machine(lab: Lab) -> None:
     """See host_tables.ps1."""
     assert_passes(lab.run_powershell(HERE / "host_tables.ps1", node="HV1", timeout=240))
 
 
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_documented_pipelines_and_parameters_work_or_are_reported(lab: Lab) -> None:
     """See documented.ps1."""
     assert_passes(lab.run_powershell(HERE / "documented.ps1", node="HV1", timeout=240))
 
 
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_host_commands_follow_faults(lab: Lab) -> None:
     """See host_faults.ps1."""
     assert_passes(lab.run_powershell(HERE / "host_faults.ps1", node="HV1", timeout=240))
 
 
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_checkpoints_and_a_full_volume(lab: Lab) -> None:
     """See checkpoints.ps1."""
     assert_passes(lab.run_powershell(HERE / "checkpoints.ps1", node="HV1", timeout=240))
 
 
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_vms_and_volumes_are_added_moved_and_removed(lab: Lab) -> None:
     """See storage.ps1."""
     assert_passes(lab.run_powershell(HERE / "storage.ps1", node="HV1", timeout=240))
 
 
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_disk_files_on_a_volume_are_disks_of_the_cluster() -> None:
     """See cluster_disks.ps1, which needs the lab's only unused LUN."""
     with client_lab(HERE / "hosts.toml") as lab:
@@ -96,20 +94,20 @@ def test_disk_files_on_a_volume_are_disks_of_the_cluster() -> None:
         assert [disk.vm for disk in lab.status().vhds] == ["Web", "SQL [1]", "Solo"]
 
 
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_cluster_storage_is_one_tree_with_the_files_of_the_vms(lab: Lab) -> None:
     """See files.ps1."""
     assert_passes(lab.run_powershell(HERE / "files.ps1", node="HV1", timeout=240))
 
 
-@pytest.mark.usefixtures("powershell")
+@pytest.mark.needs("pwsh")
 def test_vm_exists_apart_from_its_role_and_keeps_its_settings(lab: Lab) -> None:
     """See vms.ps1."""
     assert_passes(lab.run_powershell(HERE / "vms.ps1", node="HV1", timeout=280))
 
 
-@pytest.mark.usefixtures("powershell")
-@pytest.mark.skipif(shutil.which("qemu-img") is None, reason="qemu-img is not installed")
+@pytest.mark.needs("pwsh")
+@pytest.mark.needs("qemu-img")
 def test_disk_files_have_the_data_of_the_vm_in_formats_that_qemu_reads(lab: Lab, tmp_path: Path) -> None:
     """See disks.ps1. Each file is compared with the export that `hvc` writes."""
     assert_passes(lab.run_powershell(HERE / "disks.ps1", str(tmp_path), node="HV1", timeout=240))

@@ -13,12 +13,10 @@ import pytest
 from model.errors import Exit
 from orchestrator.driver.state import MARK, marked
 from runtime.process.process_table import start_time
-from tests.clients.powershell.scripts import PWSH
-from tests.clients.powershell.scripts import powershell as powershell
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab, running
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
 LAB = """
 cluster = { name = "CMDLETS", timing = "lab" }
@@ -35,12 +33,10 @@ vm = [
 @pytest.fixture(scope="module")
 def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
     """Every command gets `--lab`, which must take precedence over HVC_LAB."""
-    if PWSH is None:
-        pytest.skip("PowerShell (pwsh) is not installed")
     made = Lab(Hvc(tmp_path_factory.mktemp("cmdlets")), "CMDLETS", LAB)
     try:
         made.up()
-        made.hvc.environment |= {"HVC_PWSH": PWSH, "HVC_LAB": "OTHER"}
+        made.hvc.environment["HVC_LAB"] = "OTHER"
         yield made
     finally:
         made.run("down", "--purge")
@@ -116,7 +112,6 @@ def test_suspend_clusternode_returns_before_the_drain_unless_wait_is_given(lab: 
     assert lab.ok(line).split() == ["InProgress", "Completed", "Up"]
 
 
-@pytest.mark.usefixtures("powershell")
 def test_down_ends_the_api_process(tmp_path: Path) -> None:
     with running(Lab(Hvc(tmp_path), "CMDLETS", LAB)) as lab:
         lab.ok("Get-Cluster")

@@ -7,11 +7,10 @@ import pytest
 from tests.clients.powershell.scripts import (
     HERE,
     assert_passes,
-    powershell,  # noqa: F401  a fixture
 )
 from tests.support.client_lab import client_lab
 
-pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
 
 def test_vm_on_an_own_drive_outlives_volumes_the_cluster_and_wiped_hosts() -> None:

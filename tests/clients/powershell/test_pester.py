@@ -2,27 +2,19 @@
 
 from __future__ import annotations
 
-import subprocess
 from pathlib import Path
 
 import pytest
 from defusedxml import ElementTree
 
 from frontends.cli.terminal.examples import EXAMPLES
-from tests.clients.powershell.scripts import PWSH
 from tests.support.hvc import Hvc
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh", "pester")]
 
 
 def test_example_passes_and_leaves_the_lab_healthy(tmp_path: Path) -> None:
-    if PWSH is None:
-        pytest.skip("PowerShell (pwsh) is not installed")
-    probe = [PWSH, "-NoProfile", "-Command", "Import-Module Pester -MinimumVersion 5.0 -ErrorAction Stop"]
-    if subprocess.run(probe, input=b"", capture_output=True, timeout=120, check=False).returncode:
-        pytest.skip("Pester 5 is not installed: pwsh -Command Install-PSResource Pester")
     hvc = Hvc(tmp_path)
-    hvc.environment["HVC_PWSH"] = PWSH
     try:
         assert hvc("up", "two-nodes", timeout=280).returncode == 0
         done = hvc("pwsh", "--node", "HV-1", "-c", f"Invoke-Pester '{EXAMPLES}/pester' -CI", timeout=280)

@@ -13,7 +13,7 @@ from frontends.powershell import build, parameters, reference, table
 from hvcluster_client import Lab
 from hvcluster_client.process import find_hvc
 from tests.clients.powershell.reference_gaps import gaps
-from tests.clients.powershell.scripts import HERE, PWSH, assert_passes
+from tests.clients.powershell.scripts import HERE, assert_passes
 from tests.support.client_lab import client_lab
 
 MODULES = table.read_modules(build.SOURCES)
@@ -23,12 +23,8 @@ MISSING = "RolloutAudience"
 
 @pytest.fixture(scope="module")
 def shared_lab() -> Iterator[Lab]:
-    if PWSH is None:
-        pytest.skip("PowerShell (pwsh) is not installed")
-    with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("HVC_PWSH", PWSH)
-        with client_lab(HERE / "small.toml") as lab:
-            yield lab
+    with client_lab(HERE / "small.toml") as lab:
+        yield lab
 
 
 def test_no_signature_has_a_name_or_a_position_twice() -> None:
@@ -68,6 +64,7 @@ def test_parameter_that_windows_lacks_is_an_error() -> None:
 
 
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 def test_each_parameter_is_read_or_refused_and_no_cmdlet_accepts_an_unknown_machine(shared_lab: Lab) -> None:
     """See parameters.ps1. Every refusal is caught there, and must still be in the closing warning."""
     cmdlets: dict[str, object] = {name: {} for module in MODULES for name in module.not_emulated()}
@@ -89,6 +86,7 @@ def test_each_parameter_is_read_or_refused_and_no_cmdlet_accepts_an_unknown_mach
 
 
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 def test_each_property_has_a_value_or_is_reported(shared_lab: Lab) -> None:
     """See properties.ps1. The lab has no object of the types that are left out."""
     done = shared_lab.run_powershell(HERE / "properties.ps1", node="HV1", timeout=240)
@@ -106,6 +104,7 @@ def test_each_property_has_a_value_or_is_reported(shared_lab: Lab) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 def test_swallowed_errors_are_listed_when_the_session_ends(shared_lab: Lab) -> None:
     """See gaps.ps1. The warning changes neither the output nor the exit status."""
     done = shared_lab.run_powershell(HERE / "gaps.ps1", node="HV1", timeout=400)
@@ -116,6 +115,7 @@ def test_swallowed_errors_are_listed_when_the_session_ends(shared_lab: Lab) -> N
 
 
 @pytest.mark.system
+@pytest.mark.needs("pwsh")
 @pytest.mark.parametrize(
     ("script", "status"),
     [("$null = Get-Cluster | Select-Object Name", 0), (f"$null = Get-Cluster | Select-Object {MISSING}", 1)],

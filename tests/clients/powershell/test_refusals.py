@@ -12,10 +12,9 @@ from frontends.api.remedies import for_powershell
 from frontends.cli import run
 from hvcluster_client import Lab
 from tests.clients.powershell.scripts import HERE
-from tests.clients.powershell.scripts import powershell as powershell
 from tests.support.client_lab import client_lab
 
-pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
 
 @pytest.fixture(scope="module")

@@ -7,11 +7,10 @@ import pytest
 from tests.clients.powershell.scripts import (
     HERE,
     assert_passes,
-    powershell,  # noqa: F401  a fixture
 )
 from tests.support.client_lab import client_lab
 
-pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
 
 def test_import_vm_registers_the_vms_of_a_volume_that_has_returned() -> None:

@@ -5,10 +5,9 @@ from __future__ import annotations
 import pytest
 
 from tests.clients.powershell.scripts import HERE, assert_passes
-from tests.clients.powershell.scripts import powershell as powershell
 from tests.support.client_lab import client_lab
 
-pytestmark = [pytest.mark.system, pytest.mark.usefixtures("powershell")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
 
 def test_file_server_that_is_built_from_bare_hosts_keeps_its_file() -> None:

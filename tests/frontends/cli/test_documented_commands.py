@@ -11,7 +11,6 @@ import pytest
 
 from tests.clients.plugin_runs import FAILOVER
 from tests.clients.powershell.reference_gaps import gaps
-from tests.clients.powershell.scripts import PWSH
 from tests.repo.tree import ROOT
 from tests.support.hvc import Hvc
 from tests.support.transcripts import assert_output, commands
@@ -19,6 +18,7 @@ from tests.support.transcripts import assert_output, commands
 README = (ROOT / "README.md").read_text(encoding="utf-8")
 TUTORIAL = (ROOT / "docs" / "tutorial.md").read_text(encoding="utf-8")
 BUILD_TUTORIAL = (ROOT / "docs" / "tutorial-build-a-cluster.md").read_text(encoding="utf-8")
+WITH_POWERSHELL, WITH_HVC = BUILD_TUTORIAL.split("## The same with hvc")
 SMALL_EXPORT = {
     "Format": "hvcluster-export",
     "Version": 1,
@@ -56,11 +56,12 @@ def test_tutorial_and_readme_commands_work_as_shown(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
-@pytest.mark.parametrize("part", BUILD_TUTORIAL.split("## The same with hvc"), ids=["powershell", "hvc"])
-def test_tutorial_builds_a_cluster_as_shown(part: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize(
+    "part",
+    [pytest.param(WITH_POWERSHELL, id="powershell", marks=pytest.mark.needs("pwsh")), pytest.param(WITH_HVC, id="hvc")],
+)
+def test_tutorial_builds_a_cluster_as_shown(part: str, tmp_path: Path) -> None:
     """What the reader types at PowerShell's prompt runs as one script. The page must name each difference it meets."""
-    if "$ hvc pwsh" in part:
-        monkeypatch.setenv("HVC_PWSH", PWSH or pytest.skip("PowerShell (pwsh) is not installed"))
     hvc = Hvc(tmp_path)
     try:
         for command, expected in commands(part):

@@ -5,7 +5,6 @@ from __future__ import annotations
 import json
 import os
 import pty
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -125,7 +124,7 @@ def test_shipped_scenarios_need_no_trust() -> None:
 
 
 @pytest.mark.system
-@pytest.mark.skipif(shutil.which("qemu-img") is None, reason="qemu-img is not installed")
+@pytest.mark.needs("qemu-img")
 def test_image_with_a_backing_file_outside_its_folder_is_refused(tmp_path: Path) -> None:
     """An import must not copy other files of this machine into a VM, also through a second image."""
     folder = tmp_path / "download"

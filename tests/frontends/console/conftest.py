@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import re
-import shutil
 import subprocess
 import sys
 from collections.abc import Iterator
@@ -16,13 +15,12 @@ import pytest
 from playwright.sync_api import Browser, Page, expect, sync_playwright
 
 from model.errors import Exit
-from tests.conftest import GROUPS
+from tests.programs import CHROMIUM
 from tests.support.hvc import Hvc
 from tests.support.lab import LAB
 from tests.support.timing import patient
 from tools.page_checks import log_in
 
-CHROMIUM = next((name for name in ("chromium", "chromium-browser", "google-chrome") if shutil.which(name)), None)
 QUIET = (
     "--disable-gpu",
     "--no-first-run",
@@ -32,8 +30,6 @@ QUIET = (
 )
 """Keeps Chromium from contacting anything but the console."""
 SOON_MS = 60_000
-
-needs_browser = pytest.mark.skipif(CHROMIUM is None, reason="Chromium is not installed")
 
 
 @dataclass(frozen=True, slots=True)
@@ -111,12 +107,11 @@ def lab_with_console(folder: Path) -> Iterator[Console]:
 
 
 @pytest.fixture(scope="module")
-def browser(request: pytest.FixtureRequest) -> Iterator[Browser]:
+def browser() -> Iterator[Browser]:
     """Headless Chromium. Module-scoped, because Playwright keeps an event loop running."""
-    assert request.node.nodeid.startswith(GROUPS[0]), "add this file to Docker's group in GROUPS (tests/conftest.py)"
     expect.set_options(timeout=SOON_MS)
     with sync_playwright() as playwright:
-        chromium = playwright.chromium.launch(executable_path=shutil.which(CHROMIUM or ""), args=QUIET)
+        chromium = playwright.chromium.launch(executable_path=CHROMIUM, args=QUIET)
         yield chromium
         chromium.close()
 

@@ -16,7 +16,6 @@ from typing import Any, Final
 from runtime.process import ports
 
 WATCH: Final = Path(__file__).parents[3] / "compose" / "watch"
-MISSING: Final = [name for name in ("prometheus", "promtool") if shutil.which(name) is None]
 POLL_INTERVAL_S: Final = 0.25
 
 

@@ -22,7 +22,7 @@ from model.errors import Exit
 from runtime.security import access
 from runtime.security.access import AccessRole
 from runtime.security.http_access import HTTP_ROUTES, WEBSOCKET
-from tests.frontends.console.conftest import Console, link_of, needs_browser, start_console, stop_console
+from tests.frontends.console.conftest import Console, link_of, start_console, stop_console
 from tests.frontends.console.prometheus import until
 from tests.support.hvc import Hvc
 from tests.support.lab import LAB
@@ -180,7 +180,7 @@ def force(button: Locator) -> None:
     expect(button.page.get_by_text("Refused: this access is read-only").first).to_be_visible()
 
 
-@needs_browser
+@pytest.mark.needs("chromium")
 def test_read_only_link_cannot_act_even_if_the_browser_enables_the_buttons(watched: Watched, page: Page) -> None:
     """A browser with only the owner's cookie cannot act either. No process dies, and no lesson starts."""
     watched.owner.healthy()

@@ -25,11 +25,11 @@ from runtime.process import ports
 from runtime.security.access import AccessRole
 from runtime.security.credentials import Credentials
 from tests.frontends.console.conftest import Console, link_of, start_console, stop_console
-from tests.frontends.console.prometheus import MISSING, WATCH, Prometheus, until
+from tests.frontends.console.prometheus import WATCH, Prometheus, until
 from tests.support.hvc import Hvc
 from tests.support.timing import patient
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(bool(MISSING), reason=f"not installed: {', '.join(MISSING)}")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("prometheus", "promtool")]
 
 LAB = """[cluster]
 name = "ALERTS"

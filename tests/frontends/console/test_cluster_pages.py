@@ -8,10 +8,10 @@ from typing import Any
 import pytest
 from playwright.sync_api import Browser, Page, expect
 
-from tests.frontends.console.conftest import SOON_MS, Console, needs_browser
+from tests.frontends.console.conftest import SOON_MS, Console
 from tools.page_checks import NARROW, accessibility_problems, layout_problems, page_problems, resize
 
-pytestmark = [pytest.mark.system, needs_browser]
+pytestmark = [pytest.mark.system, pytest.mark.needs("chromium")]
 
 WATCH_MOVES = """() => {
   const animate = Element.prototype.animate;

@@ -12,7 +12,7 @@ from grafana_foundation_sdk.cog.encoder import JSONEncoder
 from grafana_foundation_sdk.cog.plugins import register_default_plugins
 from grafana_foundation_sdk.models.dashboard import Dashboard
 
-from tests.frontends.console.prometheus import MISSING, WATCH
+from tests.frontends.console.prometheus import WATCH
 
 
 def dropped_paths(written: Any, read: Any, where: str = "") -> list[str]:
@@ -73,7 +73,7 @@ def test_panels_do_not_overlap_and_have_unique_ids_and_descriptions() -> None:
 
 
 @pytest.mark.system
-@pytest.mark.skipif(bool(MISSING), reason=f"not installed: {', '.join(MISSING)}")
+@pytest.mark.needs("prometheus", "promtool")
 @pytest.mark.parametrize(
     "arguments",
     [("check", "config", "prometheus.yaml"), ("test", "rules", "rules.test.yaml")],

@@ -15,7 +15,7 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Browser
 
-from tests.frontends.console.conftest import Console, needs_browser
+from tests.frontends.console.conftest import Console
 from tools.page_checks import log_in
 
 pytestmark = pytest.mark.system
@@ -48,7 +48,7 @@ def test_foreign_origin_is_refused(console: Console, path: str, origin: str) -> 
         assert (response.code, json.load(response)["type"]) == (HTTPStatus.FORBIDDEN, "urn:hvcluster:refused")
 
 
-@needs_browser
+@pytest.mark.needs("chromium")
 def test_foreign_page_cannot_post_connect_or_frame(console: Console, browser: Browser, other_site: str) -> None:
     """In Chromium. The same WebSocket opens from the console's own page."""
     console.healthy()

@@ -121,6 +121,7 @@ def test_array_outage_is_one_incident_and_a_later_drain_is_another() -> None:
     assert 0 < migration.length_us < US_PER_S
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("seed", range(amount(2, 40)))
 def test_after_random_faults_every_move_is_in_an_incident_and_every_outage_has_ended(seed: int) -> None:
     lab, fact_log = played(random_plan(seed, replace(Plan(), minutes=1.0)), seed)

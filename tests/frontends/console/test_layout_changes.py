@@ -8,13 +8,13 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from model.errors import Exit
-from tests.frontends.console.conftest import link_of, needs_browser, start_console, stop_console
+from tests.frontends.console.conftest import link_of, start_console, stop_console
 from tests.orchestrator.disks.layouts import LAB
 from tests.support.hvc import Hvc
 from tests.support.timing import patient
 from tools.page_checks import log_in
 
-pytestmark = [pytest.mark.system, needs_browser]
+pytestmark = [pytest.mark.system, pytest.mark.needs("chromium")]
 
 
 def test_details_keep_the_result_of_a_storage_migration(tmp_path: Path, page: Page) -> None:

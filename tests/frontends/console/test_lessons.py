@@ -14,7 +14,7 @@ from playwright.sync_api import Page, expect
 from frontends.console.state.lessons import FOLDER
 from orchestrator.demos.catalogue import LESSONS
 from orchestrator.driver.state import marked
-from tests.frontends.console.conftest import SOON_MS, Console, link_of, needs_browser, start_console
+from tests.frontends.console.conftest import SOON_MS, Console, link_of, start_console
 from tests.support.hvc import Hvc
 from tools.page_checks import log_in
 
@@ -68,7 +68,7 @@ def check_claims(console: Console, lab: Path, text: str) -> int:
     return len(places) + len(files)
 
 
-@needs_browser
+@pytest.mark.needs("chromium")
 @pytest.mark.parametrize("name", LESSONS)
 def test_lesson_runs_to_completion_and_removes_its_lab(console: Console, page: Page, name: str) -> None:
     """The reports match the lab, and the console's main lab is unaffected."""
@@ -92,7 +92,7 @@ def test_lesson_runs_to_completion_and_removes_its_lab(console: Console, page: P
     assert not labs(console).exists()
 
 
-@needs_browser
+@pytest.mark.needs("chromium")
 def test_killing_the_console_stops_the_lesson_lab(tmp_path: Path, page: Page) -> None:
     hvc = Hvc(tmp_path)
     process = start_console(hvc)

@@ -8,10 +8,10 @@ import pytest
 from playwright.sync_api import Page, expect
 
 from model.errors import Exit
-from tests.frontends.console.conftest import lab_with_console, needs_browser
+from tests.frontends.console.conftest import lab_with_console
 from tools.page_checks import log_in
 
-pytestmark = [pytest.mark.system, needs_browser]
+pytestmark = [pytest.mark.system, pytest.mark.needs("chromium")]
 
 
 def expect_row(page: Page, name: str, *values: str) -> None:

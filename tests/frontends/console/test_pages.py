@@ -13,12 +13,12 @@ from pathlib import Path
 import pytest
 from playwright.sync_api import Page, expect
 
-from tests.frontends.console.conftest import SOON_MS, Console, link_of, needs_browser
+from tests.frontends.console.conftest import SOON_MS, Console, link_of
 from tools.page_checks import log_in, page_problems
 
 ROOT = Path(__file__).parents[3]
 
-pytestmark = [pytest.mark.system, needs_browser]
+pytestmark = [pytest.mark.system, pytest.mark.needs("chromium")]
 
 
 def test_timeline_jumps_to_explanation_steps_and_back_to_now(console: Console, page: Page) -> None:

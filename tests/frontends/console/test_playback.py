@@ -21,6 +21,7 @@ def owners(scene: Scene) -> dict[str, tuple[str, int, str]]:
     return {name: (view["owner"], view["fencing_token"], view["state"]) for name, view in scene["groups"].items()}
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("seed", range(amount(4, 40)))
 def test_replayed_scene_matches_the_leaders_database(seed: int) -> None:
     lab, fact_log = played(random_plan(seed, replace(Plan(), minutes=MINUTES)), seed)

@@ -16,6 +16,7 @@ from tests.sim.lab import running, wait
 NOTICED_S = 40
 
 
+@pytest.mark.search
 @pytest.mark.parametrize(
     "code",
     [

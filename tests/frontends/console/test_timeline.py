@@ -13,7 +13,7 @@ from playwright.sync_api import Page, expect
 from model.history.facts import FactKind
 from model.lab import scenario_file
 from sim.scenario.run import run
-from tests.frontends.console.conftest import link_of, needs_browser
+from tests.frontends.console.conftest import link_of
 from tools.page_checks import NARROW, log_in, page_problems
 
 HOSTS = {"LON-HV01": "London", "LON-HV02": "London", "MAN-HV01": "Manchester", "MAN-HV02": "Manchester"}
@@ -29,7 +29,7 @@ SCENARIO = (
     '[[step]]\ndo = "start"\ntarget = "LON-HV02"\nexpect = { within_s = 60, healthy = true }\n'
 )
 
-pytestmark = [pytest.mark.system, needs_browser]
+pytestmark = [pytest.mark.system, pytest.mark.needs("chromium")]
 
 
 @pytest.fixture(scope="module")

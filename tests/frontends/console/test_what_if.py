@@ -156,6 +156,7 @@ async def test_recording_keeps_the_witness_vm_and_the_assumed_reserve_and_names_
     assert Question(lab, start, first.case).predict().results[0].worst.quorum
 
 
+@pytest.mark.simulates(80_000)
 def test_another_witness_or_version_changes_the_prediction() -> None:
     """Half of the hosts fail at once. Properties that the lab has set are kept."""
     lab = replace(LAB, properties=replace(LAB.properties, same_subnet_delay_ms=500))

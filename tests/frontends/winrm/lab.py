@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 import json
 import os
-import shutil
 import socket
 import subprocess
 import sys
@@ -14,7 +13,6 @@ from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any
 
-import pytest
 import winrm
 from pypsrp.wsman import WSMan
 
@@ -26,8 +24,6 @@ from tests.support.timing import patient
 
 PROGRAMS = Path(sys.executable).parent
 WAIT_S = 60.0
-
-needs_powershell = pytest.mark.skipif(shutil.which("pwsh") is None, reason="PowerShell (pwsh) is not installed")
 
 
 class WinrmLab:
@@ -89,9 +85,7 @@ def ansible(hvc: Hvc, program: str, inventory: str, *arguments: str) -> subproce
 
 
 def ruby(lab: WinrmLab, *steps: tuple[str, str], **options: object) -> Any:
-    """Return the result of each step of ruby_client.rb on HV-1. Skips the test if the gems are missing."""
-    if shutil.which("ruby") is None or subprocess.run(["ruby", "-rwinrm-fs", "-e", ""], capture_output=True).returncode:
-        pytest.skip("Ruby with the gems winrm and winrm-fs is not installed")
+    """Return the result of each step of ruby_client.rb on HV-1."""
     options |= {"endpoint": lab.url("HV-1"), "user": "Administrator", "password": lab.password}
     command = ["ruby", str(Path(__file__).with_name("ruby_client.rb")), *(part for step in steps for part in step)]
     done = subprocess.run(command, input=json.dumps(options), capture_output=True, text=True, timeout=280, check=False)

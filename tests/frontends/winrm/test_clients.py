@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from tests.frontends.winrm.lab import WinrmLab, needs_powershell, ruby, running
+from tests.frontends.winrm.lab import WinrmLab, ruby, running
 from tests.support.hvc import Hvc
 
-pytestmark = [pytest.mark.system, needs_powershell]
+pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
 FILES = {"data.bin": hashlib.shake_128().digest(20_000), "sub/count.ps1": b"(Get-ClusterNode).Count; exit 3010"}
 
@@ -37,6 +37,7 @@ def contents(folder: Path) -> dict[str, bytes]:
     return {str(file.relative_to(folder)): file.read_bytes() for file in folder.rglob("*") if file.is_file()}
 
 
+@pytest.mark.needs("winrm-fs")
 @pytest.mark.parametrize("logon", ["basic", "ntlm"])
 def test_ruby_runs_commands_and_copies_files_and_folders(lab: WinrmLab, folder: Path, logon: str) -> None:
     """The gem reads an exit code only from a reply that also has output, and two of these commands have none."""
@@ -59,7 +60,7 @@ def test_ruby_runs_commands_and_copies_files_and_folders(lab: WinrmLab, folder: 
     assert contents(lab.drive("HV-1") / f"ruby {logon}") == uploaded
 
 
-@pytest.mark.skipif(shutil.which("tofu") is None, reason="OpenTofu (tofu) is not installed")
+@pytest.mark.needs("tofu")
 @pytest.mark.parametrize("logon", ["basic", "ntlm"])
 def test_opentofu_uploads_files_and_folders_and_runs_scripts(lab: WinrmLab, folder: Path, logon: str) -> None:
     """The last provisioner has a command that is not emulated, so none of its lines runs."""

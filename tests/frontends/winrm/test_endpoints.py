@@ -30,7 +30,6 @@ from tests.frontends.winrm.lab import (
     WinrmLab,
     ansible,
     listens,
-    needs_powershell,
     process_state,
     ruby,
     running,
@@ -38,7 +37,7 @@ from tests.frontends.winrm.lab import (
 )
 from tests.support.hvc import Hvc
 
-pytestmark = [pytest.mark.system, needs_powershell]
+pytestmark = [pytest.mark.system, pytest.mark.needs("pwsh")]
 
 START_CHILD = "$PID; (Start-Process /bin/sleep 600 -PassThru).Id"
 
@@ -105,6 +104,7 @@ def test_shell_has_a_directory_and_variables_and_can_skip_cmd(lab: WinrmLab) -> 
     assert (direct.stdout, direct.rc) == (b"%COLOUR% & b\n", 0)
 
 
+@pytest.mark.needs("winrm-fs")
 def test_ruby_seals_its_messages_over_http(lab: WinrmLab) -> None:
     """The gem puts each command line in quotation marks. test_clients.py has its other uses."""
     steps = (("cmd", "powershell -Command Write-Output ran; exit 7"), ("cmd", "echo a & dir"))

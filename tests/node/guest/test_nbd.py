@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import random
-import shutil
 import tempfile
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -38,7 +37,7 @@ from runtime.process import ports
 from tests.node.guest.served_guest import start_of
 from tests.san.san_process import DEADLINE_S, LUN, TARGET, SanProcess, array, host, set_command_timeout
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which("qemu-io"), reason="needs qemu-io (qemu-utils)")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("qemu-io")]
 
 A, B = PathName("A"), PathName("B")
 SIZE = 8 << 20

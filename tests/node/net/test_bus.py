@@ -31,7 +31,7 @@ from node.net.link_faults import LinkFaults
 from runtime.process import logs, ports
 from runtime.security import credentials
 from tests.node.net.link_faults import set_fault
-from tests.runtime.broker.broker_process import DEADLINE_S, BrokerProcess, kinds, running
+from tests.runtime.broker.broker_process import DEADLINE_S, KINDS, KINDS_WITH_CANDIDATE, BrokerProcess, running
 from tests.runtime.security import issued
 
 pytestmark = pytest.mark.system
@@ -142,7 +142,7 @@ async def on_bus(*nodes: Node) -> AsyncIterator[None]:
             await asyncio.gather(*tasks, return_exceptions=True)
 
 
-@pytest.fixture(params=kinds())
+@pytest.fixture(params=KINDS_WITH_CANDIDATE)
 async def broker(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[BrokerProcess]:
     async with running(request.param, tmp_path) as process:
         yield process
@@ -308,7 +308,7 @@ async def test_late_node_learns_the_addresses_that_peers_announced_in_their_own_
     assert [reason for reason, _ in one.ignored.counts()] == ["wrong-topic"]
 
 
-@pytest.mark.parametrize("kind", [kind for kind in kinds() if kind != "candidate"])
+@pytest.mark.parametrize("kind", KINDS)
 async def test_node_notices_that_its_heartbeats_are_refused(
     kind: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

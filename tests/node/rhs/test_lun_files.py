@@ -39,6 +39,7 @@ def numbers(medium: Medium) -> list[int]:
     return [number for (number,) in store.execute("select number from word order by number")]
 
 
+@pytest.mark.search
 def test_commits_survive_power_failure_at_any_write() -> None:
     """Multi-block writes may be torn at block boundaries."""
     rng = random.Random(6)

@@ -14,6 +14,8 @@ from tests.conftest import amount
 from .random_labs import random_lab
 from .simulated import Document, SimulatedLab, comparable, definition_of, version_of
 
+pytestmark = pytest.mark.search
+
 
 def disk_ids(lab: SimulatedLab) -> dict[tuple[str, str], int]:
     """Return the id of each VM's disks. The simulator's checkers guard the sectors and the records on each."""

@@ -13,11 +13,12 @@ from model.errors import Exit
 from orchestrator.images.application import Application
 from orchestrator.images.build import MIB, build
 from runtime.process import ports
-from tests.orchestrator.images.root_trees import needs_builder, write_root
+from tests.orchestrator.images.root_trees import write_root
+from tests.programs import IMAGE_BUILDER
 from tests.support.hvc import Hvc
 from tests.support.timing import TIMEOUT_S
 
-pytestmark = [pytest.mark.system, needs_builder]
+pytestmark = [pytest.mark.system, pytest.mark.needs(*IMAGE_BUILDER)]
 
 LAB = """
 cluster = { name = "EDIT" }

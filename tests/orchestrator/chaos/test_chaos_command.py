@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import signal
 import subprocess
 from collections.abc import Iterator
@@ -21,13 +20,12 @@ from orchestrator.verdict.history import read_history
 from orchestrator.verdict.records import CommandsExecuted
 from orchestrator.verdict.writers import ONE_WRITER
 from orchestrator.verdict.writes import NO_LOSS
-from runtime.process import qemu
 from tests.echo_guest import ECHO_IMAGE
 from tests.frontends.cli.preloaded import PROGRAM
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.independent]
 
 ONE_ROUND = ("--minutes=0.001", "--seed=2")
 IMAGE_AND_ROLE = """
@@ -192,7 +190,7 @@ def test_failed_scenario_leaves_the_running_lab_repaired(lab: Lab) -> None:
     lab.healthy()
 
 
-@pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")
+@pytest.mark.needs("qemu-system-x86_64")
 def test_role_and_vm_with_an_image_are_measured_but_only_the_role_is_read_back(tmp_path: Path) -> None:
     lab = Lab(Hvc(tmp_path), "MIXED")
     (tmp_path / "MIXED.toml").write_text(IMAGE_AND_ROLE)

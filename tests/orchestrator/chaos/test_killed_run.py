@@ -17,7 +17,7 @@ from tests.support.hvc import Hvc
 from tests.support.lab import Lab, running
 from tests.support.waiting import until
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.independent]
 
 SCENARIO = """
 why = "It is killed during its last step."

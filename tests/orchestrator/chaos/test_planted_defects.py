@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -14,13 +13,12 @@ from orchestrator.verdict.availability import FAILS_OVER, SERVED
 from orchestrator.verdict.conduct import REPLAYED
 from orchestrator.verdict.writers import ONE_WRITER
 from orchestrator.verdict.writes import NO_LOSS
-from runtime.process import qemu
 from tests.conftest import nightly
 from tests.echo_guest import ECHO_IMAGE
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.independent]
 
 RUN_S = 400
 TWO_HOSTS = '{ name = "HV1" }, { name = "HV2" }'
@@ -96,6 +94,7 @@ DEFECTS = {
     ),
 }
 USUAL = "no spare memory"
+WITH_IMAGE = "a blind client"
 
 
 def unmet_checks(output: str) -> dict[str, str]:
@@ -103,12 +102,16 @@ def unmet_checks(output: str) -> dict[str, str]:
     return {check["name"]: check["text"] for check in checks if check["outcome"] in ("failed", "inconclusive")}
 
 
-@pytest.mark.parametrize("name", [USUAL, *nightly(*(name for name in DEFECTS if name != USUAL))])
+@pytest.mark.parametrize(
+    "name",
+    [
+        USUAL,
+        pytest.param(WITH_IMAGE, marks=[pytest.mark.nightly, pytest.mark.needs("qemu-system-x86_64")]),
+        *nightly(*(name for name in DEFECTS if name not in (USUAL, WITH_IMAGE))),
+    ],
+)
 def test_defect_is_named_by_the_run_and_its_replay_does_not_pass(name: str, tmp_path: Path) -> None:
     defect = DEFECTS[name]
-    has_image = "echo.raw" in defect.lab_file
-    if has_image and not shutil.which(qemu.PROGRAM):
-        pytest.skip("QEMU is not installed")
     (tmp_path / "echo.raw").write_bytes(ECHO_IMAGE)
     hvc = Hvc(tmp_path, cold=True)
     if defect.in_code:
@@ -126,4 +129,4 @@ def test_defect_is_named_by_the_run_and_its_replay_does_not_pass(name: str, tmp_
     assert defect.reason in unmet_checks(run.stdout).get(defect.check, ""), run.stdout
     replay = hvc("run", "--json", "run.toml", timeout=RUN_S)
     assert replay.returncode == defect.status, replay.stderr + replay.stdout
-    assert (REPLAYED if has_image else defect.check) in unmet_checks(replay.stdout), replay.stdout
+    assert (REPLAYED if name == WITH_IMAGE else defect.check) in unmet_checks(replay.stdout), replay.stdout

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from collections.abc import Callable, Iterator
 
 import pytest
@@ -10,12 +9,11 @@ import pytest
 from model.errors import Exit
 from model.history.fact_codes import FactCode
 from orchestrator.images import vhd_file
-from runtime.process import qemu
 from tests.orchestrator.disks.guests import DiskLab, GuestNodeLab, JournalVmLab, RealVmLab
 from tests.orchestrator.images.disk_files import MIB, contents
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("qemu-system-x86_64")]
 
 KINDS: dict[str, type[DiskLab]] = {"journal": JournalVmLab, "qemu": RealVmLab, "guest_node": GuestNodeLab}
 DATA = "C:\\ClusterStorage\\Volume2\\data.vhdx"

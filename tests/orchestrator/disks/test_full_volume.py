@@ -12,7 +12,6 @@ import pytest
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.errors import Exit
 from model.storage.journal import JOURNAL_LBA, check, genesis
-from tests.orchestrator.images.disk_files import tool
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab, running
 
@@ -34,6 +33,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
         yield made
 
 
+@pytest.mark.needs("qemu-img", "vhdiinfo")
 def test_exported_checkpoint_has_its_records_for_qemu_and_libvhdi(lab: Lab, tmp_path: Path) -> None:
     """The VM keeps running while the checkpoint is taken and exported, and writes more records in between."""
     fencing_token, file, raw = lab.d1()["fencing_token"], tmp_path / "D1.vhd", tmp_path / "D1.raw"
@@ -53,11 +53,11 @@ def test_exported_checkpoint_has_its_records_for_qemu_and_libvhdi(lab: Lab, tmp_
     lab.ok("remove", "checkpoint", "D1", "--all")
     assert json.loads(lab.ok("get", "checkpoint", "D1", "-o", "json")) == []
 
-    subprocess.run([tool("qemu-img", "qemu-utils"), "convert", "-f", "vpc", "-O", "raw", file, raw], check=True)
+    subprocess.run(["qemu-img", "convert", "-f", "vpc", "-O", "raw", file, raw], check=True)
     data = raw.read_bytes()[JOURNAL_LBA * BLOCK_BYTES :]
     chain = check(genesis("D1"), [data[at : at + BLOCK_BYTES] for at in range(0, len(data), BLOCK_BYTES)])
     assert (len(chain.records), chain.leftovers, chain.broken) == (records, 0, None)
-    info = subprocess.run([tool("vhdiinfo", "libvhdi-utils"), file], capture_output=True, text=True, check=True)
+    info = subprocess.run(["vhdiinfo", file], capture_output=True, text=True, check=True)
     assert "Fixed" in info.stdout
     assert f"({raw.stat().st_size} bytes)" in info.stdout
 

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -17,14 +16,13 @@ from orchestrator.images import plain_qemu
 from orchestrator.launch import launcher
 from orchestrator.launch.real_vms import machine_memory
 from orchestrator.observe.observer import Observer
-from runtime.process import qemu
 from tests.orchestrator.images.disk_files import MIB, qemu_img
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab
 from tests.support.timing import REAL_VM_DETECTION_S, TIMEOUT_S, patient
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("qemu-system-x86_64", "qemu-img")]
 
 LAB = """
 cluster = { name = "IMAGES", timing = "lab" }

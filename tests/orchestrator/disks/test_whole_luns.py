@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import random
-import shutil
 import subprocess
 from pathlib import Path
 
@@ -79,7 +78,7 @@ def test_exported_luns_are_sparse_and_give_their_disks_without_a_lab(copies: Pat
         assert (tmp_path / f"{expected}.raw").read_bytes() == (copies / f"{expected}.raw").read_bytes()
 
 
-@pytest.mark.skipif(shutil.which("qemu-img") is None, reason="qemu-img is not installed (package qemu-utils)")
+@pytest.mark.needs("qemu-img")
 @pytest.mark.parametrize("file", ["D1.lun", "Web.lun"])
 def test_qemu_does_not_take_a_lun_for_a_vhd(copies: Path, tmp_path: Path, file: str) -> None:
     command = ["qemu-img", "convert", "-f", "vpc", "-O", "raw", str(copies / file), str(tmp_path / "wrong.raw")]

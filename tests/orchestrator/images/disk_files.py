@@ -4,12 +4,9 @@ from __future__ import annotations
 
 import os
 import random
-import shutil
 import struct
 import subprocess
 from pathlib import Path
-
-import pytest
 
 from model.cluster.vocabulary import BLOCK_BYTES
 from model.storage import vhd
@@ -20,10 +17,7 @@ MIB = 1 << 20
 
 
 def qemu_img(*command: str | Path) -> str:
-    tool = shutil.which("qemu-img")
-    if tool is None:
-        pytest.skip("qemu-img is not installed (package qemu-utils)")
-    return subprocess.run([tool, *command], capture_output=True, text=True, check=True, timeout=60).stdout
+    return subprocess.run(["qemu-img", *command], capture_output=True, text=True, check=True, timeout=60).stdout
 
 
 def contents(file: Path) -> bytes:
@@ -69,14 +63,6 @@ def dynamic(file: Path, size: int = 8 * MIB, block: int = 512 << 10) -> list[int
     blocks = b"".join(b"\xff" * 128 + bytes(384) + bytes((number + 1,)) * block for number in range(0, count, 2))
     file.write_bytes(footer + header + struct.pack(f">{count}I", *table).ljust(512, b"\xff") + blocks + footer)
     return table
-
-
-def tool(name: str, package: str) -> str:
-    """Return the path of a program, or skip the test if it is not installed."""
-    found = shutil.which(name)
-    if found is None:
-        pytest.skip(f"{name} is not installed (package {package})")
-    return found
 
 
 def bootable_vhd(file: Path, size: int, sector: bytes | None = None) -> Path:

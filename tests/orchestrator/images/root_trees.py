@@ -2,19 +2,13 @@
 
 from __future__ import annotations
 
-import shutil
 import struct
 import tarfile
 from io import BytesIO
 from pathlib import Path
 
-import pytest
+from orchestrator.images import debian
 
-from orchestrator.images import debian, programs
-from runtime.process import qemu
-
-MISSING = [*programs.missing_packages(), *([] if shutil.which(qemu.PROGRAM) else ["qemu-system-x86"])]
-needs_builder = pytest.mark.skipif(bool(MISSING), reason=f"not installed: {' '.join(MISSING)}")
 SEEN = b"""
 echo "seen: $(id) $PWD $HOME [$GREETING] [$1] $(stat -c %u:%g:%a /srv/own)" > /dev/stdout || exit
 exec /bin/busybox sleep 3600

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 from uuid import UUID
 
@@ -16,7 +15,6 @@ from tests.uefi_image import GIVE_UP, master_boot_record, write_gpt_disk, write_
 
 NTFS = 7
 PLAIN = GuestSetup()
-needs_mtools = pytest.mark.skipif(not all(map(shutil.which, ("mdir", "qemu-img"))), reason="needs mtools and qemu-img")
 
 
 @pytest.mark.parametrize(("code", "active"), [(GIVE_UP, True), (b"GRUB", False)])
@@ -57,7 +55,7 @@ def test_setup_that_the_guest_would_miss_is_refused(
         plan_boot(bootable_vhd(tmp_path / "a.vhd", MIB, master_boot_record(GIVE_UP) + label), setup)
 
 
-@needs_mtools
+@pytest.mark.needs("mdir", "qemu-img")
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("kind", "files", "loader"),
@@ -78,7 +76,7 @@ def test_loader_in_an_efi_system_partition_means_generation_2(
         plan_boot(tmp_path / "a", PLAIN, 1)
 
 
-@needs_mtools
+@pytest.mark.needs("mdir", "qemu-img")
 @pytest.mark.system
 def test_gpt_disk_without_a_loader_is_refused_despite_its_boot_code(tmp_path: Path) -> None:
     with pytest.raises(Failure, match="no x64 loader"):

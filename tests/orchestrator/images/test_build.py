@@ -14,7 +14,8 @@ from node.guest.guest_data import environment_arguments
 from orchestrator.images import debian, plain_qemu, programs
 from orchestrator.images.application import Application, resolve, signal_number
 from orchestrator.images.build import MIB, build
-from tests.orchestrator.images.root_trees import needs_builder, write_root
+from tests.orchestrator.images.root_trees import write_root
+from tests.programs import IMAGE_BUILDER
 
 
 def test_modules_are_loaded_once_and_after_their_dependencies(tmp_path: Path) -> None:
@@ -48,7 +49,7 @@ def test_missing_programs_are_named_with_the_install_command(tmp_path: Path, mon
     assert not any(tmp_path.iterdir())
 
 
-@needs_builder
+@pytest.mark.needs(*IMAGE_BUILDER)
 @pytest.mark.system
 def test_build_replaces_only_an_earlier_build_and_only_when_it_succeeds(tmp_path: Path) -> None:
     root = tmp_path / "root.tar"
@@ -69,7 +70,7 @@ def test_build_replaces_only_an_earlier_build_and_only_when_it_succeeds(tmp_path
         build(str(root), file, application, 64 * MIB, print)
 
 
-@needs_builder
+@pytest.mark.needs(*IMAGE_BUILDER)
 @pytest.mark.system
 def test_rebuild_inside_its_source_does_not_contain_the_earlier_image(tmp_path: Path) -> None:
     marker = b"the only file of this root"
@@ -107,7 +108,7 @@ def console_of(folder: Path, script: bytes, application: Application, environmen
     return output
 
 
-@needs_builder
+@pytest.mark.needs(*IMAGE_BUILDER)
 @pytest.mark.system
 def test_user_has_the_ports_capabilities_limits_and_stop_signal_of_a_container(tmp_path: Path) -> None:
     script = b"""
@@ -133,7 +134,7 @@ def test_user_has_the_ports_capabilities_limits_and_stop_signal_of_a_container(t
     assert (tmp_path / "app.raw").stat().st_mode == (tmp_path / "root.tar").stat().st_mode
 
 
-@needs_builder
+@pytest.mark.needs(*IMAGE_BUILDER)
 @pytest.mark.system
 def test_full_system_has_its_own_init_the_modules_and_the_environment(tmp_path: Path) -> None:
     script = b"""
@@ -151,7 +152,7 @@ def test_full_system_has_its_own_init_the_modules_and_the_environment(tmp_path: 
     assert f"stored: [{value}]" in console
 
 
-@needs_builder
+@pytest.mark.needs(*IMAGE_BUILDER)
 @pytest.mark.system
 @pytest.mark.parametrize(
     ("user", "interface", "seen"),

@@ -11,12 +11,17 @@ from urllib.request import urlopen
 import pytest
 
 from model.errors import Exit
-from tests.orchestrator.images.root_trees import needs_builder
+from tests.programs import IMAGE_BUILDER
 from tests.support.hvc import Hvc
 from tests.support.timing import REAL_VM_DETECTION_S, patient
 
 TIMEOUT_S = 900
-pytestmark = [pytest.mark.system, pytest.mark.nightly, pytest.mark.timeout(3 * TIMEOUT_S), needs_builder]
+pytestmark = [
+    pytest.mark.system,
+    pytest.mark.nightly,
+    pytest.mark.timeout(3 * TIMEOUT_S),
+    pytest.mark.needs(*IMAGE_BUILDER),
+]
 
 PACKAGES = "systemd-sysv,udev,dbus,kmod,cloud-init"
 LAB = """

@@ -18,7 +18,7 @@ from model.errors import Failure
 from model.storage import vhd
 from orchestrator.images import vhd_file
 from orchestrator.images.formats import DIFFERENCING, DYNAMIC, FIXED, detect
-from tests.orchestrator.images.disk_files import MIB, changed, contents, dynamic, qemu_img, scattered, tool
+from tests.orchestrator.images.disk_files import MIB, changed, contents, dynamic, qemu_img, scattered
 from tests.orchestrator.images.vhdx_files import METADATA_AT, SIZE, vhdx
 
 FORMATS = {
@@ -31,6 +31,7 @@ FORMATS = {
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 @pytest.mark.parametrize("driver", FORMATS)
 def test_other_format_is_detected_and_read(tmp_path: Path, driver: str) -> None:
     """The conversion command in the remedy works too."""
@@ -47,6 +48,7 @@ def test_other_format_is_detected_and_read(tmp_path: Path, driver: str) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 @pytest.mark.parametrize("driver", ["qcow2", "vmdk"])
 def test_differencing_disk_is_read_with_its_parent(tmp_path: Path, driver: str) -> None:
     raw, parent, child = tmp_path / "disk.img", tmp_path / f"parent.{driver}", tmp_path / f"child.{driver}"
@@ -62,6 +64,7 @@ def test_differencing_disk_is_read_with_its_parent(tmp_path: Path, driver: str) 
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 def test_flat_vmdk_is_read_through_its_descriptor(tmp_path: Path) -> None:
     raw, file = tmp_path / "disk.img", tmp_path / "disk.vmdk"
     data = scattered(raw, SIZE)
@@ -72,6 +75,7 @@ def test_flat_vmdk_is_read_through_its_descriptor(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 @pytest.mark.parametrize("lost", [1024, 100_000])
 @pytest.mark.parametrize("driver", ["qcow2", "vmdk", "vdi"])
 def test_truncated_image_is_refused(tmp_path: Path, driver: str, lost: int) -> None:
@@ -84,6 +88,7 @@ def test_truncated_image_is_refused(tmp_path: Path, driver: str, lost: int) -> N
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 def test_split_vmdk_with_one_truncated_extent_is_refused(tmp_path: Path) -> None:
     first, second, file = tmp_path / "one.bin", tmp_path / "two.bin", tmp_path / "disk.vmdk"
     data = scattered(first, 2 * MIB) + scattered(second, MIB)
@@ -98,6 +103,7 @@ def test_split_vmdk_with_one_truncated_extent_is_refused(tmp_path: Path) -> None
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 @pytest.mark.parametrize(
     ("driver", "options"),
     [
@@ -176,6 +182,7 @@ def test_differencing_vhdx_is_refused_with_convert_vhd_remedy(tmp_path: Path) ->
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 def test_nested_vhd_footer_is_excluded_from_disk(tmp_path: Path) -> None:
     """By default QEMU treats a fixed VHD as raw, so the converted disk ends with the old footer."""
     first, second, raw = tmp_path / "first.vhd", tmp_path / "second.vhd", tmp_path / "disk.img"
@@ -201,10 +208,11 @@ def test_511_byte_footer_is_accepted(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.needs("vhdiinfo", "7z")
 def test_vhdiinfo_and_7z_read_created_vhd(tmp_path: Path) -> None:
     file = tmp_path / "new.vhd"
     vhd_file.create(file, 64 * MIB)
-    commands = ([tool("vhdiinfo", "libvhdi-utils"), str(file)], [tool("7z", "p7zip-full"), "l", str(file)])
+    commands = (["vhdiinfo", str(file)], ["7z", "l", str(file)])
     info, listed = (subprocess.run(command, capture_output=True, text=True, check=True).stdout for command in commands)
     assert "Fixed" in info
     assert "67108864 bytes" in info
@@ -218,6 +226,7 @@ def test_text_file_is_refused(tmp_path: Path) -> None:
         contents(file)
 
 
+@pytest.mark.search
 def test_format_is_detected_despite_damaged_headers() -> None:
     rng = random.Random(1)
     heads = (b"vhdxfile", b"KDMV", b"# Disk DescriptorFile", bytes(64) + b"\x7f\x10\xda\xbe", b"QFI\xfb\0\0\0\3")

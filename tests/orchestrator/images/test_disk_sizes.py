@@ -76,6 +76,7 @@ def test_image_without_boot_code_is_refused(tmp_path: Path, sector: bytes) -> No
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 @pytest.mark.parametrize("kind", ["raw", "qcow2", "vhdx"])
 def test_other_formats_are_measured(tmp_path: Path, kind: str) -> None:
     source, file = bootable_vhd(tmp_path / "db.vhd", 8 * MIB), tmp_path / "a, b"
@@ -84,6 +85,7 @@ def test_other_formats_are_measured(tmp_path: Path, kind: str) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 def test_backing_file_is_refused(tmp_path: Path) -> None:
     base, file = bootable_vhd(tmp_path / "base.vhd", MIB), tmp_path / "db.qcow2"
     qemu_img("create", "-f", "qcow2", "-F", "vpc", "-b", str(base), str(file))

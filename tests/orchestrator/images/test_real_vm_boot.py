@@ -2,40 +2,29 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import re
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from model.errors import Exit, Failure
+from model.errors import Exit
 from orchestrator.images.application import Application
 from orchestrator.images.build import MIB, build
-from runtime.process import qemu
 from tests.boot_image import boot_image
 from tests.orchestrator.images.disk_files import qemu_img
-from tests.orchestrator.images.root_trees import needs_builder, write_root
+from tests.orchestrator.images.root_trees import write_root
+from tests.programs import IMAGE_BUILDER
 from tests.support.guest_lab import GuestLab, expect
 from tests.support.hvc import Hvc
 from tests.support.waiting import until
 from tests.uefi_image import GIVE_UP, counting_loader, master_boot_record, write_gpt_disk, write_iso
 
-
-def has_uefi() -> bool:
-    with contextlib.suppress(Failure):
-        qemu.uefi_files()
-        return shutil.which("mdir") is not None
-    return False
-
-
 pytestmark = [
     pytest.mark.system,
-    pytest.mark.skipif(not all(map(shutil.which, (qemu.PROGRAM, "qemu-img"))), reason="QEMU is not installed"),
+    pytest.mark.needs("qemu-system-x86_64", "qemu-img"),
 ]
-needs_uefi = pytest.mark.skipif(not has_uefi(), reason="not installed: ovmf mtools")
 
 LAB = """
 cluster = { name = "BOOT", timing = "lab" }
@@ -77,7 +66,7 @@ def expect_counts(lab: GuestLab, counts: str) -> None:
     assert "".join(re.findall(r"@(\d)", lab.console())) == counts
 
 
-@needs_uefi
+@pytest.mark.needs("ovmf", "mdir")
 def test_generation_2_disk_boots_and_its_variables_follow_the_vm(lab: GuestLab, tmp_path: Path) -> None:
     raw = write_gpt_disk(tmp_path / "disk.raw", {"EFI/BOOT/BOOTX64.EFI": counting_loader()})
     qemu_img("convert", "-f", "raw", "-O", "vhdx", str(raw), str(tmp_path / "disk.vhdx"))
@@ -97,7 +86,7 @@ def test_generation_2_disk_boots_and_its_variables_follow_the_vm(lab: GuestLab, 
     expect_counts(lab, "1232")
 
 
-@needs_uefi
+@pytest.mark.needs("ovmf", "mdir")
 def test_loader_of_a_distribution_boots_from_sata_also_after_a_restart(lab: GuestLab, tmp_path: Path) -> None:
     write_gpt_disk(tmp_path / "disk.raw", {"EFI/debian/grubx64.efi": counting_loader()})
     write_iso(tmp_path / "tools.iso", bootable=False)
@@ -113,7 +102,7 @@ def test_loader_of_a_distribution_boots_from_sata_also_after_a_restart(lab: Gues
     until(lambda: "@2" in lab.console())
 
 
-@needs_uefi
+@pytest.mark.needs("ovmf", "mdir")
 def test_firmware_that_finds_nothing_to_boot_makes_the_lab_unhealthy(lab: GuestLab, tmp_path: Path) -> None:
     (tmp_path / "good.raw").write_bytes(boot_image())
     (tmp_path / "bios.raw").write_bytes(master_boot_record(GIVE_UP).ljust(MIB, b"\0"))
@@ -146,7 +135,7 @@ def test_guest_has_its_dvd_boot_order_sata_and_e1000(lab: GuestLab, tmp_path: Pa
     until(lambda: "@11" in lab.console("Added"))
 
 
-@needs_builder
+@pytest.mark.needs(*IMAGE_BUILDER)
 def test_guest_reads_its_environment_and_user_data_after_a_live_migration(lab: GuestLab, tmp_path: Path) -> None:
     script = b"""
         echo "label: $(dd if=/dev/sr0 bs=1 skip=32808 count=6 status=none), name: $(cat /etc/hostname)"
@@ -179,7 +168,7 @@ def next_round_trips_ms(lab: GuestLab) -> list[int]:
     return [int(time_ms) for time_ms in pattern.findall(lab.console())[earlier:]]
 
 
-@needs_builder
+@pytest.mark.needs(*IMAGE_BUILDER)
 @pytest.mark.nightly
 def test_guest_feels_the_delay_between_its_host_and_that_of_its_peer(lab: GuestLab, tmp_path: Path) -> None:
     write_root(tmp_path / "root.tar", b"\nwhile :; do ping -c 1 10.0.2.16; usleep 500000; done")

@@ -25,6 +25,7 @@ def size_in_qemu(file: Path) -> int:
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 @pytest.mark.parametrize("blocks", ODD)
 def test_qemu_reports_exact_size_of_created_vhd(tmp_path: Path, blocks: int) -> None:
     """QEMU trusts our creator application, so it does not truncate the disk to its geometry."""
@@ -37,6 +38,7 @@ def test_qemu_reports_exact_size_of_created_vhd(tmp_path: Path, blocks: int) -> 
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 def test_qemu_converts_fixed_vhd_including_last_block(tmp_path: Path) -> None:
     file, raw, back = tmp_path / "D1.vhd", tmp_path / "D1.raw", tmp_path / "back.raw"
     data = scattered(raw, 20_481 * BLOCK_BYTES)
@@ -49,6 +51,7 @@ def test_qemu_converts_fixed_vhd_including_last_block(tmp_path: Path) -> None:
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 @pytest.mark.parametrize("options", ["subformat=dynamic", "subformat=dynamic,force_size=on", "subformat=fixed"])
 def test_vhd_written_by_qemu_reads_same_as_in_qemu(tmp_path: Path, options: str) -> None:
     raw, file, back = tmp_path / "disk.raw", tmp_path / "disk.vhd", tmp_path / "back.raw"
@@ -62,6 +65,7 @@ def test_vhd_written_by_qemu_reads_same_as_in_qemu(tmp_path: Path, options: str)
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 @pytest.mark.parametrize("creator", [b"win ", b"vpc ", b"qemu", b"qem2", b"tap\0", b"what"])
 def test_qemu_size_is_predicted_for_each_creator(tmp_path: Path, creator: bytes) -> None:
     """For creators that it does not trust, QEMU uses the geometry and loses the end of the disk."""

@@ -55,6 +55,7 @@ def test_log_is_replayed_without_changing_the_file(file: Path, case: str) -> Non
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 @pytest.mark.parametrize("case", [case for case in LOGS if case != "older sequence follows"])
 def test_replayed_log_gives_the_disk_that_qemu_repairs(file: Path, case: str) -> None:
     """For the case that is left out, see findings/qemu-replays-a-stale-vhdx-log-entry.sh."""
@@ -66,6 +67,7 @@ def test_replayed_log_gives_the_disk_that_qemu_repairs(file: Path, case: str) ->
 
 
 @pytest.mark.system
+@pytest.mark.needs("qemu-img")
 def test_blocks_beyond_the_first_chunk_are_found(file: Path) -> None:
     raw = file.with_suffix(".raw")
     with raw.open("wb") as opened:
@@ -95,6 +97,7 @@ def test_damaged_file_is_refused_with_the_reason(file: Path) -> None:
             contents(file)
 
 
+@pytest.mark.search
 def test_fuzzed_metadata_raises_only_failure(file: Path) -> None:
     chance = random.Random(1)
     original = vhdx({0: b"A", 1: ZERO}, parent="parent.vhdx", bitmap=b"\x0f")

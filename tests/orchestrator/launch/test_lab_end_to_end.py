@@ -315,10 +315,8 @@ def test_get_lists_array_luns_sessions_and_reservations(fresh: Lab) -> None:
     fresh.healthy()
 
 
+@pytest.mark.needs("qemu-io")
 def test_foreign_initiator_can_read_but_not_write_vm_disk(tmp_path: Path) -> None:
-    image = shutil.which("qemu-io")
-    if image is None:
-        pytest.skip("qemu-io is not installed (packages qemu-utils, qemu-block-extra)")
     lab = Lab(Hvc(tmp_path), "ONE")
     with (tmp_path / "ONE.toml").open("a") as file:
         file.write("[iscsi]\nluns = [2]\n")
@@ -333,13 +331,23 @@ def test_foreign_initiator_can_read_but_not_write_vm_disk(tmp_path: Path) -> Non
             "size": (16 << 20) - 65536 - 512,
             "file": {"driver": "iscsi", "transport": "tcp", **address},
         }
-        read = [image, "-f", "vpc", "-r", "-c", "read 0 64k", "-c", "read 1M 64k", f"json:{json.dumps({'file': base})}"]
+        read = [
+            "qemu-io",
+            "-f",
+            "vpc",
+            "-r",
+            "-c",
+            "read 0 64k",
+            "-c",
+            "read 1M 64k",
+            f"json:{json.dumps({'file': base})}",
+        ]
         assert subprocess.check_output(read, text=True, timeout=60).count("64 KiB") == 2
-        command = [image, "-f", "raw", "-c", "write -P 1 1M 4k", unit]
+        command = ["qemu-io", "-f", "raw", "-c", "write -P 1 1M 4k", unit]
         written = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
         assert written.returncode != 0
         with subprocess.Popen(
-            [image, "-f", "raw", "-r", unit], stdin=subprocess.PIPE, stdout=subprocess.PIPE
+            ["qemu-io", "-f", "raw", "-r", unit], stdin=subprocess.PIPE, stdout=subprocess.PIPE
         ) as foreign:
             try:
                 end = time.monotonic() + 30

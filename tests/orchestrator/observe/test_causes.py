@@ -20,6 +20,8 @@ from orchestrator.observe.explanation import format_lines, summary
 from tests.scenarios.files import ALL, find, read
 from tests.scenarios.simulations import played
 
+pytestmark = pytest.mark.xdist_group("scenarios")
+
 DEFINITION = lab_file.parse(render("HVCLUSTER", "x")).definition("c0ffee")
 S = 1_000_000
 

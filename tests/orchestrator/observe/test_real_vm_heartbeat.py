@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shutil
 from pathlib import Path
 
 import pytest
@@ -11,20 +10,19 @@ from model.cluster.vocabulary import GuestHeartbeat, VmHealth
 from model.lab import lab_file
 from orchestrator.disks import images
 from orchestrator.driver.state import LabDir
-from orchestrator.images import postgres, programs
+from orchestrator.images import postgres
 from orchestrator.launch import launcher
 from orchestrator.observe import records
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.serial_console import SerialConsole
-from runtime.process import qemu
+from tests.programs import IMAGE_BUILDER
 from tests.support.timing import REAL_VM_DETECTION_S, patient
 
-MISSING = [*programs.missing_packages(), *([] if shutil.which(qemu.PROGRAM) else ["qemu-system-x86"])]
 pytestmark = [
     pytest.mark.system,
     pytest.mark.timeout(1800),
-    pytest.mark.skipif(bool(MISSING), reason=f"not installed: {' '.join(MISSING)}"),
+    pytest.mark.needs(*IMAGE_BUILDER),
 ]
 
 BOOT_S = 600.0

@@ -9,6 +9,8 @@ from orchestrator.observe.logs import entries
 from tests.scenarios.files import find, read
 from tests.scenarios.simulations import played
 
+pytestmark = pytest.mark.xdist_group("scenarios")
+
 
 def facts_of(scenario: str) -> list[RecordedFact]:
     return [from_simulator(fact, number, fact.at) for number, fact in enumerate(played(find(scenario)).facts)]

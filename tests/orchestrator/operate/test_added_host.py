@@ -17,7 +17,6 @@ from orchestrator.driver.state import LabDir
 from orchestrator.launch import launcher
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.operations import perform
-from runtime.broker.launch import find_mosquitto
 from tests.support.timing import TIMEOUT_S, patient
 
 pytestmark = pytest.mark.system
@@ -61,11 +60,13 @@ async def add_host_and_remove_another(driver: Local, text: str) -> None:
 
 @pytest.mark.parametrize(
     ("secure", "broker", "witness"),
-    [("false", "embedded", "cloud"), ("true", "embedded", "cloud"), ("true", "mosquitto", "file-share")],
+    [
+        ("false", "embedded", "cloud"),
+        ("true", "embedded", "cloud"),
+        pytest.param("true", "mosquitto", "file-share", marks=pytest.mark.needs("mosquitto")),
+    ],
 )
 def test_new_host_takes_a_vm_and_replaces_an_old_one(tmp_path: Path, secure: str, broker: str, witness: str) -> None:
-    if broker == "mosquitto" and find_mosquitto() is None:
-        pytest.skip("Mosquitto is not installed")
     text = LAB.format(secure=secure, broker=broker, witness=witness)
     lab = lab_file.parse(patient(text))
 

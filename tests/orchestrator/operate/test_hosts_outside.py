@@ -14,11 +14,11 @@ from model.cluster.vocabulary import ReservationKey
 from model.errors import Exit
 from orchestrator.driver.state import marked
 from tests.san.iscsi.commands import GOOD, KEYS, PREEMPT, REGISTER, RESERVE, WE, WE_RO, out, reserve_in
-from tests.san.iscsi.libiscsi import Initiator, initiator, needed
+from tests.san.iscsi.libiscsi import Initiator, initiator
 from tests.support.hvc import Hvc
 from tests.support.lab import Lab
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.needs("libiscsi")]
 
 DISK, SPARE_LUN = 2, 9
 NAME = "iqn.2026-01.lab:backup"
@@ -29,7 +29,6 @@ NOTICED_S = 60
 @pytest.fixture
 def lab(tmp_path: Path) -> Iterator[Lab]:
     """A lab with D1 on LUN 2 and an unused LUN 9, both exposed to any initiator."""
-    needed()
     made = Lab(Hvc(tmp_path), "SHARED")
     with (tmp_path / "SHARED.toml").open("a") as file:
         file.write(f'[[lun]]\nid = {SPARE_LUN}\nsize = "1 MiB"\n[iscsi]\nluns = [{DISK}, {SPARE_LUN}]\n')

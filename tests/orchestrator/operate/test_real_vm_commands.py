@@ -18,11 +18,12 @@ from orchestrator.images.build import MIB, build
 from orchestrator.verdict.conduct import TESTED
 from tests.clients.docstring_examples import NEED_IMAGES, check_example
 from tests.frontends.cli import preloaded
-from tests.orchestrator.images.root_trees import needs_builder, write_root
+from tests.orchestrator.images.root_trees import write_root
+from tests.programs import IMAGE_BUILDER
 from tests.support.hvc import Hvc
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, needs_builder]
+pytestmark = [pytest.mark.system, pytest.mark.needs(*IMAGE_BUILDER)]
 
 LAB = """
 cluster = { name = "EXEC" }

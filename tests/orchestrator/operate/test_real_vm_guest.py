@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -13,7 +12,6 @@ import pytest
 
 from model.errors import Exit
 from model.history.fact_codes import FactCode
-from runtime.process import qemu
 from tests.boot_image import RESTART_KEY, SHUT_DOWN_KEY, boot_image
 from tests.support.guest_lab import GuestLab, expect
 from tests.support.hvc import Hvc
@@ -21,7 +19,7 @@ from tests.support.waiting import until
 
 pytestmark = [
     pytest.mark.system,
-    pytest.mark.skipif(not all(map(shutil.which, (qemu.PROGRAM, "qemu-img"))), reason="QEMU is not installed"),
+    pytest.mark.needs("qemu-system-x86_64", "qemu-img"),
 ]
 
 LAB = """

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,14 +10,13 @@ import pytest
 
 import hvcluster_client
 from model.errors import Exit
-from runtime.process import qemu
 from tests.boot_image import boot_image
 from tests.echo_guest import ECHO_IMAGE
 from tests.support.guest_lab import GuestLab
 from tests.support.hvc import Hvc
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("qemu-system-x86_64")]
 
 LAB = """
 cluster = { name = "RESULTS", timing = "lab" }

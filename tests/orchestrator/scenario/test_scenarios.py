@@ -16,7 +16,7 @@ from tests.orchestrator.scenario.verdict import assert_passes
 from tests.scenarios.covering import COVERING, SMOKE
 from tests.scenarios.files import ALL, find, read
 
-pytestmark = pytest.mark.system
+pytestmark = [pytest.mark.system, pytest.mark.independent]
 
 
 def marks_of(name: str) -> list[pytest.MarkDecorator]:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
 import socket
 from collections.abc import AsyncIterator
 from pathlib import Path
@@ -15,15 +14,15 @@ from model.cluster.vocabulary import LunId, PathName
 from model.links.table import LinkKind
 from model.vms.guest_network import guest_initiator
 from orchestrator.switch.packets import BROADCAST
-from runtime.process import config, ports, qemu
+from runtime.process import config, ports
 from runtime.process.config import TARGET_NAME, ArrayConfig, GuestNetworkConfig, HostPort, LunMask
 from runtime.process.ethernet import EthernetSocket
 from tests.node.net.link_faults import set_fault
 from tests.orchestrator.switch.network_bench import network_bench, qemu_on
-from tests.support.programs import needs, run
+from tests.support.programs import run
 from tools.bench.labs import running_array
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="needs qemu-system-x86")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("qemu-system-x86_64")]
 
 TCP_BROADCAST = BROADCAST + bytes(6) + b"\x08\x00" + bytes(9) + b"\x06" + bytes(10)
 """The switch keeps such frames for a guest that is not connected yet."""
@@ -94,8 +93,8 @@ async def iscsi_guest(folder: Path) -> AsyncIterator[dict[str, str]]:
             yield {name: f"iscsi://127.0.0.1:{port}" for name, port in local.items()}
 
 
+@pytest.mark.needs("iscsi-ls")
 async def test_guest_discovers_a_portal_per_path_and_reaches_only_its_own_lun(tmp_path: Path) -> None:
-    needs("iscsi-ls", "libiscsi-bin")
     async with iscsi_guest(tmp_path) as urls:
         found = (await run("iscsi-ls", urls["A"])).split()
         assert set(found) == {f"Target:{TARGET_NAME}", "Portal:10.0.2.4:3260,1", "Portal:10.0.2.5:3260,2"}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
-import shutil
 import time
 from collections.abc import AsyncIterator
 from dataclasses import dataclass
@@ -16,14 +15,13 @@ from model.cluster.definition import DEFAULT_LINK
 from model.links.impairment import Impairment
 from model.links.table import LinkKind
 from orchestrator.switch.hub import HubPort
-from runtime.process import qemu
 from runtime.process.config import GuestNetworkConfig
 from runtime.process.connections import ConnectionLimit
 from tests.echo_guest import ECHO_IMAGE
 from tests.node.net.link_faults import set_fault
 from tests.orchestrator.switch.network_bench import NetworkBench, network_bench, qemu_on
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="needs qemu-system-x86")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("qemu-system-x86_64")]
 
 GUEST_PORT = 7
 

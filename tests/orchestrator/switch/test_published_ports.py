@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import contextlib
 import json
-import shutil
 import socket
 from collections.abc import Iterator
 from functools import partial
@@ -13,13 +12,13 @@ from pathlib import Path
 import pytest
 
 from model.errors import Exit
-from runtime.process import ports, qemu
+from runtime.process import ports
 from tests.echo_guest import ECHO_IMAGE
 from tests.support.echo_lab import EchoLab, echo
 from tests.support.hvc import Hvc
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("qemu-system-x86_64")]
 
 LAB = """
 cluster = {{ name = "PORTS", timing = "lab" }}

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 import os
-import shutil
 import signal
 from collections.abc import Iterator
 from pathlib import Path
@@ -20,7 +19,7 @@ from tests.support.hvc import Hvc
 from tests.support.timing import WAIT_S
 from tests.support.waiting import until
 
-pytestmark = [pytest.mark.system, pytest.mark.skipif(not shutil.which(qemu.PROGRAM), reason="QEMU is not installed")]
+pytestmark = [pytest.mark.system, pytest.mark.needs("qemu-system-x86_64")]
 
 
 @pytest.fixture(scope="module")

@@ -12,22 +12,16 @@ from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from pathlib import Path
 
+import pytest
+
 from runtime.broker import launch
 from runtime.process import parent, ports, ready
 from runtime.security.credentials import Credentials
 
 DEADLINE_S = 20.0
 """The timeout for operations that normally take milliseconds. It is generous because the machine may be busy."""
-
-
-def kinds() -> list[str]:
-    """Return the kinds of broker available on this machine."""
-    found = ["embedded"]
-    if launch.find_mosquitto() is not None:
-        found.append("mosquitto")
-    if os.environ.get("HVC_BROKER_CANDIDATE"):
-        found.append("candidate")
-    return found
+KINDS = ["embedded", pytest.param("mosquitto", marks=pytest.mark.needs("mosquitto"))]
+KINDS_WITH_CANDIDATE = [*KINDS, "candidate"] if os.environ.get("HVC_BROKER_CANDIDATE") else KINDS
 
 
 @dataclass

@@ -12,7 +12,7 @@ import aiomqtt
 import pytest
 
 from runtime.process import ports
-from tests.runtime.broker.broker_process import DEADLINE_S, BrokerProcess, kinds, running
+from tests.runtime.broker.broker_process import DEADLINE_S, KINDS_WITH_CANDIDATE, BrokerProcess, running
 
 pytestmark = pytest.mark.system
 
@@ -29,7 +29,7 @@ asyncio.run(main())
 """
 
 
-@pytest.fixture(params=kinds())
+@pytest.fixture(params=KINDS_WITH_CANDIDATE)
 async def broker(request: pytest.FixtureRequest, tmp_path: Path) -> AsyncIterator[BrokerProcess]:
     async with running(request.param, tmp_path) as process:
         yield process

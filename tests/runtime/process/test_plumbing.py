@@ -131,7 +131,7 @@ async def test_child_exits_if_its_parent_died_before_the_tie(
         assert await process.wait() == parent.ORPHAN_EXIT_STATUS
 
 
-@pytest.mark.skipif(launch.find_mosquitto() is None, reason="mosquitto is not installed")
+@pytest.mark.needs("mosquitto")
 async def test_mosquitto_stays_tied_when_started_by_root(
     tmp_path: Path, children: list[asyncio.subprocess.Process]
 ) -> None:

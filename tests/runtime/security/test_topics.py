@@ -18,11 +18,11 @@ from runtime.process import ports
 from runtime.security import access
 from runtime.security.authority import Authority
 from runtime.security.credentials import Credentials
-from tests.runtime.broker.broker_process import DEADLINE_S, BrokerProcess, kinds, running
+from tests.runtime.broker.broker_process import DEADLINE_S, KINDS, BrokerProcess, running
 from tests.runtime.security import issued
 from tests.runtime.security.issued import CLUSTER, of
 
-pytestmark = [pytest.mark.system, pytest.mark.parametrize("kind", [kind for kind in kinds() if kind != "candidate"])]
+pytestmark = [pytest.mark.system, pytest.mark.parametrize("kind", KINDS)]
 ROOT = f"hvcluster/{CLUSTER}/"
 LAST = f"{ROOT}heartbeat/1"
 """Node 1 publishes this topic last. A broker keeps a client's messages in order, so nothing arrives after it."""

@@ -64,6 +64,7 @@ def reserve(rng: Random, other: Nexus) -> PersistentReserveOut:
     return replace(command, move_to=other) if action is ReserveOut.REGISTER_AND_MOVE else command
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("seed", range(60))
 def test_valid_permit_agrees_with_command_execution(seed: int) -> None:
     """While the revision is unchanged, reads and writes succeed or conflict as the permit states (decision 0020)."""

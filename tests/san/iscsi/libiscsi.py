@@ -11,8 +11,6 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any, Final, NamedTuple
 
-import pytest
-
 TARGET: Final = "iqn.2026-01.lab.hvcluster:array"
 DEADLINE_S: Final = 30
 """Generous, because the machine may be busy; these calls normally take milliseconds."""
@@ -71,12 +69,6 @@ def _library() -> Any:
 def installed() -> bool:
     """Return True if libiscsi can be loaded."""
     return _library() is not None
-
-
-def needed() -> None:
-    """Skip the test if libiscsi is missing."""
-    if not installed():
-        pytest.skip("libiscsi.so.7 is not installed (package libiscsi7)")
 
 
 class Initiator:

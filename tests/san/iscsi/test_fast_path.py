@@ -62,6 +62,7 @@ def output_of(connection: Connection, chunks: list[bytes]) -> bytes:
     return b"".join(bytes(part) for part in connection.out)
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("seed", range(60))
 def test_fast_and_normal_paths_give_identical_results(seed: int) -> None:
     """For a mixed stream split at random points, both the responses and the medium are the same."""

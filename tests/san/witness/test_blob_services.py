@@ -7,7 +7,6 @@ from __future__ import annotations
 import asyncio
 import base64
 import os
-import shutil
 import subprocess
 import sys
 from collections.abc import AsyncIterator
@@ -29,10 +28,9 @@ from tests.san.witness.exchanges import DEADLINE_S, exchange
 
 pytestmark = pytest.mark.system
 
-AZURITE = shutil.which("azurite-blob")
 SERVICES = [
     "ours",
-    pytest.param("azurite", marks=pytest.mark.skipif(AZURITE is None, reason="azurite-blob is not installed")),
+    pytest.param("azurite", marks=pytest.mark.needs("azurite-blob")),
 ]
 
 
@@ -49,8 +47,7 @@ async def service(kind: str, folder: Path) -> AsyncIterator[BlobAccount]:
         argv = [sys.executable, "-m", "san.witness", "--kind", "cloud", "--account", str(file)]
         argv += ["--data", str(data), "--port", str(port), "--log", str(folder / "log")]
     else:
-        assert AZURITE is not None
-        argv = [AZURITE, "--blobHost", ports.LOOPBACK, "--blobPort", str(port), "--location", str(data)]
+        argv = ["azurite-blob", "--blobHost", ports.LOOPBACK, "--blobPort", str(port), "--location", str(data)]
         argv += ["--silent", "--disableTelemetry", "--skipApiVersionCheck"]
     environment = os.environ | {"AZURITE_ACCOUNTS": f"lab:{key}"}
     process = await asyncio.create_subprocess_exec(*argv, env=environment, stdout=subprocess.DEVNULL)

@@ -8,6 +8,8 @@ from sim.faults.labs import random_plan
 from sim.faults.run_seed import Plan, run_seed
 from tests.conftest import amount
 
+pytestmark = pytest.mark.search
+
 PLANS = {
     "five nodes, witness": Plan(),
     "two nodes, witness": Plan(nodes=2, vms=4),

@@ -273,6 +273,7 @@ def test_json_output_has_one_line_per_seed_and_a_summary(capsys: pytest.CaptureF
     assert never == EVERY_PAIR - set(lines[-1]["coverage"]["pairs"])
 
 
+@pytest.mark.search
 def test_random_labs_are_reproducible_and_cover_all_variants() -> None:
     """A few hundred seeds generate every kind of lab and fault."""
     plans = [random_plan(seed, Plan()) for seed in range(400)]

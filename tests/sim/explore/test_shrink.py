@@ -27,6 +27,7 @@ def vote_ignores_candidate_log(patch: pytest.MonkeyPatch) -> None:
     patch.setattr(RaftLog, "candidate_is_up_to_date", lambda *_: True)
 
 
+@pytest.mark.search
 def test_failing_seed_shrinks_to_small_scenario_with_same_failure(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

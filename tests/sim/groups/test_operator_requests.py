@@ -141,6 +141,7 @@ def test_drain_fails_when_rule_forbids_every_other_node() -> None:
     assert again.code == "drain-failed", "the second drain should run and fail on its own"
 
 
+@pytest.mark.simulates(50_000)
 @pytest.mark.conforms("failback")
 def test_failback_waits_for_its_window() -> None:
     """The preferred node returns at about 00:10, and the window opens at 01:00."""

@@ -167,6 +167,7 @@ def drawn_role(chance: random.Random, world: CheckedWorld, lun: int) -> Role:
             return resource_group("Shop", LunId(lun), tuple(resources))
 
 
+@pytest.mark.search
 def test_role_changes_lead_from_any_resources_to_any_others(world: CheckedWorld) -> None:
     chance = random.Random(1)
     for lun in (*[2] * 12, SPARE, 2):

@@ -103,6 +103,7 @@ def test_same_node_vms_fail_back_together_after_drain(failback: op.FailbackType)
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": TWO}
 
 
+@pytest.mark.simulates(70_000)
 @pytest.mark.conforms("affinity-rules")
 def test_same_node_vms_with_different_preferred_owners_fail_back_once() -> None:
     """The window opens at 01:00. D1 takes D2 along, and D2 does not pull D1 away again."""
@@ -220,6 +221,7 @@ def test_refused_move_drain_and_stop_name_the_rule() -> None:
     assert owners(world) == {"D1": ONE, "D2": ONE, "D3": THREE}
 
 
+@pytest.mark.search
 @pytest.mark.conforms("affinity-rules")
 def test_same_node_vms_stay_together_if_leader_dies_during_placement() -> None:
     """The leader is killed at sub-millisecond intervals around the time of the assignment."""
@@ -274,6 +276,7 @@ def placements(
     return every_placement(seekers, rules, {}, {})
 
 
+@pytest.mark.search
 @pytest.mark.conforms("affinity-rules")
 def test_failover_places_all_vms_whenever_a_placement_exists() -> None:
     """Compares with brute force. If no placement exists, no rule is violated and the event names a rule."""

@@ -53,6 +53,7 @@ def test_bad_checkpoint_requests_are_refused() -> None:
     assert lab.checkpoints() == {}
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("kind", [CrashArray, CrashNode])
 def test_restore_completes_after_a_crash_at_any_step(kind: type[Fault]) -> None:
     """The array or the owner dies after each of many numbers of effects."""
@@ -66,6 +67,7 @@ def test_restore_completes_after_a_crash_at_any_step(kind: type[Fault]) -> None:
         assert lab.world.checker.problems() == []
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("delay_us", range(0, 8_000, amount(2_700, 200)))
 def test_delayed_command_cannot_destroy_records_written_after_the_restore(delay_us: int) -> None:
     """One path stalls during a restore, and delivers a command long after its retry has succeeded."""

@@ -71,6 +71,7 @@ def run_random_faults(seed: int, *, volumes: int = 0) -> CheckedWorld:
     return world
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("volumes", [0, 1], ids=["disks", "a volume"])
 def test_invariants_hold_with_foreign_initiator_and_cleared_disks_come_online(volumes: int) -> None:
     """In the end every VM serves clients and the foreign key is gone."""

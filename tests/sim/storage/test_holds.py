@@ -101,6 +101,7 @@ def test_other_vm_on_the_volume_starts_without_fencing_the_import() -> None:
     assert importer.may_write()
 
 
+@pytest.mark.search
 @pytest.mark.parametrize(
     ("mutant", "test"),
     [

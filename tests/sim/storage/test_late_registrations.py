@@ -112,6 +112,7 @@ def owner_key(world: CheckedWorld) -> ReservationKey:
     return ReservationKey(group.fencing_token, group.owner)
 
 
+@pytest.mark.search
 def test_node_frozen_at_any_point_of_takeover_leaves_no_key() -> None:
     known = lab()
     FaultInjector(known).inject(KillProcess("HyperV-1"))
@@ -187,6 +188,7 @@ def keep_without_cleanup(
     return (yield from read_keys(paths, lun))
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("seed", range(1, 1 + amount(1, 5)))
 def test_owner_removes_late_registration_of_reset_host(seed: int, monkeypatch: pytest.MonkeyPatch) -> None:
     """The checker must detect an owner that does not. Such a key affects no VM, and random faults rarely leave one."""

@@ -15,6 +15,8 @@ from tests.sim.storage.disk_operator import Operator
 from tests.sim.storage.layouts import assert_serves
 from tests.sim.storage.two_disks import with_two_disks
 
+pytestmark = pytest.mark.search
+
 REASONS = {
     in_layers.bit_is_set_before_the_data: "a sector changed without a write .* has zeros",
     in_layers.anchor_has_one_slot: "a torn write could destroy an anchor",

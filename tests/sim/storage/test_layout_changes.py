@@ -32,6 +32,7 @@ from tests.sim.storage.disk_operator import Operator
 from tests.sim.storage.layouts import BLOCKS, SPARE, assert_serves, database_of, latest_move, whole_disks
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("victim", [OWNER_OF + "D1", LEADER, "array"])
 @pytest.mark.conforms("storage-migration")
 def test_kill_at_any_step_leaves_one_disk_with_every_write(victim: str) -> None:

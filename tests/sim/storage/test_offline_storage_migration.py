@@ -52,6 +52,7 @@ def test_disk_moves_and_returns_while_the_vm_stays_off(volumes: int) -> None:
     start_and_check(lab)
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("event", [OWNER_OF + "D1", LEADER, "array", "start", "cancel"])
 def test_interruption_at_any_step_leaves_one_disk(event: str) -> None:
     """A kill, a start of the VM or a cancellation leaves the disk on the source or the target, and both occur."""

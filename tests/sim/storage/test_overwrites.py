@@ -57,6 +57,7 @@ def test_array_rejects_the_delayed_write_of_an_earlier_instance(plan: Plan, then
     assert verdict.counts["refused writes"] > 0
 
 
+@pytest.mark.search
 def test_random_faults_lose_no_acknowledged_write() -> None:
     for seed in range(amount(3, 2_000)):
         verdict = run_seed(with_overwrites(seed), seed)

@@ -49,6 +49,7 @@ def test_saved_state_of_a_real_vm_moves_with_its_disk() -> None:
     assert lab.world.checker.counts["saved states"] == 3
 
 
+@pytest.mark.search
 @pytest.mark.parametrize(
     "operation",
     [op.TakeCheckpoint("D1"), op.RestoreCheckpoint("D1"), op.RemoveCheckpoint("D1"), op.MoveStorage("D1", "Volume2")],
@@ -65,6 +66,7 @@ def test_host_that_is_killed_at_any_step_loses_no_sector(operation: op.Operation
         assert_serves(lab)
 
 
+@pytest.mark.search
 def test_campaign_loses_no_sector_and_covers_every_order_and_circumstance() -> None:
     coverage = Coverage()
     for seed in range(6):

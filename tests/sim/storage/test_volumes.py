@@ -83,6 +83,7 @@ def test_only_dead_node_is_preempted_from_volume() -> None:
     assert nodes_registered(world) == {"1", "2", "3"}
 
 
+@pytest.mark.simulates(40_000)
 def test_vms_fail_over_from_node_without_direct_or_redirected_path() -> None:
     world = lab(1, 1, 2)
     world.link_table.cut(ONE, LinkKind.ARRAY, ["A"])
@@ -110,6 +111,7 @@ def test_second_path_is_used_once_key_is_registered_on_both() -> None:
     assert len(world.machines[ONE].guests["D1"].guest._channel._paths[world.definition.volumes[0].lun]) == 2
 
 
+@pytest.mark.simulates(70_000)
 @pytest.mark.conforms("csv-coordinator")
 def test_operator_moves_volume_coordinator() -> None:
     """Move-ClusterSharedVolume does not affect VMs, and the new coordinator stays until it fails."""

@@ -87,6 +87,7 @@ def test_cluster_without_the_leading_host_needs_only_its_own_node() -> None:
     assert not since(world, 0, FactKind.NODE_DOWN)
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("kills_leader", [True, False])
 @pytest.mark.parametrize("hosts", [2, 3])
 def test_host_that_dies_at_any_step_leaves_one_cluster_after_a_repeat(hosts: int, kills_leader: bool) -> None:
@@ -193,6 +194,7 @@ def test_node_that_missed_the_removal_cannot_revive_the_cluster() -> None:
     assert_healthy(world, "Two")
 
 
+@pytest.mark.search
 def test_random_creations_and_removals_break_no_invariant() -> None:
     verdicts = [run_seed(creation_plan(seed, 1.5), seed) for seed in range(1, 5)]
     assert [verdict.broken for verdict in verdicts if not verdict.ok] == []

@@ -31,6 +31,7 @@ def buses_and_nodes(seed: int) -> list[ScheduledAction]:
     return schedule
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("seed", range(4))
 def test_nodes_join_while_buses_fail_and_recover(seed: int) -> None:
     verdict = run_history(PLAN, seed, buses_and_nodes(seed))

@@ -63,6 +63,7 @@ def test_shutdown_does_not_wait_when_no_node_can_take_vms() -> None:
     assert world.checker.problems() == []
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("nodes", [2, 3, 4])
 @pytest.mark.parametrize("witness", [True, False])
 def test_returning_nodes_do_not_cost_last_node_its_quorum(nodes: int, witness: bool) -> None:
@@ -240,6 +241,7 @@ def test_late_write_during_planned_move_is_rejected() -> None:
     assert world.checker.problems() == []
 
 
+@pytest.mark.simulates(80_000)
 def test_replaced_store_causes_no_message_storm() -> None:
     """Seed 3100: vote requests alternated between a node's old and new store, doubling in each round.
 

@@ -25,6 +25,7 @@ from tests.sim.regressions import fails_with
 from tests.sim.slow_links import delay_array, slow_network
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("slowness", [200, 1_000])
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_survivors_keep_quorum_with_message_delays_up_to_2_s(nodes: int, slowness: int) -> None:
@@ -48,6 +49,7 @@ def test_survivors_keep_quorum_with_message_delays_up_to_2_s(nodes: int, slownes
         assert FactKind.QUORUM_LOST not in since, f"seed {seed}"
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("slowness", [1_500, 2_500])
 def test_leader_is_elected_when_replies_outlast_election_timeout(slowness: int) -> None:
     """Each campaign lasts longer than the previous one, so replies that take 3 to 5 s eventually arrive in time."""
@@ -63,6 +65,7 @@ def test_leader_is_elected_when_replies_outlast_election_timeout(slowness: int) 
         assert FactKind.LEADER_ELECTED in [fact.kind for fact in world.facts[before:]], f"seed {seed}"
 
 
+@pytest.mark.search
 @pytest.mark.parametrize(("nodes", "kind"), [(4, None), (4, FileWitnessKind.FILE_SHARE), (6, None)])
 def test_half_of_nodes_keep_quorum_with_witness(nodes: int, kind: FileWitnessKind | None) -> None:
     """The leader's rack fails. The other nodes wait until one of them has won the witness."""
@@ -124,6 +127,7 @@ def test_leader_waits_for_arbitration_when_it_needs_witness_again(profile: str) 
     assert world.checker.problems() == []
 
 
+@pytest.mark.search
 def test_stopping_node_stays_when_other_node_dies() -> None:
     """It keeps quorum and takes over the other VMs. The stop fails because it is now the last node."""
     for seed in range(3):
@@ -141,6 +145,7 @@ def test_stopping_node_stays_when_other_node_dies() -> None:
         assert owners(world) == {"D1": last.node, "D2": last.node}
 
 
+@pytest.mark.search
 def test_stopping_leader_leads_again_when_successor_cannot_win() -> None:
     """It accepts one more request during the handover. Only it has that entry, so no other node can win.
 
@@ -161,6 +166,7 @@ def test_stopping_leader_leads_again_when_successor_cannot_win() -> None:
         assert first.replies[9].ok
 
 
+@pytest.mark.search
 def test_leader_regains_lease_and_witness_when_successor_dies() -> None:
     """A leader gives up its lease for the term, and the witness, when it starts a handover."""
     for seed in range(6):
@@ -242,6 +248,7 @@ def test_quorum_survives_death_of_newly_elected_candidate(seed: int, at_effect: 
     assert all(fact.kind is not FactKind.QUORUM_LOST for fact in outcome.facts)
 
 
+@pytest.mark.search
 def test_leader_does_not_resign_when_followers_reply_late() -> None:
     """Replies that arrive after the request was retransmitted still count."""
     for seed in range(6):

@@ -29,7 +29,7 @@ def test_each_safety_invariant_has_a_faulty_variant() -> None:
 
 
 @pytest.mark.system
-@pytest.mark.skipif(bool(check.missing_tools()), reason="; ".join(check.missing_tools()))
+@pytest.mark.needs("spin", "cc")
 @pytest.mark.parametrize("search", FAILING, ids=lambda search: search.name)
 def test_variant_violates_its_invariant_after_the_documented_states(search: check.ModelCheck, tmp_path: Path) -> None:
     result, figures = check.verify(search, tmp_path)

@@ -175,6 +175,7 @@ class CrashingVm:
                     assert value in contents[tree.disk, sector]
 
 
+@pytest.mark.search
 @pytest.mark.parametrize("max_pages", [1, bitmaps.MAX_PAGES])
 def test_no_crash_loses_an_acknowledged_write_or_a_checkpoint(max_pages: int, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(bitmaps, "MAX_PAGES", max_pages)
