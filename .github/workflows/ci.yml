@@ -21,10 +21,10 @@ jobs:
   test:
     if: github.event_name != 'schedule'
     runs-on: ubuntu-24.04
-    timeout-minutes: 30
+    timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: .ci/run test
+      - run: .ci/run  # make demo and make test in a bare container, then make test and make check
 
   test-system:
     needs: test

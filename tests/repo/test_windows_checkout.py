@@ -29,6 +29,6 @@ def test_every_file_can_exist_on_windows() -> None:
 
 
 def test_autocrlf_changes_no_line_ends(tmp_path: Path) -> None:
-    names = ["Dockerfile", "Makefile", "compose.yaml", "tools/setup.sh", ".ci/run"]
+    names = ["Dockerfile", "Makefile", "compose.yaml", "tools/setup.sh", ".ci/run", ".ci/newcomer"]
     git("-c", "core.autocrlf=true", "checkout-index", f"--prefix={tmp_path}/", *names)
     assert [name for name in names if b"\r" in (tmp_path / name).read_bytes()] == []

@@ -36,7 +36,7 @@ def text_files() -> tuple[Path, ...]:
         sorted(
             path
             for path in top + below
-            if (path.suffix in _TEXT or path.name in {"Makefile", "Dockerfile", "run"})
+            if (path.suffix in _TEXT or path.name in {"Makefile", "Dockerfile", "run", "newcomer"})
             and not is_generated(path)
             and not _SKIPPED.intersection(path.parts)
         )
