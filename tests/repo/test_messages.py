@@ -214,6 +214,7 @@ def _code_arguments(call: ast.Call) -> Iterable[ast.expr]:
         yield from call.args[position : position + 1]
 
 
+@pytest.mark.lint
 def test_every_code_of_a_reply_is_documented() -> None:
     """If this fails, add the code to CODES in model/reply_codes.py, and run `make generate`."""
     used = set(DEFAULT_CODES.values())
