@@ -170,6 +170,7 @@ def test_exports_are_imported_in_a_new_lab(operator: Operator) -> None:
     operator.run("vm", "register", "Payroll", "--start")
     assert operator.records("Payroll") == ["payroll record"]
     operator.run("vm", "import", "export/Web", "--new-id", "--name", "Copy")
+    operator.run("vm", "cluster", "Copy")
     operator.run("power", "Copy", "start")
     assert operator.records("Copy") == WEB_NOW
 
