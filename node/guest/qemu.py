@@ -329,6 +329,7 @@ class QemuProgram:
         return process, monitor
 
     def _command(self, monitor: int, agent: int, commands: int) -> list[str]:
+        """Return QEMU's command line. Its devices are stored state: a saved state is restored only to the same ones."""
         adapter = f"{_ADAPTERS[self.machine.setup.adapter_model]},netdev=net,romfile="  # no ROM for a network boot
         return [
             *qemu.machine(qemu.read_accelerator(self._files.accelerator)),

@@ -68,7 +68,7 @@ def check_location(directory: LabDir) -> None:
 
 def check_format(directory: LabDir) -> int:
     """Return the format of a lab. Raises Unreadable if this version can neither read nor upgrade it."""
-    found = _load(int, directory.format, f"restore the file, which holds a number such as {FORMAT}")
+    found = _load(int, directory.format, "restore the file, or remove it unless a newer version wrote the lab")
     return _readable(directory.format, FORMAT if found is None else found, START_OVER)
 
 

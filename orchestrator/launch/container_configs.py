@@ -31,7 +31,7 @@ ARRAY_HOST: Final = "array.storage"
 WITNESS_HOST: Final = "witness.storage"
 _ALL_NETWORKS: Final = "0.0.0.0"
 _DATA: Final = Path("/data")
-_ARRAY: Final = Path("/array")
+ARRAY_FOLDER: Final = Path("/array")
 """The array's volume, as the `definition` service sees it."""
 _GUESTS: Final = Path("/guests")
 """The volume with the guest nodes' logs and markers, which the hosts share. Their state is on their VMs' disks."""
@@ -159,7 +159,7 @@ def make_guest_folders(record: ProjectRecord) -> None:
             (_GUESTS / vm / "data").mkdir(parents=True, exist_ok=True)
 
 
-def array_has_catalogs(folder: Path = _ARRAY) -> bool:
+def array_has_catalogs(folder: Path = ARRAY_FOLDER) -> bool:
     """Return True if a cluster has labelled one of the LUNs in the array's folder. Raises OSError."""
     for file in folder.glob("lun-*.blocks"):
         with file.open("rb") as blocks:

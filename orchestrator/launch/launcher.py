@@ -26,6 +26,7 @@ from model.cluster.addresses import is_loopback
 from model.cluster.definition import ClusterDefinition
 from model.cluster.resources import SERVICES
 from model.errors import Exit, Failure
+from model.formats.version import OLDEST_FORMAT
 from model.lab.lab import Lab
 from model.lab.names import require_portable_names
 from model.values import replace
@@ -238,9 +239,11 @@ def applied_lab(directory: LabDir, version: LabVersion) -> tuple[AppliedLab, dic
 
     `version` is the lab file as it is now, which a lab without a record needs.
     """
-    if not unrecorded.is_unrecorded(directory.path, stored.check_format(directory)):
+    found_format = stored.check_format(directory) if directory.format.exists() else OLDEST_FORMAT
+    if not unrecorded.is_unrecorded(directory.path, found_format):
         applied = records.load(directory.path, directory.remedy)
         return applied, stored.definitions(directory, (guest.name for guest in applied.version.lab.guests))
+    unrecorded.require_no_saved_guests(directory.data("array"))
     initial = stored.definitions(directory, (guest.name for guest in directory.guests()))
     sizes: dict[int, int] = {}
     for there in (*directory.guests(), directory):

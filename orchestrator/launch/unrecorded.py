@@ -5,6 +5,7 @@ Such a lab started only with a file that gave its stored definition. So the file
 
 from __future__ import annotations
 
+import contextlib
 import json
 from collections.abc import Iterator, Mapping
 from pathlib import Path
@@ -14,15 +15,19 @@ from model.changes.keys import HOSTS
 from model.changes.version import LabVersion
 from model.cluster.definition import ClusterDefinition, Extent, Role
 from model.cluster.resources import IP_ADDRESS, ResourceDefinition
+from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES
 from model.errors import Exit, Failure
 from model.formats.canonical_json import dump
-from model.formats.wording import format_size
+from model.formats.wording import format_size, listed
 from model.lab.lab import Lab
+from model.storage.catalog import CatalogError, ListedDisk
+from model.storage.catalog_format import read_lun
 from model.values import field_names, is_record, replace
 from orchestrator.driver import project_record
 from orchestrator.driver.applied import EDIT_REFUSED, AppliedLab
 from orchestrator.driver.state import APPLIED, Unreadable
 from orchestrator.images.disk_sizes import with_image_disks
+from runtime.process.lun_file import LunFile
 
 FIRST_RECORDED_FORMAT: Final = 13
 MAX_DIFFERENCES: Final = 10
@@ -41,6 +46,39 @@ def lun_sizes(file: Path, key: str) -> dict[int, int]:
         return {}
     except (OSError, ValueError, LookupError, TypeError) as error:
         raise Unreadable(file, f"it is damaged ({error})", "restore the file, or remove it") from None
+
+
+def require_no_saved_guests(array: Path) -> None:
+    """Raise Failure if the LUNs in an array's folder have the saved state of a real VM. Raises OSError.
+
+    Real VMs have since got a second serial port, and QEMU restores a state only to the hardware that it came from.
+    """
+    saved = set()
+    for file in sorted(array.glob("lun-*.blocks")):
+        for disk in _disks_in(file):
+            vm = disk.entry.vm
+            if vm is not None and vm.vm.is_real and disk.tree is not None and disk.tree.saved is not None:
+                saved.add(vm.name)
+    if saved:
+        text = f"this version cannot restore the saved state of {listed(sorted(saved))}; nothing was changed"
+        remedy = "with the version that wrote the lab, start each of those VMs and shut it down; then upgrade"
+        raise Failure(Exit.REFUSED, text, remedy)
+
+
+def _disks_in(file: Path) -> tuple[ListedDisk, ...]:
+    with contextlib.closing(LunFile(file)) as lun:
+        size = lun.open_read_only(MAX_LUN_BYTES)
+
+        def read(first: int, count: int) -> bytes:
+            present = min(count * BLOCK_BYTES, size - first * BLOCK_BYTES)
+            data = lun.read(first * BLOCK_BYTES, present) if present > 0 else b""
+            return data.ljust(count * BLOCK_BYTES, b"\0")
+
+        try:
+            contents = read_lun(read)
+        except CatalogError:
+            return ()  # the cluster reports that, and uses none of the disks
+    return () if contents is None else contents.disks
 
 
 def record_of(version: LabVersion, initial: Mapping[str, ClusterDefinition], sizes: Mapping[int, int]) -> AppliedLab:
@@ -63,8 +101,8 @@ def record_of(version: LabVersion, initial: Mapping[str, ClusterDefinition], siz
         head = f"lab {lab.name!r} is from an earlier version, and its file has changed since; nothing was changed"
         remedy = "undo the edit, start the lab once to upgrade it, and then edit the file again"
         raise Failure(Exit.REFUSED, "\n".join([head, *edited[:MAX_DIFFERENCES]]), remedy, code=EDIT_REFUSED)
-    guests = tuple(_as_stored(guest, initial[guest.name]) for guest in lab.guests)
-    return AppliedLab.created(replace(version, lab=replace(_as_stored(lab, initial[HOSTS]), guests=guests)))
+    guests = tuple(_as_stored(guest, initial[guest.name], sizes) for guest in lab.guests)
+    return AppliedLab.created(replace(version, lab=replace(_as_stored(lab, initial[HOSTS], sizes), guests=guests)))
 
 
 def record_of_project(version: LabVersion, folder: Path) -> AppliedLab:
@@ -73,10 +111,11 @@ def record_of_project(version: LabVersion, folder: Path) -> AppliedLab:
     return record_of(version, project_record.load(folder).definitions, sizes)
 
 
-def _as_stored(lab: Lab, stored: ClusterDefinition) -> Lab:
-    """Return a lab without what only this version derives from its file, so that `up` applies that as an edit."""
+def _as_stored(lab: Lab, stored: ClusterDefinition, sizes: Mapping[int, int]) -> Lab:
+    """Return a lab without its new LUNs and what only this version derives, so that `up` applies those as edits."""
     roles = tuple(group for group in stored.groups if group.resources)
-    return replace(lab, roles=roles, cluster_networks=stored.cluster_networks)
+    luns = tuple(lun for lun in lab.luns if lun.id in sizes) if sizes else lab.luns
+    return replace(lab, roles=roles, luns=luns, cluster_networks=stored.cluster_networks)
 
 
 def _differences(where: str, before: Any, after: Any) -> Iterator[str]:

@@ -226,6 +226,16 @@ def test_edit_during_an_upgrade_never_counts_as_applied(frozen: Frozen, before: 
     assert named in refused.value.text.splitlines()
 
 
+def test_new_lun_is_an_edit_also_in_a_lab_without_a_record(frozen: Frozen) -> None:
+    text = (frozen.folder / "shop.toml").read_text().replace("lun = [", 'lun = [{ id = 9, size = "4 MiB" }, ')
+    assert len(edits(frozen, "SHOP", text)) == 1
+
+
+def test_lab_is_opened_without_its_format_file(frozen: Frozen) -> None:
+    frozen.lab("SHOP").format.unlink()
+    assert edits(frozen, "SHOP", (frozen.folder / "shop.toml").read_text()) == []
+
+
 def with_unknown_key(file: Path, place: bytes) -> None:
     data = file.read_bytes()
     assert place in data
@@ -271,6 +281,16 @@ def test_compose_project_is_upgraded_or_left_untouched(frozen: Frozen) -> None:
     assert (done.returncode, done.stderr) == (Exit.OK, "")
     assert format_file.read_text() == str(FORMAT)
     assert json.loads((project / "checked.json").read_bytes())["version"] is not None
+
+
+def test_upgrade_of_a_project_without_stored_ports_moves_none(tmp_path: Path) -> None:
+    hvc = Hvc(Frozen.unpack(OLDEST_FORMAT, tmp_path).folder)
+    define = ("compose", "definition", "shop.toml", "project/cluster.json", "--switch-ports")
+    before = checksums(tmp_path / "project")
+    refused = hvc(*define, "/Web=8082,/Mail=8083,/Orders=8084")
+    assert (refused.returncode, "would give Web another port" in refused.stderr) == (Exit.REFUSED, True)
+    assert before.items() <= checksums(tmp_path / "project").items()
+    assert hvc(*define, "/Web=8081,/Mail=8082,/Orders=8083").returncode == Exit.OK
 
 
 def test_remedy_for_an_old_compose_file_works_as_printed(tmp_path: Path) -> None:

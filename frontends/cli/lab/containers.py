@@ -47,7 +47,7 @@ from orchestrator.operate.guest_lab import guest_labs
 from orchestrator.operate.guest_power import power_cuts_at_stop, shut_down_guests
 from orchestrator.trust import remember, require
 
-from .edits import ERASE_VARIABLE, EditRequest, outdated_compose_file
+from .edits import ERASE_VARIABLE, EditRequest, outdated_compose_file, unreachable_guests
 from .host_access import lab_request
 
 
@@ -103,6 +103,7 @@ def _options_to_write(lab: Lab, lab_file: Path, file: Path, project: str, *, fre
     """Return the options with which the compose file must be written, or None if it can stay.
 
     A file that the user has edited always stays. `definition` then says whether it fits.
+    Raises Failure for a file that stays and is too old, before Compose stops the lab.
     """
     trusted_lab = trusted_version(lab, lab_file)
     if not file.exists():
@@ -112,6 +113,8 @@ def _options_to_write(lab: Lab, lab_file: Path, file: Path, project: str, *, fre
         )
     options = compose_folder.options_in(file, lab_file)
     if options is None or not compose_file.is_unchanged(file.read_text(encoding="utf-8", errors="replace")):
+        if written_by := compose_folder.outdated_command(file):
+            raise outdated_compose_file(written_by)
         return None
     ports = container_ports.published(lab, {} if fresh else options.ports)
     if ports == options.ports and compose_folder.has_parts(file, lab, lab_file):
@@ -161,8 +164,16 @@ async def _compare(lab: Lab, lab_file: Path, project: str) -> tuple[Compose | No
     except Failure as error:
         if error.code != OTHER_VERSION:
             raise
+        _require_no_guests(project)
         return None, applied, edited  # Compose replaces those containers
     return driver if replies else None, applied, edited
+
+
+def _require_no_guests(project: str) -> None:
+    """Raise Failure if a project that another version runs may have real VMs. This version cannot shut them down."""
+    _, image = compose_projects.definition_container(project)
+    if image == container_image.default_tag(qemu=True) or Compose(project).initial_definition.real_vms:
+        raise unreachable_guests(f"the project {project}", f"--compose --project {project}")
 
 
 def dry_run(lab: Lab, lab_file: Path, project: str, request: EditRequest) -> None:
@@ -212,8 +223,6 @@ def start(
     """Start a lab with `docker compose up`, which waits for `ready`, and return its project. Raises Failure."""
     file, name = _find_file(lab, lab_file, project)
     options = _options_to_write(lab, lab_file, file, project, fresh=fresh)
-    if options is None and (written_by := compose_folder.outdated_command(file)):
-        raise outdated_compose_file(written_by)
     requests = compose_folder.trust_requests(file, lab, lab_file, is_replaced=options is not None)
     require(lab_request(lab_file, lab), *requests, consent=trust)
     run_docker("compose", "version", remedy="install Docker's Compose plugin")
@@ -323,5 +332,8 @@ async def _stop(project: str, *, turn_off: bool, running: bool) -> None:
                 for warning in await power_cuts_at_stop(observer, before):
                     progress(f"Warning: {warning}")
     except Failure as error:  # a lab must stop even if its nodes cannot be queried
-        progress(f"Warning: running guests may have been turned off, not shut down: {error.text}")
+        if error.code != OTHER_VERSION:
+            progress(f"Warning: running guests may have been turned off, not shut down: {error.text}")
+        elif not turn_off:
+            _require_no_guests(project)
     await compose.docker(*compose.command_for(project), "down", limit_s=compose.DOWN_TIMEOUT_S)

@@ -15,7 +15,7 @@ from frontends.cli.grammar import with_present_options
 from frontends.cli.terminal.options import timeout_or_default
 from model.errors import Exit, Failure
 from model.formats.counts import count
-from model.formats.version import FORMAT
+from model.formats.version import FORMAT, OTHER_VERSION
 from orchestrator import safe_output
 from orchestrator.driver import stored
 from orchestrator.driver.state import LabDir, ProcessRole, ProcessState
@@ -48,6 +48,13 @@ def outdated_compose_file(command: str) -> Failure:
     """Return the error for a compose file that another version has written with `command`."""
     remedy = f"run `{with_present_options(command, 'new compose')}` in the compose file's folder"
     return Failure(Exit.REFUSED, "another version of hvcluster wrote the compose file", remedy)
+
+
+def unreachable_guests(lab: str, options: str) -> Failure:
+    """Return the error for a lab with real VMs that another version runs. The `options` of `hvc down` select it."""
+    text = f"another version of hvcluster runs {lab}, so this one cannot shut down its guests; nothing was changed"
+    remedy = f"shut them down with that version; or cut their power: `hvc down --turn-off {options}`"
+    return Failure(Exit.REFUSED, text, remedy, code=OTHER_VERSION)
 
 
 @dataclass

@@ -95,6 +95,14 @@ class ComposeFile:
     def listed_ports(self) -> dict[PortUser, int]:
         return container_ports.parse_ports(self.ports or "")
 
+    def require_first_ports(self, lab: Lab) -> None:
+        """Raise Failure unless the ports follow the order of the lab file, as they did before format 13."""
+        first = project_record.first_ports(lab)
+        for (cluster, name), port in self.listed_ports().items():
+            if first.get(cluster, {}).get(name, port) != port:
+                text = f"the compose file would give {name} another port, because it was written for an edited lab file"
+                raise Failure(Exit.REFUSED, text, f"delete the compose file, and run `{self.regenerate}`")
+
 
 def _was_secure(root: Path | None) -> bool:
     return root is not None and container_credentials.are_secure(root)
@@ -143,6 +151,8 @@ def resume_project(file: ComposeFile, definition: Path, root: Path | None, proje
             version = LabVersion.of(lab, file.lab_file.name)
             if applied is None:
                 applied = unrecorded.record_of_project(version, folder)
+                unrecorded.require_no_saved_guests(container_configs.ARRAY_FOLDER)
+                file.require_first_ports(lab)
             edited = EditedLab.compare(applied, version, earlier.cluster, container_mounts.relocate)
         except Failure as error:
             if found_format != FORMAT:  # the services cannot start with the configuration of another version

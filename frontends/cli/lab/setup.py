@@ -28,14 +28,13 @@ from frontends.cli.terminal.options import (
 from model.cluster.vocabulary import NodeState, NodeStatus
 from model.errors import Exit, Failure
 from model.formats.counts import count
-from model.formats.version import OTHER_VERSION
 from model.lab.lab import Lab
 from orchestrator.driver import stored
 from orchestrator.driver.state import LabDir, Unreadable, marked
 from orchestrator.waiting import reporting
 from runtime.process import loop
 
-from .edits import EDIT_CODES, EditRequest, LocalEditor, erase_option, print_progress
+from .edits import EDIT_CODES, EditRequest, LocalEditor, erase_option, print_progress, unreachable_guests
 from .lab_files import DEFAULT_LAB, print_guest_clusters, print_not_emulated, read_lab, read_trusted_lab
 
 if TYPE_CHECKING:
@@ -549,9 +548,7 @@ def _require_guests_reachable(directory: LabDir) -> None:
         stored.require_own_processes(directory)
     except Failure:
         if directory.accelerator.exists() and marked(directory.path):
-            text = f"another version of hvcluster runs lab {directory.name!r}, so this one cannot shut down its guests"
-            remedy = f"use that version's `hvc down`; or cut their power: `hvc down --turn-off --lab {directory.name}`"
-            raise Failure(Exit.REFUSED, text, remedy, code=OTHER_VERSION) from None
+            raise unreachable_guests(f"lab {directory.name!r}", f"--lab {directory.name}") from None
 
 
 def _require_intended(directory: LabDir) -> None:
