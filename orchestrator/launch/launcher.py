@@ -134,7 +134,7 @@ async def _up(
         try:
             forks = await preloader.server_for(directory)
             tie = Tie(own=True) if options.tied else NO_TIE
-            children = await _start(runtime, directory, tie, forks, progress, until_nodes_start.pop_all)
+            children = await _start(runtime, directory, tie, forks, progress, until_nodes_start)
             return Local(directory, children, forks), tie_fd
         except BaseException:
             preloader.close()
@@ -170,21 +170,22 @@ async def _start(
     tie: Tie,
     forks: ForkServer | None,
     progress: Progress,
-    before_nodes: Callable[[], object],
+    until_nodes_start: contextlib.ExitStack,
 ) -> dict[str, Child]:
+    """Start the processes. The callbacks of `until_nodes_start` are dropped, unless no node can open its store."""
+    without_nodes = contextlib.ExitStack()
     children: dict[str, Child] = {}
     for wave in _WAVES:
         if ProcessRole.NODE in wave:
-            before_nodes()
+            without_nodes = until_nodes_start.pop_all()
         specs = [p.spec for p in runtime.processes if p.spec.role in wave]
         progress(f"starting {', '.join(spec.name for spec in specs)}")
         children |= await processes.start(specs, directory, tie, server=forks, tolerated=_STORE_FAILURES)
     nodes = [p.spec.name for p in runtime.of_role(ProcessRole.NODE)]
     if not any(name in children for name in nodes):
         reasons = [f"{name}: {termination.read(directory.termination(name))}" for name in nodes]
-        raise Failure(
-            Exit.REFUSED, "\n".join(["no node can start", *reasons]), "restore the files, or `hvc up --fresh`"
-        )
+        until_nodes_start.push(without_nodes)
+        raise Failure(Exit.REFUSED, "\n".join(["no node can start", *reasons]), directory.remedy)
     return children
 
 

@@ -150,15 +150,18 @@ def test_sigkill_during_the_first_start_loses_nothing(operator: Operator, moment
     operator.check_shop()
 
 
-def test_lab_whose_array_cannot_start_stays_with_the_earlier_version(operator: Operator) -> None:
+@pytest.mark.parametrize("damaged", ["array.sqlite", "clusdb.sqlite"])
+def test_lab_that_cannot_start_stays_with_the_earlier_version(operator: Operator, damaged: str) -> None:
     shop = operator.frozen.lab("SHOP")
-    (shop.data("array") / "array.sqlite").write_text("damaged")
+    for file in shop.path.glob(f"data/*/{damaged}"):
+        file.write_text("damaged")
     before = checksums(shop.path)
     done = operator.hvc("up", "shop.toml")
     assert (done.returncode, "`hvc lun import`" in done.stderr) == (Exit.REFUSED, True)
     after = checksums(shop.path)
-    changed = [file.name for file in before if after.get(file) != before[file]]
-    assert changed in ([], ["link-faults.json"])  # every start repairs the links
+    changed = {file.name for file in before if after.get(file) != before[file]}
+    # Every start repairs the links, and an array that starts records its boot.
+    assert changed <= ({"link-faults.json"} if damaged == "array.sqlite" else {"link-faults.json", "boot", "journal.0"})
     assert (shop.applied in after) == (shop.applied in before)
 
 

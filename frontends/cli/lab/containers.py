@@ -313,8 +313,8 @@ def stop(selector: LabSelector, *, purge: bool, turn_off: bool) -> None:
         if purge and not (selector.project or selector.lab or listed.compose_file.parent == Path.cwd()):
             text = f"the project {project} was started from another folder"
             raise Failure(Exit.USAGE, text, f"to delete its data, add --project {project}")
-    progress(f"removing the containers of {project}")
     if purge:
+        progress(f"removing the containers of {project}")
         asyncio.run(compose.remove(project))
     else:
         asyncio.run(_stop(project, turn_off=turn_off, running=listed is not None and listed.running > 0))
@@ -336,4 +336,5 @@ async def _stop(project: str, *, turn_off: bool, running: bool) -> None:
             progress(f"Warning: running guests may have been turned off, not shut down: {error.text}")
         elif not turn_off:
             _require_no_guests(project)
+    progress(f"removing the containers of {project}")
     await compose.docker(*compose.command_for(project), "down", limit_s=compose.DOWN_TIMEOUT_S)

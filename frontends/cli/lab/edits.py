@@ -53,7 +53,7 @@ def outdated_compose_file(command: str) -> Failure:
 def unreachable_guests(lab: str, options: str) -> Failure:
     """Return the error for a lab with real VMs that another version runs. The `options` of `hvc down` select it."""
     text = f"another version of hvcluster runs {lab}, so this one cannot shut down its guests; nothing was changed"
-    remedy = f"shut them down with that version; or cut their power: `hvc down --turn-off {options}`"
+    remedy = f"stop the lab with that version; or allow a power cut of any that run: `hvc down --turn-off {options}`"
     return Failure(Exit.REFUSED, text, remedy, code=OTHER_VERSION)
 
 
