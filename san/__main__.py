@@ -30,7 +30,7 @@ from runtime.security import credentials
 from .iscsi import guest_portal, node_portal
 from .iscsi.portal import MAX_PORTALS, Portals, address_text
 from .services import CHAOS_SERVICES, GRPC, SERVICES, Chaos, Paths, SanAdminService, counter_rows
-from .target.backing_store import Media, MediaError
+from .target.backing_store import Media, MediaError, check_directory
 from .target.command_journal import CommandJournal
 from .target.driver import Target
 from .target.lun_setup import SetupError, set_up_luns
@@ -48,6 +48,7 @@ def _parser() -> argparse.ArgumentParser:
     )
     add_config(parser, ArrayConfig, required=False)
     parser.add_argument("--data", type=Path, metavar="DIR", help="directory for LUN data and state")
+    parser.add_argument("--check", action="store_true", help="only check that the directory can be opened")
     parser.add_argument("--bind", metavar="ADDRESS", help=f"default: {ports.LOOPBACK}")
     parser.add_argument(
         "--port",
@@ -245,6 +246,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         config = from_arguments(ArrayConfig, flags)
     except BadConfig as error:
         return _fail(EXIT_USAGE, str(error))
+    if flags.check:
+        return _check(config.data)
     credentials.adopt_or_exit(flags.credentials, config.bind)
     log = logs.configure("san", file=flags.log, level=flags.log_level)
     try:
@@ -264,6 +267,16 @@ def main(arguments: Sequence[str] | None = None) -> int:
         return _fail(EXIT_MEDIUM, f"fatal error: {error}")
     journal.close()
     media.close()
+    return 0
+
+
+def _check(directory: Path) -> int:
+    try:
+        check_directory(directory)
+    except MediaError as error:
+        return _fail(EXIT_USAGE, f"{error.path}: {error.problem}")
+    except OSError as error:
+        return _fail(EXIT_USAGE, str(error))
     return 0
 
 

@@ -24,6 +24,8 @@ MORE_FOLDERS: Final = ("/usr/sbin", "/sbin", "/opt/pwsh/bin")
 CHROMIUM: Final = shutil.which("chromium") or shutil.which("chromium-browser") or shutil.which("google-chrome")
 WINE: Final = shlex.split(os.environ.get("HVC_WINE", "wine"))
 MIN_WINE: Final = 10
+EARLIER_COMMIT: Final = "74395871"
+"""The build whose compose projects the tests upgrade."""
 IMAGE_BUILDER: Final = (qemu.PROGRAM, *image_programs.PACKAGES)
 """The programs that build an image and boot it."""
 
@@ -82,6 +84,7 @@ PROGRAMS: Final = {
     "chromium": _debian("chromium", lambda: CHROMIUM is not None),
     "curl": _debian("curl"),
     "docker": OptionalProgram("`docker info` and `docker compose version` must work", _has_docker),
+    "git-history": OptionalProgram("git fetch --unshallow", lambda: _succeeds("git", "cat-file", "-e", EARLIER_COMMIT)),
     "iscsi-dd": OptionalProgram("build it from libiscsi's examples"),
     "iscsi-inq": _debian("libiscsi-bin"),
     "iscsi-ls": _debian("libiscsi-bin"),

@@ -36,6 +36,8 @@ jobs:
         part: [lab, containers, qemu, powershell, browser]
     steps:
       - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0  # the tests of an upgrade build an earlier commit
       - run: .ci/run test-${{ matrix.part }}
 
   windows-zip:

@@ -16,6 +16,7 @@ Missing or unreadable state raises `Unreadable`. Such a lab is never treated as 
 from __future__ import annotations
 
 import json
+import stat
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final, TypeVar
@@ -97,8 +98,10 @@ def undo_upgrade(files: Mapping[Path, bytes | None]) -> None:
     for file, data in files.items():
         if data is None:
             file.unlink(missing_ok=True)
-        elif not file.exists() or file.read_bytes() != data:
+        elif not file.exists():
             durable_files.write(file, data)
+        elif file.read_bytes() != data:
+            durable_files.write(file, data, stat.S_IMODE(file.stat().st_mode))
 
 
 def check_project_format(definition: Path, project: str) -> int:

@@ -17,7 +17,9 @@ import errno
 import fcntl
 import os
 import secrets
+import shutil
 import sqlite3
+import tempfile
 import zlib
 from pathlib import Path
 from typing import Final
@@ -40,6 +42,7 @@ class MediaError(Exception):
     def __init__(self, path: Path, problem: str, remedy: str) -> None:
         super().__init__(f"{path}: {problem}. {remedy}")
         self.path = path
+        self.problem = problem
 
 
 class Media:
@@ -67,8 +70,9 @@ class Media:
         with contextlib.ExitStack() as on_error:
             self._lock = self._take_lock()
             on_error.callback(os.close, self._lock)
-            self._database = on_error.enter_context(contextlib.closing(self._open_database()))
-            self.images: dict[LunId, LunImage] = self._load()
+            self._database = _open_database(directory, power_loss_safe=power_loss_safe)
+            on_error.callback(self._database.close)
+            self.images: dict[LunId, LunImage] = _load_images(directory, self._database)
             self._open_files()
             self._load_unit_ids()
             on_error.pop_all()
@@ -114,34 +118,6 @@ class Media:
             raise MediaError(path, "another array is using this directory", "Stop it first.") from None
         return lock
 
-    def _open_database(self) -> sqlite3.Connection:
-        path = self._directory / _DATABASE
-        is_new = not any(self._directory.glob("lun-*")) and not (path.exists() and path.stat().st_size)
-        _require_format(path, sqlite_files.stored_version(path))
-        if not is_new and (damage := sqlite_files.find_damage(path)) is not None:
-            raise _corrupt(path, damage)
-        database = None
-        try:
-            database = sqlite3.connect(path, isolation_level=None)
-            database.execute("PRAGMA journal_mode=WAL")
-            database.execute(f"PRAGMA synchronous={'FULL' if self._safe else 'OFF'}")
-            (found,) = database.execute("PRAGMA quick_check(1)").fetchone()
-            if found != "ok":
-                raise sqlite3.DatabaseError(found)
-            (version,) = database.execute("PRAGMA user_version").fetchone()
-            if version == 0:
-                database.execute(
-                    "CREATE TABLE IF NOT EXISTS luns"
-                    "(lun INTEGER PRIMARY KEY, image BLOB NOT NULL, checksum INTEGER NOT NULL)"
-                )
-                database.execute(f"PRAGMA user_version={FORMAT}")
-            _require_format(path, version)
-        except sqlite3.Error as error:
-            if database is not None:
-                database.close()
-            raise _corrupt(path, str(error)) from None
-        return database
-
     def _load_unit_ids(self) -> None:
         try:
             self._database.execute("CREATE TABLE IF NOT EXISTS unit_ids(lun INTEGER PRIMARY KEY, id TEXT NOT NULL)")
@@ -155,50 +131,19 @@ class Media:
         self._unit_ids[lun] = secrets.token_hex(16)
         self._database.execute("INSERT OR REPLACE INTO unit_ids VALUES(?,?)", (lun, self._unit_ids[lun]))
 
-    def _load(self) -> dict[LunId, LunImage]:
-        path = self._directory / _DATABASE
-        images = {}
-        try:
-            rows = self._database.execute("SELECT lun, image, checksum FROM luns ORDER BY lun").fetchall()
-        except sqlite3.Error as error:
-            raise _corrupt(path, str(error)) from None
-        for lun, data, checksum in rows:
-            if not isinstance(data, bytes) or zlib.crc32(data) != checksum:
-                raise _corrupt(path, f"the state of LUN {lun} does not match its checksum")
-            try:
-                image = upgrades.load(LunImage, data)
-            except canonical_json.Malformed as error:
-                raise _corrupt(path, f"the state of LUN {lun} cannot be read: {error}") from None
-            if image.lun != lun:
-                raise _corrupt(path, f"the row of LUN {lun} holds the state of LUN {image.lun}")
-            images[image.lun] = image
-        return images
-
     def _open_files(self) -> None:
-        known = {self._path(lun).stem for lun in self.images}
-        found = (*self._directory.glob("lun-*.blocks"), *self._directory.glob("lun-*.blocks.*"))
-        unknown = {path: name for path in sorted(found) if (name := path.name.partition(".")[0]) not in known}
-        for path, name in unknown.items():
-            is_deleted = path.suffix != ".blocks" and path.with_name(name + _DELETED).exists()
-            if not is_deleted and _has_data(path):
-                problem = f"it holds data, but {_DATABASE} does not list this LUN"
-                raise MediaError(path, problem, f"Restore {_DATABASE} from a copy, or move this file away.")
+        unlisted = _check_files(self._directory, self.images)
         for image in self.images.values():
             path = self._path(image.lun)
-            if not path.exists() and path.with_suffix(_DELETED).exists():
-                path.with_suffix(_DELETED).rename(path)  # the array was killed before the deletion was committed
-            for segment, wanted in segments(path, image.blocks * BLOCK_BYTES):
-                if not segment.exists():
-                    raise _corrupt(segment, f"the data file of LUN {image.lun} is missing")
-                if (size := segment.stat().st_size) < wanted:
-                    raise _corrupt(segment, f"LUN {image.lun} needs {wanted} bytes, but the file has only {size}")
+            if not path.exists():
+                path.with_suffix(_DELETED).rename(path)
             self._files[image.lun] = LunFile(path)
             self._files[image.lun].open(image.blocks * BLOCK_BYTES)
-        for path in (*unknown, *self._directory.glob(f"lun-*{_DELETED}")):
+        for path in (*unlisted, *self._directory.glob(f"lun-*{_DELETED}")):
             path.unlink()  # the array was killed while creating the LUN, or after committing its deletion
 
     def _path(self, lun: LunId) -> Path:
-        return self._directory / f"lun-{lun}.blocks"
+        return _lun_path(self._directory, lun)
 
     # -- effects of the core ---------------------------------------------------------------------------------------
 
@@ -343,6 +288,93 @@ class Media:
             for index in range(blocks):
                 if cached.pop(lba + index, None) is not None:
                     self._cached_blocks -= 1
+
+
+def check_directory(directory: Path) -> None:
+    """Raise MediaError if `Media` would refuse a directory for its contents. Changes no file. Raises OSError."""
+    with tempfile.TemporaryDirectory(prefix="hvc-array-") as temporary:
+        for file in directory.glob(f"{_DATABASE}*"):  # SQLite cannot read a write-ahead log without writing
+            shutil.copyfile(file, Path(temporary, file.name))
+        database = _open_database(directory, power_loss_safe=False, copy=Path(temporary, _DATABASE))
+        with contextlib.closing(database):
+            _check_files(directory, _load_images(directory, database))
+
+
+def _open_database(directory: Path, *, power_loss_safe: bool, copy: Path | None = None) -> sqlite3.Connection:
+    """Open the database of a directory, or its `copy`. Raises MediaError."""
+    path = directory / _DATABASE
+    is_new = not any(directory.glob("lun-*")) and not (path.exists() and path.stat().st_size)
+    _require_format(path, sqlite_files.stored_version(path))
+    if not is_new and (damage := sqlite_files.find_damage(path)) is not None:
+        raise _corrupt(path, damage)
+    database = None
+    try:
+        database = sqlite3.connect(copy or path, isolation_level=None)
+        database.execute("PRAGMA journal_mode=WAL")
+        database.execute(f"PRAGMA synchronous={'FULL' if power_loss_safe else 'OFF'}")
+        (found,) = database.execute("PRAGMA quick_check(1)").fetchone()
+        if found != "ok":
+            raise sqlite3.DatabaseError(found)
+        (version,) = database.execute("PRAGMA user_version").fetchone()
+        if version == 0:
+            database.execute(
+                "CREATE TABLE IF NOT EXISTS luns"
+                "(lun INTEGER PRIMARY KEY, image BLOB NOT NULL, checksum INTEGER NOT NULL)"
+            )
+            database.execute(f"PRAGMA user_version={FORMAT}")
+        _require_format(path, version)
+    except sqlite3.Error as error:
+        if database is not None:
+            database.close()
+        raise _corrupt(path, str(error)) from None
+    return database
+
+
+def _load_images(directory: Path, database: sqlite3.Connection) -> dict[LunId, LunImage]:
+    path = directory / _DATABASE
+    images = {}
+    try:
+        rows = database.execute("SELECT lun, image, checksum FROM luns ORDER BY lun").fetchall()
+    except sqlite3.Error as error:
+        raise _corrupt(path, str(error)) from None
+    for lun, data, checksum in rows:
+        if not isinstance(data, bytes) or zlib.crc32(data) != checksum:
+            raise _corrupt(path, f"the state of LUN {lun} does not match its checksum")
+        try:
+            image = upgrades.load(LunImage, data)
+        except canonical_json.Malformed as error:
+            raise _corrupt(path, f"the state of LUN {lun} cannot be read: {error}") from None
+        if image.lun != lun:
+            raise _corrupt(path, f"the row of LUN {lun} holds the state of LUN {image.lun}")
+        images[image.lun] = image
+    return images
+
+
+def _check_files(directory: Path, images: dict[LunId, LunImage]) -> list[Path]:
+    """Return the leftover files of LUNs that are not in `images`. Raises MediaError if data is missing or unlisted."""
+    known = {_lun_path(directory, lun).stem for lun in images}
+    found = (*directory.glob("lun-*.blocks"), *directory.glob("lun-*.blocks.*"))
+    unlisted = {path: name for path in sorted(found) if (name := path.name.partition(".")[0]) not in known}
+    for path, name in unlisted.items():
+        is_deleted = path.suffix != ".blocks" and path.with_name(name + _DELETED).exists()
+        if not is_deleted and _has_data(path):
+            problem = f"it holds data, but {_DATABASE} does not list this LUN"
+            raise MediaError(path, problem, f"Restore {_DATABASE} from a copy, or move this file away.")
+    for image in images.values():
+        first = _lun_path(directory, image.lun)
+        for segment, wanted in segments(first, image.blocks * BLOCK_BYTES):
+            file = segment
+            if segment == first and not first.exists():
+                file = first.with_suffix(_DELETED)  # the array may have been killed before it committed a deletion
+            if not file.exists():
+                raise _corrupt(segment, f"the data file of LUN {image.lun} is missing")
+            if (size := file.stat().st_size) < wanted:
+                raise _corrupt(file, f"LUN {image.lun} needs {wanted} bytes, but the file has only {size}")
+    return list(unlisted)
+
+
+def _lun_path(directory: Path, lun: LunId) -> Path:
+    return directory / f"lun-{lun}.blocks"
 
 
 def _has_data(path: Path) -> bool:

@@ -14,6 +14,7 @@ from typing import Any
 
 import pytest
 
+from frontends.cli.lab.edits import upgrade_note
 from model.changes.keys import HOSTS
 from model.changes.version import LabVersion
 from model.cluster.properties import with_changes
@@ -36,7 +37,7 @@ from orchestrator.changes import backups
 from orchestrator.disks.saved_lun import open_lun
 from orchestrator.driver.applied import EditedLab
 from orchestrator.driver.known_layout import KnownLayout
-from orchestrator.launch import launcher
+from orchestrator.launch import launcher, project_upgrade
 from orchestrator.launch.compose_file import CHECKSUM, FORMAT_PART
 from orchestrator.observe import records
 from orchestrator.verdict.history import read_history
@@ -278,9 +279,22 @@ def test_compose_project_is_upgraded_or_left_untouched(frozen: Frozen) -> None:
 
     format_file.write_text(str(frozen.format))
     done = hvc("compose", "definition", "shop.toml", "project/cluster.json")
-    assert (done.returncode, done.stderr) == (Exit.OK, "")
+    assert done.returncode == Exit.OK
+    assert done.stderr == ("" if frozen.format == FORMAT else f"  note: {upgrade_note(frozen.format)}\n")
     assert format_file.read_text() == str(FORMAT)
     assert json.loads((project / "checked.json").read_bytes())["version"] is not None
+
+
+@pytest.mark.parametrize("lost", ["lun-2.blocks", "array.sqlite"])
+def test_check_of_an_array_names_the_lost_file_and_changes_nothing(frozen: Frozen, lost: str) -> None:
+    array = frozen.lab("SHOP").data("array")
+    before = checksums(array)
+    project_upgrade.require_readable_array("shop", array)
+    (array / lost).unlink()
+    del before[array / lost]
+    with pytest.raises(Failure, match=f"shop_array-data/{lost}"):
+        project_upgrade.require_readable_array("shop", array)
+    assert checksums(array) == before
 
 
 def test_upgrade_of_a_project_without_stored_ports_moves_none(tmp_path: Path) -> None:

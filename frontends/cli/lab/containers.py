@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import os
+import re
 import shlex
 import shutil
 import subprocess
@@ -13,6 +14,7 @@ import tempfile
 import time
 from collections.abc import Mapping
 from pathlib import Path
+from typing import Final
 
 import click
 
@@ -21,7 +23,7 @@ from frontends.cli.terminal.new_file import write_new
 from frontends.cli.terminal.options import LabSelector, progress
 from model.changes.version import LabVersion
 from model.errors import Exit, Failure
-from model.formats.version import OTHER_VERSION
+from model.formats.version import FORMAT, OTHER_VERSION
 from model.lab.lab import Lab
 from model.values import replace
 from orchestrator.driver import applied as records
@@ -32,6 +34,7 @@ from orchestrator.driver.compose_projects import run_docker
 from orchestrator.driver.driver import Addresses
 from orchestrator.driver.engine import PROJECT, SERVICE
 from orchestrator.driver.state import ProcessState
+from orchestrator.driver.state_home import state_home
 from orchestrator.launch import (
     compose_file,
     compose_folder,
@@ -47,8 +50,18 @@ from orchestrator.operate.guest_lab import guest_labs
 from orchestrator.operate.guest_power import power_cuts_at_stop, shut_down_guests
 from orchestrator.trust import remember, require
 
-from .edits import ERASE_VARIABLE, EditRequest, outdated_compose_file, unreachable_guests
+from .edits import (
+    ERASE_VARIABLE,
+    EditRequest,
+    UpReport,
+    one_at_a_time,
+    outdated_compose_file,
+    unreachable_guests,
+    upgrade_note,
+)
 from .host_access import lab_request
+
+_NOTE: Final = re.compile(r"^ *note: (.*)$", re.MULTILINE)
 
 
 def own_copy(lab_file: Path, folder: Path) -> Path:
@@ -122,7 +135,7 @@ def _options_to_write(lab: Lab, lab_file: Path, file: Path, project: str, *, fre
     return replace(options, ports=ports, trusted_lab=trusted_lab)
 
 
-def _record_of(lab: Lab, lab_file: Path, project: str) -> AppliedLab | None:
+def _record_of(lab: Lab, lab_file: Path, project: str, report: UpReport) -> AppliedLab | None:
     """Return a project's record, or None if it has no container or no data to read that from.
 
     Raises Failure if `definition` would refuse the volumes. By then, Compose would have stopped the running lab.
@@ -135,8 +148,10 @@ def _record_of(lab: Lab, lab_file: Path, project: str) -> AppliedLab | None:
         if not definition.exists():
             return None
         try:
-            is_unrecorded = unrecorded.is_unrecorded(folder, stored.check_project_format(definition, project))
-            if not is_unrecorded:
+            found_format = stored.check_project_format(definition, project)
+            if found_format != FORMAT:
+                report.note(upgrade_note(found_format))
+            if not unrecorded.is_unrecorded(folder, found_format):
                 return records.load(folder, stored.project_remedy(project))
             return unrecorded.record_of_project(
                 LabVersion.of(container_mounts.as_in_containers(lab), lab_file.name), folder
@@ -145,13 +160,15 @@ def _record_of(lab: Lab, lab_file: Path, project: str) -> AppliedLab | None:
             raise error.reworded(error.text.replace(str(folder), f"{project}_definition"), error.remedy) from None
 
 
-async def _compare(lab: Lab, lab_file: Path, project: str) -> tuple[Compose | None, AppliedLab, EditedLab] | None:
+async def _compare(
+    lab: Lab, lab_file: Path, project: str, report: UpReport
+) -> tuple[Compose | None, AppliedLab, EditedLab] | None:
     """Compare a lab file with a project's record, or return None if it has no container to read that from.
 
     The driver is None unless the whole lab runs and replies to this machine. Raises Failure for a refused edit.
     """
     driver = Compose(project)
-    applied = _record_of(lab, lab_file, project)
+    applied = _record_of(lab, lab_file, project, report)
     if applied is None:
         return None
     version = LabVersion.of(replace(lab, secure=applied.version.lab.secure), lab_file.name)
@@ -184,7 +201,7 @@ def dry_run(lab: Lab, lab_file: Path, project: str, request: EditRequest) -> Non
         request.report.note(f"{file} would be written, and Compose would create the services that differ")
 
     async def preview() -> None:
-        if (found := await _compare(lab, lab_file, name)) is None:
+        if (found := await _compare(lab, lab_file, name, request.report)) is None:
             request.report.edits = request.report.steps = None
             click.echo(f"The project {name} has no containers, so the lab file cannot be compared with it.")
         else:
@@ -195,7 +212,7 @@ def dry_run(lab: Lab, lab_file: Path, project: str, request: EditRequest) -> Non
 
 async def _check_edit(lab: Lab, lab_file: Path, project: str, request: EditRequest) -> None:
     """Print the plan for an edit before Compose changes any service, if the lab can be asked. Raises Failure."""
-    driver, applied, edited = await _compare(lab, lab_file, project) or (None, None, None)
+    driver, applied, edited = await _compare(lab, lab_file, project, request.report) or (None, None, None)
     if driver is None or applied is None or edited is None:
         request.report.edits = request.report.steps = None
     elif (plan := await request.plan(driver, applied, edited, None)) is not None:
@@ -226,30 +243,35 @@ def start(
     requests = compose_folder.trust_requests(file, lab, lab_file, is_replaced=options is not None)
     require(lab_request(lab_file, lab), *requests, consent=trust)
     run_docker("compose", "version", remedy="install Docker's Compose plugin")
-    project = name
-    _require_own(project, file)
-    if not fresh:
-        asyncio.run(_check_edit(lab, lab_file, project, request))
-    if options is not None:
-        write_file(lab, options, force=True)
-        progress(f"wrote {file}")
-    variables = {
-        **variables,
-        "HVC_TRUSTED_LAB": trusted_version(lab, lab_file),
-        ERASE_VARIABLE: ",".join(request.erase),
-    }
-    written = compose_folder.options_in(file, lab_file)
-    container_image.ensure(progress, qemu=bool(lab.real_vms) or (written is not None and written.qemu))
+    _require_own(name, file)
+    state_home().mkdir(mode=0o700, parents=True, exist_ok=True)
+    # Two runs of Compose would remove each other's containers.
+    with one_at_a_time(state_home(), f"project.{name}.lock"):
+        if not fresh:
+            asyncio.run(_check_edit(lab, lab_file, name, request))
+        if options is not None:
+            write_file(lab, options, force=True)
+            progress(f"wrote {file}")
+        written = compose_folder.options_in(file, lab_file)
+        container_image.ensure(progress, qemu=bool(lab.real_vms) or (written is not None and written.qemu))
+        if fresh:
+            asyncio.run(compose.remove(name))
+        if not _compose_up(name, file, {**variables, "HVC_TRUSTED_LAB": trusted_version(lab, lab_file)}, request):
+            remedy = f"the reason is above; `hvc down --compose --project {name}` removes its containers"
+            raise Failure(Exit.REFUSED, f"{lab.name} did not come up as its file describes it", remedy)
+    return name
+
+
+def _compose_up(project: str, file: Path, variables: Mapping[str, str], request: EditRequest) -> bool:
+    """Run `docker compose up`, and print what its services report. Return True if it has succeeded."""
     files = ["-f", str(file)]
     if (override := compose_folder.override_of(file)).exists():
         files += ["-f", str(override)]
-    if fresh:
-        asyncio.run(compose.remove(project))
     if request.erase:  # a container takes that consent only once
         run_docker("compose", "-p", project, *files, "rm", "--force", "ready")
-    began = time.time()
+    since = f"--since={time.time():.3f}"
     command = ["docker", "compose", "-p", project, *files, "up", "--no-build"]
-    environment = {**os.environ, **variables}
+    environment = {**os.environ, **variables, ERASE_VARIABLE: ",".join(request.erase)}
     if compose_projects.compose_file_of(project) is not None:
         # Compose replaces every service that depends on a replaced one, unless these two are replaced on their own.
         # The next command reports any error.
@@ -257,18 +279,25 @@ def start(
         subprocess.run(alone, capture_output=True, env=environment, check=False)
     command.append("--detach")
     progress(shlex.join(command))
-    status = subprocess.call(command, stdout=sys.__stderr__, env=environment)
-    if status or request.report.steps is None:  # the plan was not printed here
-        logs = ("logs", "--no-log-prefix", f"--since={began:.3f}", *(("definition", "ready") if status else ("ready",)))
-        command = ["docker", "compose", "--ansi=never", "-p", project, *files, *logs]
-        output = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False).stdout
-        # Compose 2.26 starts each line with an escape sequence, even with --ansi=never.
-        progress(click.unstyle(output.decode(errors="replace")).rstrip())
-    if status:
-        remedy = f"the reason is above; `hvc down --compose --project {project}` removes its containers"
-        raise Failure(Exit.REFUSED, f"{lab.name} did not come up as its file describes it", remedy)
+    if subprocess.call(command, stdout=sys.__stderr__, env=environment):
+        progress(_logs(project, files, since, "definition", "ready"))
+        exited = run_docker("compose", "-p", project, *files, "ps", "--status=exited", "--services").split()
+        for service in sorted(set(exited) - {"definition", "ready"}):
+            if reason := _logs(project, files, since, "--tail=1", service):
+                progress(f"{service} has exited: {reason}")
+        return False
+    request.report.note(*_NOTE.findall(_logs(project, files, since, "definition")))
+    if request.report.steps is None:  # the plan was not printed here
+        progress(_logs(project, files, since, "ready"))
     _remove_orphans(project, files)
-    return project
+    return True
+
+
+def _logs(project: str, files: list[str], *arguments: str) -> str:
+    command = ["docker", "compose", "--ansi=never", "-p", project, *files, "logs", "--no-log-prefix", *arguments]
+    output = subprocess.run(command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, check=False).stdout
+    # Compose 2.26 starts each line with an escape sequence, even with --ansi=never.
+    return click.unstyle(output.decode(errors="replace")).rstrip()
 
 
 def _remove_orphans(project: str, files: list[str]) -> None:

@@ -44,6 +44,10 @@ def print_progress(text: str) -> None:
     safe_output.echo(safe_output.styled(f"  {text}", dim=True), err=True)
 
 
+def upgrade_note(found_format: int) -> str:
+    return f"starting the lab upgrades it from format {found_format} to {FORMAT}, which earlier versions refuse"
+
+
 def outdated_compose_file(command: str) -> Failure:
     """Return the error for a compose file that another version has written with `command`."""
     remedy = f"run `{with_present_options(command, 'new compose')}` in the compose file's folder"
@@ -174,9 +178,9 @@ class EditRequest:
 
 
 @contextlib.contextmanager
-def one_at_a_time(folder: Path) -> Iterator[None]:
+def one_at_a_time(folder: Path, name: str = LOCK_FILE) -> Iterator[None]:
     """Keep other commands from applying an edit to the lab in `folder`. Raises Failure if one is doing so."""
-    with (folder / LOCK_FILE).open("w") as lock:
+    with (folder / name).open("w") as lock:
         try:
             fcntl.flock(lock, fcntl.LOCK_EX | fcntl.LOCK_NB)
         except BlockingIOError:
@@ -232,9 +236,7 @@ class LocalEditor:
 
     def _note_upgrade(self) -> None:
         if (found := stored.check_format(self._directory)) != FORMAT:
-            self.report.note(
-                f"`hvc up` upgrades the lab from format {found} to {FORMAT}, which earlier versions refuse"
-            )
+            self.report.note(upgrade_note(found))
 
     async def can_continue(self, stop_lab: Callable[[LabDir], Awaitable[object]]) -> bool:
         """Return True if the lab runs, and its processes can stay. Raises Failure if the edit cannot be applied.

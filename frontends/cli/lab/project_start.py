@@ -2,7 +2,7 @@
 
 `definition` has no network, and all other services wait for it. So it never fails because of an edit: it leaves the
 services as they were, and `ready` reports the reason. `ready` then applies an edit that `definition` has accepted.
-Only in an upgrade, `definition` fails itself, and leaves the volumes as the earlier version wrote them.
+Only in an upgrade, `definition` fails itself, and leaves the volumes as they were (see `project_upgrade`).
 """
 
 from __future__ import annotations
@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Final
 
 import click
 
+from frontends.cli.terminal.options import HEALTHY_TIMEOUT_S
 from model.changes.keys import HOSTS
 from model.changes.version import LabVersion
 from model.errors import Exit, Failure
@@ -35,13 +36,14 @@ from orchestrator.launch import (
     container_mounts,
     container_ports,
     launcher,
+    project_upgrade,
     unrecorded,
 )
 from orchestrator.trust import require
 from orchestrator.waiting import reporting
 from runtime.process import durable_files
 
-from .edits import ERASE_VARIABLE, EditRequest, one_at_a_time, print_progress
+from .edits import ERASE_VARIABLE, EditRequest, one_at_a_time, print_progress, upgrade_note
 from .host_access import lab_request
 from .lab_files import print_not_emulated, read_lab
 from .setup import install_images, until_served
@@ -162,6 +164,10 @@ def resume_project(file: ComposeFile, definition: Path, root: Path | None, proje
             return earlier
         applied = applied.with_processes_for(edited.version.lab, earlier.definitions[HOSTS])
         ports = container_ports.of_switches(edited.version.lab, file.listed_ports(), earlier.ports)
+        if found_format != FORMAT:
+            project_upgrade.require_readable_array(project)
+            click.echo(f"  note: {upgrade_note(found_format)}", err=True)
+            project_upgrade.keep_earlier_files(folder, project)
         records.save(folder, applied)
         stored.save_project_format(definition)
         record = container_configs.save_edited(applied, earlier, ports, definition)
@@ -197,6 +203,7 @@ async def finish_start(definition: Path, request: EditRequest, timeout_s: float 
 
     driver: Driver = InContainer(definition)
     with reporting(print_progress), one_at_a_time(definition.parent):
+        await project_upgrade.finish(definition.parent, HEALTHY_TIMEOUT_S)
         checked = upgrades.load(CheckedFile, definition.with_name(CHECKED_FILE).read_bytes())
         if checked.version is None:
             raise Failure(Exit(checked.status), checked.text, checked.remedy)

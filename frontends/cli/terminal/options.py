@@ -145,9 +145,14 @@ class LabSelector:
 
         `prefix` is prepended to each command; it is needed when `hvc` runs in a container.
         """
-        return _COMMAND.sub(
-            lambda match: f"`{prefix}{match[1]}{self.options(_LAB_OPTION.search(match[1]) is not None)}`", remedy
-        )
+
+        def qualified(match: re.Match[str]) -> str:
+            command = match[1]
+            if " --compose" in command and " --project " in command:
+                return match[0]
+            return f"`{prefix}{command}{self.options(_LAB_OPTION.search(command) is not None)}`"
+
+        return _COMMAND.sub(qualified, remedy)
 
     def driver(self) -> Driver:
         """Return the selected lab's driver. Raises Failure if no lab or several labs match."""
