@@ -11,6 +11,7 @@ from pathlib import Path
 from model.cluster.definition import ClusterDefinition, FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.formats import canonical_json, upgrades
+from model.formats.version import FORMAT, PROJECT_FORMAT_SUFFIX
 from model.lab import blob_account
 from model.storage.isid import MAX_PATH_NAME, is_encodable
 from model.storage.scsi import Transport
@@ -157,7 +158,11 @@ def validate(arguments: argparse.Namespace) -> NodeSetup:
 
 
 def _definition(file: Path) -> ClusterDefinition:
+    project_format = file.with_name(file.name + PROJECT_FORMAT_SUFFIX)
     try:
+        # After an upgrade was undone, `docker start` would run this version without the service `definition`.
+        if project_format.exists() and project_format.read_bytes().strip() != str(FORMAT).encode():
+            raise BadConfig("the project's volumes are those of another version; run `hvc up --compose`")
         return upgrades.load(ClusterDefinition, file.read_bytes())
     except OSError as error:
         raise BadConfig(f"cannot read the cluster definition {file}: {error.strerror}") from None

@@ -10,6 +10,8 @@ FORMAT: Final = 14
 OLDEST_FORMAT: Final = 11
 """The first format that can be upgraded. It never changes."""
 READABLE_FORMATS: Final = range(OLDEST_FORMAT, FORMAT + 1)
+PROJECT_FORMAT_SUFFIX: Final = ".format"
+"""A compose project has its format in a file that is named after its cluster definition, with this ending."""
 OTHER_VERSION: Final = "other-version"
 """The code of the error for a lab that another version is running."""
 USE_NEWER_VERSION: Final = "upgrade hvcluster to the version that wrote it, or to a later one, which keeps all data"

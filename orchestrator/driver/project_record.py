@@ -106,7 +106,7 @@ def load(folder: Path, remedy: str = "use the version of hvcluster that is in th
     try:
         return upgrades.load(ProjectRecord, (folder / FILE).read_bytes())
     except (OSError, canonical_json.Malformed) as error:
-        raise Failure(Exit.NOT_FOUND, f"cannot read the project's record: {error}", remedy) from None
+        raise Failure(Exit.NOT_FOUND, f"cannot read the project's record {folder / FILE}: {error}", remedy) from None
 
 
 def switch_of(guest_cluster: str) -> str:

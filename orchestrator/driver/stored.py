@@ -17,6 +17,8 @@ from __future__ import annotations
 
 import json
 import stat
+import subprocess
+import sys
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Final, TypeVar
@@ -26,7 +28,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import INITIAL_ID
 from model.errors import Exit, Failure
 from model.formats import canonical_json, upgrades
-from model.formats.version import FORMAT, OTHER_VERSION, USE_NEWER_VERSION, format_problem
+from model.formats.version import FORMAT, OTHER_VERSION, PROJECT_FORMAT_SUFFIX, USE_NEWER_VERSION, format_problem
 from model.lab.lab import Lab
 from model.lab.readiness import ReadinessProbe
 from model.values import Value
@@ -39,6 +41,8 @@ from .state import START_OVER, LabDir, Unreadable, keep_data_remedy, labs
 T = TypeVar("T")
 
 PROBES_FILE: Final = "probes.json"
+ARRAY_DATABASE: Final = "array.sqlite"
+ARRAY_CHECK_S: Final = 120.0
 _START_PROJECT_OVER: Final = "start over with `docker compose -p {} down --volumes` (the VMs' data is lost)"
 
 
@@ -93,6 +97,16 @@ def files_before_upgrade(directory: LabDir) -> dict[Path, bytes | None]:
     return {file: file.read_bytes() if file.exists() else None for file in files}
 
 
+def require_readable_array(folder: Path, remedy: str) -> None:
+    """Raise Failure (REFUSED) if the array of a lab that awaits an upgrade would refuse its folder. Changes no file."""
+    command = [sys.executable, "-P", "-m", "hvcluster", "--module", "san", "--check", f"--data={folder}"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=ARRAY_CHECK_S, check=False)
+    if done.returncode:
+        reason = done.stderr.strip().removeprefix("san: ")
+        text = f"the array cannot start, so the lab stays with the earlier version\n{reason}"
+        raise Failure(Exit.REFUSED, text, remedy)
+
+
 def undo_upgrade(files: Mapping[Path, bytes | None]) -> None:
     """Put back the `files_before_upgrade`, so that the earlier version opens the lab again. Raises OSError."""
     for file, data in files.items():
@@ -125,7 +139,7 @@ def project_remedy(project: str) -> str:
 
 
 def _project_format(definition: Path) -> Path:
-    return definition.with_name(f"{definition.name}.format")
+    return definition.with_name(definition.name + PROJECT_FORMAT_SUFFIX)
 
 
 def _readable(file: Path, version: int, start_over: str) -> int:
@@ -170,7 +184,7 @@ def check(lab: Lab, directory: LabDir) -> None:
 
 def check_array(directory: LabDir) -> None:
     """Raise Unreadable if nodes have run but the array's database is missing, since the LUNs would then be blank."""
-    database = directory.data("array") / "array.sqlite"
+    database = directory.data("array") / ARRAY_DATABASE
     if not database.exists() and any((directory.path / "genesis").glob("*")):
         raise Unreadable(database, "the file is missing, but the lab has data", directory.remedy)
 

@@ -126,6 +126,7 @@ async def _up(
         _require_stopped(directory, fresh=options.fresh, spared=preloader.pid)
         # Only the nodes make an upgrade final. A lab that fails before they start stays as it was.
         if not options.fresh and (earlier_files := stored.files_before_upgrade(directory)):
+            stored.require_readable_array(directory.data("array"), directory.remedy)
             until_nodes_start.callback(stored.undo_upgrade, earlier_files)
         runtime = _prepare(lab, directory, options)
         if KnownLayout(directory.layout).apply_to(runtime.definition).real_vms:  # including those added later

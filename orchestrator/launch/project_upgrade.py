@@ -9,8 +9,6 @@ from __future__ import annotations
 
 import asyncio
 import shutil
-import subprocess
-import sys
 import time
 from pathlib import Path
 from typing import Final
@@ -20,6 +18,7 @@ from model.formats.version import OTHER_VERSION
 from orchestrator.driver import compose, project_record, stored
 from orchestrator.driver.driver import Address
 from orchestrator.driver.in_container import node_address
+from orchestrator.driver.state import Unreadable
 
 from . import container_configs
 
@@ -27,21 +26,20 @@ EARLIER_FILES: Final = "before-upgrade"
 """The folder in the volume `definition` that has the earlier version's files, until a node has started."""
 ABSENT_S: Final = 20.0
 """How long no node's container must have run. Docker starts them at the same time as `ready`."""
-CHECK_S: Final = 120.0
 POLL_S: Final = 0.2
 _PROJECT_NAME: Final = "project"
 
 
-def require_readable_array(project: str, folder: Path = container_configs.ARRAY_FOLDER) -> None:
-    """Raise Failure (REFUSED) if the array would refuse its volume, which is mounted at `folder`."""
-    if not folder.is_dir():
-        return
-    command = [sys.executable, "-m", "hvcluster", "--module", "san", "--check", f"--data={folder}"]
-    done = subprocess.run(command, capture_output=True, text=True, timeout=CHECK_S, check=False)
-    if done.returncode:
-        reason = done.stderr.strip().removeprefix("san: ").replace(f"{folder}/", f"{project}_array-data/")
-        text = f"the array cannot start, so the lab stays with the earlier version\n{reason}"
-        raise Failure(Exit.REFUSED, text, stored.project_remedy(project))
+def require_readable_array(project: str, folder: Path = container_configs.ARRAY_FOLDER, *, has_run: bool) -> None:
+    """Raise Failure (REFUSED) if the array's volume, which is mounted at `folder`, is damaged or has been emptied."""
+    remedy = stored.project_remedy(project)
+    database = folder / stored.ARRAY_DATABASE
+    try:
+        if has_run and not database.exists():
+            raise Unreadable(database, "the file is missing, but the lab has data", remedy)
+        stored.require_readable_array(folder, remedy)
+    except Failure as error:
+        raise error.reworded(error.text.replace(f"{folder}/", f"{project}_array-data/"), remedy) from None
 
 
 def keep_earlier_files(folder: Path, project: str) -> None:

@@ -147,6 +147,11 @@ def test_refusals_stop_no_container_of_a_running_project(old: OldProject) -> Non
     check_refused(old.upgrade(), "a newer version")
     in_volume("definition", f"printf {EARLIER_FORMAT} >cluster.json.format")
 
+    # An interrupted Compose leaves the replacement of a container under this name.
+    leftover = f"--name={old.compose('ps', '--quiet', 'switch')[:12]}_{PROJECT}-switch-1"
+    labels = {"project": PROJECT, "project.config_files": old.hvc.folder / "compose.yaml"}
+    options = [f"--label=com.docker.compose.{key}={value}" for key, value in labels.items()]
+    run_docker("create", leftover, *options, EARLIER_IMAGE)
     done = old.upgrade()
     assert (done.returncode, done.stderr.count(upgrade_note(EARLIER_FORMAT))) == (Exit.OK, 1), done.stderr
     old.check_data()
@@ -170,5 +175,7 @@ def test_project_that_cannot_start_stays_with_the_earlier_version(
 
     for volume in volumes:
         in_volume(volume, f"mv copy {file}")
+    run_docker("start", f"{PROJECT}-hv1-1")  # the new version, which must not upgrade its store alone
+    assert run_docker("wait", f"{PROJECT}-hv1-1").strip() != "0"
     old.compose("up", "--detach")
     old.check_data()

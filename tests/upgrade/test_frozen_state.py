@@ -289,12 +289,18 @@ def test_compose_project_is_upgraded_or_left_untouched(frozen: Frozen) -> None:
 def test_check_of_an_array_names_the_lost_file_and_changes_nothing(frozen: Frozen, lost: str) -> None:
     array = frozen.lab("SHOP").data("array")
     before = checksums(array)
-    project_upgrade.require_readable_array("shop", array)
+    project_upgrade.require_readable_array("shop", array, has_run=True)
     (array / lost).unlink()
     del before[array / lost]
     with pytest.raises(Failure, match=f"shop_array-data/{lost}"):
-        project_upgrade.require_readable_array("shop", array)
+        project_upgrade.require_readable_array("shop", array, has_run=True)
     assert checksums(array) == before
+
+
+def test_empty_array_is_refused_only_if_the_project_has_run(tmp_path: Path) -> None:
+    project_upgrade.require_readable_array("shop", tmp_path, has_run=False)
+    with pytest.raises(Failure, match=r"shop_array-data/array\.sqlite"):
+        project_upgrade.require_readable_array("shop", tmp_path, has_run=True)
 
 
 def test_upgrade_of_a_project_without_stored_ports_moves_none(tmp_path: Path) -> None:

@@ -151,6 +151,7 @@ def _record_of(lab: Lab, lab_file: Path, project: str, report: UpReport) -> Appl
             found_format = stored.check_project_format(definition, project)
             if found_format != FORMAT:
                 report.note(upgrade_note(found_format))
+            project_record.load(folder, stored.project_remedy(project))
             if not unrecorded.is_unrecorded(folder, found_format):
                 return records.load(folder, stored.project_remedy(project))
             return unrecorded.record_of_project(
@@ -269,6 +270,7 @@ def _compose_up(project: str, file: Path, variables: Mapping[str, str], request:
         files += ["-f", str(override)]
     if request.erase:  # a container takes that consent only once
         run_docker("compose", "-p", project, *files, "rm", "--force", "ready")
+    _remove_unfinished_replacements(project)
     since = f"--since={time.time():.3f}"
     command = ["docker", "compose", "-p", project, *files, "up", "--no-build"]
     environment = {**os.environ, **variables, ERASE_VARIABLE: ",".join(request.erase)}
@@ -291,6 +293,13 @@ def _compose_up(project: str, file: Path, variables: Mapping[str, str], request:
         progress(_logs(project, files, since, "ready"))
     _remove_orphans(project, files)
     return True
+
+
+def _remove_unfinished_replacements(project: str) -> None:
+    """Remove the containers that an interrupted Compose has left under temporary names, which it needs again."""
+    filters = (f"label={PROJECT}={project}", "status=created", f"name=^[0-9a-f]{{12}}_{project}-")
+    if containers := run_docker("ps", "-aq", *(f"--filter={text}" for text in filters)).split():
+        run_docker("rm", *containers)
 
 
 def _logs(project: str, files: list[str], *arguments: str) -> str:

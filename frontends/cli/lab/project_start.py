@@ -41,7 +41,7 @@ from orchestrator.launch import (
 )
 from orchestrator.trust import require
 from orchestrator.waiting import reporting
-from runtime.process import durable_files
+from runtime.process import container_health, durable_files
 
 from .edits import ERASE_VARIABLE, EditRequest, one_at_a_time, print_progress, upgrade_note
 from .host_access import lab_request
@@ -165,7 +165,8 @@ def resume_project(file: ComposeFile, definition: Path, root: Path | None, proje
         applied = applied.with_processes_for(edited.version.lab, earlier.definitions[HOSTS])
         ports = container_ports.of_switches(edited.version.lab, file.listed_ports(), earlier.ports)
         if found_format != FORMAT:
-            project_upgrade.require_readable_array(project)
+            has_run = container_health.exemptions_file(definition).exists()
+            project_upgrade.require_readable_array(project, has_run=has_run)
             click.echo(f"  note: {upgrade_note(found_format)}", err=True)
             project_upgrade.keep_earlier_files(folder, project)
         records.save(folder, applied)
