@@ -236,7 +236,7 @@ def located(version: LabVersion, lines: KeyLines, key: LabKey) -> str:
 def refusal(version: LabVersion, refused: list[RefusedEdit], status: Exit = Exit.REFUSED) -> Failure:
     """Return the failure for edits that cannot be applied. It has the form of that for an invalid lab file."""
     lines = KeyLines(version)
-    texts = [f"the edit of {version.file or 'the lab'} cannot be applied; nothing was changed"]
+    texts = [f"the edit of {version.file or 'the lab'} cannot be applied; none of its steps was taken"]
     for edit in refused:
         message = f"{edit.text}; {edit.remedy}" if edit.remedy else edit.text
         texts.append(f"{located(version, lines, edit.key)}: {message}")

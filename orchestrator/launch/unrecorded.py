@@ -45,7 +45,7 @@ def lun_sizes(file: Path, key: str) -> dict[int, int]:
     except FileNotFoundError:
         return {}
     except (OSError, ValueError, LookupError, TypeError) as error:
-        raise Unreadable(file, f"it is damaged ({error})", "restore the file, or remove it") from None
+        raise Unreadable(file, f"it is damaged ({error})", "restore the file") from None
 
 
 def require_no_saved_guests(array: Path) -> None:
