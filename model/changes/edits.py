@@ -57,6 +57,8 @@ class KeyEdit(Value):
     def __str__(self) -> str:
         if self.kind != "change":
             return f"{self.kind} {self.subject}"
+        if self.old == self.new:
+            return f"change the contents of {self.name} of {self.subject}"
         values = _format(self.old), _format(self.new)
         if self.name in SECRET_KEYS or max(map(len, values)) > MAX_VALUE_LENGTH:
             return f"change {self.name} of {self.subject}"
@@ -81,6 +83,10 @@ def edits_between(earlier: LabVersion, later: LabVersion) -> list[KeyEdit]:
             edits.append(KeyEdit(key, "add" if key in new else "remove", _subject(key, tables)))
         elif key not in tables and old.get(key) != new.get(key):
             edits.append(KeyEdit(key, "change", _subject(key[:-1], tables), old.get(key), new.get(key)))
+    for vm, files in later.images.items():
+        iso, copied = files.get("iso_image"), earlier.images.get(vm, {}).get("iso_image")
+        if iso is not None and copied is not None and copied.digest and iso.is_rebuild_of(copied):
+            edits.append(KeyEdit((HOSTS, "vm", vm, "iso_image"), "change", f"vm {vm}", iso.path, iso.path))
     return edits
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import ntpath
 from collections.abc import Iterator, Mapping
 from typing import Any, Final, TypeAlias
 
@@ -16,6 +15,7 @@ from model.lab.short_form import Document
 from model.links.units import format_rate
 from model.values import Value
 
+from .known_disks import declared_disks
 from .version import LabVersion
 
 LabKey: TypeAlias = tuple[str, ...]
@@ -54,10 +54,10 @@ def _common_document(lab: Lab) -> Document:
     for table, vm in zip(document["vm"], lab.vms, strict=True):
         table["port"] = vm.port or None
         table["publish"] = [f"{port.published}:{port.guest}" for port in vm.publish]
-        for disk_table, disk in zip(table.get("disk", ()), vm.role.data_disks, strict=True):
-            disk_table["name"] = ntpath.basename(disk.file)
-            if disk.extent is not None:
-                disk_table["size"] = format_size(disk.blocks * BLOCK_BYTES)
+        for disk_table, disk in zip(table.get("disk", ()), declared_disks(vm)[1:], strict=True):
+            disk_table["name"] = disk.entry.name
+            if disk.shape.on_volume:
+                disk_table["size"] = format_size(disk.shape.blocks * BLOCK_BYTES)
         if vm.owner_assumed:  # it follows from the order of the VMs
             del table["owner"]
     return document

@@ -7,7 +7,7 @@ files of unnamed disks. In a lab that exists, these stay as they were, so that r
 from __future__ import annotations
 
 import ntpath
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from itertools import count
 from pathlib import Path
 from typing import Any, Final
@@ -31,35 +31,45 @@ _SAME_DISK: Final[tuple[Callable[[VirtualDisk], object], ...]] = (
 
 
 class AmbiguousDisks(Exception):
-    """An edit has changed some unnamed disks of a VM, and has also added or removed one."""
+    """An edit has added or removed an unnamed disk of a VM, and the others have changed or look like it."""
 
-    def __init__(self, vm: str) -> None:
+    def __init__(self, vm: str, earlier: list[VirtualDisk]) -> None:
         super().__init__(f"cannot tell which disks of {vm} stay, because they have no `name`")
         self.vm = vm
+        self.names = [ntpath.basename(disk.file) for disk in earlier]
 
 
 class ImageFile(Value):
-    """A file that is copied to a disk. `path` is as the lab file writes it, and `stamp` is "" if it is missing."""
+    """A file that is copied to a disk. `path` is as the lab file writes it, and `stamp` is "" if it is missing.
+
+    `digest` identifies the contents. It holds while the file has `inode_stamp`, which no program can set.
+    """
 
     path: str
     stamp: str = ""
+    digest: str = ""
+    inode_stamp: str = ""
 
     @staticmethod
     def at(file: Path, path: str) -> ImageFile:
-        """Return the state of `file`. Its size and time tell a rebuild without reading gigabytes."""
+        """Return the state of `file`, without a digest."""
         try:
             status = file.stat()
         except OSError:
             return ImageFile(path)
         return ImageFile(path, f"{status.st_size}-{status.st_mtime_ns}")
 
+    def has_contents_of(self, other: ImageFile) -> bool:
+        """Return True for the same bytes. Versions before format 15 recorded only the size and the time."""
+        return self.digest == other.digest if self.digest and other.digest else self.stamp == other.stamp
+
     def replaces(self, copied: ImageFile) -> bool:
         """Return True if the lab file names another image than `copied`, which was not merely moved."""
-        return self.path != copied.path and self.stamp != copied.stamp
+        return self.path != copied.path and not self.has_contents_of(copied)
 
     def is_rebuild_of(self, copied: ImageFile) -> bool:
         """Return True if the file has changed since it was `copied`."""
-        return self.path == copied.path and self.stamp not in ("", copied.stamp)
+        return self.path == copied.path and bool(self.stamp) and not self.has_contents_of(copied)
 
 
 class LabVersion(Value):
@@ -138,6 +148,7 @@ def read_after(
     `edit` is the function with which the version was read. For the other arguments, see `keep_numbers`.
     """
     carried: list[str] = []
+    named_files: set[str] = set()
 
     def renumber(document: dict[str, Any]) -> None:
         if edit is not None:
@@ -145,10 +156,11 @@ def read_after(
         keep_numbers(document, earlier, ids, used_ids)
         for table in document.get("cluster_network", ()):
             carried.extend(table.get("carries", ()))
+        named_files.update(_named_files(document))
 
     lab = lab_file.parse(version.text, version.file, renumber) if version.text else version.lab
     before = {vm.name: vm for vm in earlier.vms}
-    vms = tuple(_keep_files(vm, before[vm.name]) if vm.name in before else vm for vm in lab.vms)
+    vms = tuple(_keep_files(vm, before[vm.name], named_files) if vm.name in before else vm for vm in lab.vms)
     secure = version.lab.secure  # it may come from an option
     guests = tuple(replace(guest, secure=secure) for guest in lab.guests)
     # Otherwise the first VM with an image would change the transport of every host, and restart them.
@@ -175,24 +187,44 @@ def _keep_carried_links(lab: Lab, earlier: Lab, *, names_witness_link: bool) -> 
     return replace(lab, cluster_networks=tuple(networks))
 
 
-def _keep_files(vm: LabVm, earlier: LabVm) -> LabVm:
+def _named_files(document: dict[str, Any]) -> Iterator[str]:
+    vms = list(document.get("vm", ()))
+    for guest in document.get("guest_cluster", ()):
+        vms += guest.get("node", ())
+    for vm in vms:
+        yield from (f"{vm['name']}\\{disk['name']}" for disk in vm.get("disk", ()) if "name" in disk)
+
+
+def _keep_files(vm: LabVm, earlier: LabVm, named_files: Collection[str]) -> LabVm:
     """Return a VM whose unnamed disks have the files that they had before. A new one gets a new file."""
     disks = list(vm.role.data_disks)
     unnamed = [at for at, disk in enumerate(disks) if disk.file == _default_file(vm.name, at + 1)]
+    unnamed = [at for at in unnamed if disks[at].file not in named_files]
     named = {disk.file.lower() for at, disk in enumerate(disks) if at not in unnamed}
-    candidates = [disk for disk in earlier.role.data_disks if disk.file.lower() not in named]
-    taken = named | {disk.file.lower() for disk in candidates}
-    candidates = [disk for disk in candidates if _is_default_file(disk.file, vm.name)]
+    others = [disk for disk in earlier.role.data_disks if disk.file.lower() not in named]
+    taken = named | {disk.file.lower() for disk in others}
+    before = [disk for disk in others if is_default_name(ntpath.basename(disk.file), vm.name)]
+    candidates = list(before)
+
+    def keep(at: int, match: VirtualDisk) -> None:
+        disks[at] = replace(disks[at], file=match.file)
+        candidates.remove(match)
+        unnamed.remove(at)
+
     for evidence in _SAME_DISK:
         is_guess = evidence is not _SAME_DISK[0]
-        if is_guess and unnamed and candidates and len(unnamed) != len(candidates):
-            raise AmbiguousDisks(vm.name)
+        if len(unnamed) == len(candidates):  # of disks that look alike, each keeps its position
+            for at, disk in list(zip(unnamed, candidates, strict=True)):
+                if evidence(disk) == evidence(disks[at]):
+                    keep(at, disk)
+        elif is_guess and unnamed and candidates:
+            raise AmbiguousDisks(vm.name, before)
         for at in list(unnamed):
-            match = next((disk for disk in candidates if evidence(disk) == evidence(disks[at])), None)
-            if match is not None:
-                disks[at] = replace(disks[at], file=match.file)
-                candidates.remove(match)
-                unnamed.remove(at)
+            alike = [disk for disk in candidates if evidence(disk) == evidence(disks[at])]
+            if len(alike) > sum(evidence(disks[other]) == evidence(disks[at]) for other in unnamed):
+                raise AmbiguousDisks(vm.name, before)
+            if alike:
+                keep(at, alike[0])
     files = (_default_file(vm.name, number) for number in count(1))
     free = (file for file in files if file.lower() not in taken)
     for at in unnamed:
@@ -204,6 +236,7 @@ def _default_file(vm: str, number: int) -> str:
     return f"{vm}\\{vm}-{number}.vhd"
 
 
-def _is_default_file(file: str, vm: str) -> bool:
-    number = ntpath.splitext(file)[0].rpartition("-")[2]
-    return number.isdecimal() and file == _default_file(vm, int(number))
+def is_default_name(name: str, vm: str) -> bool:
+    """Return True for a file name that an unnamed disk of a VM can have."""
+    number = ntpath.splitext(name)[0].rpartition("-")[2]
+    return number.isdecimal() and f"{vm}\\{name}" == _default_file(vm, int(number))

@@ -73,6 +73,25 @@ def _with_empty_port_tables(record: Record, field: str) -> None:
     record.setdefault(field, {cluster: {} for cluster in clusters})
 
 
+def _into_processes(record: Record, field: str) -> None:
+    if field in record:
+        record.setdefault("processes", {})["lab" if field == "running" else field] = record.pop(field)
+
+
+def _into_state(record: Record, _: str) -> None:
+    if record.pop("is_ahead", False):
+        record["state"] = {"is": "EditPrepared"}
+    pending = {cluster: {"start": groups} for cluster, groups in record.pop("to_start", {}).items()}
+    if keys := record.pop("unfinished", ()):
+        record["state"] = {"is": "ClustersChanging", "keys": keys, "pending": pending}
+
+
+def _into_storage(record: Record, _: str) -> None:
+    disks = {vm: {"entry": {"vm": vm}, "image": image} for vm, image in record.pop("copied", {}).items()}
+    disks |= {vm: {"entry": {"vm": vm}, "awaits_image": True} for vm in record.pop("to_copy", ())}
+    record.setdefault("storage", {"": {"disks": list(disks.values())}})
+
+
 RENAMED: Final = (
     RenamedType(12, "AddGroup", "PutGroup"),
     RenamedType(12, "SetResource", "SetResourceDesired"),
@@ -85,6 +104,15 @@ STEPS: Final = (
     UpgradeStep(13, "StoredProbes", "probes", _with_vm_ids),
     UpgradeStep(13, "ProjectRecord", "lun_sizes", removed),
     UpgradeStep(13, "ProjectRecord", "ports", _with_empty_port_tables),
+    UpgradeStep(15, "AppliedLab", "running", _into_processes),
+    UpgradeStep(15, "AppliedLab", "added_hosts", _into_processes),
+    UpgradeStep(15, "AppliedLab", "used_ids", _into_processes),
+    UpgradeStep(15, "AppliedLab", "vm_ids", _into_processes),
+    UpgradeStep(15, "AppliedLab", "is_ahead", _into_state),
+    UpgradeStep(15, "AppliedLab", "unfinished", _into_state),
+    UpgradeStep(15, "AppliedLab", "to_start", _into_state),
+    UpgradeStep(15, "AppliedLab", "copied", _into_storage),
+    UpgradeStep(15, "AppliedLab", "to_copy", _into_storage),
 )
 """Oldest first, which is the order in which they run. `record` is the present name of the class."""
 

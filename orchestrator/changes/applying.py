@@ -1,31 +1,34 @@
 """Applies an edit of the lab file to a running lab.
 
 Nothing changes until every cluster of the lab has accepted its plan in a rehearsal. The record then notes the touched
-keys, so that the next `hvc up` finishes an interrupted edit, even if the file has changed again or back.
+keys, so that the next `hvc up` finishes an interrupted edit, even if the file has changed again or back. An edit
+is finished only when another plan for it finds nothing to do.
 """
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import AsyncIterator, Collection
+from collections.abc import AsyncIterator
 from dataclasses import dataclass
 from functools import partial
 from typing import Final, Protocol
 
 from model import operations as op
 from model.changes import limits
-from model.changes.edits import KeyLines, TouchedKeys
+from model.changes.edits import KeyLines
 from model.changes.keys import HOSTS
+from model.changes.known_disks import declared_disks
 from model.changes.limits import RefusedEdit
-from model.changes.version import LabVersion
+from model.changes.states import ProcessesRestarting
 from model.cluster.definition import initiator_name
+from model.cluster.identity import find_vhd
 from model.cluster.vocabulary import GroupState, NodeState
 from model.errors import Exit, Failure
 from model.lab.lab import Lab
 from model.status.lun_survey import LunKind
 from model.values import replace
 from orchestrator.disks import images
-from orchestrator.driver.applied import AppliedLab, EditedLab, located, refusal
+from orchestrator.driver.applied import EDIT_REFUSED, AppliedLab, EditedLab, located, refusal
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -36,11 +39,10 @@ from orchestrator.operate.new_real_vm import prepare_machine, require_free_host_
 from orchestrator.operate.operations import perform
 
 from . import leader
-from .cluster_edit import ClusterEdit
-from .cluster_plan import ClusterPlan, plan_cluster
-from .disks import DiskEdit
+from .cluster_plan import ClusterPlan, begin, clusters_of, plan_cluster, touched_keys
 from .planning import Planning
-from .steps import CopyImage, EnlargeLun, PresentLuns, ProvideLun, RefusedStep, Step
+from .present_disks import DiskChoices, entry_name
+from .steps import CopyImage, EnlargeLun, PresentLuns, ProvideLun, RefusedPlan, RefusedStep, Step
 
 QUIET_S: Final = 30.0
 """How long to wait for starts and moves to end before planning. A VM that never starts may be what the edit repairs."""
@@ -66,13 +68,11 @@ class LabPlan:
 
     Attributes:
         applied: The record with which the edit begins.
-        earlier: The lab that the processes are configured for until then.
         restarts: The processes that restart first; see `limits.restarts`.
         notes: What the user should know about the result.
     """
 
     applied: AppliedLab
-    earlier: Lab
     restarts: list[str]
     clusters: list[ClusterPlan]
     notes: list[str]
@@ -89,77 +89,75 @@ def _describe(cluster: str, step: Step) -> str:
     return step.text if cluster == HOSTS else f"in {cluster}: {step.text}"
 
 
-def _clusters(lab: Lab) -> dict[str, Lab]:
-    return {HOSTS: lab} | {guest.name: guest for guest in lab.guests}
-
-
 def _drivers(driver: Driver) -> dict[str, Driver]:
     return {HOSTS: driver} | {guests.initial_definition.name: guests for guests in guest_labs(driver)}
 
 
 async def plan_lab(
-    driver: Driver, applied: AppliedLab, edited: EditedLab, erase: Collection[str], timeout_s: float
+    driver: Driver,
+    applied: AppliedLab,
+    edited: EditedLab,
+    choices: DiskChoices,
+    timeout_s: float,
+    *,
+    quiet_s: float = QUIET_S,
 ) -> LabPlan:
-    """Plan an edit, and change nothing. `erase` has the VMs whose data may be erased. Raises Failure."""
+    """Plan an edit, and change nothing. Raises Failure."""
     version = edited.version
-    touched = TouchedKeys((*applied.unfinished, *(edit.key for edit in edited.edits)))
-    begun = applied.with_processes_for(version.lab, driver.initial_definition)
-    restarts = applied.restarts_for(version.lab, driver.initial_definition)
+    _require_entries(version.lab, choices)
+    # A lab without quorum can take the keys that only the processes read.
+    clusters = {key[0] for key in touched_keys(applied, edited) if key[1] not in limits.OUTSIDE_CLUSTER}
+    clusters.update(applied.unfinished.pending)
+    if applied.has_rebuilt_image(version):
+        clusters.add(HOSTS)
     plans = []
-    notes = []
-    drivers = _drivers(driver)
-    for name, lab in _clusters(version.lab).items():
-        if not (_needs_cluster(touched, name) or applied.to_start.get(name) or (name == HOSTS and erase)):
+    refused = []
+    notes: list[str] = []
+    for name, cluster_driver in _drivers(driver).items():
+        if name not in clusters and not choices.may_concern(name):
             continue
-        edit = ClusterEdit(name, lab, _clusters(applied.version.lab)[name], touched, drivers[name].initial_definition)
         try:
-            async with Observer(drivers[name]) as observer:
-                plans.append(await _plan_cluster(observer, edit, applied, version, erase, timeout_s))
-        except RefusedStep as step:
-            raise refusal(version, [RefusedEdit((name, *step.key), str(step), step.error.remedy)]) from None
-        notes += edit.notes
-    if erase and not any(any(map(_erases, plan.steps)) for plan in plans):
-        notes.append("--erase was not needed, and nothing is erased")
-    to_start = {plan.cluster: plan.to_start for plan in plans}
-    begun = replace(begun, unfinished=tuple(sorted(touched.keys)), to_start=to_start)
-    return LabPlan(begun, applied.process_lab, restarts, plans, notes)
+            async with Observer(cluster_driver) as observer:
+                snapshot = await _until_quiet(observer, timeout_s, quiet_s)
+                plans.append(await _plan_cluster(observer, snapshot, name, applied, edited, choices))
+        except RefusedPlan as plan:
+            refused += [RefusedEdit((name, *step.key), str(step), step.error.remedy) for step in plan.steps]
+        else:
+            notes += plans[-1].notes
+    if refused:
+        raise refusal(version, refused, has_begun=bool(applied.unfinished.keys))
+    for name in choices.erase:
+        if all(name not in plan.used_consents for plan in plans):
+            notes.append(f"--erase {name} names no disk that is kept or differs from the file, and erases nothing")
+    restarts = applied.restarts_for(version.lab, driver.initial_definition)
+    return LabPlan(begin(applied, edited, plans, driver.initial_definition), restarts, plans, notes)
 
 
-def _erases(step: Step) -> bool:
-    is_vm = isinstance(step.action, op.RemoveVm) and not step.action.keep_disks
-    return is_vm or (isinstance(step.action, op.RemoveVhd) and step.key[-1] != "iso_image")
-
-
-def _needs_cluster(touched: TouchedKeys, cluster: str) -> bool:
-    """Return True unless only the processes read the touched keys, so that a lab without quorum can take them."""
-    return any(key[0] == cluster and key[1] not in limits.OUTSIDE_CLUSTER for key in touched.keys)
+def _require_entries(lab: Lab, choices: DiskChoices) -> None:
+    """Raise Failure (USAGE) if `--disk` names an entry that the file lacks."""
+    unknown = set(choices.answers)
+    for name, cluster in clusters_of(lab).items():
+        for vm in cluster.vms:
+            unknown -= {entry_name(name, declared.entry).lower() for declared in declared_disks(vm)}
+    if unknown:
+        remedy = "write VM for a first disk, or VM/NAME for a further one"
+        raise Failure(Exit.USAGE, f"--disk: the lab file has no {min(unknown)}", remedy, code=EDIT_REFUSED)
 
 
 async def _plan_cluster(
-    observer: Observer,
-    edit: ClusterEdit,
-    applied: AppliedLab,
-    version: LabVersion,
-    erase: Collection[str],
-    timeout_s: float,
+    observer: Observer, snapshot: Snapshot, name: str, applied: AppliedLab, edited: EditedLab, choices: DiskChoices
 ) -> ClusterPlan:
-    snapshot = await _until_quiet(observer, timeout_s)
-    sizes = luns.sizes(snapshot)
     async with leader.rehearsal(observer) as rehearsal:
-        planning = Planning(rehearsal, sizes, partial(luns.survey, observer, snapshot))
-        disks = DiskEdit(edit, sizes)
-        if edit.cluster == HOSTS:
-            conditions = (await planning.configuration()).conditions
-            to_copy = [vm for vm in applied.to_copy if vm in conditions and not conditions[vm].has_served]
-            files = {vm: found["image"] for vm, found in version.images.items()}
-            disks = DiskEdit(edit, sizes, erase, files, applied.copied, to_copy)
-        plan = await plan_cluster(planning, disks, applied.to_start.get(edit.cluster, ()))
+        planning = Planning(rehearsal, luns.sizes(snapshot), partial(luns.survey, observer, snapshot))
+        initial = observer.driver.initial_definition
+        plan = await plan_cluster(planning, applied, edited, choices, cluster=name, initial=initial)
+    lab = clusters_of(edited.version.lab)[name]
     for step in plan.steps:
         try:
-            await _check_outside_cluster(observer, snapshot, edit.lab, step)
+            await _check_outside_cluster(observer, snapshot, lab, step)
         except Failure as error:
-            raise RefusedStep(step.key, step.text, error) from None
-    await _check_guest_luns(observer, snapshot, edit)
+            raise RefusedPlan([RefusedStep(step.key, step.text, error)]) from None
+    await _check_guest_luns(observer, snapshot, lab, applied.version.lab)
     return plan
 
 
@@ -174,23 +172,25 @@ async def _check_outside_cluster(observer: Observer, snapshot: Snapshot, lab: La
         await require_free_host_name(observer, vm.name)
 
 
-async def _check_guest_luns(observer: Observer, snapshot: Snapshot, edit: ClusterEdit) -> None:
-    """Raise RefusedStep if guests would get a LUN that the hosts have used. The array would refuse to start."""
-    for vm, given in edit.lab.guest_luns.items():
+async def _check_guest_luns(observer: Observer, snapshot: Snapshot, lab: Lab, earlier: Lab) -> None:
+    """Raise RefusedPlan if guests would get a LUN that the hosts have used. The array would refuse to start."""
+    for vm, given in lab.guest_luns.items():
         for lun in sorted(given):
             row = snapshot.lun(lun)
-            if row is None or not any(initiator_name(node.name) in row.initiators for node in edit.earlier.nodes):
+            if row is None or not any(initiator_name(node.name) in row.initiators for node in earlier.nodes):
                 continue
             if (
                 op.uses_lun(snapshot.definition, lun)
                 or (await luns.survey(observer, snapshot, lun)).kind is not LunKind.BLANK
             ):
                 error = Failure(Exit.REFUSED, "the hosts have used it", "add a [[lun]] for the guests")
-                raise RefusedStep(("vm", vm, "iscsi_luns"), f"give LUN {lun} to the guest of {vm}", error)
+                raise RefusedPlan(
+                    [RefusedStep(("vm", vm, "iscsi_luns"), f"give LUN {lun} to the guest of {vm}", error)]
+                )
 
 
-def _is_quiet(snapshot: Snapshot) -> bool:
-    """Return True if every node that responds has joined, and no group is about to start or move."""
+def is_quiet(snapshot: Snapshot) -> bool:
+    """Return True if every node that responds has joined, and no group or disk is about to start, stop or move."""
     if not snapshot.is_settled or snapshot.luns is None:
         return False
     has_joined = all(
@@ -198,16 +198,18 @@ def _is_quiet(snapshot: Snapshot) -> bool:
     )
     for group in snapshot.groups:
         waits = group.state is GroupState.OFFLINE and group.desired_online and not group.problem
-        if waits or group.moving_to or group.state is GroupState.PENDING:
+        stops = group.state is GroupState.ONLINE and not group.desired_online
+        if waits or stops or group.disk_job or group.moving_to or group.state is GroupState.PENDING:
             return False
     return has_joined
 
 
-async def _until_quiet(observer: Observer, timeout_s: float) -> Snapshot:
+async def _until_quiet(observer: Observer, timeout_s: float, quiet_s: float = QUIET_S) -> Snapshot:
     """Wait for a leader, and briefly for the lab to come to rest. Raises Failure if there is no leader."""
     await observer.until(lambda now: now.is_settled, "a leader", timeout_s)
-    with contextlib.suppress(Failure):
-        return await observer.until(_is_quiet, "the nodes to join and the VMs to start", QUIET_S)
+    if quiet_s:
+        with contextlib.suppress(Failure):
+            return await observer.until(is_quiet, "the nodes to join and the VMs to start", quiet_s)
     return await observer.poll_all()
 
 
@@ -215,34 +217,49 @@ class EditRun:
     """Takes the steps of the plan for an edit."""
 
     def __init__(
-        self, processes: LabProcesses, edited: EditedLab, erase: Collection[str], progress: Progress, timeout_s: float
+        self, processes: LabProcesses, edited: EditedLab, choices: DiskChoices, progress: Progress, timeout_s: float
     ) -> None:
         self._processes = processes
         self._edited = edited
-        self._erase = erase
+        self._choices = choices
+        self.notes: list[str] = []
+        """Those of the plans that were made after the first."""
         self._progress = progress
         self._timeout_s = timeout_s
         self._lines = KeyLines(edited.version)
 
     async def run(self, plan: LabPlan) -> Driver:
         """Take all steps, and return a driver for the changed lab. Raises Failure; the next run then continues."""
-        self._applied = plan.applied
-        # Until the restarts are done, the record keeps the earlier processes, and the ids of the new hosts.
-        hosts = {node.id: node for node in (*plan.applied.process_lab.nodes, *plan.earlier.nodes)}
-        self._processes.save(replace(plan.applied, running=replace(plan.earlier, nodes=tuple(hosts.values()))))
+        restarting = ProcessesRestarting(tuple(plan.restarts), then=plan.applied.unfinished)
+        self._save(replace(plan.applied, state=restarting) if plan.restarts else plan.applied)
         driver = await self._processes.configure(plan.applied)
         for name in plan.restarts:
             self._progress(f"restart {name}")
             async with Observer(driver) as observer:
                 await self._processes.restart(observer, name)
-        self._processes.save(self._applied)
+        self._save(plan.applied)
         while not await self._take_steps(driver, plan):
-            plan = await plan_lab(driver, self._applied, self._edited, self._erase, self._timeout_s)
+            plan = await plan_lab(driver, self._applied, self._edited, self._choices, self._timeout_s)
             self._save(plan.applied)
+            self.notes += plan.notes
+        await self._verify(driver)
         finished = self._applied.finished(self._edited.version, driver.initial_definition)
         driver = await self._processes.configure(finished)
         self._processes.save(finished)
         return driver
+
+    async def _verify(self, driver: Driver) -> None:
+        """Record the new disks. Raises Failure if a touched key differs from the file, and no note says so."""
+        plan = await plan_lab(driver, self._applied, self._edited, DiskChoices(), self._timeout_s, quiet_s=0)
+        self._save(plan.applied)
+        left = []
+        for cluster in plan.clusters:
+            for step in cluster.differences:
+                place = located(self._edited.version, self._lines, (cluster.cluster, *step.key))
+                left.append(f"{place}: {_describe(cluster.cluster, step)}")
+        if left:
+            text = "\n".join(["all steps were taken, but the lab still differs from its file and needs these:", *left])
+            raise Failure(Exit.REFUSED, text, "run `hvc up` again to finish the edit", code=EDIT_UNFINISHED)
 
     def _save(self, applied: AppliedLab) -> None:
         self._applied = applied
@@ -252,6 +269,8 @@ class EditRun:
         """Take the steps in order. Return False if the rest must be planned again."""
         drivers = _drivers(driver)
         for cluster in plan.clusters:
+            if not cluster.steps:
+                continue
             async with Observer(drivers[cluster.cluster]) as observer:
                 await _until_quiet(observer, self._timeout_s)  # a restart or the hosts' steps may have upset it
                 for step in cluster.steps:
@@ -273,8 +292,7 @@ class EditRun:
 
     async def _take(self, observer: Observer, step: Step) -> None:
         action = step.action
-        if step.awaits_image:
-            self._save(replace(self._applied, to_copy=(*self._applied.to_copy, step.awaits_image)))
+        await _require_no_new_loss(observer, step)
         match action:
             case ProvideLun():
                 await luns.ensure(observer, await observer.poll_all(), action.lun, action.blocks)
@@ -294,25 +312,37 @@ class EditRun:
                 raise AssertionError(f"a plan has no {action}")
 
     async def _after(self, observer: Observer, operation: op.Operation) -> None:
-        """Wait for what the next step may need, and record what the next edit needs."""
+        """Wait for what the next step may need."""
         if isinstance(operation, op.AddNode):
 
             def is_up(now: Snapshot) -> bool:
                 return any(node.name == operation.name and node.state is not NodeState.DOWN for node in now.nodes)
 
             await observer.until(is_up, f"{operation.name} to join", self._timeout_s)
-        elif isinstance(operation, op.AddVm) and operation.image:
-            (role,) = (group for group in observer.driver.definition.groups if group.name == operation.name)
-            self._save(replace(self._applied, vm_ids=self._applied.vm_ids | {role.name: role.id}))
 
     async def _copy(self, observer: Observer, copy: CopyImage) -> None:
         version = self._edited.version
         vm = next(vm for vm in version.lab.vms if vm.name == copy.vm)
         await images.copy(observer, copy.vm, getattr(vm, copy.key), copy.dvd_path, self._progress)
         if not copy.dvd_path:
-            to_copy = tuple(name for name in self._applied.to_copy if name != copy.vm)
-            copied = self._applied.copied | {copy.vm: version.images[copy.vm]["image"]}
-            self._save(replace(self._applied, to_copy=to_copy, copied=copied))
+            self._save(self._applied.with_copied_image(copy.vm))
+
+
+async def _require_no_new_loss(observer: Observer, step: Step) -> None:
+    """Raise Failure if a step would destroy what another operator has put there since the plan was made."""
+    action = step.action
+    if not isinstance(action, op.RemoveVhd | op.RemoveVm):
+        return
+    async with leader.rehearsal(observer) as rehearsal:
+        now = await rehearsal.configuration()
+    if isinstance(action, op.RemoveVhd):
+        user, disk = find_vhd(now.definition, action.path) or (None, None)
+        has_changed = bool(step.erases) and disk is not None and (disk.id != step.erases or user is not None)
+    else:
+        condition = now.conditions.get(action.name)
+        has_changed = not action.force and condition is not None and (condition.checkpoints > 0 or condition.is_saved)
+    if has_changed:
+        raise Failure(Exit.REFUSED, "another operator has just changed it")
 
 
 async def _start(observer: Observer, operation: op.Online, *, waits: bool) -> None:

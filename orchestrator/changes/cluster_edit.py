@@ -6,7 +6,7 @@ operators have left it.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable
 from dataclasses import dataclass, field
 from typing import Final, TypeVar
 
@@ -14,6 +14,7 @@ from model import operations as op
 from model.changes.edits import TouchedKeys
 from model.changes.keys import LabKey
 from model.changes.limits import declared_witness
+from model.changes.states import PendingWork
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role
 from model.cluster.guest_setup import GuestSetup
 from model.cluster.networks import ClusterNetwork
@@ -49,6 +50,8 @@ class ClusterEdit:
         lab: The cluster as the file describes it now.
         earlier: The cluster as the file described it when it was last applied.
         initial: The definition that the cluster was created with.
+        pending: What interrupted edits still owe.
+        earlier_sizes: See `KnownStorage.sizes`.
         notes: What the user should know about the result.
         recreated: The settings of the VMs that are created again, with those of the operators.
     """
@@ -58,6 +61,8 @@ class ClusterEdit:
     earlier: Lab
     touched: TouchedKeys
     initial: ClusterDefinition
+    pending: PendingWork
+    earlier_sizes: dict[str, tuple[int, ...]]
     notes: list[str] = field(default_factory=list)
     recreated: dict[str, Role] = field(default_factory=dict)
 
@@ -78,17 +83,16 @@ class ClusterEdit:
         if text not in self.notes:
             self.notes.append(text)
 
-    def keep_settings(self, vms: Collection[str], now: ClusterConfiguration) -> None:
-        """Remember what the operators have set on VMs that will be created again. Call it before touching them."""
-        is_real = {vm.name: vm.image is not None for vm in self.lab.vms}
-        for vm in self.wanted(now).definition.groups if vms else ():
-            if vm.name not in vms:
+    def keep_settings(self, vms: Iterable[Role]) -> None:
+        """Keep what operators have set on VMs that are created again, apart from the keys that the edit has changed."""
+        declared = {vm.name: vm for vm in self.lab.vms}
+        for vm in vms:
+            table = declared.get(vm.name)
+            if table is None or vm.vm.is_real != (table.image is not None):  # or else the defaults differ
                 continue
-            lost = "the settings, devices and rules"
-            if vm.vm.is_real == is_real[vm.name]:  # or else the defaults differ
-                self.recreated[vm.name] = vm
-                lost = "the devices, the rules and the settings without a key in the lab file"
-            self.note(f"{vm.name} gets a new id, and loses {lost} that operators have given it")
+            single_keys = replace(self, touched=TouchedKeys(self.touched.keys - {(self.cluster, "vm", vm.name)}))
+            role = table.role if table.image is None else _with_guest(table.role, table.ports, table.setup)
+            self.recreated[vm.name] = single_keys.merged_group(vm, role)
 
     def wanted(self, now: ClusterConfiguration) -> ClusterConfiguration:
         """Return the configuration with the touched settings of the hosts and groups that it has."""
@@ -102,7 +106,9 @@ class ClusterEdit:
             self._merged(cluster, self.lab, ("cluster",), ("preferred_site",)),
             properties=self._merged(cluster.properties, self.lab.properties, ("properties",), CHANGEABLE),
             nodes=tuple(self._host(node, hosts.get(node.id)) for node in cluster.nodes),
-            groups=tuple(self._group(group, groups.get((table_of(group), group.name))) for group in cluster.groups),
+            groups=tuple(
+                self.merged_group(group, groups.get((table_of(group), group.name))) for group in cluster.groups
+            ),
             rules=self._tables(cluster.rules, self.lab.rules, ("affinity",), self._all_fields),
             sets=self._tables(cluster.sets, self.lab.sets, ("set",), self._all_fields),
             settings=replace(cluster.settings, networks=networks),
@@ -131,7 +137,7 @@ class ClusterEdit:
     def _network(self, present: ClusterNetwork, declared: ClusterNetwork) -> ClusterNetwork:
         return self._merged(present, declared, ("cluster_network", present.bus), _NETWORK_FIELDS)
 
-    def _group(self, present: Role, declared: Role | None) -> Role:
+    def merged_group(self, present: Role, declared: Role | None) -> Role:
         table = (table_of(present), present.name)
         if declared is None or not self.reaches(*table):
             return present

@@ -2,78 +2,235 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
+from itertools import chain
 
 from model import operations as op
+from model.changes.edits import TouchedKeys
+from model.changes.keys import HOSTS, LabKey
+from model.changes.known_disks import KnownStorage, declared_disks
+from model.changes.states import ClustersChanging, PendingWork
+from model.changes.version import ImageFile
+from model.cluster.definition import ClusterDefinition
 from model.cluster.policy import Priority
+from model.lab.lab import Lab
 from model.status.configuration import ClusterConfiguration
 from model.values import Value, replace
+from orchestrator.driver.applied import AppliedLab, EditedLab
 
-from . import groups, hosts, settings, storage
+from . import groups, hosts, questions, settings, storage
+from .cluster_edit import ClusterEdit
 from .disks import DiskEdit
+from .erasures import Erasures
+from .matching import DiskMatching
 from .planning import Planning
-from .steps import CopyImage, Phase, Step
+from .present_disks import DiskChoices, PresentDisks
+from .steps import CopyImage, Phase, RefusedPlan, RefusedStep, Step
 
 
-class ClusterPlan(Value):
-    """The steps for one cluster. `to_start` has the groups that must run in the end, even after an interruption."""
+class ClusterPlan(Value, kw_only=True):
+    """The steps for one cluster, and what must be recorded before the first.
+
+    Attributes:
+        keys: All keys that the steps touch.
+        vm_ids: The ids of the real VMs whose tables are new, if they exist already.
+        used_consents: The values of `--erase` that the steps need.
+    """
 
     cluster: str
     steps: tuple[Step, ...]
-    to_start: tuple[str, ...]
+    notes: tuple[str, ...]
+    keys: frozenset[LabKey]
+    pending: PendingWork
+    storage: KnownStorage
+    vm_ids: dict[str, int]
+    used_consents: tuple[str, ...]
+
+    @property
+    def differences(self) -> list[Step]:
+        """The steps which show that the cluster is not as the file describes it."""
+        return [step for step in self.steps if not step.is_repeatable]
 
 
-async def plan_cluster(planning: Planning, disks: DiskEdit, unstarted: Collection[str] = ()) -> ClusterPlan:
-    """Plan an edit. `unstarted` is `to_start` of an interrupted attempt. Raises RefusedStep or Failure."""
-    edit = disks.edit
+def clusters_of(lab: Lab) -> dict[str, Lab]:
+    return {HOSTS: lab} | {guest.name: guest for guest in lab.guests}
+
+
+def touched_keys(applied: AppliedLab, edited: EditedLab) -> set[LabKey]:
+    return {*applied.unfinished.keys, *(edit.key for edit in edited.edits)}
+
+
+def begin(
+    applied: AppliedLab, edited: EditedLab, plans: Sequence[ClusterPlan], initial: ClusterDefinition
+) -> AppliedLab:
+    """Return the record to store before the first step. `initial` is the definition of the hosts' cluster."""
+    begun = applied.with_processes_for(edited.version.lab, initial)
+    keys = touched_keys(applied, edited).union(*(plan.keys for plan in plans))
+    vm_ids = dict(applied.processes.vm_ids)
+    for plan in plans:
+        vm_ids |= plan.vm_ids
+    return replace(
+        begun,
+        state=ClustersChanging(tuple(sorted(keys)), {plan.cluster: plan.pending for plan in plans}),
+        processes=replace(begun.processes, vm_ids=vm_ids),
+        storage=applied.storage | {plan.cluster: plan.storage for plan in plans},
+    )
+
+
+async def plan_cluster(
+    planning: Planning,
+    applied: AppliedLab,
+    edited: EditedLab,
+    choices: DiskChoices,
+    *,
+    cluster: str,
+    initial: ClusterDefinition,
+) -> ClusterPlan:
+    """Plan the edit of a `cluster`, which was created as `initial`. Raises RefusedPlan or Failure."""
+    known = applied.storage.get(cluster, KnownStorage())
+    earlier = clusters_of(applied.version.lab)[cluster]
+    edit = ClusterEdit(
+        cluster=cluster,
+        lab=clusters_of(edited.version.lab)[cluster],
+        earlier=earlier,
+        touched=TouchedKeys(touched_keys(applied, edited)),
+        initial=initial,
+        pending=applied.unfinished.pending.get(cluster, PendingWork()),
+        earlier_sizes=storage.with_sizes_of(earlier, known.sizes),
+    )
+    images = {vm: files["image"] for vm, files in edited.version.images.items()} if cluster == HOSTS else {}
+    disks = await _decide_disks(planning, edit, known, choices, images)
+    try:
+        steps, pending = await _plan_steps(planning, disks)
+    except RefusedStep as step:
+        raise RefusedPlan([step]) from None
+    matching = disks.matching
+    # What such a volume holds is known only when the edit is planned again.
+    unread = {step.key[1] for step in steps if step.reveals_disks}
+    planned = {entry: disk for entry, disk in disks.planned.items() if disk.shape and str(disk.shape.lun) not in unread}
+    return ClusterPlan(
+        cluster=cluster,
+        steps=tuple(steps),
+        notes=tuple(edit.notes),
+        keys=frozenset(edit.touched.keys),
+        pending=pending,
+        storage=KnownStorage(matching.records.stored(matching.present, planned), edit.earlier_sizes),
+        vm_ids={name: vm.id for name, vm in matching.vms.items() if name in images and edit.covers("vm", name)},
+        used_consents=tuple(matching.consented[disk] for disk in disks.erased),
+    )
+
+
+async def _decide_disks(
+    planning: Planning, edit: ClusterEdit, known: KnownStorage, choices: DiskChoices, images: Mapping[str, ImageFile]
+) -> DiskEdit:
+    """Return which disks stay, which are erased and which are new. Raises RefusedPlan."""
     now = await planning.configuration()
-    disks.touch_moved_disks()
-    erasures, recreated = disks.erasures(now)
-    edit.keep_settings(recreated, now)
-    new = groups.touch_new_groups(edit, now, recreated)
-    await planning.add(_phases(planning, disks, erasures), may_stop=True)
+    _touch_moved_disks(edit)
+    matching = DiskMatching(edit, PresentDisks(now.definition), known.disks, choices)
+    for disk in matching.present.by_id.values():
+        record = matching.records.get(disk.id)
+        if record.awaits_image and disk.vm and now.conditions[disk.vm].has_served:
+            # An operator has started the VM, so only `--erase` may overwrite its disk now.
+            not_copied = record.image and ImageFile(record.image.path)
+            matching.records.update(disk.id, awaits_image=False, image=not_copied)
+    misses_disk = any(matching.records.id_of(declared.entry) for declared in questions.undecided(matching))
+    questions.ask(matching, await planning.other_luns() if misses_disk else {})
+    erased = Erasures(matching, planning.sizes, images, now.conditions).disks
+    if matching.refusals:
+        raise RefusedPlan(matching.refusals)
+    return DiskEdit(matching, erased, planning.sizes, images)
 
-    manual = {group.name for group in edit.lab.groups if group.policy.priority is Priority.NO_AUTO_START}
-    manual |= {vm for vm in recreated if not now.conditions[vm].is_wanted}
-    present = (await planning.configuration()).conditions
-    wanted = (*planning.stopped, *unstarted, *(name for name in new if name not in manual))
-    to_start = tuple(name for name in dict.fromkeys(wanted) if name in present)
+
+def _touch_moved_disks(edit: ClusterEdit) -> None:
+    """Touch `lun` of each disk with another LUN. `volume` cannot tell: a volume's LUN or name can change."""
+    before = {disk.entry: disk.shape.lun for disk in chain.from_iterable(map(declared_disks, edit.earlier.vms))}
+    for disk in chain.from_iterable(map(declared_disks, edit.lab.vms)):
+        if before.get(disk.entry, disk.shape.lun) != disk.shape.lun:
+            edit.touch(*disk.entry.key, "lun")
+
+
+async def _plan_steps(planning: Planning, disks: DiskEdit) -> tuple[list[Step], PendingWork]:
+    edit = disks.edit
+    before = await planning.configuration()
+    recreated = {name for name, vm in disks.matching.vms.items() if vm.disk.id in disks.erased}
+    removed_vms = _removed_vms(disks, recreated)
+    edit.keep_settings(removed_vms)
+    new = groups.touch_new_groups(edit, before, recreated)
+    await planning.add(_phases(planning, disks, {*new, *edit.pending.create}), may_stop=True)
     changes = list(planning.steps)
-    await planning.add([partial(_starts, to_start)])
+    after = await planning.configuration()
+    pending = replace(_pending_work(disks, new, before, after, changes), removed_vms=removed_vms)
+    await planning.add([partial(_starts, pending.start)])
     starts = planning.steps[len(changes) :]
 
-    empty = dict.fromkeys((*disks.to_copy, *(step.awaits_image for step in changes)))
-    copied = [vm.name for vm in edit.lab.real_vms if vm.name in empty and vm.name in present]
-    copies = [Step(("vm", vm, "image"), f"copy the image of {vm}", CopyImage(vm, "image")) for vm in copied]
+    empty = [vm.name for vm in edit.lab.real_vms if disks.awaits_image(vm.name) and vm.name in after.conditions]
+    copies = [Step(("vm", vm, "image"), f"copy the image of {vm}", CopyImage(vm, "image")) for vm in empty]
     for start in list(starts):
         if start.vm in planning.stopped and start.vm not in empty:  # keep its downtime short
             last = max(at for at, step in enumerate(changes) if step.key[:2] == start.key)
             changes.insert(last + 1, replace(start, is_restart=True))
             starts.remove(start)
-    return ClusterPlan(edit.cluster, (*changes, *copies, *starts), to_start)
+    return [*changes, *copies, *starts], pending
 
 
-def _phases(planning: Planning, disks: DiskEdit, erasures: list[Step]) -> list[Phase]:
+def _removed_vms(disks: DiskEdit, recreated: set[str]) -> tuple[Role, ...]:
+    """Return the VMs of the applied file that this edit removes, as they were before its first attempt."""
+    edit, matching = disks.edit, disks.matching
+    names = (recreated | matching.leaving_vms) & {vm.name for vm in edit.earlier.vms}
+    removed = {name: vm for name, vm in matching.present.vms.items() if name in names}
+    removed |= {vm.name: vm for vm in edit.pending.removed_vms}
+    returning = (removed.keys() & matching.declared.keys()) - matching.vms.keys()
+    for name in sorted(recreated | returning):
+        lost = "the rules, the devices other than disks, and the settings without a key in the lab file"
+        edit.note(f"{name} gets a new id, and loses {lost} that operators have given it")
+    return tuple(removed.values())
+
+
+def _pending_work(
+    disks: DiskEdit, new: list[str], before: ClusterConfiguration, after: ClusterConfiguration, steps: list[Step]
+) -> PendingWork:
+    """Return what is owed once the `steps` have begun. It also covers the groups that a revert would bring back."""
+    edit = disks.edit
+    must_run = dict.fromkeys(edit.pending.leave_off, False) | dict.fromkeys(edit.pending.start, True)
+    for name, condition in before.conditions.items():
+        if name in new or name not in after.conditions or condition.is_wanted != after.conditions[name].is_wanted:
+            must_run[name] = condition.is_wanted or must_run.get(name, False)
+    manual = {group.name for group in edit.lab.groups if group.policy.priority is Priority.NO_AUTO_START}
+    for name in new:
+        renamed = disks.matching.vms.get(name)
+        must_run[name] = must_run.get(name if renamed is None else renamed.name, name not in manual)
+    drained = [step.action.name for step in steps if isinstance(step.action, op.Pause)]
+    return PendingWork(
+        start=tuple(name for name, runs in must_run.items() if runs),
+        leave_off=tuple(name for name, runs in must_run.items() if not runs),
+        create=tuple(sorted({*edit.pending.create, *new})),
+        resume=tuple(sorted({*edit.pending.resume, *drained})),
+    )
+
+
+def _phases(planning: Planning, disks: DiskEdit, created: Collection[str]) -> list[Phase]:
     edit = disks.edit
 
     def compared(comparison: settings.Comparison) -> Phase:
         return lambda now: comparison(edit.wanted(now), now)
 
     return [
-        partial(storage.provide_luns, edit, disks.sizes),
+        partial(storage.provide_luns, edit, planning.sizes),
         partial(hosts.add_hosts, edit),
         compared(settings.hosts),
         partial(hosts.join_hosts, edit),
+        partial(hosts.resume_hosts, edit),
         compared(settings.properties),
         compared(settings.preferred_site),
         compared(settings.networks),
         partial(hosts.add_switches, edit),
         compared(settings.switches),
-        partial(groups.remove_groups, edit, disks),
-        lambda _: erasures,
-        disks.clear_luns,
         partial(storage.provide_volumes, edit),
+        partial(groups.claim_vms, disks),
+        partial(groups.remove_groups, edit, disks),
+        disks.detach_disks,
+        disks.erase_disks,
         partial(groups.add_groups, edit, disks),
         compared(settings.cluster_roles),
         partial(groups.move_groups, edit),
@@ -81,21 +238,20 @@ def _phases(planning: Planning, disks: DiskEdit, erasures: list[Step]) -> list[P
         compared(settings.resources),
         disks.move_disks,
         compared(settings.vms),
-        disks.detach_disks,
         disks.create_disks,
-        disks.attach_disks,
+        partial(disks.attach_disks, created=created),
         disks.grow_disks,
         lambda now: disks.change_isos(now, planning.steps),
         compared(settings.rules),
         compared(settings.sets),
         compared(settings.votes),
         partial(hosts.remove_hosts, edit),
-        partial(storage.remove_storage, edit),
+        partial(storage.remove_storage, edit, {*disks.kept.values(), *disks.erased}),
     ]
 
 
 def _starts(names: Collection[str], now: ClusterConfiguration) -> Iterator[Step]:
     tables = {group.name: settings.table_of(group) for group in now.definition.groups}
     for name in names:
-        if not now.conditions[name].is_wanted:
+        if name in tables and not now.conditions[name].is_wanted:
             yield Step((tables[name], name), f"start {name}", op.Online(name, "group"), name)

@@ -1,91 +1,95 @@
-"""The phases for the virtual disks of VMs.
+"""The phases for the virtual disks of VMs. They find a disk by its id, or a new one by its planned path.
 
-A disk that leaves the lab file is detached, and a VM that returns gets it back. Only `--erase VM` deletes a disk.
+A disk that leaves the lab file is detached, and its entry gets it back. Only `erasures` decides to delete one.
 """
 
 from __future__ import annotations
 
 import ntpath
-import shlex
 from collections.abc import Collection, Iterator, Mapping
-from dataclasses import dataclass, field
-from functools import cached_property
+from itertools import chain, count
 
 from model import operations as op
+from model.changes.known_disks import DeclaredDisk, DiskEntry, KnownDisk
 from model.changes.version import ImageFile
-from model.cluster.definition import ClusterDefinition, Role, VirtualDisk
-from model.cluster.identity import vhd_path
-from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_OVERHEAD
-from model.errors import Exit, Failure
+from model.cluster.definition import ClusterDefinition, Role
+from model.cluster.identity import disk_path, vhd_path
+from model.cluster.vocabulary import BLOCK_BYTES
+from model.errors import Failure
 from model.formats.wording import describe_size
 from model.lab.lab import LabVm
 from model.status.configuration import ClusterConfiguration
+from model.values import replace
 from model.vms import vm_settings
 from model.vms.real_machine import new_dvd_disk
 from model.vms.vm_settings import DVD, DVD_PATH, HARD_DRIVE
 from orchestrator.images.bootable import iso_blocks
 from orchestrator.images.disk_sizes import NewGuest, new_guest
 
-from .cluster_edit import ClusterEdit
+from .matching import DiskMatching
+from .present_disks import PresentDisk, PresentDisks
 from .steps import CopyImage, Objection, RefusedStep, Step
 from .storage import lun_name
 
 
-def _file_name(disk: VirtualDisk, vm: str) -> str:
-    return ntpath.basename(disk.file_of(vm))
-
-
-def _former_user(disk: VirtualDisk) -> str:
-    """Return the VM in whose folder a detached disk is, or ""."""
-    return ntpath.dirname(disk.file)
-
-
-def kept_disk(cluster: ClusterDefinition, vm: Role, declared: VirtualDisk) -> VirtualDisk | None:
-    """Return the detached disk with the file name of a VM's declared disk, preferably in the declared place."""
-    file = declared.file_of(vm.name).lower()
-    found = [disk for disk in cluster.detached_disks if disk.file.lower() == file]
-    return min(found, key=lambda disk: disk.lun != declared.lun, default=None)
-
-
-def _attached(vm: Role, declared_vm: Role, declared: VirtualDisk) -> VirtualDisk | None:
-    if declared is declared_vm.disk:
-        return vm.disk
-    return _data_disk(vm, _file_name(declared, vm.name))
-
-
-def _data_disk(vm: Role, file_name: str) -> VirtualDisk | None:
-    drives = (disk for disk in vm.data_disks if disk.drive.startswith(HARD_DRIVE))
-    return next((disk for disk in drives if _file_name(disk, vm.name).lower() == file_name.lower()), None)
-
-
-def _key(vm: Role, declared: VirtualDisk) -> tuple[str, ...]:
-    return ("vm", vm.name) if declared is vm.disk else ("vm", vm.name, "disk", _file_name(declared, vm.name))
-
-
-def _vms(now: ClusterConfiguration) -> dict[str, Role]:
-    return {group.name: group for group in now.definition.groups if not group.resources}
-
-
-@dataclass
 class DiskEdit:
     """The part of a cluster's edit that concerns virtual disks.
 
     Attributes:
-        sizes: The blocks of each LUN.
-        erase: The VMs whose data may be erased.
-        images: The image that the file names now, by VM.
-        copied: The image that each VM's first disk was made from.
-        to_copy: The VMs that have an empty disk for their image.
+        erased: The disks to erase, by id.
+        kept: The id of the disk that each entry keeps.
+        planned: The disks to create.
     """
 
-    edit: ClusterEdit
-    sizes: Mapping[int, int]
-    erase: Collection[str] = ()
-    images: Mapping[str, ImageFile] = field(default_factory=dict)
-    copied: Mapping[str, ImageFile] = field(default_factory=dict)
-    to_copy: Collection[str] = ()
-    _boots: dict[str, NewGuest] = field(default_factory=dict)
-    _created: set[tuple[str, ...]] = field(default_factory=set)
+    def __init__(
+        self,
+        matching: DiskMatching,
+        erased: Mapping[int, PresentDisk],
+        sizes: Mapping[int, int],
+        images: Mapping[str, ImageFile],
+    ) -> None:
+        """`sizes` has the blocks of each LUN, and `images` the image that the file names for each VM."""
+        self.matching = matching
+        self.edit = matching.edit
+        self.erased = erased
+        self.kept = {entry: disk.id for entry, disk in matching.matched.items() if disk.id not in erased}
+        self.planned: dict[DiskEntry, KnownDisk] = {}
+        self._sizes = sizes
+        self._present = matching.present
+        self._boots: dict[str, NewGuest] = {}
+        taken = {disk.file.lower() for disk in self._present.by_id.values() if disk.id not in erased}
+        for declared in chain.from_iterable(matching.declared.values()):
+            entry, shape = declared.entry, declared.shape
+            if entry in self.kept or not (entry in matching.matched or matching.lacks_disk(entry)):
+                continue
+            image = None if entry.name else images.get(entry.vm)
+            self.planned[entry] = KnownDisk(
+                entry=entry,
+                shape=shape,
+                sizes=(shape.blocks,),
+                planned_file=_free_file(declared.file, taken) if shape.on_volume else declared.file,
+                image=image,
+                awaits_image=image is not None,
+            )
+            if entry.name:  # a VM that is created again is touched as a whole later
+                self.edit.touch(*entry.key)
+
+    def present(self, now: ClusterConfiguration) -> PresentDisks:
+        if self._present.cluster is not now.definition:
+            self._present = PresentDisks(now.definition)
+        return self._present
+
+    def disk_of(self, declared: DeclaredDisk, now: ClusterConfiguration) -> PresentDisk | None:
+        """Return the disk that an entry has in the end, or None if that does not exist now."""
+        planned = self.planned.get(declared.entry)
+        if planned is None:
+            return self.present(now).by_id.get(self.kept.get(declared.entry, 0))
+        found = self.present(now).at(declared.shape.lun, planned.planned_file)
+        return None if found is None or found.id in self.matching.present.by_id else found
+
+    def awaits_image(self, vm: str) -> bool:
+        entry = DiskEntry(vm)
+        return (self.planned.get(entry) or self.matching.records.get(self.kept.get(entry, 0))).awaits_image
 
     def boot_of(self, vm: LabVm) -> NewGuest:
         """Return what a new VM's image needs. Raises RefusedStep."""
@@ -96,220 +100,114 @@ class DiskEdit:
                 raise RefusedStep(("vm", vm.name, "image"), f"add {vm.name}", error) from None
         return self._boots[vm.name]
 
-    def touch_moved_disks(self) -> None:
-        """Touch `lun` of each disk with another LUN. `volume` cannot tell: a volume's LUN or name can change."""
-        for vm in self.edit.lab.vms:
-            for declared in vm.role.disks:
-                _, before = self._earlier(vm, declared)
-                if before is not None and before.lun != declared.lun:
-                    self.edit.touch(*_key(vm.role, declared), "lun")
-
-    def erasures(self, now: ClusterConfiguration) -> tuple[list[Step], set[str]]:
-        """Return the steps for the disks that cannot become what the file says, and the VMs that are created again.
-
-        Raises RefusedStep if such a disk may not be erased.
-        """
-        steps: list[Step] = []
-        recreated = set()
-        vms = _vms(now)
-        for vm in self.edit.lab.vms:
-            present = vms.get(vm.name)
-            for declared in vm.role.disks:
-                attached = None if present is None else _attached(present, vm.role, declared)
-                disk = attached or kept_disk(now.definition, vm.role, declared)
-                if disk is None or (vm.name in self.to_copy and declared is vm.role.disk):
-                    continue
-                key, reason = self._mismatch(vm, declared, disk, present if attached else None)
-                if not reason:
-                    continue
-                name = f"{_file_name(disk, vm.name)} of {vm.name}"
-                if vm.name not in self.erase:
-                    remedy = f"undo this edit, or add --erase {shlex.quote(vm.name)} to erase that disk"
-                    raise RefusedStep(key, f"keep the data in {name}", Failure(Exit.REFUSED, reason, remedy))
-                if attached is not None and declared is vm.role.disk:
-                    removal = op.RemoveVm(vm.name, force=True, keep_disks=True)
-                    steps.append(Step(key, f"remove {vm.name}, to create it again", removal))
-                    recreated.add(vm.name)
-                elif attached is not None and vm.name not in recreated:
-                    steps.append(Step(key, f"detach {name}", op.RemoveDevice(vm.name, disk.drive), vm.name))
-                steps.append(Step(key, f"erase {name}", op.RemoveVhd(vhd_path(now.definition, disk, vm.name))))
-                if declared is not vm.role.disk:  # a VM that is created again is touched as a whole later
-                    self.edit.touch(*_key(vm.role, declared))
-        return steps, recreated
-
-    def _mismatch(
-        self, vm: LabVm, declared: VirtualDisk, disk: VirtualDisk, user: Role | None
-    ) -> tuple[tuple[str, ...], str]:
-        """Return the key for which a disk must be erased and the reason, which is "" if it can be kept."""
-        edit = self.edit
-        key = _key(vm.role, declared)
-        if user is None and not edit.reaches(*key):
-            return key, ""
-        if user is None and vm.name in self.erase and vm.name not in self._earlier_vms:
-            return key, "it was kept, and is not wanted"
-        if declared is vm.role.disk:
-            if reason := self._image_mismatch(vm, disk.image if user is None else user.vm.image):
-                return (*key, "image"), reason
-            has_generation = user is not None and vm.generation not in (None, vm_settings.value(user, "Generation"))
-            if has_generation and edit.covers(*key, "generation"):
-                return (*key, "generation"), "the generation of a VM cannot change"
-        if declared.extent is None:
-            return key, ""
-        blocks = disk.blocks or self.sizes.get(disk.lun, 0) - OWN_LUN_OVERHEAD
-        is_smaller = 0 < _declared_blocks(vm, declared) < blocks
-        has_other_kind = declared.dynamic != disk.dynamic
-        # Only the two files can tell what was asked for: an interrupted edit has touched all keys of a VM.
-        earlier_vm, before = self._earlier(vm, declared)
-        if before is not None and before.extent is not None:
-            if is_smaller and _declared_blocks(vm, declared) < (_declared_blocks(earlier_vm, before) or blocks):
-                return (*key, "size"), f"it has {describe_size(blocks * BLOCK_BYTES)}, and cannot shrink"
-            if has_other_kind and declared.dynamic != before.dynamic:
-                return (*key, "dynamic_disk"), "a disk cannot be converted between fixed and dynamic"
-        elif (is_smaller or has_other_kind) and (edit.covers(*key) or edit.covers(*key, "lun")):
-            size = describe_size(blocks * BLOCK_BYTES)
-            edit.note(f"{_file_name(disk, vm.name)} of {vm.name} exists already, and keeps its size ({size}) and kind")
-        return key, ""
-
-    def _earlier(self, vm: LabVm, declared: VirtualDisk) -> tuple[LabVm, VirtualDisk | None]:
-        """Return a VM and one of its disks as the last applied file had them. The disk is None if it is new."""
-        earlier = self._earlier_vms.get(vm.name)
-        return (vm, None) if earlier is None else (earlier, _attached(earlier.role, vm.role, declared))
-
-    @cached_property
-    def _earlier_vms(self) -> dict[str, LabVm]:
-        return {vm.name: vm for vm in self.edit.earlier.vms}
-
-    def _image_mismatch(self, vm: LabVm, present_image: str) -> str:
-        """Return why a first disk does not have the VM's image, or "". `present_image` is a file name, or ""."""
-        image, copied = self.images.get(vm.name), self.copied.get(vm.name)
-        if image is not None and copied is not None and image.is_rebuild_of(copied) and vm.name in self.erase:
-            return f"{image.path} has changed"
-        if not self.edit.covers("vm", vm.name, "image"):
-            return ""
-        if vm.image is None or image is None:
-            return f"it has the image {present_image}, which a VM without one cannot use" if present_image else ""
-        is_other = image.replaces(copied) if copied and present_image else present_image != vm.image.name
-        return f"the image {image.path} would replace it" if is_other else ""
-
-    def clear_luns(self, now: ClusterConfiguration) -> Iterator[Step]:
-        """Yield the steps for the kept disks of VMs that are no longer in the file."""
-        lab = self.edit.lab
-        users: dict[int, tuple[str, ...]] = {volume.lun: ("volume", str(volume.lun)) for volume in lab.volumes}
-        users |= {role.disk.lun: ("group", role.name, "lun") for role in lab.roles}
-        if lab.witness_lun is not None:
-            users[lab.witness_lun] = ("witness", "lun")
-        own = set()
-        for vm in lab.vms:
-            for declared in vm.role.disks:
-                own.add(declared.file_of(vm.name).lower())
-                if declared.extent is None:
-                    users[declared.lun] = (*_key(vm.role, declared), "lun")
-        declared_vms = {vm.name for vm in lab.vms}
-        for disk in now.definition.detached_disks:
-            name = _former_user(disk)
-            key = users.get(disk.lun, ())
-            is_in_the_way = disk.extent is None and bool(key) and self.edit.covers(*key)
-            if disk.file.lower() in own or not name:
-                continue
-            path = vhd_path(now.definition, disk)
-            if name in self.erase and (is_in_the_way or name not in declared_vms):
-                yield Step(key or ("vm", name), f"erase {disk.file} on LUN {disk.lun}", op.RemoveVhd(path))
-            elif is_in_the_way:
-                remedy = _remedy_for_kept_disk(name, is_declared=name in declared_vms)
-                yield Step(key, f"use LUN {disk.lun}", Objection(f"it has a kept disk of {name}", remedy))
-
     def _edited(self, now: ClusterConfiguration) -> Iterator[tuple[LabVm, Role]]:
-        vms = _vms(now)
+        vms = self.present(now).vms
         for vm in self.edit.lab.vms:
             if vm.name in vms and self.edit.reaches("vm", vm.name):
                 yield vm, vms[vm.name]
 
+    def _entries(self, vm: str, now: ClusterConfiguration) -> Iterator[tuple[DeclaredDisk, PresentDisk]]:
+        for declared in self.matching.declared[vm]:
+            if (disk := self.disk_of(declared, now)) is not None:
+                yield declared, disk
+
     def detach_disks(self, now: ClusterConfiguration) -> Iterator[Step]:
         for vm, present in self._edited(now):
-            files = [_file_name(declared, vm.name) for declared in vm.role.data_disks]
-            for file in self.edit.removed("vm", vm.name, "disk", declared=files):
-                if (disk := _data_disk(present, file)) is not None:
-                    text = f"detach {file} from {vm.name}, and keep it"
-                    yield Step(("vm", vm.name, "disk", file), text, op.RemoveDevice(vm.name, disk.drive), vm.name)
+            for disk in self.present(now).of(present):
+                is_erased = disk.id in self.erased
+                if disk.id != present.disk.id and (is_erased or self.matching.releases(vm.name, disk.id)):
+                    text = f"detach {disk.name} from {vm.name}" + ("" if is_erased else ", and keep it")
+                    operation = op.RemoveDevice(vm.name, disk.disk.drive)
+                    yield Step(("vm", vm.name, "disk", disk.name), text, operation, vm.name)
 
-    def _missing(self, now: ClusterConfiguration) -> Iterator[tuple[Role, VirtualDisk, VirtualDisk | None]]:
-        """Yield each further disk that a VM must get: the VM, the declared disk, and the detached one if it exists."""
-        for vm, present in self._edited(now):
-            for declared in vm.role.data_disks:
-                key = _key(vm.role, declared)
-                if _data_disk(present, _file_name(declared, vm.name)) is None and self.edit.reaches(*key):
-                    self.edit.touch(*key)
-                    yield vm.role, declared, kept_disk(now.definition, vm.role, declared)
+    def erase_disks(self, now: ClusterConfiguration) -> Iterator[Step]:
+        for named in self.erased.values():
+            disk = self.present(now).by_id.get(named.id)
+            if disk is not None and not disk.vm:
+                entry = self.matching.records.get(disk.id).entry or DiskEntry(named.label)
+                yield Step(entry.key, f"erase {named.label}", op.RemoveVhd(disk.path), erases=disk.id)
 
     def create_disks(self, now: ClusterConfiguration) -> Iterator[Step]:
-        for vm, declared, kept in self._missing(now):
-            if kept is None:
-                key = _key(vm, declared)
-                self._created.add(key)
-                # The size in a lab file includes the footer. A disk on its own LUN fills it.
-                size = op.size_of(declared.blocks - 1 if declared.extent else self.sizes[declared.lun])
-                operation = op.AddVhd(
-                    lun_name(declared.lun), size, declared.dynamic, file_name=declared.file_of(vm.name)
-                )
-                yield Step(key, f"create {key[-1]} for {vm.name}", operation)
+        for vm, _ in self._edited(now):
+            for declared in self.matching.declared[vm.name][1:]:
+                entry, shape = declared.entry, declared.shape
+                if entry in self.planned and self.disk_of(declared, now) is None:
+                    # The size in a lab file includes the footer. A disk on its own LUN fills it.
+                    lun_blocks = next(lun.blocks for lun in self.edit.lab.luns if lun.id == shape.lun)
+                    size = op.size_of(shape.blocks - 1 if shape.on_volume else self._sizes.get(shape.lun, lun_blocks))
+                    file = self.planned[entry].planned_file
+                    operation = op.AddVhd(lun_name(shape.lun), size, shape.dynamic, file_name=file)
+                    action = missing_volume(declared, now.definition) or operation
+                    yield Step(entry.key, f"create {entry.name} for {vm.name}", action)
 
-    def attach_disks(self, now: ClusterConfiguration) -> Iterator[Step]:
-        for vm, declared, kept in self._missing(now):
-            if kept is not None:
-                key = _key(vm, declared)
+    def attach_disks(self, now: ClusterConfiguration, created: Collection[str]) -> Iterator[Step]:
+        """Yield the steps that attach further disks. A VM that is `created` also gets back those of operators."""
+        for vm, _ in self._edited(now):
+            wanted = [(declared.entry.key, disk) for declared, disk in self._entries(vm.name, now)]
+            if vm.name in created:
+                wanted += [(("vm", vm.name), disk) for disk in self._added_to(vm.name, now)]
+            for key, disk in wanted:
+                if disk.vm:
+                    continue
                 # The path on a LUN has an id, which is not known until the cluster has taken the LUN.
-                path = vhd_path(now.definition, kept, vm.name) if kept.extent else lun_name(kept.lun)
-                settings = {"ControllerType": "SCSI", "Path": path}
-                text = f"attach {'' if key in self._created else 'the kept disk '}{key[-1]} to {vm.name}"
-                yield Step(key, text, op.AddDevice(vm.name, "HardDrive", settings), vm.name)
+                has_own_lun = disk.disk.extent is None and not disk.disk.is_external
+                settings = {"ControllerType": "SCSI", "Path": lun_name(disk.disk.lun) if has_own_lun else disk.path}
+                name = f"the kept disk {disk.label}" if disk.id in self.matching.present.by_id else disk.name
+                yield Step(key, f"attach {name} to {vm.name}", op.AddDevice(vm.name, "HardDrive", settings), vm.name)
+
+    def _added_to(self, vm: str, now: ClusterConfiguration) -> Iterator[PresentDisk]:
+        present = self.present(now).by_id
+        for known in self.matching.records.by_id.values():
+            if known.added_to == vm and known.id in present and known.id not in self.erased:
+                yield present[known.id]
 
     def move_disks(self, now: ClusterConfiguration) -> Iterator[Step]:
         for vm, present in self._edited(now):
             moves = []
-            for declared in vm.role.disks:
-                disk = _attached(present, vm.role, declared)
-                key = _key(vm.role, declared)
-                if disk is not None and disk.lun != declared.lun and self.edit.covers(*key, "lun"):
-                    moves.append((key, disk, declared))
-            yield from self._moves(vm.name, present, moves, now.definition)
+            for declared, disk in self._entries(vm.name, now):
+                is_elsewhere = disk.vm == vm.name and disk.disk.lun != declared.shape.lun
+                if is_elsewhere and self.edit.covers(*declared.entry.key, "lun"):
+                    moves.append((declared, disk))
+            yield from self._moves(present, moves, self.present(now))
 
-    def _moves(
-        self,
-        vm: str,
-        present: Role,
-        moves: list[tuple[tuple[str, ...], VirtualDisk, VirtualDisk]],
-        cluster: ClusterDefinition,
-    ) -> Iterator[Step]:
-        targets = {declared.lun for _, _, declared in moves}
-        visible = [disk for disk in present.disks if disk.drive.startswith(HARD_DRIVE)]
-        moves_all = len(targets) == 1 and len(moves) == len(visible) < len(present.disks)
-        for key, disk, declared in moves:
-            volume = cluster.volume_on(declared.lun)
-            place = lun_name(declared.lun) if volume is None else volume.name
-            key = (*key, "lun" if declared.extent is None else "volume")
-            if declared.extent is not None and volume is None:
-                objection = Objection("that volume is not in the cluster", f"run `hvc add volume {declared.lun}`")
-                yield Step(key, f"move a disk of {vm} to {place}", objection)
-            elif moves_all and volume is not None:  # only this takes the UEFI variables and the ISO along
-                yield Step(key, f"move the disks of {vm} to {place}", op.MoveStorage(vm, lun_name(declared.lun)))
+    def _moves(self, vm: Role, moves: list[tuple[DeclaredDisk, PresentDisk]], present: PresentDisks) -> Iterator[Step]:
+        targets = {declared.shape.lun for declared, _ in moves}
+        visible = [disk for disk in vm.disks if disk.drive.startswith(HARD_DRIVE)]
+        moves_all = len(targets) == 1 and len(moves) == len(visible) < len(vm.disks)
+        for declared, disk in moves:
+            lun = declared.shape.lun
+            volume = present.cluster.volume_on(lun)
+            target = lun_name(lun)
+            place = target if volume is None else volume.name
+            key = (*declared.entry.key, "volume" if declared.shape.on_volume else "lun")
+            if moves_all and volume is not None:  # only this takes the UEFI variables and the ISO along
+                yield Step(key, f"move the disks of {vm.name} to {place}", op.MoveStorage(vm.name, target))
                 return
-            else:
-                operation = op.MoveVhd(vhd_path(cluster, disk, vm), lun_name(declared.lun))
-                yield Step(key, f"move {_file_name(disk, vm)} of {vm} to {place}", operation)
+            if volume is not None and present.at(lun, disk.file) is not None:
+                taken = {other.file.lower() for other in present.by_id.values()}
+                taken |= {known.planned_file.lower() for known in self.planned.values()}
+                target = f"{disk_path(present.cluster, lun)}\\{_free_file(disk.file, taken)}"
+            action = missing_volume(declared, present.cluster) or op.MoveVhd(disk.path, target)
+            yield Step(key, f"move {disk.name} of {vm.name} to {place}", action)
 
     def grow_disks(self, now: ClusterConfiguration) -> Iterator[Step]:
-        for vm, present in self._edited(now):
-            for declared in vm.role.disks:
-                disk = _attached(present, vm.role, declared)
-                key = (*_key(vm.role, declared), "size")
-                blocks = _declared_blocks(vm, declared)
-                if disk is not None and disk.extent is not None and disk.blocks < blocks and self.edit.covers(*key):
-                    operation = op.GrowVhd(vhd_path(now.definition, disk, vm.name), op.size_of(blocks - 1))
-                    size = describe_size(declared.blocks * BLOCK_BYTES)
-                    yield Step(key, f"grow {_file_name(disk, vm.name)} of {vm.name} to {size}", operation, vm.name)
+        for vm, _ in self._edited(now):
+            for declared, disk in self._entries(vm.name, now):
+                key = (*declared.entry.key, "size")
+                blocks = declared.shape.blocks
+                if disk.vm != vm.name or not self.edit.covers(*key):
+                    continue
+                if disk.disk.extent is not None and disk.disk.blocks < blocks:
+                    text = f"grow {disk.name} of {vm.name} to {describe_size(blocks * BLOCK_BYTES)}"
+                    yield Step(key, text, op.GrowVhd(disk.path, op.size_of(blocks - 1)), vm.name)
+                elif disk.disk.extent is None and blocks and not self.edit.covers(*declared.entry.key, "lun"):
+                    self.edit.note(f"{disk.label} keeps its size, because an operator has moved it to a LUN of its own")
 
     def change_isos(self, now: ClusterConfiguration, done: Collection[Step]) -> Iterator[Step]:
         """Yield the steps that replace the copy of an ISO. `done` has the steps that were accepted so far."""
+        return (replace(step, is_repeatable=True) for step in self._iso_steps(now, done))
+
+    def _iso_steps(self, now: ClusterConfiguration, done: Collection[Step]) -> Iterator[Step]:
         cluster = now.definition
         changed = {step.action.vm for step in done if isinstance(step.action, CopyImage) and step.action.dvd_path}
         for vm, present in self._edited(now):
@@ -323,7 +221,8 @@ class DiskEdit:
             copy = new_dvd_disk(present, cluster.volumes)
             if inserted is not None:
                 yield Step(key, f"eject the ISO of {name}", op.SetVm(name, {DVD_PATH: ""}), name)
-            old = inserted if inserted is not None and inserted.file == copy.file else kept_disk(cluster, present, copy)
+            kept = next((disk for disk in cluster.detached_disks if disk.file.lower() == copy.file.lower()), None)
+            old = inserted if inserted is not None and inserted.file == copy.file else kept
             is_new = any(step.key == key and isinstance(step.action, op.AddVhd) for step in done)
             if old is not None and not is_new:
                 yield Step(key, f"delete the copy of the ISO of {name}", op.RemoveVhd(vhd_path(cluster, old, name)))
@@ -331,12 +230,19 @@ class DiskEdit:
                 yield from _insert_iso(key, present, vhd_path(cluster, copy), iso_blocks(vm.iso_image))
 
 
-def _remedy_for_kept_disk(vm: str, *, is_declared: bool) -> str:
-    name = shlex.quote(vm)
-    if is_declared:
-        return f"use another LUN; or add --erase {name} to erase that disk"
-    rename = f"if {vm} only has a new name, run `hvc vm rename {name} NEW_NAME` first"
-    return f"{rename}; or use another LUN; or add --erase {name} to erase all disks of {vm}"
+def missing_volume(declared: DeclaredDisk, cluster: ClusterDefinition) -> Objection | None:
+    """Return an objection if the cluster lacks an entry's volume. The disk would otherwise take the whole LUN."""
+    lun = declared.shape.lun
+    if not declared.shape.on_volume or cluster.volume_on(lun) is not None:
+        return None
+    return Objection("that volume is not in the cluster", f"run `hvc add volume {lun}` first")
+
+
+def _free_file(file: str, taken: Collection[str]) -> str:
+    """Return `file`, or the same name in another folder if that path is `taken`."""
+    folder, name = ntpath.split(file)
+    others = (f"{folder}+{number}\\{name}" for number in count(2))
+    return next(path for path in chain([file], others) if path.lower() not in taken)
 
 
 def _insert_iso(key: tuple[str, ...], vm: Role, path: str, blocks: int) -> Iterator[Step]:
@@ -347,10 +253,3 @@ def _insert_iso(key: tuple[str, ...], vm: Role, path: str, blocks: int) -> Itera
         operation = op.SetVm(vm.name, {DVD_PATH: path})
     yield Step(key, f"put that disk in the DVD drive of {vm.name}", operation, vm.name)
     yield Step(key, f"copy the ISO of {vm.name}", CopyImage(vm.name, "iso_image", path), vm.name)
-
-
-def _declared_blocks(vm: LabVm, declared: VirtualDisk) -> int:
-    """Return the blocks of a disk on a volume, with its footer; 0 if its LUN or its image decides."""
-    if vm.image is not None and declared is vm.role.disk:
-        return declared.blocks + 1 if vm.size_given and declared.extent is not None else 0
-    return declared.blocks

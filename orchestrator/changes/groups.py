@@ -9,15 +9,17 @@ import msgspec
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, Role
-from model.cluster.identity import vhd_path
+from model.cluster.identity import disk_path
 from model.cluster.vocabulary import NodeId
 from model.formats.counts import count
 from model.lab.lab import LabVm
 from model.status.configuration import ClusterConfiguration
+from model.status.unregistered import unregistered_vms
 from model.values import replace
+from model.vms.real_machine import firmware_disk
 
 from .cluster_edit import ClusterEdit
-from .disks import DiskEdit, kept_disk
+from .disks import DiskEdit, missing_volume
 from .settings import table_of
 from .steps import Objection, Step
 from .storage import lun_name
@@ -40,6 +42,8 @@ def touch_new_groups(edit: ClusterEdit, now: ClusterConfiguration, recreated: se
         if group.name in recreated or (key not in present and edit.reaches(*key)):
             edit.touch(*key)
             new.append(group.name)
+        elif key not in present:
+            edit.note(f"the cluster has no {group.name} any more; it returns only if you edit its table")
     for table, items in (("affinity", edit.lab.rules), ("set", edit.lab.sets)):
         for item in items:
             if not set(new).isdisjoint(item.groups):
@@ -47,11 +51,42 @@ def touch_new_groups(edit: ClusterEdit, now: ClusterConfiguration, recreated: se
     return new
 
 
+def claim_vms(disks: DiskEdit, now: ClusterConfiguration) -> Iterator[Step]:
+    """Yield the steps for the tables whose VM has another name, or awaits registration."""
+    present = disks.present(now)
+    unregistered = {vm.configuration.disk.id: vm for vm in unregistered_vms(now.definition)}
+    for name, vm in disks.matching.vms.items():
+        key = ("vm", name)
+        first = present.by_id.get(vm.disk.id)
+        if name in present.vms or first is None:
+            continue
+        if first.vm:
+            yield from _shut_down(key, first.vm, now)
+            yield Step(key, f"rename {first.vm} to {name}", op.RenameVm(first.vm, name))
+        elif first.id in unregistered and vm.vm.is_real:
+            command = shlex.join(["hvc", "vm", "register", first.path, "--name", name, "--trust"])
+            objection = Objection("its settings come from a LUN, and it starts QEMU", f"run `{command}` first")
+            yield Step(key, f"register {name}", objection)
+        elif first.id in unregistered:
+            operation = op.RegisterVm(first.path, name=name, clustered=not now.definition.bare)
+            yield Step(key, f"register {name}", operation)
+
+
+def _shut_down(key: tuple[str, ...], vm: str, now: ClusterConfiguration) -> Iterator[Step]:
+    condition = now.conditions[vm]
+    if condition.is_wanted or condition.runs:
+        yield Step(key, f"shut down {vm}", op.PowerVm(vm, "shut-down"))
+
+
 def remove_groups(edit: ClusterEdit, disks: DiskEdit, now: ClusterConfiguration) -> Iterator[Step]:
-    vms = present_groups(now, "vm")
-    for name in edit.removed("vm", declared=[vm.name for vm in edit.lab.vms]):
-        if name in vms:
-            yield from _remove_vm(name, now, erases=name in disks.erase)
+    claimed = {vm.disk.id for vm in disks.matching.vms.values()}
+    for name, vm in disks.present(now).vms.items():
+        if name in disks.matching.declared:
+            if vm.disk.id in disks.erased:
+                yield from _remove_vm(disks, vm, f"remove {name}, to create it again", now)
+        elif name in disks.matching.leaving_vms and vm.disk.id not in claimed:
+            keeps_all = all(disk.id not in disks.erased for disk in vm.disks)
+            yield from _remove_vm(disks, vm, f"remove {name}" + (", and keep its disks" if keeps_all else ""), now)
     roles = present_groups(now, "group")
     for name in edit.removed("group", declared=[role.name for role in edit.lab.roles]):
         if name in roles:
@@ -62,24 +97,35 @@ def remove_groups(edit: ClusterEdit, disks: DiskEdit, now: ClusterConfiguration)
             )
 
 
-def _remove_vm(name: str, now: ClusterConfiguration, *, erases: bool) -> Iterator[Step]:
-    key = ("vm", name)
-    text = f"remove {name}, and keep its disks"
-    condition = now.conditions[name]
-    if erases:
-        yield Step(key, f"remove {name}, and erase its disks", op.RemoveVm(name, force=True))
+def _remove_vm(disks: DiskEdit, vm: Role, text: str, now: ClusterConfiguration) -> Iterator[Step]:
+    key = ("vm", vm.name)
+    name = shlex.quote(vm.name)
+    condition = now.conditions[vm.name]
+    kept = [disk for disk in disks.present(now).of(vm) if disk.id not in disks.erased]
+    if not vm.disk.drive and not vm.vm.is_real and condition.has_served:
+        remedy = f"run `hvc remove vm {name} --force --keep-disks` first"
+        yield Step(key, text, Objection("it has no first disk, so its journal would be lost", remedy))
+    elif not kept:
+        yield Step(key, text, op.RemoveVm(vm.name, force=True, keep_disks=True))
     elif condition.checkpoints:
-        remedy = f"remove them first, or add --erase {shlex.quote(name)} to erase the VM with its disks"
+        options = " ".join(disks.matching.present.by_id.get(disk.id, disk).erase_option for disk in kept)
+        remedy = f"run `hvc remove checkpoint {name} --all` first; or add `{options}` to erase the whole VM"
         yield Step(key, text, Objection(f"it would lose its {count(condition.checkpoints, 'checkpoint')}", remedy))
+    elif condition.is_saved and not condition.runs:
+        remedy = f"run `hvc online {name}` first; or run `hvc power {name} discard-saved-state`"
+        yield Step(key, text, Objection("it would lose its saved state", remedy))
     else:
-        yield Step(key, text, op.RemoveVm(name, keep_disks=True), name)
+        if firmware_disk(vm) is not None:
+            disks.edit.note(f"the UEFI variables of {vm.name} are removed with the VM, as in Hyper-V")
+        yield from _shut_down(key, vm.name, now)
+        yield Step(key, text, op.RemoveVm(vm.name, keep_disks=True))
 
 
 def add_groups(edit: ClusterEdit, disks: DiskEdit, now: ClusterConfiguration) -> Iterator[Step]:
     vms = present_groups(now, "vm")
     for vm in edit.lab.vms:
         if vm.name not in vms and edit.covers("vm", vm.name):
-            yield _add_vm(edit, disks, vm, now.definition)
+            yield _add_vm(edit, disks, vm, now)
     roles = present_groups(now, "group")
     for role in edit.lab.roles:
         key = ("group", role.name)
@@ -98,7 +144,8 @@ def _first_owner(role: Role, cluster: ClusterDefinition) -> NodeId | None:
     return next((node for node in (role.owner, *role.preferred, *role.possible) if node in members), None)
 
 
-def _add_vm(edit: ClusterEdit, disks: DiskEdit, vm: LabVm, cluster: ClusterDefinition) -> Step:
+def _add_vm(edit: ClusterEdit, disks: DiskEdit, vm: LabVm, now: ClusterConfiguration) -> Step:
+    cluster = now.definition
     role = vm.role
     key = ("vm", vm.name)
     owner = _first_owner(role, cluster) if role.clustered else role.owner
@@ -123,9 +170,14 @@ def _add_vm(edit: ClusterEdit, disks: DiskEdit, vm: LabVm, cluster: ClusterDefin
             settings={"Generation": boot.generation},
             setup=msgspec.to_builtins(boot.setup),
         )
-    if (kept := kept_disk(cluster, role, role.disk)) is not None:
-        return Step(key, f"add {vm.name} with its kept disk", replace(operation, storage=vhd_path(cluster, kept)))
-    return Step(key, f"add {vm.name}", operation, awaits_image="" if vm.image is None else vm.name)
+    declared = disks.matching.declared[vm.name][0]
+    if (kept := disks.disk_of(declared, now)) is not None:
+        return Step(key, f"add {vm.name} with the kept disk {kept.label}", replace(operation, storage=kept.path))
+    if (objection := missing_volume(declared, cluster)) is not None:
+        return Step(key, f"add {vm.name}", objection)
+    if (file := disks.planned[declared.entry].planned_file) != declared.file:
+        operation = replace(operation, storage=f"{disk_path(cluster, role.disk.lun)}\\{file}")
+    return Step(key, f"add {vm.name}", operation)
 
 
 def move_groups(edit: ClusterEdit, now: ClusterConfiguration) -> Iterator[Step]:

@@ -19,7 +19,7 @@ def add_hosts(edit: ClusterEdit, now: ClusterConfiguration) -> Iterator[Step]:
         if node.id not in known:
             yield Step(key, f"add the host {node.name}", op.AddHost(node.name, node.id))
         if edit.covers(*key):
-            yield Step(key, f"present the LUNs to {node.name}", PresentLuns(node.name))
+            yield Step(key, f"present the LUNs to {node.name}", PresentLuns(node.name), is_repeatable=True)
 
 
 def join_hosts(edit: ClusterEdit, now: ClusterConfiguration) -> Iterator[Step]:
@@ -29,6 +29,14 @@ def join_hosts(edit: ClusterEdit, now: ClusterConfiguration) -> Iterator[Step]:
     for node in edit.lab.nodes:
         if node.id in outside and not node.outside and edit.covers("node", node.name, "outside"):
             yield Step(("node", node.name), f"add {node.name} to the cluster", op.AddNode(node.name))
+
+
+def resume_hosts(edit: ClusterEdit, now: ClusterConfiguration) -> Iterator[Step]:
+    """Yield the steps for the hosts that an interrupted edit has drained, and that stay after all."""
+    staying = {node.name for node in edit.lab.nodes if not node.outside}
+    for node in now.definition.nodes:
+        if node.name in edit.pending.resume and node.name in staying and not node.outside:
+            yield Step(("node", node.name), f"resume {node.name}", op.Resume(node.name), is_repeatable=True)
 
 
 def add_switches(edit: ClusterEdit, now: ClusterConfiguration) -> Iterator[Step]:

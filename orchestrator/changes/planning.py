@@ -32,6 +32,11 @@ class LeaderCopy(Protocol):
         ...
 
 
+def _identity(step: Step) -> tuple[LabKey, str, str]:
+    """Return what keeps a step from being planned twice. A repeatable one is described differently the second time."""
+    return step.key, "" if step.is_repeatable else step.text, repr(step.action)
+
+
 class Planning:
     """The steps that one cluster has accepted so far, and the VMs that they shut down."""
 
@@ -49,12 +54,12 @@ class Planning:
             survey: Reads what a LUN holds. Raises Failure.
         """
         self._leader = leader
-        self._sizes = {} if sizes is None else sizes
+        self.sizes = {} if sizes is None else sizes
         self._survey = survey
-        self._existing = frozenset(self._sizes)
+        self._existing = frozenset(self.sizes)
         self._first: ClusterDefinition | None = None
         self._now: ClusterConfiguration | None = None
-        self._taken: set[tuple[LabKey, str]] = set()
+        self._taken: set[tuple[LabKey, str, str]] = set()
         self.steps: list[Step] = []
         self.stopped: list[str] = []
 
@@ -65,15 +70,28 @@ class Planning:
         self._first = self._first or self._now.definition
         return self._now
 
+    async def other_luns(self) -> dict[LunId, LunSurvey]:
+        """Return what the LUNs hold that the cluster could use, but does not. Raises Failure."""
+        cluster = (await self.configuration()).definition
+        found = {}
+        for lun in map(LunId, sorted(self._existing)):
+            try:
+                if (survey := await self._contents(lun, cluster)) is not None:
+                    found[lun] = survey
+            except Failure as error:
+                if error.status is not Exit.REFUSED:  # as for the LUN of another cluster
+                    raise
+        return found
+
     async def add(self, phases: Sequence[Phase], *, may_stop: bool = False) -> None:
         """Add the steps of the phases. Raises RefusedStep for the first that cannot be taken, or Failure."""
         stops = False
         while True:
             count = len(self.steps)
             refusals = await self._try_all(phases, stops=stops)
-            if not refusals:
-                return
             is_stuck = len(self.steps) == count
+            if is_stuck and not refusals:  # a step can give an earlier phase more to do
+                return
             if is_stuck and (stops or not may_stop):
                 raise refusals[0]
             stops = is_stuck
@@ -84,7 +102,7 @@ class Planning:
             now = await self.configuration()
             for step in phase(now):
                 subject = step.key[:2]  # the later steps for an object build on its earlier ones
-                if subject in refusals or (step.key, step.text) in self._taken:
+                if subject in refusals or _identity(step) in self._taken:
                     continue
                 if (error := await self._try(step, now, stops=stops)) is not None:
                     refusals[subject] = RefusedStep(step.key, step.text, error)
@@ -95,9 +113,9 @@ class Planning:
         if isinstance(action, Objection):
             return Failure(Exit.REFUSED, action.text, action.remedy)
         if isinstance(action, ProvideLun):
-            self._sizes.setdefault(action.lun, action.blocks)
+            self.sizes.setdefault(action.lun, action.blocks)
         elif isinstance(action, EnlargeLun):
-            self._sizes[action.lun] = action.blocks
+            self.sizes[action.lun] = action.blocks
         elif isinstance(action, op.Operation):
             try:
                 operation, reveals_disks = await self._measured(action, now.definition)
@@ -110,7 +128,7 @@ class Planning:
                 return refusal
             step = replace(step, reveals_disks=reveals_disks)
             self._now = None
-        self._taken.add((step.key, step.text))
+        self._taken.add(_identity(step))
         self.steps.append(step)
         return None
 
@@ -146,7 +164,7 @@ class Planning:
                 op.require_no_overwrite(operation, lun, found, cluster)
         if not isinstance(operation, op.LunOperation):
             return operation, False
-        operation = op.measured(operation, cluster, self._sizes)
+        operation = op.measured(operation, cluster, self.sizes)
         lun, _ = op.lun_wanted(operation, cluster) or (None, 0)
         if lun is None or (found := await self._contents(lun, cluster)) is None:
             return operation, False

@@ -58,7 +58,8 @@ class Step(Value):
     Attributes:
         key: The key of the lab file that asks for it, without the cluster's name.
         vm: The VM that is shut down first if the cluster accepts the step only then.
-        awaits_image: The VM that gets an empty disk for its image.
+        erases: The id of the disk that it erases, or 0.
+        is_repeatable: Every plan for its key has it, because the cluster does not show that it was taken.
         is_restart: It starts a VM that the plan has shut down. The next step waits, so that one VM is down at a time.
         reveals_disks: The step mounts a LUN with files, so the remaining steps must be planned again.
     """
@@ -67,7 +68,8 @@ class Step(Value):
     text: str
     action: Action
     vm: str = ""
-    awaits_image: str = ""
+    erases: int = 0
+    is_repeatable: bool = False
     is_restart: bool = False
     reveals_disks: bool = False
 
@@ -79,6 +81,14 @@ class RefusedStep(Exception):
         super().__init__(f"cannot {text}: {error.text}")
         self.key = key
         self.error = error
+
+
+class RefusedPlan(Exception):
+    """All the reasons that were found why a cluster cannot take an edit."""
+
+    def __init__(self, steps: list[RefusedStep]) -> None:
+        super().__init__("\n".join(f"{step}; {step.error.remedy}" for step in steps))
+        self.steps = steps
 
 
 Phase: TypeAlias = Callable[[ClusterConfiguration], Iterable[Step]]

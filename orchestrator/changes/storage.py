@@ -2,23 +2,34 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Collection, Iterator, Mapping
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition, VolumeDefinition
 from model.cluster.resources import disk_name
 from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.formats.wording import format_size, listed
-from model.lab.lab import LabLun
+from model.lab.lab import Lab, LabLun
 from model.status.configuration import ClusterConfiguration
 
 from .cluster_edit import ClusterEdit
+from .disk_records import MAX_HISTORY
 from .steps import EnlargeLun, Objection, ProvideLun, Step
 
 
 def lun_name(lun: LunId) -> str:
     """Return the name of a LUN in an operation, which no volume can have."""
     return f"LUN {lun}"
+
+
+def with_sizes_of(lab: Lab, sizes: Mapping[str, tuple[int, ...]]) -> dict[str, tuple[int, ...]]:
+    """Return `KnownStorage.sizes` with those of a version that was applied."""
+    given = {f"lun {lun.id}": lun.blocks for lun in lab.luns}
+    given |= {f"volume {volume.lun}": volume.blocks for volume in lab.volumes}
+    found = dict(sizes)
+    for name, blocks in given.items():
+        found[name] = tuple(dict.fromkeys((*found.get(name, ()), blocks)))[-MAX_HISTORY:]
+    return found
 
 
 def provide_luns(edit: ClusterEdit, sizes: Mapping[int, int], now: ClusterConfiguration) -> Iterator[Step]:
@@ -34,7 +45,7 @@ def provide_luns(edit: ClusterEdit, sizes: Mapping[int, int], now: ClusterConfig
         if edit.covers(*key) and lun.id not in for_guests:  # the array creates those when it starts
             outside = portal.initiators if portal is not None and lun.id in portal.luns else ()
             text = f"use the existing LUN {lun.id}" if lun.id in sizes else f"create LUN {lun.id} ({size})"
-            yield Step(key, text, ProvideLun(lun.id, lun.blocks, outside))
+            yield Step(key, text, ProvideLun(lun.id, lun.blocks, outside), is_repeatable=True)
         if lun.id in sizes:
             yield from _resize(edit, lun, earlier.get(lun.id), sizes[lun.id], now.definition)
 
@@ -48,14 +59,15 @@ def _resize(
         disk.lun == lun.id and disk.extent is None for _, disk in cluster.virtual_disks()
     )
     remedy = "undo this edit; to change the size, add a [[lun]] and let the volume, VM or witness use that"
-    if earlier is not None and lun.blocks < earlier.blocks:
+    is_smaller = earlier is not None and lun.blocks < earlier.blocks
+    if is_smaller and lun.blocks not in edit.earlier_sizes[f"lun {lun.id}"]:
         yield Step(key, text, Objection("a LUN cannot shrink", remedy))
     elif earlier is not None and lun.blocks > earlier.blocks and is_filled:
         yield Step(key, text, Objection("a disk that fills its LUN cannot grow in place", remedy))
     elif lun.blocks > blocks and not is_filled:
         yield Step(key, text, EnlargeLun(lun.id, lun.blocks))
-    elif earlier is None and lun.blocks != blocks and cluster.volume_on(lun.id) is None:
-        edit.note(f"LUN {lun.id} exists already, and keeps its size of {format_size(blocks * BLOCK_BYTES)}")
+    elif lun.blocks != blocks and (earlier is not None or cluster.volume_on(lun.id) is None):
+        edit.note(f"LUN {lun.id} keeps its size of {format_size(blocks * BLOCK_BYTES)}")
 
 
 def provide_volumes(edit: ClusterEdit, now: ClusterConfiguration) -> Iterator[Step]:
@@ -98,15 +110,17 @@ def _grow(
     key = ("volume", str(volume.lun), "size")
     text = f"give the volume {name} a size of {format_size(volume.blocks * BLOCK_BYTES)}"
     size = format_size(blocks * BLOCK_BYTES)
+    is_revert = volume.blocks in edit.earlier_sizes.get(f"volume {volume.lun}", ())
     if volume.blocks > blocks:
         yield Step(key, text, op.GrowVolume(name, op.size_of(volume.blocks)))
-    elif earlier is not None and volume.blocks < earlier.blocks:
+    elif earlier is not None and volume.blocks < earlier.blocks and not is_revert:
         yield Step(key, text, Objection("a volume cannot shrink", f"write at least {size}, or move it to another LUN"))
     elif volume.blocks < blocks:
         edit.note(f"the volume {name} keeps its size of {size}")
 
 
-def remove_storage(edit: ClusterEdit, now: ClusterConfiguration) -> Iterator[Step]:
+def remove_storage(edit: ClusterEdit, needed_disks: Collection[int], now: ClusterConfiguration) -> Iterator[Step]:
+    """Yield the steps for the volumes and LUNs that have left the file, once the `needed_disks` have left them."""
     cluster = now.definition
     for lun in edit.removed("volume", declared=[str(volume.lun) for volume in edit.lab.volumes]):
         if (volume := cluster.volume_on(int(lun))) is None:
@@ -117,7 +131,7 @@ def remove_storage(edit: ClusterEdit, now: ClusterConfiguration) -> Iterator[Ste
         if users := [group.name for group in cluster.groups if volume.lun in group.luns]:
             remedy = f"keep the volume, or run `{op.MoveStorage(users[0], 'VOLUME').command_line()}` first"
             yield Step(key, text, Objection(f"it has a disk of {listed(users)}", remedy))
-        else:
+        elif not any(disk.lun == volume.lun and disk.id in needed_disks for disk in cluster.detached_disks):
             yield Step(key, text, op.RemoveDisk(lun_name(volume.lun)))
     for lun in edit.removed("lun", declared=[str(lun.id) for lun in edit.lab.luns]):
         edit.note(f"LUN {lun} stays on the array, with its data")

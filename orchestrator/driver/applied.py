@@ -3,8 +3,7 @@
 from __future__ import annotations
 
 import os
-import shlex
-from collections.abc import Callable, Collection
+from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, Final
@@ -14,7 +13,9 @@ import msgspec
 from model.changes import limits
 from model.changes.edits import KeyEdit, KeyLines, edits_between
 from model.changes.keys import HOSTS, LabKey
+from model.changes.known_disks import DiskEntry, KnownDisk, KnownStorage
 from model.changes.limits import RefusedEdit
+from model.changes.states import ClustersChanging, EditFinished, EditPrepared, EditState, ProcessesRestarting
 from model.changes.version import AmbiguousDisks, ImageFile, LabVersion, read_after
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
@@ -26,62 +27,75 @@ from model.lab.lab_file import LabInvalid
 from model.values import Value, replace
 from runtime.process import durable_files
 
+from .image_digests import with_digests
 from .state import APPLIED, Unreadable
 
 EDIT_REFUSED: Final = "edit-refused"
 
 
-class AppliedLab(Value, kw_only=True):
-    """The record of a lab's file.
+class ProcessSetup(Value, kw_only=True):
+    """What the processes were configured with.
 
     Attributes:
-        version: The version that was last applied completely.
-        running: The lab that the processes were configured for, if it is another one.
-        is_ahead: The processes were configured for a later version, which the cluster may have refused.
+        lab: Their lab, unless it is that of the applied version.
         added_hosts: The ids of the hosts that came after the lab was created, including removed ones.
         used_ids: Every id that a host has had.
-        unfinished: The keys of edits that were begun since `version`.
-        to_start: The groups that those edits must still start, by cluster.
-        to_copy: The VMs that have an empty disk for their image.
-        copied: The image that each VM's first disk was made from.
-        vm_ids: The id of each VM of the file that came after the lab was created.
+        vm_ids: The id of each real VM of the file that an edit has created or renamed, for its readiness probe.
     """
 
-    version: LabVersion
-    running: Lab | None = None
-    is_ahead: bool = False
+    lab: Lab | None = None
     added_hosts: tuple[NodeId, ...] = ()
     used_ids: tuple[NodeId, ...] = ()
-    unfinished: tuple[LabKey, ...] = ()
-    to_start: dict[str, tuple[str, ...]] = msgspec.field(default_factory=dict)
-    to_copy: tuple[str, ...] = ()
-    copied: dict[str, ImageFile] = msgspec.field(default_factory=dict)
     vm_ids: dict[str, int] = msgspec.field(default_factory=dict)
+
+
+class AppliedLab(Value, kw_only=True):
+    """The record of a lab's file. `version` was last applied completely, and `storage` is by cluster."""
+
+    version: LabVersion
+    state: EditState = EditFinished()
+    processes: ProcessSetup = msgspec.field(default_factory=ProcessSetup)
+    storage: dict[str, KnownStorage] = msgspec.field(default_factory=dict)
 
     @staticmethod
     def created(version: LabVersion) -> AppliedLab:
         """Return the record of a new lab."""
+        version = with_digests(version)
         lab = replace(version.lab, kept_transport=version.lab.default_transport)
+        disks = tuple(KnownDisk(entry=DiskEntry(vm), image=files["image"]) for vm, files in version.images.items())
         return AppliedLab(
             version=replace(version, lab=lab, text=""),
-            used_ids=tuple(node.id for node in version.lab.nodes),
-            copied={vm: files["image"] for vm, files in version.images.items()},
+            processes=ProcessSetup(used_ids=tuple(node.id for node in version.lab.nodes)),
+            storage={HOSTS: KnownStorage(disks)},
         )
 
     @property
     def process_lab(self) -> Lab:
         """The lab that the processes were configured for."""
-        return self.running or self.version.lab
+        return self.processes.lab or self.version.lab
+
+    @property
+    def unfinished(self) -> ClustersChanging:
+        """The edits that were begun since `version`. It has no keys if there are none."""
+        match self.state:
+            case ProcessesRestarting():
+                return self.state.then
+            case ClustersChanging():
+                return self.state
+            case _:
+                return ClustersChanging()
 
     def with_processes_for(self, lab: Lab, initial: ClusterDefinition) -> AppliedLab:
-        """Return the record once the processes are configured for `lab`, which the cluster may not have taken yet.
+        """Return the record once the processes were started for `lab`, which the cluster may not have taken yet.
 
         The processes still know the hosts that must be removed, and the witness that the lab was created with. The
         array creates no LUN that a step can create, so that a refused edit leaves none behind.
         """
         applied, running = self.version.lab, self.process_lab
-        is_ahead = lab != applied
-        nodes = {node.id: node for node in running.nodes if (HOSTS, "node", node.name) in self.unfinished}
+        state: EditState = self.unfinished
+        if isinstance(self.state, EditFinished | EditPrepared):
+            state = EditFinished() if lab == applied else EditPrepared()
+        nodes = {node.id: node for node in running.nodes if (HOSTS, "node", node.name) in self.unfinished.keys}
         nodes |= {node.id: node for node in (*applied.nodes, *lab.nodes)}
         luns = {lun.id for cluster in (applied, *applied.guests) for lun in cluster.luns}
         luns.update(*lab.guest_luns.values())
@@ -101,46 +115,45 @@ class AppliedLab(Value, kw_only=True):
             witness_account=witness.witness_account,
             witness_directory=witness.witness_directory,
         )
-        new = tuple(node for node in sorted(nodes) if node not in self.used_ids)
-        return replace(
-            self,
-            running=None if lab == applied else lab,
-            is_ahead=is_ahead,
-            added_hosts=(*self.added_hosts, *new),
-            used_ids=(*self.used_ids, *new),
+        setup = self.processes
+        new = tuple(node for node in sorted(nodes) if node not in setup.used_ids)
+        setup = replace(
+            setup,
+            lab=None if lab == applied else lab,
+            added_hosts=(*setup.added_hosts, *new),
+            used_ids=(*setup.used_ids, *new),
         )
+        return replace(self, state=state, processes=setup)
 
     def restarts_for(self, lab: Lab, initial: ClusterDefinition) -> list[str]:
         """Return the running processes that must restart to be configured for `lab`; see `limits.restarts`."""
         running, wanted = self.process_lab, self.with_processes_for(lab, initial).process_lab
+        owed = list(self.state.processes) if isinstance(self.state, ProcessesRestarting) else []
         if running == wanted:
-            return []
-        return limits.restarts(edits_between(LabVersion(running, {}), LabVersion(wanted, {})), running, wanted)
+            return owed
+        needed = limits.restarts(edits_between(LabVersion(running, {}), LabVersion(wanted, {})), running, wanted)
+        return needed if limits.WHOLE_LAB in needed else list(dict.fromkeys((*needed, *owed)))
 
-    def image_notes(self, version: LabVersion, erase: Collection[str]) -> list[str]:
-        """Return a note for each image that was rebuilt after it was copied to a disk that stays."""
-        notes = []
-        for vm, files in version.images.items():
-            if vm in self.copied and vm not in erase and files["image"].is_rebuild_of(self.copied[vm]):
-                text = f"{files['image'].path} has changed since it was copied, and {vm} keeps its disk"
-                notes.append(f"{text}; `hvc up --erase {shlex.quote(vm)}` erases the disk and copies the image again")
-        return notes
+    def copied_images(self) -> dict[str, ImageFile]:
+        """Return the image that each VM's first disk was made from."""
+        disks = sorted(self.storage[HOSTS].disks, key=lambda known: bool(known.id))
+        return {known.entry.vm: known.image for known in disks if known.entry is not None and known.image is not None}
+
+    def has_rebuilt_image(self, version: LabVersion) -> bool:
+        """Return True if an image has changed since it was copied."""
+        copied = self.copied_images()
+        return any(vm in copied and files["image"].is_rebuild_of(copied[vm]) for vm, files in version.images.items())
+
+    def with_copied_image(self, vm: str) -> AppliedLab:
+        """Return the record once a VM's first disk has its image."""
+        storage = self.storage[HOSTS]
+        disks = (replace(disk, awaits_image=False) if disk.entry == DiskEntry(vm) else disk for disk in storage.disks)
+        return replace(self, storage=self.storage | {HOSTS: replace(storage, disks=tuple(disks))})
 
     def finished(self, version: LabVersion, initial: ClusterDefinition) -> AppliedLab:
-        """Return the record once the cluster has taken `version`."""
-        copied = dict(self.copied)
-        for vm, files in version.images.items():
-            if vm in copied and files["image"].stamp == copied[vm].stamp:  # the file was only moved
-                copied[vm] = files["image"]
-        done = replace(
-            self,
-            version=replace(version, text=""),
-            running=self.process_lab,
-            unfinished=(),
-            to_start={},
-            to_copy=(),
-            copied=copied,
-        )
+        """Return the record once the clusters have taken `version`."""
+        processes = replace(self.processes, lab=self.process_lab)
+        done = replace(self, version=replace(version, text=""), state=EditFinished(), processes=processes)
         return done.with_processes_for(version.lab, initial)
 
     def definitions(self, initial: dict[str, ClusterDefinition]) -> dict[str, ClusterDefinition]:
@@ -197,19 +210,23 @@ class EditedLab:
         earlier = applied.version
         ids = {node.name.lower(): node.id for node in (*applied.process_lab.nodes, *earlier.lab.nodes)}
         try:
-            version = read_after(version, earlier.lab, ids, applied.used_ids, edit)
+            version = read_after(version, earlier.lab, ids, applied.processes.used_ids, edit)
         except LabInvalid as error:
             head = f"{version.file} does not fit the ids that the hosts have; nothing was changed"
             raise Failure(Exit.LAB_INVALID, f"{head}\n{error}", "see `hvc get node`", code=EDIT_REFUSED) from None
         except AmbiguousDisks as error:
-            remedy = "add or remove disks in one edit, and change the others in the next"
+            remedy = f"write the `name` of each that stays; in their earlier order, they are {', '.join(error.names)}"
             raise refusal(version, [RefusedEdit((HOSTS, "vm", error.vm), str(error), remedy)]) from None
+        known_images = list(applied.copied_images().values())
+        for files in earlier.images.values():
+            known_images += files.values()
+        version = with_digests(version, known_images)
         if adapt is not None:
             version = replace(version, lab=adapt(version.lab))
         edited = EditedLab.since(applied, version)
         refused = list(limits.refusals(edited.edits, version.lab, initial))
         for node in version.lab.nodes:
-            if node.id in applied.used_ids and node.name.lower() not in ids:
+            if node.id in applied.processes.used_ids and node.name.lower() not in ids:
                 text = f"another host has had the id {node.id}"
                 refused.append(
                     RefusedEdit((HOSTS, "node", node.name, "id"), text, "choose another id, or leave it out")
@@ -233,14 +250,15 @@ def located(version: LabVersion, lines: KeyLines, key: LabKey) -> str:
     return file if line is None else f"{file}:{line}"
 
 
-def refusal(version: LabVersion, refused: list[RefusedEdit], status: Exit = Exit.REFUSED) -> Failure:
+def refusal(version: LabVersion, refused: list[RefusedEdit], *, has_begun: bool = False) -> Failure:
     """Return the failure for edits that cannot be applied. It has the form of that for an invalid lab file."""
     lines = KeyLines(version)
-    texts = [f"the edit of {version.file or 'the lab'} cannot be applied; none of its steps was taken"]
+    outcome = "cannot be finished" if has_begun else "cannot be applied; none of its steps was taken"
+    texts = [f"the edit of {version.file or 'the lab'} {outcome}"]
     for edit in refused:
         message = f"{edit.text}; {edit.remedy}" if edit.remedy else edit.text
         texts.append(f"{located(version, lines, edit.key)}: {message}")
-    return Failure(status, "\n".join(texts), code=EDIT_REFUSED)
+    return Failure(Exit.REFUSED, "\n".join(texts), code=EDIT_REFUSED)
 
 
 def load(folder: Path, remedy: str = "restore the file") -> AppliedLab:

@@ -37,7 +37,7 @@ SwitchPortTable: TypeAlias = dict[str, dict[str, int]]
 class ProjectRecord(Value):
     """The initial definitions, the readiness probes by VM, the switches' ports, and the `[windows]` table.
 
-    `added_hosts` and `vm_ids` are those of `AppliedLab`.
+    `added_hosts` and `vm_ids` are those of `ProcessSetup`.
     """
 
     cluster: ClusterDefinition

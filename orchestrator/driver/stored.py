@@ -229,7 +229,7 @@ def definitions(directory: LabDir, guests: Iterable[str]) -> dict[str, ClusterDe
 
 
 def remember(lab: Lab, directory: LabDir, vm_ids: Mapping[str, int] | None = None) -> None:
-    """Store the format, `[windows]` and the probes. `vm_ids` is that of `AppliedLab`."""
+    """Store the format, `[windows]` and the probes. `vm_ids` is that of `ProcessSetup`."""
     _save(directory.format, FORMAT)
     host_data.save(directory.path, lab.windows)
     ids = vm_ids or {}

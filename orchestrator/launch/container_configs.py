@@ -180,8 +180,8 @@ def save_edited(applied: AppliedLab, earlier: ProjectRecord, ports: SwitchPortTa
         cluster=definitions[HOSTS],
         guests=tuple(definitions[guest.name] for guest in earlier.guests),
         ports=ports,
-        added_hosts=applied.added_hosts,
-        vm_ids=applied.vm_ids,
+        added_hosts=applied.processes.added_hosts,
+        vm_ids=applied.processes.vm_ids,
     )
     save(lab, definition.parent, definition.absolute(), has_data=array_has_catalogs(), record=record)
     return record

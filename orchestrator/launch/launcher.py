@@ -216,7 +216,7 @@ def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
             start_time(owner) if owner else 0,
             options.lab_file,
             definitions=definitions,
-            added_hosts=applied.added_hosts,
+            added_hosts=applied.processes.added_hosts,
         )
     records.save(directory.path, applied)
     stored.save_options(directory, options.recorded)
@@ -287,7 +287,7 @@ def _reporting_ports(lab: Lab) -> Iterator[None]:
 def _save_runtime(applied: AppliedLab, directory: LabDir, runtime: Runtime) -> None:
     lab = applied.process_lab
     for level, there in _levels(lab, directory):
-        stored.remember(level, there, applied.vm_ids)
+        stored.remember(level, there, applied.processes.vm_ids)
         consent.grant(there.path, level.resources)  # the lab file was trusted
     plan.make_directories(directory, runtime)
     if lab.witness_directory is not None:
@@ -323,7 +323,7 @@ async def reconfigure(directory: LabDir, applied: AppliedLab) -> list[str]:
                 running.tied_started,
                 running.lab_file,
                 definitions=applied.definitions(stored.definitions(directory, (guest.name for guest in lab.guests))),
-                added_hosts=applied.added_hosts,
+                added_hosts=applied.processes.added_hosts,
                 running=running,
             )
         earlier = {record.spec.name: record for record in running.processes}

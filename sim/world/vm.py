@@ -412,11 +412,11 @@ class Clients:
         else:
             self.write(group)
 
-    def write(self, group: str) -> None:
+    def write(self, group: str, payload: bytes = b"") -> None:
         """Send one write to the VM's newest address, if it has announced one."""
         if group in self.serving:
             self._unserved_since.setdefault(group, self._world.now)
-            self._send(group, *self.serving[group])
+            self._send(group, *self.serving[group], payload)
 
     def unserved_us(self, group: str) -> int:
         """Return for how long the VM's client has been writing without any acknowledgement."""
@@ -458,9 +458,9 @@ class Clients:
             self.checked(ticket, error=NO_REPLY)
         return check.errors
 
-    def _send(self, group: str, fencing_token: FencingToken, node: NodeId) -> None:
+    def _send(self, group: str, fencing_token: FencingToken, node: NodeId, payload: bytes = b"") -> None:
         self._tickets += 1
-        payload = b"%d" % self._tickets
+        payload = payload or b"%d" % self._tickets
         self.request_count += 1
         self._open[self._tickets] = OpenWrite(group, payload, self._world.now)
         if not self._world.hosts[node].cables.deliver(group, fencing_token, gio.Append(self._tickets, payload)):

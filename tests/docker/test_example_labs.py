@@ -182,11 +182,11 @@ def test_consent_to_erase_does_not_last_until_the_next_start(folder: UserFolder)
     folder.up("erase.toml")
     for size in ("32 MiB", "16 MiB"):
         shrink(size)
-        assert "erase Web.vhd of Web" in folder.hvc("up", "--compose", "erase.toml", "--erase", "Web")
+        assert "erase Volume1/Web/Web.vhd" in folder.hvc("up", "--compose", "erase.toml", "--erase", "Web")
     shrink("8 MiB")
     log = compose("docker compose stop; docker compose start; docker compose logs --tail=5 ready")
     (remedy,) = re.findall(r"`(docker compose rm [^`]*)`", log)
-    assert "erase Web.vhd of Web" in compose(f"{remedy.replace('=VM', '=Web')} && docker compose logs ready")
+    assert "erase Volume1/Web/Web.vhd" in compose(f"{remedy.replace('=VM', '=Web')} && docker compose logs ready")
 
 
 async def test_disconnected_adapter_takes_all_its_networks_and_iscsi_does_not_stand_in(folder: UserFolder) -> None:

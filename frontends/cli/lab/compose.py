@@ -15,7 +15,7 @@ from model.errors import Exit, Failure
 from model.formats.counts import count
 from runtime.process import container_health, loop
 
-from .edits import EditRequest, outdated_compose_file
+from .edits import outdated_compose_file
 
 
 @click.group(hidden=True)
@@ -81,9 +81,9 @@ def credentials(definition_file: Path, root: Path, secure: bool) -> None:
 @click.option("--timeout", type=TIME, envvar="HVC_TIMEOUT", help="How long to wait, as for `hvc up`.")
 def ready(definition_file: Path, timeout: float | None) -> None:
     """Apply the edit that `definition` has accepted, copy the images, and wait until all groups are served."""
-    from .project_start import finish_start, take_erase_consent
+    from .project_start import finish_start, take_choices
 
-    request = EditRequest(take_erase_consent(definition_file.parent))
+    request = take_choices(definition_file.parent)
     snapshot = asyncio.run(finish_start(definition_file, request, timeout))
     has_run_before = container_health.exemptions_file(definition_file).exists()
     excluded = [node.id for node in snapshot.nodes if node.outside or node.status is NodeStatus.QUARANTINED]

@@ -51,7 +51,7 @@ from orchestrator.operate.guest_power import power_cuts_at_stop, shut_down_guest
 from orchestrator.trust import remember, require
 
 from .edits import (
-    ERASE_VARIABLE,
+    DISK_VARIABLE,
     EditRequest,
     UpReport,
     one_at_a_time,
@@ -130,7 +130,8 @@ def _options_to_write(lab: Lab, lab_file: Path, file: Path, project: str, *, fre
             raise outdated_compose_file(written_by)
         return None
     ports = container_ports.published(lab, {} if fresh else options.ports)
-    if ports == options.ports and compose_folder.has_parts(file, lab, lab_file):
+    takes_answers = DISK_VARIABLE.encode() in file.read_bytes()  # a file from before format 15 does not
+    if takes_answers and ports == options.ports and compose_folder.has_parts(file, lab, lab_file):
         return None
     return replace(options, ports=ports, trusted_lab=trusted_lab)
 
@@ -268,12 +269,12 @@ def _compose_up(project: str, file: Path, variables: Mapping[str, str], request:
     files = ["-f", str(file)]
     if (override := compose_folder.override_of(file)).exists():
         files += ["-f", str(override)]
-    if request.erase:  # a container takes that consent only once
+    if request.erase or request.answers:  # a container takes that consent only once
         run_docker("compose", "-p", project, *files, "rm", "--force", "ready")
     _remove_unfinished_replacements(project)
     since = f"--since={time.time():.3f}"
     command = ["docker", "compose", "-p", project, *files, "up", "--no-build"]
-    environment = {**os.environ, **variables, ERASE_VARIABLE: ",".join(request.erase)}
+    environment = {**os.environ, **variables, **request.variables()}
     if compose_projects.compose_file_of(project) is not None:
         # Compose replaces every service that depends on a replaced one, unless these two are replaced on their own.
         # The next command reports any error.

@@ -24,19 +24,29 @@ if TYPE_CHECKING:
     from model.changes.version import LabVersion
     from model.lab.lab import Lab
     from orchestrator.changes.applying import LabPlan, LabProcesses
+    from orchestrator.changes.present_disks import DiskChoices
     from orchestrator.driver.applied import AppliedLab, EditedLab
     from orchestrator.driver.driver import Addresses, Driver
     from orchestrator.observe.snapshot import Snapshot
 
 LOCK_FILE: Final = "applied.lock"
 ERASE_VARIABLE: Final = "HVC_ERASE"
+DISK_VARIABLE: Final = "HVC_DISK"
 EDIT_CODES: Final = ("edit-refused", "edit-unfinished")
 UNCHECKED: Final = "the steps are planned and checked when the cluster runs"
 erase_option = click.option(
     "--erase",
     multiple=True,
-    metavar="VM",
-    help="Allow erasing this VM's disk where the lab file needs it, as for a new image (repeatable).",
+    metavar="DISK",
+    help="Erase this one disk if the lab file needs a new one or no longer has it (repeatable). Give the end of its "
+    "path, or a VM that has no other disk.",
+)
+disk_option = click.option(
+    "--disk",
+    "answers",
+    multiple=True,
+    metavar="ENTRY=DISK",
+    help="Say which kept disk a VM, or its further disk VM/NAME, stands for; `new` is an empty one (repeatable).",
 )
 
 
@@ -59,6 +69,10 @@ def unreachable_guests(lab: str, options: str) -> Failure:
     text = f"another version of hvcluster runs {lab}, so this one cannot shut down its guests; nothing was changed"
     remedy = f"stop the lab with that version; or allow a power cut of any that run: `hvc down --turn-off {options}`"
     return Failure(Exit.REFUSED, text, remedy, code=OTHER_VERSION)
+
+
+def _joined(values: tuple[str, ...]) -> str:
+    return ",".join(f'"{value}"' if "," in value else value for value in values)
 
 
 @dataclass
@@ -98,30 +112,38 @@ class EditRequest:
     """The options of `hvc up` that concern an edit, and what has been printed about it."""
 
     erase: tuple[str, ...] = ()
+    answers: tuple[str, ...] = ()
     dry_run: bool = False
     report: UpReport = field(default_factory=UpReport)
     is_shown: bool = False
 
-    def erasable(self, applied: AppliedLab, edited: EditedLab) -> frozenset[str]:
-        """Return the VMs in --erase as the lab file writes them."""
-        known = {vm.name.lower(): vm.name for vm in (*applied.version.lab.vms, *edited.version.lab.vms)}
-        return frozenset(known.get(name.lower(), name) for name in self.erase)
+    def choices(self) -> DiskChoices:
+        """Return the values of --erase and --disk. Raises Failure (USAGE)."""
+        from orchestrator.changes.present_disks import DiskChoices
+
+        return DiskChoices.parse(self.erase, self.answers)
+
+    def variables(self) -> dict[str, str]:
+        """Return the variables that pass --erase and --disk to the service `ready`."""
+        return {ERASE_VARIABLE: _joined(self.erase), DISK_VARIABLE: _joined(self.answers)}
 
     def has_work(self, applied: AppliedLab, edited: EditedLab) -> bool:
         """Return True unless the lab and its processes are as the file describes them."""
-        return bool(edited.edits or applied.unfinished or applied.is_ahead or self.erase)
+        from model.changes.states import EditFinished
+
+        if edited.edits or self.erase or self.answers:
+            return True
+        return applied.state != EditFinished() or applied.has_rebuilt_image(edited.version)
 
     async def plan(
         self, driver: Driver, applied: AppliedLab, edited: EditedLab, timeout_s: float | None
     ) -> LabPlan | None:
         """Return the plan, or None if the lab is as its file describes it. Raises Failure."""
-        erase = self.erasable(applied, edited)
-        self.report.note(*applied.image_notes(edited.version, erase))
         if not self.has_work(applied, edited):
             return None
         from orchestrator.changes.applying import plan_lab
 
-        return await plan_lab(driver, applied, edited, erase, await timeout_or_default(timeout_s, driver))
+        return await plan_lab(driver, applied, edited, self.choices(), await timeout_or_default(timeout_s, driver))
 
     def show(self, applied: AppliedLab, edited: EditedLab, plan: LabPlan | None) -> None:
         """Print the edits with their lines, and the steps if there is a plan. A second call prints nothing."""
@@ -138,7 +160,7 @@ class EditRequest:
             click.echo(f"{count(len(found), 'edit')} since the lab file was last applied:")
         for _, edit in found:
             click.echo(f"  {located(edited.version, lines, edit.key)}: {edit}")
-        if applied.unfinished:
+        if applied.unfinished.keys:
             click.echo("An earlier edit was not finished.")
         if plan is None:
             self.report.steps = None
@@ -163,17 +185,19 @@ class EditRequest:
 
         self.show(applied, edited, plan)
         timeout_s = await timeout_or_default(timeout_s, driver)
-        return await EditRun(processes, edited, self.erasable(applied, edited), print_progress, timeout_s).run(plan)
+        run = EditRun(processes, edited, self.choices(), print_progress, timeout_s)
+        driver = await run.run(plan)
+        self.report.note(*run.notes)
+        return driver
 
     async def preview(
         self, driver: Driver | None, applied: AppliedLab, edited: EditedLab, timeout_s: float | None
     ) -> None:
         """Print what an edit would do. Without the `driver` of a running lab, there is no plan. Raises Failure."""
         plan = None if driver is None else await self.plan(driver, applied, edited, timeout_s)
-        if plan is not None or edited.edits or applied.unfinished:
+        if self.has_work(applied, edited):
             self.show(applied, edited, plan)
         else:
-            self.report.note(*applied.image_notes(edited.version, ()))
             click.echo("The lab file has not changed since it was last applied.")
 
 
@@ -274,7 +298,6 @@ class LocalEditor:
         """Apply the edit to the running lab, and return a driver for the result. Raises Failure."""
         applied, edited = self._compare()
         if not self._request.has_work(applied, edited):
-            self.report.note(*applied.image_notes(edited.version, ()))
             return driver
         from orchestrator.changes.processes import LocalProcesses
 

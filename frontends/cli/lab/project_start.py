@@ -8,6 +8,7 @@ Only in an upgrade, `definition` fails itself, and leaves the volumes as they we
 from __future__ import annotations
 
 import contextlib
+import csv
 import os
 import socket
 from dataclasses import dataclass
@@ -43,7 +44,7 @@ from orchestrator.trust import require
 from orchestrator.waiting import reporting
 from runtime.process import container_health, durable_files
 
-from .edits import ERASE_VARIABLE, EditRequest, one_at_a_time, print_progress, upgrade_note
+from .edits import DISK_VARIABLE, ERASE_VARIABLE, EditRequest, one_at_a_time, print_progress, upgrade_note
 from .host_access import lab_request
 from .lab_files import print_not_emulated, read_lab
 from .setup import install_images, until_served
@@ -54,7 +55,10 @@ if TYPE_CHECKING:
 
 CHECKED_FILE: Final = "checked.json"
 ERASE_FILE: Final = "erase-used"
-ERASE_HINT: Final = f"`docker compose rm -f ready && {ERASE_VARIABLE}=VM docker compose up -d`"
+OPTIONS_HINT: Final = (
+    f"with Compose alone, the variables {ERASE_VARIABLE} and {DISK_VARIABLE} take the values of --erase and --disk: "
+    f"`docker compose rm -f ready && {ERASE_VARIABLE}=DISK,DISK docker compose up -d`"
+)
 
 
 class CheckedFile(Value):
@@ -181,20 +185,26 @@ def _save_checked(definition: Path, checked: CheckedFile) -> None:
     durable_files.write(definition.with_name(CHECKED_FILE), records.encode(checked))
 
 
-def take_erase_consent(folder: Path) -> tuple[str, ...]:
-    """Return the VMs in HVC_ERASE, but only at this container's first start.
+def take_choices(folder: Path) -> EditRequest:
+    """Return the request with HVC_ERASE and HVC_DISK, but only at this container's first start.
 
-    The variable stays in the container, and must not allow what a later `docker compose start` finds in the lab file.
+    The variables stay in the container, and must not allow what a later `docker compose start` finds in the lab file.
     """
-    vms = tuple(filter(None, map(str.strip, os.environ.get(ERASE_VARIABLE, "").split(","))))
-    if not vms:
-        return ()
+    request = EditRequest(_listed_in(ERASE_VARIABLE), _listed_in(DISK_VARIABLE))
+    if not request.erase and not request.answers:
+        return request
     used_by, container = folder / ERASE_FILE, socket.gethostname().encode()
     if used_by.exists() and used_by.read_bytes() == container:
-        click.echo(f"  note: {ERASE_VARIABLE} was for an earlier start of this container, and is ignored", err=True)
-        return ()
+        text = f"{ERASE_VARIABLE} and {DISK_VARIABLE} were for an earlier start of this container, and are ignored"
+        click.echo(f"  note: {text}", err=True)
+        return EditRequest()
     durable_files.write(used_by, container)
-    return vms
+    return request
+
+
+def _listed_in(variable: str) -> tuple[str, ...]:
+    (values,) = csv.reader([os.environ.get(variable, "")])
+    return tuple(filter(None, map(str.strip, values)))
 
 
 async def finish_start(definition: Path, request: EditRequest, timeout_s: float | None) -> Snapshot:
@@ -216,9 +226,7 @@ async def finish_start(definition: Path, request: EditRequest, timeout_s: float 
         except Failure as error:
             if error.code != records.EDIT_REFUSED:
                 raise
-            raise error.reworded(
-                f"{error.text}\n(if you need --erase with Compose alone, run {ERASE_HINT})", ""
-            ) from None
+            raise error.reworded(f"{error.text}\n({OPTIONS_HINT})", error.remedy) from None
         if plan is not None:
             driver = await request.apply_plan(ProjectProcesses(definition), driver, applied, edited, plan, timeout_s)
     return await until_served(driver, timeout_s)

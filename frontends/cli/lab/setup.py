@@ -34,7 +34,7 @@ from orchestrator.driver.state import LabDir, Unreadable, marked
 from orchestrator.waiting import reporting
 from runtime.process import loop
 
-from .edits import EDIT_CODES, EditRequest, LocalEditor, erase_option, print_progress, unreachable_guests
+from .edits import EDIT_CODES, EditRequest, LocalEditor, disk_option, erase_option, print_progress, unreachable_guests
 from .lab_files import DEFAULT_LAB, print_guest_clusters, print_not_emulated, read_lab, read_trusted_lab
 
 if TYPE_CHECKING:
@@ -54,6 +54,7 @@ _STILL_RUNNING = "the lab is still running: see `hvc status` and `hvc log`, or s
 @click.option("--fresh", is_flag=True, help="Discard the data from earlier runs of this lab.")
 @click.option("--dry-run", is_flag=True, help="Print the plan for an edited lab file, and change nothing.")
 @erase_option
+@disk_option
 @click.option(
     "--chaos/--no-chaos",
     default=None,
@@ -83,6 +84,7 @@ def up(
     fresh: bool,
     dry_run: bool,
     erase: tuple[str, ...],
+    answers: tuple[str, ...],
     as_json: bool,
     chaos: bool | None,
     console: bool,
@@ -112,20 +114,20 @@ def up(
     \b
     hvc up
     hvc up --dry-run              what would an edit of lab.toml do?
-    hvc up --erase DB             also give DB its new image
+    hvc up --erase DB/DB.vhd      also give DB its new image
     hvc up --compose guest-cluster
     hvc up two-sites --console
     hvc up --foreground           Ctrl-C stops the lab
     """
-    if fresh and (dry_run or erase):
+    if fresh and (dry_run or erase or answers):
         raise Failure(
-            Exit.USAGE, "--fresh erases everything, and has no plan", "omit --dry-run and --erase, or --fresh"
+            Exit.USAGE, "--fresh erases everything, and has no plan", "omit --dry-run, --erase and --disk, or --fresh"
         )
     if compose and (foreground or winrm or winrm_https or chaos is False):
         raise Failure(Exit.USAGE, "--foreground, --no-chaos and --winrm are for local labs", "omit them or --compose")
     if foreground and as_json:
         raise Failure(Exit.USAGE, "--foreground has no result to print", "omit it or --json")
-    request = EditRequest(erase, dry_run)
+    request = EditRequest(erase, answers, dry_run)
     with contextlib.redirect_stdout(sys.stderr) if as_json else contextlib.nullcontext():
         if compose:
             status = _up_in_containers(file, project, timeout, request, secure=secure, fresh=fresh, trust=trust)

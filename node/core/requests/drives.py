@@ -226,4 +226,5 @@ def _require_changeable(cluster: Cluster, group: Group, lost: list[VirtualDisk])
         if any(disk.id in checkpoint.disks for disk in lost):
             text = f"checkpoint {checkpoint.name!r} of {name} needs that disk"
             notes = (ReplyNote.DISK_IN_CHECKPOINT,)
-            raise Failure(Exit.REFUSED, text, "remove the checkpoint first", code="in-use", notes=notes)
+            remedy = f"remove the checkpoint first; or run `hvc remove checkpoint {shlex.quote(name)} --all`"
+            raise Failure(Exit.REFUSED, text, remedy, code="in-use", notes=notes)

@@ -23,7 +23,7 @@ from node.core.interface.catalog_commands import ReportCatalog
 from node.core.interface.commands import EndDrain
 from node.core.interface.disk_commands import ReportDisks
 from node.core.interface.requests import Outcome
-from node.core.placement.placement import Candidates, PlacementCause, blocked, choose
+from node.core.placement.placement import Candidates, PlacementCause, blocked, choose, describe_obstacles
 
 from .decision import Cluster, ProbeWitness, succeeded
 from .dispatch import decision_on, outcome_of
@@ -161,7 +161,10 @@ def _new_owner(cluster: Cluster, group: Group, cause: PlacementCause) -> NodeId:
     leave = cause is PlacementCause.MOVE
     choice = choose(group.definition, group.owner, cause, nodes, leave)
     if choice is None:
-        text = f"no node could run {group.name}: {blocked(group.definition, group.owner, nodes, leave)}"
+        reason = describe_obstacles(group.definition, nodes, skip=group.owner if leave else NO_NODE)
+        if rule := blocked(group.definition, group.owner, nodes, leave):
+            reason = f"{rule} forbids it"
+        text = f"no node could run {group.name}: {reason or 'there is no other node'}"
         raise Failure(Exit.REFUSED, text, code="no-candidate")
     return choice.owner
 

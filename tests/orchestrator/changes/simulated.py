@@ -11,7 +11,6 @@ from typing import Any
 import tomli_w
 
 from model import operations as op
-from model.changes.edits import TouchedKeys
 from model.changes.keys import HOSTS
 from model.changes.version import LabVersion
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, initiator_name
@@ -25,11 +24,10 @@ from model.status.lun_survey import LunSurvey
 from model.values import replace
 from model.vms.vm_settings import HARD_DRIVE
 from node.core.database.bootstrap import founded
-from orchestrator.changes.cluster_edit import ClusterEdit
-from orchestrator.changes.cluster_plan import ClusterPlan, plan_cluster
-from orchestrator.changes.disks import DiskEdit
+from orchestrator.changes.cluster_plan import ClusterPlan, begin, plan_cluster
 from orchestrator.changes.planning import Planning
-from orchestrator.changes.steps import EnlargeLun, PresentLuns, ProvideLun, Step
+from orchestrator.changes.present_disks import DiskChoices
+from orchestrator.changes.steps import CopyImage, EnlargeLun, PresentLuns, ProvideLun, Step
 from orchestrator.driver.applied import AppliedLab, EditedLab
 from orchestrator.images.disk_sizes import with_image_disks
 from san.core import interface as array_io
@@ -74,15 +72,17 @@ def definition_of(version: LabVersion, cluster: str = HOSTS) -> ClusterDefinitio
 class SimulatedLab:
     """One cluster of a lab. A guest cluster runs here without its hosts."""
 
-    def __init__(self, document: Document | str, folder: Path = Path(), cluster: str = HOSTS) -> None:
+    def __init__(
+        self, document: Document | str, folder: Path = Path(), cluster: str = HOSTS, *, append_every_us: int = 2_000_000
+    ) -> None:
         self._folder = folder
         self._cluster = cluster
         version = version_of(document, folder)
         self.applied = AppliedLab.created(version)
         self.initial = definition_of(version)
-        self.world = CheckedWorld(definition_of(version, cluster), 1, append_every_us=2_000_000)
+        self.world = CheckedWorld(definition_of(version, cluster), 1, append_every_us=append_every_us)
         self.world.lun_sizes = {lun.id: lun.blocks for lun in self._level(version).luns}
-        self._injector = FaultInjector(self.world)
+        self.injector = FaultInjector(self.world)
         self.notes: list[str] = []
         self.world.start()
         self.settle()
@@ -108,50 +108,56 @@ class SimulatedLab:
         return EditedLab.compare(self.applied, version_of(document, self._folder), self.initial)
 
     def plan(
-        self, edited: EditedLab, erase: Collection[str] = ()
-    ) -> tuple[ClusterPlan, TouchedKeys, ClusterConfiguration]:
-        """Return the plan for an edit, the keys that it touches, and the result of its rehearsal."""
-        applied, version, array = self.applied, edited.version, self.world.array
-        touched = TouchedKeys((*applied.unfinished, *(edit.key for edit in edited.edits)))
-        edit = ClusterEdit(
-            self._cluster, self._level(version), self._level(applied.version), touched, self.world.initial
-        )
-        sizes: dict[int, int] = {lun: image.blocks for lun, image in array.images.items()}
-        images = {vm: files["image"] for vm, files in version.images.items()}
+        self, edited: EditedLab, erase: Collection[str] = (), answers: Collection[str] = ()
+    ) -> tuple[ClusterPlan, ClusterConfiguration]:
+        """Return the plan for an edit, and the result of its rehearsal."""
+        array = self.world.array
 
         async def survey(lun: LunId) -> LunSurvey:
             return array.media[lun].survey()
 
         rehearsal = SimulatedRehearsal(self.world)
-        disks = DiskEdit(edit, sizes, erase, images, applied.copied)
+        planning = Planning(rehearsal, {lun: image.blocks for lun, image in array.images.items()}, survey)
+        choices = DiskChoices.parse(erase, answers)
         plan = asyncio.run(
-            plan_cluster(Planning(rehearsal, sizes, survey), disks, applied.to_start.get(self._cluster, ()))
+            plan_cluster(planning, self.applied, edited, choices, cluster=self._cluster, initial=self.world.initial)
         )
-        self.notes = edit.notes
-        return plan, touched, rehearsal.core.configuration()
+        return plan, rehearsal.core.configuration()
+
+    def _begin(self, edited: EditedLab, erase: Collection[str] = (), answers: Collection[str] = ()) -> ClusterPlan:
+        plan, _ = self.plan(edited, erase, answers)
+        self.applied = begin(self.applied, edited, [plan], self.initial)
+        return plan
 
     def apply(
-        self, document: Document | str, erase: Collection[str] = (), *, stop_after: int | None = None
+        self,
+        document: Document | str,
+        erase: Collection[str] = (),
+        answers: Collection[str] = (),
+        *,
+        stop_after: int | None = None,
     ) -> list[str]:
         """Apply a lab file, and return the steps. With `stop_after`, the edit is interrupted after that many."""
         edited = self.compare(document)
         taken: list[str] = []
+        self.notes = []
         is_complete = False
         while not is_complete:
-            plan, touched, _ = self.plan(edited, erase)
-            begun = self.applied.with_processes_for(edited.version.lab, self.initial)
-            self.applied = replace(begun, unfinished=tuple(touched.keys), to_start={self._cluster: plan.to_start})
+            plan = self._begin(edited, erase, answers)
+            self.notes += plan.notes
             is_complete = True
             for step in plan.steps:
                 if len(taken) == stop_after:
-                    self.settle()
-                    return taken
+                    break
                 self._take(step)
                 taken.append(step.text)
                 if step.reveals_disks:
                     is_complete = False
                     break
             self.settle()
+            if len(taken) == stop_after:
+                return taken
+        assert self._begin(edited).differences == [], taken
         self.applied = self.applied.finished(edited.version, self.initial)
         return taken
 
@@ -167,7 +173,9 @@ class SimulatedLab:
                     world.array.feed(array_io.Unmask(0, lun, initiator_name(action.host)))
             case op.Operation():
                 self.perform(action)
-            case _:  # the LUN exists, or an image is copied, which the simulator's guests do not need
+            case CopyImage(dvd_path=""):  # the simulator's guests need no image
+                self.applied = self.applied.with_copied_image(action.vm)
+            case _:  # the LUN exists, or an ISO is copied
                 pass
         if isinstance(action, op.AddHost):
             self._start_host(action.name, NodeId(action.node_id))
@@ -180,8 +188,8 @@ class SimulatedLab:
 
     def perform(self, operation: op.Operation) -> None:
         """Perform an operation, as an operator would, and wait for its result."""
-        self._injector.inject(Submit(operation, retry=True))
-        while (reply := self._injector.last_reply()) is None:
+        self.injector.inject(Submit(operation, retry=True))
+        while (reply := self.injector.last_reply()) is None:
             wait(self.world, 0.2)
         assert reply.code == "ok", f"{operation}: {reply.text}"
         while isinstance(operation, op.MoveStorage) and leader(self.world).core.replica.get().virtual.open_orders():

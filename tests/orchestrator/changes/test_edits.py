@@ -10,7 +10,7 @@ from model import operations as op
 from model.changes.edits import KeyLines
 from model.cluster.policy import Priority
 from model.errors import Failure
-from orchestrator.changes.steps import RefusedStep
+from orchestrator.changes.steps import RefusedPlan, RefusedStep
 from orchestrator.driver import applied as records
 from tests.orchestrator.images.disk_files import MIB, bootable_vhd
 from tests.sim.lab import boots, database, owners
@@ -42,10 +42,12 @@ def refusal(lab: SimulatedLab, text: str) -> tuple[int | None, RefusedStep]:
     """Return the line and the error of an edit that the cluster refuses. The cluster must not change."""
     before = database(lab.world)
     edited = lab.compare(text)
-    with pytest.raises(RefusedStep) as refused:
+    with pytest.raises(RefusedPlan) as refused:
         lab.plan(edited)
     assert database(lab.world) == before
-    return KeyLines(edited.version).line(("", *refused.value.key)), refused.value
+    (step,) = refused.value.steps
+    assert step.error.text.rpartition(":")[2].strip()
+    return KeyLines(edited.version).line(("", *step.key)), step
 
 
 def test_change_of_an_operator_stays_unless_the_edit_touches_its_key() -> None:
@@ -86,7 +88,7 @@ def test_saved_vm_does_not_lose_its_memory_to_an_edit() -> None:
         (LAB.replace('"4 MiB"', '"2 MiB"'), 8),
         (LAB.replace('"16 MiB"', '"32 MiB"'), 3),
         (LAB.replace('"64 MiB"', '"32 MiB"'), 3),
-        (LAB.replace('"Mail"', '"Post"'), 11),
+        (LAB.replace('"Mail"', '"Post"'), 9),
     ],
     ids=["no host has the memory", "name of a host", "smaller disk", "filled LUN", "smaller LUN", "LUN of a kept disk"],
 )
@@ -131,8 +133,8 @@ def test_volume_with_a_vm_of_an_operator_is_not_removed() -> None:
 def test_vm_with_a_checkpoint_is_removed_only_with_the_flag() -> None:
     lab = SimulatedLab(LAB)
     lab.perform(op.TakeCheckpoint("Web", "Monday"))
-    assert "--erase Web" in refusal(lab, HEAD + MAIL)[1].error.remedy
-    assert lab.apply(HEAD + MAIL, erase=["Web"]) == ["remove Web, and erase its disks"]
+    assert "--erase Volume1/Web/Web.vhd" in refusal(lab, HEAD + MAIL)[1].error.remedy
+    assert lab.apply(HEAD + MAIL, erase=["Web.vhd"]) == ["remove Web", "erase Volume1/Web/Web.vhd"]
 
 
 @pytest.mark.parametrize("stop_after", [1, 2, 3, None])
@@ -142,8 +144,8 @@ def test_erasing_a_first_disk_keeps_the_others_and_the_rules_even_if_it_is_inter
     lab = SimulatedLab(text)
     first, second = (disk.id for disk in lab.group("Web").disks)
     smaller = text.replace('"4 MiB"', '"2 MiB"')
-    lab.apply(smaller, erase=["Web"], stop_after=stop_after)
-    lab.apply(smaller, erase=["Web"])
+    lab.apply(smaller, erase=["Web.vhd"], stop_after=stop_after)
+    lab.apply(smaller, erase=["Web.vhd"])
     disks = lab.group("Web").disks
     assert (disks[0].blocks, disks[0].id != first, disks[1].id) == (4096, True, second)
     assert [rule.groups for rule in lab.configuration().definition.rules] == [("Mail", "Web")]
@@ -185,11 +187,11 @@ def test_new_image_needs_the_flag_but_a_moved_or_rebuilt_one_does_not(tmp_path: 
     bootable_vhd(tmp_path / "v2/db.vhd", 6 * MIB)
     lab = SimulatedLab(text("v1/db.vhd"), tmp_path)
     line, refused = refusal(lab, text("v2/db.vhd"))
-    assert (line, "--erase DB" in refused.error.remedy) == (8, True)
+    assert (line, "--erase Volume1/DB/DB.vhd" in refused.error.remedy) == (8, True)
     steps = [step.text for step in lab.plan(lab.compare(text("v2/db.vhd")), ["DB"])[0].steps]
     assert steps == [
         "remove DB, to create it again",
-        "erase DB.vhd of DB",
+        "erase Volume1/DB/DB.vhd",
         "add DB",
         "copy the image of DB",
         "start DB",
@@ -200,8 +202,8 @@ def test_new_image_needs_the_flag_but_a_moved_or_rebuilt_one_does_not(tmp_path: 
     (tmp_path / "v2/db.vhd").replace(tmp_path / "moved/db.vhd")
     rebuilt = lab.compare(text("moved/db.vhd"))
     assert rebuilt.edits == []
-    assert "--erase DB" in lab.applied.image_notes(rebuilt.version, ())[0]
-    assert "erase DB.vhd of DB" in [step.text for step in lab.plan(rebuilt, ["DB"])[0].steps]
+    assert "--erase Volume1/DB/DB.vhd" in lab.plan(rebuilt)[0].notes[0]
+    assert "erase Volume1/DB/DB.vhd" in [step.text for step in lab.plan(rebuilt, ["DB"])[0].steps]
 
     records.save(tmp_path, lab.applied)
     assert records.load(tmp_path) == lab.applied
@@ -220,9 +222,9 @@ def test_plan_does_not_show_the_environment(tmp_path: Path) -> None:
 def test_interrupted_erasure_needs_the_flag_again(stop_after: int) -> None:
     lab = SimulatedLab(LAB)
     smaller = LAB.replace('"4 MiB"', '"2 MiB"')
-    lab.apply(smaller, erase=["Web"], stop_after=stop_after)
-    assert "--erase Web" in refusal(lab, smaller)[1].error.remedy
-    lab.apply(smaller, erase=["Web"])
+    lab.apply(smaller, erase=["Web.vhd"], stop_after=stop_after)
+    assert "--erase Volume1/Web/Web.vhd" in refusal(lab, smaller)[1].error.remedy
+    lab.apply(smaller, erase=["Web.vhd"])
     assert lab.group("Web").disk.blocks == 4096
 
 
@@ -231,7 +233,7 @@ def test_vm_that_is_created_again_keeps_the_settings_of_operators_and_stays_off(
     lab.perform(op.PowerVm("Web", "shut-down"))
     lab.perform(op.SetGroup("Web", {"priority": "high"}))
     lab.perform(op.SetVm("Web", {"Notes": "ours", "Memory.Startup": "2 GiB"}))
-    lab.apply(with_web("processors = 2").replace('"4 MiB"', '"2 MiB"'), erase=["Web"])
+    lab.apply(with_web("processors = 2").replace('"4 MiB"', '"2 MiB"'), erase=["Web.vhd"])
     web = lab.group("Web")
     assert (web.policy.priority, web.vm.notes, web.vm.memory_mb, web.vm.processors) == (Priority.HIGH, "ours", 2048, 2)
     assert not lab.configuration().conditions["Web"].is_wanted
@@ -246,7 +248,7 @@ def test_disk_moves_from_its_lun_to_a_volume_without_a_size() -> None:
 
 def test_remedy_for_the_lun_of_a_renamed_vm_offers_to_keep_the_data() -> None:
     remedy = refusal(SimulatedLab(LAB), LAB.replace('"Mail"', '"Post"'))[1].error.remedy
-    assert ("hvc vm rename Mail" in remedy, "all disks of Mail" in remedy) == (True, True)
+    assert ("--disk Post=LUN2/Mail/Mail.vhd" in remedy, "--erase LUN2/Mail/Mail.vhd" in remedy) == (True, True)
 
 
 def test_unnamed_disks_are_not_told_apart_by_guessing() -> None:

@@ -18,7 +18,7 @@ from model.errors import Failure
 from model.formats.toml_reader import Key, Schema
 from model.lab.lab_file import LabInvalid
 from model.lab.schema import LAB_KEYS
-from orchestrator.changes.steps import RefusedStep
+from orchestrator.changes.steps import RefusedPlan
 from orchestrator.images.bootable import APPLICATION_LABEL
 from runtime.process import qemu
 from tests.conftest import nightly
@@ -267,12 +267,14 @@ def outcome(name: str, document: Document, folder: Path, labs: dict[str, Simulat
         if all(edit.key[0] != cluster for edit in edited.edits):
             continue
         try:
-            plan, _, after = lab.plan(edited)
-        except RefusedStep as step:
-            if (flag := re.search(r"--erase (\w+)", step.error.remedy)) is None:
+            plan, after = lab.plan(edited)
+        except RefusedPlan as refused:
+            erase = re.findall(r"`--erase (\S+)`", str(refused))
+            answers = re.findall(r"`--disk (\S+=new)`", str(refused))
+            if not erase and not answers:
                 return "refused"
-            plan, _, after = lab.plan(edited, erase=[flag[1]])
-            result = "erase"
+            plan, after = lab.plan(edited, erase, answers)
+            result = "erase" if erase else result
         fresh = definition_of(version_of(document, folder), cluster)
         assert comparable(after.definition, uses_witness=after.uses_witness) == comparable(fresh)
         if plan.steps and result != "erase":

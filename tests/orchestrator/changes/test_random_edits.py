@@ -2,12 +2,15 @@
 
 from __future__ import annotations
 
+import re
 from random import Random
 
 import pytest
 
 from model.changes.keys import HOSTS
+from model.changes.states import ClustersChanging
 from model.values import replace
+from orchestrator.changes.steps import RefusedPlan
 from orchestrator.driver.applied import AppliedLab, EditedLab
 from tests.conftest import amount
 
@@ -26,6 +29,21 @@ def disk_ids(lab: SimulatedLab) -> dict[tuple[str, str], int]:
     return ids
 
 
+def empty_disks(lab: SimulatedLab, document: Document) -> list[str]:
+    """Return the values of `--disk` which say that no new entry is an earlier one."""
+    answers: list[str] = []
+    while True:
+        try:
+            lab.plan(lab.compare(document), answers=answers)
+        except RefusedPlan as refused:
+            asked = re.findall(r"`--disk (\S+=new)`", str(refused))
+            if set(asked) <= set(answers):
+                raise
+            answers += asked
+        else:
+            return answers
+
+
 def assert_is_like_fresh(lab: SimulatedLab, document: Document) -> None:
     now = lab.configuration()
     assert comparable(now.definition, uses_witness=now.uses_witness) == comparable(definition_of(version_of(document)))
@@ -38,9 +56,10 @@ def test_applied_file_gives_the_configuration_of_a_fresh_lab_and_keeps_every_dis
     first, second = random_lab(random, 0), random_lab(random, 1)
     lab = SimulatedLab(first)
     before = disk_ids(lab)
+    answers = empty_disks(lab, second)
     if seed % 2:
-        lab.apply(second, stop_after=random.randint(1, 20))
-    lab.apply(second)
+        lab.apply(second, answers=answers, stop_after=random.randint(1, 20))
+    lab.apply(second, answers=() if seed % 2 else answers)
     assert_is_like_fresh(lab, second)
     after = disk_ids(lab)
     kept = {key: disk for key, disk in before.items() if key in after}
@@ -48,7 +67,7 @@ def test_applied_file_gives_the_configuration_of_a_fresh_lab_and_keeps_every_dis
     assert all((vm["name"], f"{vm['name']}\\{vm['name']}.vhd") in after for vm in second["vm"])
 
     assert lab.compare(second).edits == []
-    lab.applied = replace(lab.applied, unfinished=((HOSTS, "vm"), (HOSTS, "group"), (HOSTS, "properties")))
+    lab.applied = replace(lab.applied, state=ClustersChanging(((HOSTS, "vm"), (HOSTS, "group"), (HOSTS, "properties"))))
     assert lab.apply(second) == [], "even if every key is compared with the cluster again"
 
 

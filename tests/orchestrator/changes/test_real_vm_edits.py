@@ -83,7 +83,7 @@ def test_environment_keeps_the_disk_and_a_new_image_needs_the_flag(hvc: Hvc) -> 
     changed = two + VM.format(name="one", image="second.raw")
     (hvc.folder / "lab.toml").write_text(LAB + changed)
     refused = hvc("up", "--trust")
-    assert (refused.returncode, "--erase one" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
+    assert (refused.returncode, "--erase Volume1/one/one.vhd" in refused.stderr) == (Exit.REFUSED, True), refused.stderr
     assert shell("one", "cat /data") == "kept"
     up(changed, "--erase", "one")
     assert shell("one", "echo $EDITION; test ! -e /data") == "2"

@@ -108,7 +108,11 @@ def test_refused_edit_names_its_line_and_leaves_the_lab_as_it_was(hvc: Hvc) -> N
     before = pids(hvc)
     write(hvc, WEB.replace("16 MiB", "8 MiB"), MAIL, hosts="HV1 HV2 HV3")
     done = hvc("up")
-    assert (done.returncode, "lab.toml:6: " in done.stderr, "--erase Web" in done.stderr) == (Exit.REFUSED, True, True)
+    assert (done.returncode, "lab.toml:6: " in done.stderr, "--erase Volume1/Web/Web.vhd" in done.stderr) == (
+        Exit.REFUSED,
+        True,
+        True,
+    )
     with socket.create_server((ports.LOOPBACK, 0)) as busy:
         write(hvc, WEB, MAIL.replace(" }", f", port = {busy.getsockname()[1]} }}"))
         assert hvc("up").returncode == Exit.PORT_BUSY

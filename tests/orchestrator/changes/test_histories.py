@@ -1,0 +1,34 @@
+"""Over a history of edits, operations and drills, only a named disk loses a mark, and each VM has the right disks."""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from tests.conftest import amount
+from tests.support.hvc import Hvc
+
+from .histories import EditHistory
+from .marked_labs import MarkedProcesses, MarkedSimulation
+
+STEPS = 15
+
+
+@pytest.mark.search
+@pytest.mark.independent
+@pytest.mark.parametrize("seed", range(amount(30, 500)))
+def test_history_in_the_simulator_keeps_every_mark(seed: int) -> None:
+    EditHistory(seed, MarkedSimulation).run(STEPS)
+
+
+@pytest.mark.system
+@pytest.mark.independent
+@pytest.mark.parametrize("seed", range(amount(2, 20)))
+def test_history_on_processes_keeps_every_mark(seed: int, tmp_path: Path) -> None:
+    hvc = Hvc(tmp_path)
+    try:
+        EditHistory(seed, partial(MarkedProcesses, hvc)).run(STEPS)
+    finally:
+        hvc("down", "--purge", "--lab", "STORY")
