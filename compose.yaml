@@ -138,10 +138,10 @@ services:
       - "definition:/definition"
 
   # Applies the edits of the lab file, copies the images of new VMs, and exits once the VMs are served. Every `up` runs it.
-  # `HVC_ERASE=VM docker compose up` allows an edit that erases the disk of that VM; separate several with commas.
+  # HVC_ERASE and HVC_DISK take the values of `hvc up --erase` and `--disk`; separate several with commas.
   ready:
     <<: *image
-    environment: {HVC_INSIDE: /definition/cluster.json, HVC_CREDENTIALS: /credentials/owner, HVC_TIMEOUT: "${HVC_TIMEOUT:-}", HVC_ERASE: "${HVC_ERASE:-}"}
+    environment: {HVC_INSIDE: /definition/cluster.json, HVC_CREDENTIALS: /credentials/owner, HVC_TIMEOUT: "${HVC_TIMEOUT:-}", HVC_ERASE: "${HVC_ERASE:-}", HVC_DISK: "${HVC_DISK:-}"}
     volumes_from: [definition]
     command: [hvc, compose, ready]
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: {}}
@@ -387,4 +387,4 @@ volumes:
   "hyperv-2-genesis": {}
   "hyperv-3-data": {}
   "hyperv-3-genesis": {}
-# hvc writes this file again only while it has the checksum 32e63ded62e409a0.
+# hvc writes this file again only while it has the checksum 24ed74b80a1ec9d6.

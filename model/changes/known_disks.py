@@ -51,7 +51,7 @@ class DeclaredDisk(Value):
     file: str
 
 
-class KnownDisk(Value, kw_only=True):
+class RememberedDisk(Value, kw_only=True):
     """A disk that the lab has seen, or that an edit is about to create.
 
     Attributes:
@@ -84,10 +84,10 @@ class KnownDisk(Value, kw_only=True):
         return self.former_entries if self.entry is None else (*self.former_entries, self.entry)
 
 
-class KnownStorage(Value):
+class RememberedStorage(Value):
     """One cluster's disks, and the blocks that the file has ever given each "lun N" and "volume N"."""
 
-    disks: tuple[KnownDisk, ...] = ()
+    disks: tuple[RememberedDisk, ...] = ()
     sizes: dict[str, tuple[int, ...]] = msgspec.field(default_factory=dict)
 
 

@@ -30,15 +30,6 @@ _SAME_DISK: Final[tuple[Callable[[VirtualDisk], object], ...]] = (
 """What shows that two unnamed disks are the same one, best evidence first."""
 
 
-class AmbiguousDisks(Exception):
-    """An edit has added or removed an unnamed disk of a VM, and the others have changed or look like it."""
-
-    def __init__(self, vm: str, earlier: list[VirtualDisk]) -> None:
-        super().__init__(f"cannot tell which disks of {vm} stay, because they have no `name`")
-        self.vm = vm
-        self.names = [ntpath.basename(disk.file) for disk in earlier]
-
-
 class ImageFile(Value):
     """A file that is copied to a disk. `path` is as the lab file writes it, and `stamp` is "" if it is missing.
 
@@ -143,7 +134,7 @@ def read_after(
     used_ids: Collection[int],
     edit: Callable[[dict[str, Any]], None] | None = None,
 ) -> LabVersion:
-    """Return a valid `version` with the numbers and names of an existing lab. Raises LabInvalid or AmbiguousDisks.
+    """Return a valid `version` with the numbers and names of an existing lab. Raises LabInvalid.
 
     `edit` is the function with which the version was read. For the other arguments, see `keep_numbers`.
     """
@@ -196,15 +187,17 @@ def _named_files(document: dict[str, Any]) -> Iterator[str]:
 
 
 def _keep_files(vm: LabVm, earlier: LabVm, named_files: Collection[str]) -> LabVm:
-    """Return a VM whose unnamed disks have the files that they had before. A new one gets a new file."""
+    """Return a VM whose unnamed disks have the files that they had before.
+
+    A new one gets a new file. So does one that could be several earlier ones; the plan then asks which it is.
+    """
     disks = list(vm.role.data_disks)
     unnamed = [at for at, disk in enumerate(disks) if disk.file == _default_file(vm.name, at + 1)]
     unnamed = [at for at in unnamed if disks[at].file not in named_files]
     named = {disk.file.lower() for at, disk in enumerate(disks) if at not in unnamed}
     others = [disk for disk in earlier.role.data_disks if disk.file.lower() not in named]
     taken = named | {disk.file.lower() for disk in others}
-    before = [disk for disk in others if is_default_name(ntpath.basename(disk.file), vm.name)]
-    candidates = list(before)
+    candidates = [disk for disk in others if is_default_name(ntpath.basename(disk.file), vm.name)]
 
     def keep(at: int, match: VirtualDisk) -> None:
         disks[at] = replace(disks[at], file=match.file)
@@ -217,13 +210,11 @@ def _keep_files(vm: LabVm, earlier: LabVm, named_files: Collection[str]) -> LabV
             for at, disk in list(zip(unnamed, candidates, strict=True)):
                 if evidence(disk) == evidence(disks[at]):
                     keep(at, disk)
-        elif is_guess and unnamed and candidates:
-            raise AmbiguousDisks(vm.name, before)
+        elif is_guess:
+            break
         for at in list(unnamed):
             alike = [disk for disk in candidates if evidence(disk) == evidence(disks[at])]
-            if len(alike) > sum(evidence(disks[other]) == evidence(disks[at]) for other in unnamed):
-                raise AmbiguousDisks(vm.name, before)
-            if alike:
+            if 0 < len(alike) <= sum(evidence(disks[other]) == evidence(disks[at]) for other in unnamed):
                 keep(at, alike[0])
     files = (_default_file(vm.name, number) for number in count(1))
     free = (file for file in files if file.lower() not in taken)

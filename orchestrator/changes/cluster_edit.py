@@ -51,7 +51,7 @@ class ClusterEdit:
         earlier: The cluster as the file described it when it was last applied.
         initial: The definition that the cluster was created with.
         pending: What interrupted edits still owe.
-        earlier_sizes: See `KnownStorage.sizes`.
+        earlier_sizes: See `RememberedStorage.sizes`.
         notes: What the user should know about the result.
         recreated: The settings of the VMs that are created again, with those of the operators.
     """

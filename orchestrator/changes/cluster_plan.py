@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+import shlex
 from collections.abc import Collection, Iterator, Mapping, Sequence
 from functools import partial
 from itertools import chain
@@ -9,10 +11,10 @@ from itertools import chain
 from model import operations as op
 from model.changes.edits import TouchedKeys
 from model.changes.keys import HOSTS, LabKey
-from model.changes.known_disks import KnownStorage, declared_disks
+from model.changes.known_disks import RememberedStorage, declared_disks
 from model.changes.states import ClustersChanging, PendingWork
 from model.changes.version import ImageFile
-from model.cluster.definition import ClusterDefinition
+from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.policy import Priority
 from model.lab.lab import Lab
 from model.status.configuration import ClusterConfiguration
@@ -43,7 +45,7 @@ class ClusterPlan(Value, kw_only=True):
     notes: tuple[str, ...]
     keys: frozenset[LabKey]
     pending: PendingWork
-    storage: KnownStorage
+    storage: RememberedStorage
     vm_ids: dict[str, int]
     used_consents: tuple[str, ...]
 
@@ -88,7 +90,7 @@ async def plan_cluster(
     initial: ClusterDefinition,
 ) -> ClusterPlan:
     """Plan the edit of a `cluster`, which was created as `initial`. Raises RefusedPlan or Failure."""
-    known = applied.storage.get(cluster, KnownStorage())
+    known = applied.storage.get(cluster, RememberedStorage())
     earlier = clusters_of(applied.version.lab)[cluster]
     edit = ClusterEdit(
         cluster=cluster,
@@ -104,7 +106,7 @@ async def plan_cluster(
     try:
         steps, pending = await _plan_steps(planning, disks)
     except RefusedStep as step:
-        raise RefusedPlan([step]) from None
+        raise RefusedPlan([_for_present_names(step, disks.matching)]) from None
     matching = disks.matching
     # What such a volume holds is known only when the edit is planned again.
     unread = {step.key[1] for step in steps if step.reveals_disks}
@@ -115,14 +117,29 @@ async def plan_cluster(
         notes=tuple(edit.notes),
         keys=frozenset(edit.touched.keys),
         pending=pending,
-        storage=KnownStorage(matching.records.stored(matching.present, planned), edit.earlier_sizes),
+        storage=RememberedStorage(matching.records.stored(matching.present, planned), edit.earlier_sizes),
         vm_ids={name: vm.id for name, vm in matching.vms.items() if name in images and edit.covers("vm", name)},
         used_consents=tuple(matching.consented[disk] for disk in disks.erased),
     )
 
 
+def _for_present_names(step: RefusedStep, matching: DiskMatching) -> RefusedStep:
+    """Return a refusal whose commands work although the plan's earlier steps have not renamed its VM."""
+    vm = matching.vms.get(step.key[1]) if step.key[0] == "vm" else None
+    if vm is None or vm.name == step.key[1]:
+        return step
+    argument = re.compile(rf"(`hvc [a-z ]+ ){re.escape(shlex.quote(step.key[1]))}(?=[ `])")
+    present = rf"\g<1>{shlex.quote(vm.name)}"
+    error = step.error.reworded(argument.sub(present, step.error.text), argument.sub(present, step.error.remedy))
+    return RefusedStep(step.key, step.text, error)
+
+
 async def _decide_disks(
-    planning: Planning, edit: ClusterEdit, known: KnownStorage, choices: DiskChoices, images: Mapping[str, ImageFile]
+    planning: Planning,
+    edit: ClusterEdit,
+    known: RememberedStorage,
+    choices: DiskChoices,
+    images: Mapping[str, ImageFile],
 ) -> DiskEdit:
     """Return which disks stay, which are erased and which are new. Raises RefusedPlan."""
     now = await planning.configuration()

@@ -1,11 +1,11 @@
-"""The `KnownDisk`s of one cluster while an edit is planned. At most one disk stands for an entry."""
+"""The `RememberedDisk`s of one cluster while an edit is planned. At most one disk stands for an entry."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Mapping
 from typing import Any, Final
 
-from model.changes.known_disks import DeclaredDisk, DiskEntry, KnownDisk
+from model.changes.known_disks import DeclaredDisk, DiskEntry, RememberedDisk
 from model.cluster.definition import ClusterDefinition
 from model.values import replace
 
@@ -20,13 +20,13 @@ MAX_MISSING: Final = 8000
 class DiskRecords:
     """`by_id` has the disks that were seen, in the order of their last use. `unseen` has the others."""
 
-    def __init__(self, disks: Collection[KnownDisk]) -> None:
+    def __init__(self, disks: Collection[RememberedDisk]) -> None:
         self.by_id = {known.id: known for known in disks if known.id}
         self.unseen = {known.entry: known for known in disks if not known.id and known.entry is not None}
         self._ids = {known.entry: known.id for known in self.by_id.values() if known.entry is not None}
 
-    def get(self, disk_id: int) -> KnownDisk:
-        return self.by_id.get(disk_id) or KnownDisk(id=disk_id)
+    def get(self, disk_id: int) -> RememberedDisk:
+        return self.by_id.get(disk_id) or RememberedDisk(id=disk_id)
 
     def id_of(self, entry: DiskEntry) -> int:
         """Return the disk that an entry stands for, or 0."""
@@ -66,7 +66,7 @@ class DiskRecords:
         """Find the disks that an edit has created, and those of the `applied` entries before the lab's first edit."""
         is_first_edit = not self.by_id
         for entry, planned in list(self.unseen.items()):
-            created = planned.shape and present.at(planned.shape.lun, planned.planned_file)
+            created = None if planned.shape is None else present.at(planned.shape.lun, planned.planned_file)
             if created is not None and created.id not in self.by_id:
                 self.see(entry, created.id)
         if is_first_edit:
@@ -106,7 +106,7 @@ class DiskRecords:
             self.by_id[disk_id] = replace(unseen, id=disk_id, entry=None, planned_file="")
         self.bind(entry, disk_id)
 
-    def stored(self, present: PresentDisks, planned: Mapping[DiskEntry, KnownDisk]) -> tuple[KnownDisk, ...]:
+    def stored(self, present: PresentDisks, planned: Mapping[DiskEntry, RememberedDisk]) -> tuple[RememberedDisk, ...]:
         """Return what must be remembered."""
         missing = [disk_id for disk_id in self.by_id if disk_id not in present.by_id]
         forgotten = set(missing[:-MAX_MISSING])

@@ -10,7 +10,7 @@ from collections.abc import Collection, Iterator, Mapping
 from itertools import chain, count
 
 from model import operations as op
-from model.changes.known_disks import DeclaredDisk, DiskEntry, KnownDisk
+from model.changes.known_disks import DeclaredDisk, DiskEntry, RememberedDisk
 from model.changes.version import ImageFile
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.identity import disk_path, vhd_path
@@ -53,7 +53,7 @@ class DiskEdit:
         self.edit = matching.edit
         self.erased = erased
         self.kept = {entry: disk.id for entry, disk in matching.matched.items() if disk.id not in erased}
-        self.planned: dict[DiskEntry, KnownDisk] = {}
+        self.planned: dict[DiskEntry, RememberedDisk] = {}
         self._sizes = sizes
         self._present = matching.present
         self._boots: dict[str, NewGuest] = {}
@@ -63,7 +63,7 @@ class DiskEdit:
             if entry in self.kept or not (entry in matching.matched or matching.lacks_disk(entry)):
                 continue
             image = None if entry.name else images.get(entry.vm)
-            self.planned[entry] = KnownDisk(
+            self.planned[entry] = RememberedDisk(
                 entry=entry,
                 shape=shape,
                 sizes=(shape.blocks,),

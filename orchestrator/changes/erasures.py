@@ -5,7 +5,7 @@ from __future__ import annotations
 import shlex
 from collections.abc import Iterator, Mapping
 
-from model.changes.known_disks import DeclaredDisk, KnownDisk
+from model.changes.known_disks import DeclaredDisk, RememberedDisk
 from model.changes.version import ImageFile
 from model.cluster.vocabulary import BLOCK_BYTES, OWN_LUN_OVERHEAD
 from model.formats.wording import describe_size, format_size
@@ -90,7 +90,7 @@ class Erasures:
         return remedy
 
     def _mismatches(
-        self, vm: LabVm, declared: DeclaredDisk, found: PresentDisk, known: KnownDisk
+        self, vm: LabVm, declared: DeclaredDisk, found: PresentDisk, known: RememberedDisk
     ) -> Iterator[DiskMismatch]:
         key, shape, disk = declared.entry.key, declared.shape, found.disk
         if not declared.entry.name:
@@ -114,7 +114,7 @@ class Erasures:
             remedy = f"write dynamic_disk = {str(disk.dynamic).lower()}" if converts else ""
             yield DiskMismatch("dynamic_disk", reason, remedy)
 
-    def _system_mismatches(self, vm: LabVm, found: PresentDisk, known: KnownDisk) -> Iterator[DiskMismatch]:
+    def _system_mismatches(self, vm: LabVm, found: PresentDisk, known: RememberedDisk) -> Iterator[DiskMismatch]:
         user = self._matching.vms.get(vm.name)
         present_image = found.disk.image if user is None else user.vm.image
         image, copied = self._images.get(vm.name), known.image

@@ -80,7 +80,7 @@ def _shut_down(key: tuple[str, ...], vm: str, now: ClusterConfiguration) -> Iter
 
 def remove_groups(edit: ClusterEdit, disks: DiskEdit, now: ClusterConfiguration) -> Iterator[Step]:
     claimed = {vm.disk.id for vm in disks.matching.vms.values()}
-    for name, vm in disks.present(now).vms.items():
+    for name, vm in sorted(disks.present(now).vms.items()):
         if name in disks.matching.declared:
             if vm.disk.id in disks.erased:
                 yield from _remove_vm(disks, vm, f"remove {name}, to create it again", now)

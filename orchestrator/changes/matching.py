@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping
 
 from model.changes.keys import HOSTS
-from model.changes.known_disks import DeclaredDisk, DiskEntry, DiskShape, KnownDisk, declared_disks
+from model.changes.known_disks import DeclaredDisk, DiskEntry, DiskShape, RememberedDisk, declared_disks
 from model.changes.version import is_default_name
 from model.cluster.definition import FIRST_DRIVE, Role
 from model.errors import Exit, Failure
@@ -42,7 +42,9 @@ class DiskMatching:
         refusals: Why the edit cannot be applied.
     """
 
-    def __init__(self, edit: ClusterEdit, present: PresentDisks, known: tuple[KnownDisk, ...], choices: DiskChoices):
+    def __init__(
+        self, edit: ClusterEdit, present: PresentDisks, known: tuple[RememberedDisk, ...], choices: DiskChoices
+    ):
         """Match all that is certain. Raises Failure (USAGE) if one of the `choices` is ambiguous."""
         self.edit = edit
         self.present = present
@@ -58,6 +60,7 @@ class DiskMatching:
         self.refusals: list[RefusedStep] = []
         self._answers = choices.answers
         self._taken: set[int] = set()
+        self._renamed: set[str] = set()
 
         self.records.complete(self.earlier.values(), edit.initial, present)
         self._follow_operators()
@@ -182,12 +185,13 @@ class DiskMatching:
 
     def _rename_entries(self, names: Mapping[str, str]) -> None:
         """Give the disks of some VMs to the tables with their new names, all at once, because names may be swapped."""
+        self._renamed.update(names.values())
         entries = {}
         for known in list(self.records.by_id.values()):
             if known.added_to in names:
                 self.records.update(known.id, added_to=names[known.added_to])
             if known.entry is not None and known.entry.vm in names:
-                entries[known.id] = self._renamed_entry(known, known.entry, names[known.entry.vm])
+                entries[known.id] = self._renamed_entry(known.entry, names[known.entry.vm])
                 self.records.unbind(known.id)
         for disk_id, entry in entries.items():
             other = self.present.by_id.get(self.records.id_of(entry))
@@ -198,12 +202,11 @@ class DiskMatching:
             else:
                 self.records.add_former_entry(disk_id, entry)
 
-    def _renamed_entry(self, known: KnownDisk, entry: DiskEntry, vm: str) -> DiskEntry:
+    def _renamed_entry(self, entry: DiskEntry, vm: str) -> DiskEntry:
         same_name = replace(entry, vm=vm)
         if not entry.is_numbered or self.is_declared(same_name):
             return same_name
-        reverted = (former for former in reversed(known.former_entries) if former.vm == vm and former in self.earlier)
-        return next(reverted, DiskEntry(vm, vm + entry.name.removeprefix(entry.vm)))
+        return DiskEntry(vm, vm + entry.name.removeprefix(entry.vm))
 
     def _note_added_disks(self) -> None:
         """Remember the disks that operators have attached, so that a VM which returns gets them back."""
@@ -218,7 +221,7 @@ class DiskMatching:
             elif known.added_to in self.present.vms and known.added_to not in self.edit.pending.create:
                 self.records.update(disk.id, added_to="")
 
-    def _was_renamed(self, disk: PresentDisk, known: KnownDisk) -> bool:
+    def _was_renamed(self, disk: PresentDisk, known: RememberedDisk) -> bool:
         """Return True if a disk is still with its entry's VM, whose new name is not in the file."""
         first = self.records.get(self.present.vms[disk.vm].disk.id).entry
         is_same_table = first is not None and known.entry is not None and first.vm == known.entry.vm
@@ -226,8 +229,12 @@ class DiskMatching:
 
     # The disks that a VM has
 
+    def _has_lasting_name(self, entry: DiskEntry) -> bool:
+        """Return False for an unnamed disk whose number may have been that of another."""
+        return not entry.is_numbered or (entry in self.earlier and entry.vm not in self._renamed)
+
     def _recorded(self, entry: DiskEntry) -> PresentDisk | None:
-        if entry.is_numbered and entry not in self.earlier:
+        if not self._has_lasting_name(entry):
             return None
         return self.present.by_id.get(self.records.id_of(entry))
 
@@ -246,7 +253,7 @@ class DiskMatching:
                 self._take(declared.entry, disk)
         for declared in further:
             others = self._untaken(attached)
-            if declared.entry.is_numbered and declared.entry not in self.earlier:
+            if not self._has_lasting_name(declared.entry):
                 continue
             if declared.entry.is_numbered:
                 others = [disk for disk in others if self.records.get(disk.id).entry is None]
@@ -293,7 +300,9 @@ class DiskMatching:
         kept = []
         for known in self.records.by_id.values():
             disk = self.present.by_id.get(known.id)
-            stays_in_file = known.entry in self.earlier and self.is_declared(known.entry)
+            stays_in_file = (
+                known.entry is not None and self.is_declared(known.entry) and self._has_lasting_name(known.entry)
+            )
             if disk is not None and not disk.vm and self._last_user(disk) == vm and not stays_in_file:
                 kept.append(disk)
         self._match_numbered(lacking, kept)
@@ -329,7 +338,7 @@ class DiskMatching:
             return recorded
         if entry.is_numbered and self.records.id_of(entry) in self.present.by_id:
             return None
-        reverted = [known.id for known in self.records.by_id.values() if self._is_reverted(known, entry)]
+        reverted = [known.id for known in self.records.by_id.values() if self._is_reverted(known, declared)]
         if len(reverted) == 1:
             return self.present.by_id[reverted[0]]
         disk = self.present.at(declared.shape.lun, declared.file)
@@ -337,12 +346,13 @@ class DiskMatching:
             return None
         return None if entry.is_numbered and self._numbered_shape(disk) != declared.shape else disk
 
-    def _is_reverted(self, known: KnownDisk, entry: DiskEntry) -> bool:
-        """Return True if a disk has gone from `entry` to one that leaves the file in this edit."""
+    def _is_reverted(self, known: RememberedDisk, declared: DeclaredDisk) -> bool:
+        """Return True if a disk has gone from an entry to another, and this edit only takes that back."""
+        entry = declared.entry
         if known.former_entries[-1:] != (entry,) or known.entry is None or known.id not in self.present.by_id:
             return False
-        is_stable = not entry.is_numbered or entry in self.earlier
-        return is_stable and not self.is_declared(known.entry) and self.edit.covers(*known.entry.key)
+        is_same = self._has_lasting_name(entry) and (entry in self.earlier or known.shape == declared.shape)
+        return is_same and not self.is_declared(known.entry) and self.edit.covers(*known.entry.key)
 
     def _give(self, entry: DiskEntry, disk: PresentDisk) -> None:
         """Match a disk that is not with the entry's VM. A first disk brings its VM along, or its further disks."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ntpath
 from collections.abc import Mapping
 
-from model.changes.known_disks import DeclaredDisk, DiskEntry, KnownDisk
+from model.changes.known_disks import DeclaredDisk, DiskEntry, RememberedDisk
 from model.cluster.vocabulary import LunId
 from model.status.lun_survey import LunKind, LunSurvey
 
@@ -36,7 +36,7 @@ def ask(matching: DiskMatching, other_luns: Mapping[LunId, LunSurvey]) -> None:
         is_new_table = DiskEntry(entry.vm) not in matching.earlier
         for disk in matching.spare_disks(entry.vm):
             is_unclaimed = disk not in candidates and disk.id not in matching.consented
-            if is_unclaimed and (is_new_table or disk.name == entry.name or _fills_lun_of(declared, disk)):
+            if is_unclaimed and (is_new_table or _could_mean(matching, declared, disk)):
                 candidates.append(disk)
         if not candidates:
             continue
@@ -51,7 +51,8 @@ def ask(matching: DiskMatching, other_luns: Mapping[LunId, LunSurvey]) -> None:
 
 def _describe(matching: DiskMatching, disk: PresentDisk) -> str:
     entries = matching.records.get(disk.id).entries
-    return f"{disk.label} (last used by {entries[-1].vm})" if entries else disk.label
+    vm = disk.vm or (entries[-1].vm if entries else "")
+    return f"{disk.label} of {vm}" if vm else disk.label
 
 
 def _is_elsewhere(matching: DiskMatching, declared: DeclaredDisk, other_luns: Mapping[LunId, LunSurvey]) -> bool:
@@ -90,11 +91,13 @@ def _could_mean(matching: DiskMatching, declared: DeclaredDisk, disk: PresentDis
     return _could_be_first_disk(matching, declared, disk, known)
 
 
-def _leaves_file(matching: DiskMatching, known: KnownDisk) -> bool:
+def _leaves_file(matching: DiskMatching, known: RememberedDisk) -> bool:
     return known.entry is not None and matching.edit.covers(*known.entry.key)
 
 
-def _could_be_first_disk(matching: DiskMatching, declared: DeclaredDisk, disk: PresentDisk, known: KnownDisk) -> bool:
+def _could_be_first_disk(
+    matching: DiskMatching, declared: DeclaredDisk, disk: PresentDisk, known: RememberedDisk
+) -> bool:
     """Return True if the VM may be an earlier one under a new name."""
     shape = declared.shape
     unregistered = matching.present.cluster.unregistered_vms
@@ -110,7 +113,9 @@ def _could_be_first_disk(matching: DiskMatching, declared: DeclaredDisk, disk: P
     return before is None or before.lun == shape.lun or (shape.on_volume and before.blocks == shape.blocks)
 
 
-def _could_be_further_disk(matching: DiskMatching, declared: DeclaredDisk, disk: PresentDisk, known: KnownDisk) -> bool:
+def _could_be_further_disk(
+    matching: DiskMatching, declared: DeclaredDisk, disk: PresentDisk, known: RememberedDisk
+) -> bool:
     """Return True if the entry may be an earlier one with another name, or one that has moved to another VM."""
     entry = declared.entry
     has_same_name = disk.name.lower() == entry.name.lower()

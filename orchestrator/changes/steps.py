@@ -80,6 +80,7 @@ class RefusedStep(Exception):
     def __init__(self, key: LabKey, text: str, error: Failure) -> None:
         super().__init__(f"cannot {text}: {error.text}")
         self.key = key
+        self.text = text
         self.error = error
 
 

@@ -23,7 +23,7 @@ def lun_name(lun: LunId) -> str:
 
 
 def with_sizes_of(lab: Lab, sizes: Mapping[str, tuple[int, ...]]) -> dict[str, tuple[int, ...]]:
-    """Return `KnownStorage.sizes` with those of a version that was applied."""
+    """Return `RememberedStorage.sizes` with those of a version that was applied."""
     given = {f"lun {lun.id}": lun.blocks for lun in lab.luns}
     given |= {f"volume {volume.lun}": volume.blocks for volume in lab.volumes}
     found = dict(sizes)

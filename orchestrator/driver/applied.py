@@ -13,10 +13,10 @@ import msgspec
 from model.changes import limits
 from model.changes.edits import KeyEdit, KeyLines, edits_between
 from model.changes.keys import HOSTS, LabKey
-from model.changes.known_disks import DiskEntry, KnownDisk, KnownStorage
+from model.changes.known_disks import DiskEntry, RememberedDisk, RememberedStorage
 from model.changes.limits import RefusedEdit
 from model.changes.states import ClustersChanging, EditFinished, EditPrepared, EditState, ProcessesRestarting
-from model.changes.version import AmbiguousDisks, ImageFile, LabVersion, read_after
+from model.changes.version import ImageFile, LabVersion, read_after
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
@@ -55,18 +55,18 @@ class AppliedLab(Value, kw_only=True):
     version: LabVersion
     state: EditState = EditFinished()
     processes: ProcessSetup = msgspec.field(default_factory=ProcessSetup)
-    storage: dict[str, KnownStorage] = msgspec.field(default_factory=dict)
+    storage: dict[str, RememberedStorage] = msgspec.field(default_factory=dict)
 
     @staticmethod
     def created(version: LabVersion) -> AppliedLab:
         """Return the record of a new lab."""
         version = with_digests(version)
         lab = replace(version.lab, kept_transport=version.lab.default_transport)
-        disks = tuple(KnownDisk(entry=DiskEntry(vm), image=files["image"]) for vm, files in version.images.items())
+        disks = tuple(RememberedDisk(entry=DiskEntry(vm), image=files["image"]) for vm, files in version.images.items())
         return AppliedLab(
             version=replace(version, lab=lab, text=""),
             processes=ProcessSetup(used_ids=tuple(node.id for node in version.lab.nodes)),
-            storage={HOSTS: KnownStorage(disks)},
+            storage={HOSTS: RememberedStorage(disks)},
         )
 
     @property
@@ -214,9 +214,6 @@ class EditedLab:
         except LabInvalid as error:
             head = f"{version.file} does not fit the ids that the hosts have; nothing was changed"
             raise Failure(Exit.LAB_INVALID, f"{head}\n{error}", "see `hvc get node`", code=EDIT_REFUSED) from None
-        except AmbiguousDisks as error:
-            remedy = f"write the `name` of each that stays; in their earlier order, they are {', '.join(error.names)}"
-            raise refusal(version, [RefusedEdit((HOSTS, "vm", error.vm), str(error), remedy)]) from None
         known_images = list(applied.copied_images().values())
         for files in earlier.images.values():
             known_images += files.values()

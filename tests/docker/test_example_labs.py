@@ -186,7 +186,9 @@ def test_consent_to_erase_does_not_last_until_the_next_start(folder: UserFolder)
     shrink("8 MiB")
     log = compose("docker compose stop; docker compose start; docker compose logs --tail=5 ready")
     (remedy,) = re.findall(r"`(docker compose rm [^`]*)`", log)
-    assert "erase Volume1/Web/Web.vhd" in compose(f"{remedy.replace('=VM', '=Web')} && docker compose logs ready")
+    assert "erase Volume1/Web/Web.vhd" in compose(
+        f"{remedy.replace('=DISK,DISK', '=Web')} && docker compose logs ready"
+    )
 
 
 async def test_disconnected_adapter_takes_all_its_networks_and_iscsi_does_not_stand_in(folder: UserFolder) -> None:

@@ -82,7 +82,7 @@ class EditHistory:
         self._own_luns = count(10)
         self._free_names: list[str] = []
         self.file: WrittenFile = (self._new_vm(), self._new_vm())
-        self._previous = self.file
+        self._previous: WrittenFile = self.file
         self._removed_vms: dict[int, WrittenVm] = {}
         self._removed_disks: dict[int, tuple[int, WrittenDisk]] = {}
         self._mark_of: dict[int, int] = {}
@@ -98,7 +98,8 @@ class EditHistory:
         edits = [self.add_vm, self.remove_vm, self.return_vm, self.rename_in_file, self.reorder, self.set_processors]
         edits += [self.add_disk, self.remove_disk, self.return_disk, self.rename_disk, self.hand_over_disk]
         edits += [self.grow, self.shrink, self.move, self.revert, self.revert, self.return_vm]
-        others = [self.rename_vm, self.swap_names, self.take_checkpoint, self.restore_checkpoint, self.move_file]
+        others: list[Callable[[WrittenVm], bool]] = [self.rename_vm, self.swap_names, self.take_checkpoint]
+        others += [self.restore_checkpoint, self.move_file]
         others += [self.attach_disk, self.remove_by_hand, self.restore_settings, self.force_quorum, self.lose_hosts]
         others += [self.move_luns, self.restore_vhd]
         while steps:

@@ -221,8 +221,8 @@ class MarkedProcesses(MarkedLab):
         options = [*(f"--erase={disk}" for disk in erase), *(f"--disk={answer}" for answer in answers)]
         done = self.hvc("up", "--json", *options, *(() if stop_after is None else ("--dry-run",)))
         if done.returncode != Exit.OK:
-            assert json.loads(done.stdout)["code"] == "edit-refused", done.stderr
-            return [line for line in done.stderr.splitlines() if ": cannot " in line] or [done.stderr]
+            assert json.loads(done.stderr.splitlines()[-1])["code"] == "edit-refused", done.stderr
+            return [line for line in done.stderr.splitlines()[:-1] if ": cannot " in line] or [done.stderr]
         if stop_after is not None:
             self._kill_up(options, json.loads(done.stdout)["steps"][stop_after:])
         return []

@@ -7,47 +7,14 @@ from pathlib import Path
 import pytest
 
 from model import operations as op
-from model.changes.edits import KeyLines
 from model.cluster.policy import Priority
 from model.errors import Failure
-from orchestrator.changes.steps import RefusedPlan, RefusedStep
 from orchestrator.driver import applied as records
 from tests.orchestrator.images.disk_files import MIB, bootable_vhd
-from tests.sim.lab import boots, database, owners
+from tests.sim.lab import boots, owners
 
 from .simulated import SimulatedLab
-
-HEAD = """cluster = { name = "EDIT", profile = "ws2019" }
-node = [{ name = "HV1", memory = "8 GB" }, { name = "HV2", memory = "8 GB" }]
-lun = [{ id = 1, size = "64 MiB" }, { id = 2, size = "16 MiB" }]
-volume = [{ name = "Volume1", lun = 1 }]
-"""
-WEB = """[[vm]]
-name = "Web"
-volume = "Volume1"
-size = "4 MiB"
-"""
-MAIL = """[[vm]]
-name = "Mail"
-lun = 2
-"""
-LAB = HEAD + WEB + MAIL
-
-
-def with_web(keys: str) -> str:
-    return f"{HEAD}{WEB}{keys}\n{MAIL}"
-
-
-def refusal(lab: SimulatedLab, text: str) -> tuple[int | None, RefusedStep]:
-    """Return the line and the error of an edit that the cluster refuses. The cluster must not change."""
-    before = database(lab.world)
-    edited = lab.compare(text)
-    with pytest.raises(RefusedPlan) as refused:
-        lab.plan(edited)
-    assert database(lab.world) == before
-    (step,) = refused.value.steps
-    assert step.error.text.rpartition(":")[2].strip()
-    return KeyLines(edited.version).line(("", *step.key)), step
+from .small_lab import HEAD, LAB, MAIL, refusal, with_web
 
 
 def test_change_of_an_operator_stays_unless_the_edit_touches_its_key() -> None:
@@ -253,5 +220,9 @@ def test_remedy_for_the_lun_of_a_renamed_vm_offers_to_keep_the_data() -> None:
 
 def test_unnamed_disks_are_not_told_apart_by_guessing() -> None:
     lab = SimulatedLab(with_web('disk = [{ volume = "Volume1" }, { volume = "Volume1", size = "2 MiB" }]'))
-    with pytest.raises(Failure, match=r"lab.toml:5: cannot tell which disks"):
-        lab.compare(with_web('disk = [{ volume = "Volume1", size = "3 MiB" }]'))
+    second = lab.group("Web").data_disks[1].id
+    text = with_web('disk = [{ volume = "Volume1", size = "3 MiB" }]')
+    line, refused = refusal(lab, text)
+    assert (line, refused.error.remedy.count("--disk Web/Web-3.vhd=")) == (5, 3)
+    lab.apply(text, answers=["Web/Web-3.vhd=Web-2.vhd"])
+    assert [(disk.id, disk.blocks) for disk in lab.group("Web").data_disks] == [(second, 6144)]

@@ -168,3 +168,27 @@ def test_guest_cluster_gets_a_role_and_a_property(hvc: Hvc) -> None:
     write(hvc, more=guests % f"properties = {{ same_subnet_threshold = 50 }}, {role}")
     assert "in Guests: add Orders" in up(hvc)["steps"]
     assert hvc.probe("Orders", "Guests")["acknowledged"] > 0
+
+
+@pytest.mark.parametrize(
+    ("meanwhile", "reason"),
+    [
+        (("set", "cluster", "QuarantineThreshold=9"), "set quarantine_threshold = 7"),
+        (("add", "checkpoint", "Web"), "another operator"),
+    ],
+)
+def test_up_fails_if_an_operator_crosses_its_plan(hvc: Hvc, meanwhile: tuple[str, ...], reason: str) -> None:
+    """The plan sets the property, removes Mail, and only then removes Web."""
+    write(hvc, WEB, MAIL)
+    up(hvc)
+    write(hvc, more="properties = { quarantine_threshold = 7 }")
+    command = [preloaded.PROGRAM, "up"]
+    with subprocess.Popen(command, cwd=hvc.folder, env=hvc.environment, stderr=subprocess.PIPE, text=True) as first:
+        assert first.stderr is not None
+        assert any("shut down Mail" in line for line in first.stderr)
+        first.send_signal(signal.SIGSTOP)
+        done = hvc(*meanwhile)
+        first.send_signal(signal.SIGCONT)
+        assert done.returncode == Exit.OK, done.stderr
+        assert reason in first.stderr.read()
+    assert first.returncode == Exit.REFUSED
