@@ -17,7 +17,7 @@ MAX_MISSING: Final = 8000
 """The number of disks that are remembered although the cluster lacks them. Their LUN may return."""
 
 
-class DiskRecords:
+class EntryRecords:
     """`by_id` has the disks that were seen, in the order of their last use. `unseen` has the others."""
 
     def __init__(self, disks: Collection[RememberedDisk]) -> None:

@@ -24,7 +24,7 @@ from model.errors import Exit, Failure
 from model.values import replace
 
 from .cluster_edit import ClusterEdit
-from .disk_records import DiskRecords
+from .disk_records import EntryRecords
 from .present_disks import NEW_DISK, DiskChoices, PresentDisk, PresentDisks, disk_option, entry_name
 from .steps import RefusedStep
 
@@ -48,7 +48,7 @@ class DiskMatching:
         """Match all that is certain. Raises Failure (USAGE) if one of the `choices` is ambiguous."""
         self.edit = edit
         self.present = present
-        self.records = DiskRecords(known)
+        self.records = EntryRecords(known)
         self.declared = {vm.name: declared_disks(vm) for vm in edit.lab.vms}
         self.earlier: dict[DiskEntry, DeclaredDisk] = {}
         for vm in edit.earlier.vms:
