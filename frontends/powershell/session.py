@@ -71,7 +71,7 @@ def session(api: str, node: str, drives: Path, *, domain: str = "", token: str |
         "HVC_NODE": node,
         "HVC_DRIVE": str(drive),
         "HVC_BIN": str(build / "bin"),
-        "HVC_DISK_READER": "\n".join(python_child.command("frontends.powershell.disk_reader")),
+        "HVC_DISK_FILES": "\n".join(python_child.command("frontends.powershell.disk_files")),
         "HVC_WRAPPER": "\n".join(wrapper),
         "DOTNET_STARTUP_HOOKS": str(build / "Modules/HvCluster/HvCluster.dll"),
         "PATH": _prepend(build / "bin", "PATH"),

@@ -94,19 +94,27 @@ def checksum(footer: bytes, at: slice = _CHECKSUM_AT) -> int:
     return ~(sum(footer) - sum(footer[at])) & 0xFFFF_FFFF
 
 
-def make_footer(data_blocks: int, unique_id: bytes, created_s: int = 0) -> bytes:
-    """Return the 512-byte footer of a fixed disk.
+def make_footer(data_blocks: int, unique_id: bytes, created_s: int = 0, *, kind: int = FIXED) -> bytes:
+    """Return the 512-byte footer of a disk. Unless the disk is fixed, its header is in its second block.
 
     `data_blocks` excludes the footer, `unique_id` is 16 bytes, and `created_s` counts from 2000-01-01 00:00 UTC.
     """
     size = data_blocks * BLOCK_BYTES
     assert len(unique_id) == 16
     assert 0 < size <= MAX_LUN_BYTES
+    header_at = NO_HEADER if kind == FIXED else BLOCK_BYTES
     footer = _FOOTER.pack(
-        COOKIE, FEATURES, VERSION, NO_HEADER, created_s, CREATOR, CREATOR_VERSION, CREATOR_HOST,
-        size, size, *geometry(data_blocks), FIXED, 0, unique_id, 0,
+        COOKIE, FEATURES, VERSION, header_at, created_s, CREATOR, CREATOR_VERSION, CREATOR_HOST,
+        size, size, *geometry(data_blocks), kind, 0, unique_id, 0,
     )  # fmt: skip
     return footer[:64] + struct.pack(">I", checksum(footer)) + footer[68:]
+
+
+def make_header(header: DynamicHeader, parent_fields: bytes) -> bytes:
+    """Return the header of a dynamic disk, or of a differencing disk with the fields that follow the checksum."""
+    start = _HEADER.pack(_HEADER_COOKIE, NO_HEADER, header.table_at, VERSION, header.entries, header.block_bytes, 0)
+    whole = (start + parent_fields).ljust(HEADER_BYTES, b"\0")
+    return whole[:36] + struct.pack(">I", checksum(whole, _HEADER_CHECKSUM_AT)) + whole[40:]
 
 
 def footer_problem(footer: bytes, lun_blocks: int) -> str | None:

@@ -37,6 +37,9 @@ MAX_BLOCK_BYTES: Final = 256 << 20
 """The largest block size accepted. Known tools use 512 KiB or 2 MiB, so a much larger size indicates damage."""
 UNUSED: Final = 0xFFFF_FFFF
 EXTENT_BLOCKS: Final = (1 << 20) // BLOCK_BYTES
+LOCATOR_ENTRY: Final = struct.Struct(">4sII4xQ")
+"""A parent locator's platform code, the space and the length of its path, and that path's offset in the file."""
+MAX_PATH_BYTES: Final = 64 << 10
 MAX_PROBLEMS: Final = 20
 """The maximum number of problems reported for a block table. A damaged table can have thousands."""
 COPY_BYTES: Final = 4 << 20
@@ -125,11 +128,19 @@ class OpenVhd:
         """The unique id of a differencing disk's parent, or zeros. Raises OSError."""
         return self._pread(self.footer.header_at + 40, 16) if self.footer.kind == vhd.DIFFERENCING else bytes(16)
 
+    def parent_path(self, platform_code: bytes) -> str:
+        """Return the Windows path in one of a differencing disk's parent locators, or "". Raises OSError."""
+        entries = self._pread(self.footer.header_at + 576, 8 * LOCATOR_ENTRY.size)
+        for code, _, length, at in LOCATOR_ENTRY.iter_unpack(entries):
+            if code == platform_code and length <= MAX_PATH_BYTES and at + length <= self.file_bytes:
+                return self._pread(at, length).decode("utf-16-le", "replace").partition("\0")[0]
+        return ""
+
     def _piece(self, sector: int, at: int, count: int) -> bytes:
         """Read sectors within one dynamic block. A sector whose bitmap bit is clear reads as zeros."""
         if sector == UNUSED:
             return bytes(count * BLOCK_BYTES)
-        start, bitmap = sector * BLOCK_BYTES, _bitmap_bytes(self.block_bytes)
+        start, bitmap = sector * BLOCK_BYTES, bitmap_bytes(self.block_bytes)
         data = self._pread(start + bitmap + at * BLOCK_BYTES, count * BLOCK_BYTES)
         bits = self._pread(start + at // 8, (at + count - 1) // 8 - at // 8 + 1)
         if bits.count(0xFF) == len(bits):
@@ -411,7 +422,7 @@ def _parse_dynamic(image: OpenVhd, last: int) -> tuple[OpenVhd, list[str]]:
         return image, [*errors, f"the block table is too small for the disk's {entries} blocks"]
     table = struct.unpack(f">{entries}I", os.pread(image.descriptor, 4 * entries, header.table_at))
     found = OpenVhd(image.descriptor, image.file_bytes, footer, block_bytes, table)
-    errors += _table_problems(table, _bitmap_bytes(block_bytes) + block_bytes, header.table_at + 4 * entries, last)
+    errors += _table_problems(table, bitmap_bytes(block_bytes) + block_bytes, header.table_at + 4 * entries, last)
     return found, errors
 
 
@@ -434,7 +445,7 @@ def _table_problems(table: tuple[int, ...], stride: int, first: int, last: int) 
     return errors
 
 
-def _bitmap_bytes(block_bytes: int) -> int:
+def bitmap_bytes(block_bytes: int) -> int:
     """Return the size of a block's bitmap: one bit per sector, padded to a whole sector."""
     return -(-block_bytes // (BLOCK_BYTES * 8) // BLOCK_BYTES) * BLOCK_BYTES
 

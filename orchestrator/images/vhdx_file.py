@@ -41,7 +41,7 @@ FULLY_PRESENT: Final = 6
 PARTIALLY_PRESENT: Final = 7
 """The states of a block (2.5.1.1). The others, such as ZERO and UNMAPPED, read as zeros and hide the parent's data."""
 _STATE_MASK: Final = 7
-_HEADER: Final = struct.Struct("<8xQ32x16sHHIQ")
+_HEADER: Final = struct.Struct("<8xQ16x16s16sHHIQ")
 
 
 class _ReplayedFile:
@@ -56,9 +56,10 @@ class _ReplayedFile:
         headers = [_HEADER.unpack_from(copy) for copy in copies if is_intact(copy, b"head")]
         if not headers:
             raise ValueError("both headers are damaged")
-        _, log_id, log_version, version, log_bytes, log_at = max(headers)  # by sequence number
+        _, data_write_id, log_id, log_version, version, log_bytes, log_at = max(headers)  # by sequence number
         if version != 1:
             raise ValueError(f"it has the unknown version {version}")
+        self.data_write_id: bytes = data_write_id
         self.log = range(log_at, log_at + log_bytes)
         if any(log_id):
             if log_version or log_bytes % MIB or log_bytes > MAX_LOG_BYTES:
@@ -108,11 +109,13 @@ class OpenVhdx:
     """An open VHDX. Sizes are in bytes. Everything raises ValueError if the file is damaged, or OSError.
 
     Attributes:
+        data_write_id: The DataWriteGuid of the current header, which a child of this disk records.
         locator: For a differencing disk, the keys and values that name its parent (2.6.2.6.3).
     """
 
     def __init__(self, file: BinaryIO) -> None:
         self._file = _ReplayedFile(file)
+        self.data_write_id = self._file.data_write_id
         try:
             regions = self._regions()
             self._describe(self._metadata(regions[METADATA_REGION]))

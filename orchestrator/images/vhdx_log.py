@@ -36,10 +36,15 @@ class LogRecord(NamedTuple):
     writes: list[LoggedWrite]
 
 
+def with_checksum(structure: bytes) -> bytes:
+    """Return a structure with its own CRC-32C after its signature."""
+    checksum = google_crc32c.value(structure[:4] + bytes(4) + structure[8:])
+    return structure[:4] + struct.pack("<I", checksum) + structure[8:]
+
+
 def is_intact(structure: bytes, signature: bytes) -> bool:
     """Return True if a structure begins with `signature` and its own CRC-32C."""
-    checksum = google_crc32c.value(structure[:4] + bytes(4) + structure[8:])
-    return structure[:8] == signature + struct.pack("<I", checksum)
+    return structure.startswith(signature) and structure == with_checksum(structure)
 
 
 def active_sequence(log: bytes, log_id: bytes) -> list[LogRecord]:

@@ -63,6 +63,31 @@ public static class LabFiles
     /// <summary>Returns the file that has the `Stamp` of an external disk's file from when the lab stopped listing that disk.</summary>
     static string OutdatedMark(string local) => NoteOf(local) + ".outdated";
 
+    /// <summary>Returns the file that describes the original of a disk on the array. The array keeps no ids, and the disk's children need them.</summary>
+    static string DescriptionNote(string id) => Path.Join(Notes, $"{id}.disk");
+
+    static VirtualDisk Remembered(string id)
+    {
+        try { return JsonSerializer.Deserialize<VirtualDisk>(File.ReadAllText(DescriptionNote(id)), DiskFiles.Json); }
+        catch (FileNotFoundException) { return null; }
+    }
+
+    /// <summary>Notes the ids and the block and sector sizes that the file of a disk on the array has from now on, wherever the disk moves.</summary>
+    public static void Remember(Entry disk, VirtualDisk description)
+    {
+        string part = Path.Join(Notes, $"{Guid.NewGuid()}.part");
+        File.WriteAllText(part, JsonSerializer.Serialize(description with { Parent = null }, DiskFiles.Json));
+        File.Move(part, DescriptionNote(disk["Id"]), overwrite: true);
+    }
+
+    /// <summary>Notes that a guest writes to a disk on the array. Under a checkpoint, Hyper-V would write to another file.</summary>
+    public static void MarkWritten(Entry disk)
+    {
+        if (disk["Checkpoints"] != "0" || !VirtualDisk.For(disk.Local, 0).IsVhdx || VirtualDisk.TryRead(disk.Local) is not { IsVhdx: true }) return;
+        VirtualDisk.RenewDataWriteId(disk.Local);
+        Remember(disk, VirtualDisk.Read(disk.Local));
+    }
+
     static string Stamp(string local) => $"{File.GetLastWriteTimeUtc(local).Ticks}";
 
     /// <summary>Brings the files up to date. Throws IOException if `node` cannot reach the shared volumes.</summary>
@@ -154,7 +179,7 @@ public static class LabFiles
     static bool IsPlaceholder(string local, string id, string text)
     {
         if (VolumeOf(local) == null) return false;
-        if (VirtualDisk.HasExtension(local)) return $"{VirtualDisk.TryRead(local)?.Id}" == id;
+        if (VirtualDisk.HasExtension(local)) return VirtualDisk.TryRead(local) is { } file && ($"{file.Id}" == id || file.Id == Remembered(id)?.Id);
         return File.Exists(GeneratedMark(local)) && File.ReadAllText(local) == text;
     }
 
@@ -175,15 +200,16 @@ public static class LabFiles
         return parts == 0 ? null : string.Join('\\', path.Split('\\').Take(parts));
     }
 
-    /// <summary>Describes a disk on the array. Only its file has the block and sector sizes that a script chose.</summary>
+    /// <summary>Describes a disk on the array. If it has no `DescriptionNote`, its ids follow from the id that the cluster gave it.</summary>
     static VirtualDisk DiskOf(Entry disk)
     {
         if (disk.IsExternal && VirtualDisk.TryRead(disk.Local) is { } own) return own with { Size = Math.Max(own.Size, long.Parse(disk["Size"])) };
         var id = Guid.Parse(disk["Id"]);
         var earlier = listed.Find(entry => entry.Kind == "disk" && entry["Id"] == disk["Id"]) ?? disk;
-        var format = VirtualDisk.For(disk.Local, 0);
-        if ((VirtualDisk.TryRead(earlier.Local) ?? VirtualDisk.TryRead(disk.Local)) is { } file && file.Id == id && file.IsVhdx == format.IsVhdx) format = file;
-        return format with { Size = long.Parse(disk["Size"]), IsFixed = disk.Row.GetProperty("IsFixed").GetBoolean(), Id = id };
+        var format = VirtualDisk.For(disk.Local, 0) with { Id = id, DataWriteId = new Guid(SHA256.HashData(id.ToByteArray())[..16]) };
+        if (Remembered(disk["Id"]) is { } original && original.IsVhdx == format.IsVhdx) format = original;
+        else if ((VirtualDisk.TryRead(earlier.Local) ?? VirtualDisk.TryRead(disk.Local)) is { } file && file.Id == id && file.IsVhdx == format.IsVhdx) format = file;
+        return format with { Size = long.Parse(disk["Size"]), IsFixed = disk.Row.GetProperty("IsFixed").GetBoolean() };
     }
 
     /// <summary>Returns what the lab knew about a real path at the last update, or null.</summary>
@@ -340,6 +366,7 @@ public static class LabFiles
             throw;
         }
         if (disks.Count > 0) Update(Lab.Node);
+        foreach (var disk in disks.Where(disk => hasMoved && !IsRename(disk))) File.Delete(DescriptionNote(disk["Id"]));
         if (hasMoved) StoreAll(target);
     }
 
@@ -370,7 +397,27 @@ public static class LabFiles
     {
         string route = DataRoute(copies.Select(copy => copy.Disk).ToArray());
         using var extents = new BinaryReader(Lab.GetStream(Lab.Query(route, "checkpoint", checkpoint)));
-        foreach (var (disk, target) in copies) DiskOf(disk).Write(target, ReadDisk(extents));
+        foreach (var (disk, target) in copies) DiskOf(disk).Write(target, ReadDisk(extents).Concat(ZerosOverParents(disk.Local)));
+    }
+
+    /// <summary>Yields zeros wherever a file's parents have data. The array leaves out zeros, so what a guest has erased would otherwise return.</summary>
+    static IEnumerable<(long, byte[])> ZerosOverParents(string local)
+    {
+        List<string> parents;
+        try { parents = ParentsOf(local); }
+        catch (IOException) { yield break; } // a broken chain must not keep the guest's data on the array
+        parents.ForEach(Fill);
+        long size = VirtualDisk.Read(local).Size;
+        foreach (var (offset, data) in parents.SelectMany(VirtualDisk.Extents).Where(extent => extent.Offset < size))
+            yield return (offset, new byte[Math.Min(data.Length, size - offset)]);
+    }
+
+    /// <summary>Returns the real paths of a disk file's parents, the oldest first. Throws as `DiskChain` does.</summary>
+    static List<string> ParentsOf(string local)
+    {
+        string host = (WindowsPath.IsOnDrives(local) ? WindowsPath.Locate(local).Host : null) ?? Lab.Node;
+        var chain = new DiskChain(WindowsPath.FromLocal(Path.GetFullPath(local), host), host, VirtualDisk.Read(local)).Open();
+        return chain.Skip(1).Reverse().Select(parent => parent.Local).ToList();
     }
 
     static IEnumerable<(long, byte[])> ReadDisk(BinaryReader extents)
@@ -395,7 +442,7 @@ public static class LabFiles
             return;
         }
         var disk = VirtualDisk.Read(local);
-        (disk with { Size = Math.Max(disk.Size, data.ReadInt64()) }).Write(local, ReadDisk(data));
+        (disk with { Size = Math.Max(disk.Size, data.ReadInt64()) }).Write(local, ReadDisk(data).Concat(ZerosOverParents(local)));
         // The guest may write again before the lab lists the disk.
         if (File.Exists(OutdatedMark(local))) File.WriteAllText(OutdatedMark(local), Stamp(local));
     }
@@ -433,8 +480,10 @@ public static class LabFiles
         WriteExtents(source, new BinaryWriter(data));
         data.Position = 0;
         Lab.PostStream(DataRoute(disk), data);
+        Remember(disk, DiskOf(disk) with { Id = file.Id, DataWriteId = file.DataWriteId });
+        if (!disk.IsExternal) DiskOf(disk).Write(disk.Local);
         if (file.LogicalSector != 512) Gaps.Report("sector-size", Path.GetFileName(disk.Local));
-        if (file.Parent != "" && !disk.IsExternal) Gaps.Report("differencing-disk-merged", Path.GetFileName(disk.Local));
+        if (file.Parent != null && !disk.IsExternal) Gaps.Report("differencing-disk-merged", Path.GetFileName(disk.Local));
         return true;
     }
 
@@ -447,7 +496,7 @@ public static class LabFiles
         StoreMissing(entry => IsBelow(entry, local));
         if (SharedPath(local) == null) return;
         foreach (string file in Directory.Exists(local) ? Directory.GetFiles(local, "*", SearchOption.AllDirectories) : [local])
-            if (Path.GetExtension(file).ToLowerInvariant() is ".vhd" or ".vhdx" && VirtualDisk.TryRead(file) is { Parent: "" }) Store(file);
+            if (Path.GetExtension(file).ToLowerInvariant() is ".vhd" or ".vhdx" && VirtualDisk.TryRead(file) is { Parent: null }) Store(file);
     }
 
     /// <summary>Stores those of the chosen missing files that exist again, so that their VMs get them. Throws LabException.</summary>
@@ -526,12 +575,14 @@ public static class LabFiles
         if (At(local).IsExternal)
         {
             File.Move(original, local, overwrite: true);
+            Remember(At(local), disk);
             return;
         }
         File.Delete(original);
-        (disk with { Id = Guid.Parse(At(local)["Id"]), Parent = "", ParentId = Guid.Empty }).Write(local);
+        Remember(At(local), disk);
+        (disk with { Parent = null }).Write(local);
         VirtualDisk.Extend(local, length);
-        if (disk.Parent != "") Gaps.Report("differencing-disk-merged", Path.GetFileName(local));
+        if (disk.Parent != null) Gaps.Report("differencing-disk-merged", Path.GetFileName(local));
     }
 
     static void Upload(string path, string local, VirtualDisk disk, Stream data)
@@ -550,13 +601,11 @@ public static class LabFiles
     }
 
     /// <summary>Writes the extents of a disk file, after those of its parents.</summary>
-    static void WriteExtents(string local, BinaryWriter writer, int depth = 0)
+    static void WriteExtents(string local, BinaryWriter writer)
     {
-        if (depth > 50) throw new IOException($"The chain of parents of '{WindowsPath.FromLocal(local)}' is too long.");
-        Fill(local);
-        var disk = VirtualDisk.Read(local);
-        if (disk.Parent != "") WriteExtents(WindowsPath.ToLocal(disk.Parent, WindowsPath.IsOnDrives(local) ? WindowsPath.Locate(local).Host : null), writer, depth + 1);
-        foreach (var (offset, data) in VirtualDisk.Extents(local))
+        List<string> files = [.. ParentsOf(local), local];
+        files.ForEach(Fill);
+        foreach (var (offset, data) in files.SelectMany(VirtualDisk.Extents))
         {
             writer.Write(offset);
             writer.Write(data.Length);
@@ -595,6 +644,10 @@ public static class LabFiles
     {
         foreach (var disk in disks) Lab.Post("remove-vhd", Lab.Body("path", disk["Path"]));
         if (disks.Length > 0) Update(Lab.Node); // any earlier, it would create the files of the other disks again
-        foreach (var disk in disks) File.Delete(OutdatedMark(disk.Local));
+        foreach (var disk in disks)
+        {
+            File.Delete(OutdatedMark(disk.Local));
+            File.Delete(DescriptionNote(disk["Id"]));
+        }
     }
 }

@@ -31,11 +31,12 @@ public abstract class DiskCmdlet : VMCmdlet
         return LabObject.From<VirtualHardDisk>(JsonSerializer.SerializeToElement(new Dictionary<string, object>
         {
             ["ComputerName"] = host, ["Path"] = path, ["VhdFormat"] = disk.IsVhdx ? VhdFormat.VHDX : VhdFormat.VHD,
-            ["VhdType"] = disk.IsFixed ? VhdType.Fixed : disk.Parent == "" ? VhdType.Dynamic : VhdType.Differencing,
+            ["VhdType"] = disk.IsFixed ? VhdType.Fixed : disk.Parent == null ? VhdType.Dynamic : VhdType.Differencing,
             ["FileSize"] = new FileInfo(local).Length,
             ["Size"] = disk.Size, ["MinimumSize"] = null,
             ["LogicalSectorSize"] = disk.LogicalSector, ["PhysicalSectorSize"] = disk.PhysicalSector, ["BlockSize"] = disk.IsFixed ? 0 : disk.BlockSize,
-            ["ParentPath"] = disk.Parent, ["DiskIdentifier"] = disk.Id.ToString().ToUpperInvariant(), ["FragmentationPercentage"] = 0,
+            ["ParentPath"] = new DiskChain(path, host, disk).ParentPath(),
+            ["DiskIdentifier"] = disk.Id.ToString().ToUpperInvariant(), ["FragmentationPercentage"] = 0,
             ["Alignment"] = 1, ["Attached"] = use?.InUse ?? false, ["DiskNumber"] = null,
         }));
     }
@@ -78,11 +79,12 @@ partial class NewVHD
         var disk = VirtualDisk.For(path, (long)SizeBytes) with { IsFixed = Fixed };
         if (ParentPath != null)
         {
-            var parent = OpenDisk(ParentPath, host);
-            if (parent.IsVhdx != disk.IsVhdx) throw Invalid("A differencing disk must have the format of its parent.");
-            disk = parent with
+            var parent = ChainAt(ParentPath, host).Open()[0];
+            if (parent.Disk.IsVhdx != disk.IsVhdx) throw Invalid("A differencing disk must have the format of its parent.");
+            disk = disk with
             {
-                IsFixed = false, Id = disk.Id, BlockSize = 2 << 20, Size = Math.Max(parent.Size, disk.Size), Parent = Full(ParentPath), ParentId = parent.Id,
+                Parent = parent.LocatorFor(path), BlockSize = 2 << 20, Size = Math.Max(parent.Disk.Size, disk.Size),
+                LogicalSector = parent.Disk.LogicalSector, PhysicalSector = parent.Disk.PhysicalSector,
             };
         }
         if (BlockSizeBytes != 0) disk = disk with { BlockSize = (int)BlockSizeBytes };
@@ -99,6 +101,25 @@ partial class NewVHD
     });
 }
 
+partial class SetVHD
+{
+    protected override void Run() => EachDisk((path, host) =>
+    {
+        if (UseOf(path, host) is { InUse: true }) throw InUse(path);
+        var child = ChainAt(path, host);
+        if (child.Disk.Parent == null) throw Invalid($"'{path}' is not a differencing disk.");
+        var parents = ChainAt(ParentPath, host).Open();
+        var parent = parents[0];
+        if (parents.Exists(each => WindowsPath.ForAllHosts(each.Local) == WindowsPath.ForAllHosts(child.Local))) throw Invalid($"'{path}' cannot depend on itself.");
+        if (parent.Disk.IsVhdx != child.Disk.IsVhdx || parent.Disk.LogicalSector != child.Disk.LogicalSector || parent.Disk.Size > child.Disk.Size)
+            throw Invalid("A differencing disk must have the format and the logical sector size of its parent, and at least its size.");
+        if (!IgnoreIdMismatch) child.RequireChildOf(parent);
+        child.SetParent(parent);
+        if (UseOf(path, host)?.Kind == "disk" && !child.Disk.IsChildOf(parent.Disk)) Gaps.Report("disk-keeps-old-parent-data", path);
+        return path;
+    });
+}
+
 partial class ResizeVHD
 {
     protected override void Run() => EachDisk((path, host) =>
@@ -109,7 +130,7 @@ partial class ResizeVHD
         if ((long)SizeBytes < disk.Size) throw LabException.NotEmulated("Shrinking a disk", "the lab does not read its partitions");
         var grown = Checked(disk with { Size = (long)SizeBytes });
         if (use?.Kind == "disk") Post("grow-vhd", "path", use["Path"], "size", $"{grown.Size} B");
-        if (use?.Kind != "disk" || use.IsExternal) disk.Rewrite(Local(path, host), grown);
+        if (use?.Kind != "disk" || use.IsExternal) grown.Rewrite(Local(path, host));
         FileSystems.ReportIfTooLarge(Local(path, host));
         return path;
     });
@@ -123,7 +144,7 @@ partial class OptimizeVHD
         if (use is { InUse: true }) throw InUse(path);
         if (disk.IsFixed) throw Invalid($"'{path}' is a fixed disk, which cannot be compacted.");
         if (Like(Bound("Mode"), "Retrim")) throw Invalid($"-Mode Retrim needs '{path}' to be mounted read-only. Use another mode.");
-        if (use?.Kind != "disk") disk.Rewrite(Local(path, host), disk); // the array stores no empty block
+        if (use?.Kind != "disk") disk.Rewrite(Local(path, host)); // the array stores no empty block
         return path;
     });
 }
@@ -134,11 +155,14 @@ partial class ConvertVHD
     {
         var (source, use) = (OpenDisk(path, host), UseOf(path, host, onlyReads: !DeleteSource));
         if (use is { InUse: true }) throw InUse(path);
-        if (source.Parent != "" || VHDType == VhdType.Differencing) throw LabException.NotEmulated("Converting from or to a differencing disk");
+        if (source.Parent != null || VHDType == VhdType.Differencing) throw LabException.NotEmulated("Converting from or to a differencing disk");
         string target = Full(DestinationPath), file = NewDiskFile(target, host), local = Local(path, host);
         var disk = Checked(VirtualDisk.For(target, source.Size) with { IsFixed = Has("VHDType") ? VHDType == VhdType.Fixed : source.IsFixed });
+        if (source.IsVhdx && disk.IsVhdx) disk = disk with { LogicalSector = source.LogicalSector, PhysicalSector = source.PhysicalSector };
+        if (disk.LogicalSector != source.LogicalSector)
+            throw Invalid($"'{path}' has logical sectors of {source.LogicalSector} bytes, which the VHD format does not allow. Convert it to a .vhdx file.");
         LabFiles.Fill(local);
-        disk.Write(file, VirtualDisk.Extents(local));
+        disk.WriteFrom(local, file);
         LabFiles.StoreNew(file);
         if (DeleteSource) LabFiles.Delete(local);
         return target;

@@ -21,7 +21,6 @@ partial class VMCmdlet
         if (Directory.Exists(settings) && Directory.EnumerateFiles(settings).Any()) throw Exists(folder);
         var original = ConfigurationOf(machine);
         var configuration = JsonNode.Parse(original["text"]);
-        var sources = new List<string>();
         bool IsNewer(HardDiskDrive drive) => checkpoint != null && drive.Path != null
             && UseOf(drive.Path, host) is { Kind: "disk" } disk && !disk["CheckpointIds"].Contains($"{checkpoint}");
         foreach (var drive in machine.HardDrives.Where(IsNewer)) configuration["devices"].AsObject().Remove(LabObject.Field(drive, "device"));
@@ -29,12 +28,12 @@ partial class VMCmdlet
         foreach (var (device, values) in configuration["devices"].AsObject())
             if (device.StartsWith("HardDrive")) values["Path"] = Leaf($"{values["Path"]}");
         if (checkpoint != null) configuration["checkpoints"] = new JsonArray();
-        foreach (var drive in machine.HardDrives.Where(drive => !IsNewer(drive)))
-            for (string source = drive.Path ?? ""; source != ""; source = OpenDisk(source, host).Parent) sources.Add(source);
+        var disks = machine.HardDrives.Where(drive => drive.Path != null && !IsNewer(drive)).SelectMany(drive => ChainAt(drive.Path, host).Open()).ToList();
+        string Exported(string source) => Join(folder, DiskFolder, Leaf(source));
         // A new folder keeps other users from the disks and the configuration, also while these are written.
         WindowsPath.RequireValidNames(local);
         Directory.CreateDirectory(local, UnixFileMode.UserRead | UnixFileMode.UserWrite | UnixFileMode.UserExecute);
-        var copies = sources.Distinct().Select(source => (source, target: NewDiskFile(Join(folder, DiskFolder, Leaf(source)), host))).ToList();
+        var copies = disks.Select(disk => disk.Path).Distinct().Select(source => (source, target: NewDiskFile(Exported(source), host))).ToList();
         if (copies.DistinctBy(each => each.target).Count() < copies.Count) throw Invalid($"Two disks of '{machine.Name}' have the same file name.");
         var stored = copies.FindAll(copy => UseOf(copy.source, host)?.Kind == "disk");
         try
@@ -42,6 +41,7 @@ partial class VMCmdlet
             foreach (var ofOneVm in stored.GroupBy(copy => UseOf(copy.source, host)["VMName"] == machine.Name ? "" : copy.source))
                 LabFiles.Download(ofOneVm.Select(copy => (UseOf(copy.source, host), copy.target)).ToList(), ofOneVm.Key == "" ? checkpoint : null);
             foreach (var (source, target) in copies.Except(stored)) LabFiles.Copy(Local(source, host), target);
+            foreach (var child in disks.Where(each => each.Disk.Parent != null)) ChainAt(Exported(child.Path), host).Reconnect(Exported(child.ParentPath()));
             copies.ForEach(copy => LabFiles.StoreAll(copy.target));
         }
         catch (Exception error) when (error is LabException or IOException)
@@ -126,16 +126,19 @@ partial class VMCmdlet
     void MoveDisk(VirtualMachine machine, HardDiskDrive drive, string to)
     {
         string host = machine.ComputerName, from = drive.Path;
+        var chain = ChainAt(from, host).Open();
+        var moved = chain[0].Disk with { Parent = chain.ElementAtOrDefault(1)?.LocatorFor(to) };
         if (UseOf(from, host) is { Kind: "disk" } disk)
         {
-            var before = OpenDisk(from, host);
+            LabFiles.Remember(disk, moved);
             Post("move-vhd", "path", disk["Path"], "to", WindowsPath.ForAllHosts(Local(to, host)));
             LabFiles.DeleteIfUnlisted(disk, host);
-            if (!IsOnCluster(to)) before.Write(Local(to, host)); // the file of an external disk has its type and its parent
-            if (IsOnCluster(to) && !IsOnCluster(from) && (before.IsFixed || before.Parent != "")) Gaps.Report("moved-disk-dynamic", to);
+            if (!IsOnCluster(to)) moved.Write(Local(to, host)); // the file of an external disk has its type and its parent
+            if (IsOnCluster(to) && !IsOnCluster(from) && (moved.IsFixed || moved.Parent != null)) Gaps.Report("moved-disk-dynamic", to);
             return;
         }
         LabFiles.Copy(Local(from, host), Local(to, host));
+        if (moved.Parent != null) moved.Rewrite(Local(to, host));
         LabFiles.Store(Local(to, host));
         try { Post("set-vm", "name", machine.Name, "settings", Lab.Body($"{LabObject.Field(drive, "device")}.Path", to)); }
         catch (LabException)

@@ -16,7 +16,7 @@ public sealed record ImportRequest(string Host, string File, bool Copy, bool New
 /// <summary>The base of Import-VM and Compare-VM.</summary>
 public abstract class ImportCmdlet : VMCmdlet
 {
-    const int MissingSwitch = 33012, MissingDisk = 40010, MaxParents = 50;
+    const int MissingSwitch = 33012, MissingDisk = 40010;
 
     /// <summary>Outputs what `work` returns for the report or for each host, given the request and the configuration.</summary>
     protected void EachRequest(Func<ImportRequest, JsonNode, object> work)
@@ -69,15 +69,24 @@ public abstract class ImportCmdlet : VMCmdlet
     {
         var chain = new List<string>();
         string folder = FolderOf(request.File);
-        while (oldPath != "")
+        List<string> recorded = [oldPath];
+        DiskChain child = null;
+        while (chain.Count <= DiskChain.MaxParents)
         {
-            if (chain.Count > MaxParents) throw Invalid($"The chain of parents of '{chain[0]}' is too long.");
-            string[] places = [Join(request.DiskSource ?? Join(folder, DiskFolder), Leaf(oldPath)), Join(folder, Leaf(oldPath)), oldPath];
-            chain.Add(places.FirstOrDefault(path => path != Leaf(path) && FileSystems.IsAvailable(path, request.Host) && File.Exists(Local(path, request.Host))));
-            if (chain[^1] != null) RequireReachable(request, chain[^1]);
-            oldPath = chain[^1] == null ? "" : VirtualDisk.Read(Local(chain[^1], request.Host)).Parent;
+            string name = Leaf(recorded[0]);
+            string[] places = [Join(request.DiskSource ?? Join(folder, DiskFolder), name), Join(folder, name), .. recorded];
+            string found = places.Except(chain)
+                .FirstOrDefault(path => path != Leaf(path) && FileSystems.IsAvailable(path, request.Host) && File.Exists(Local(path, request.Host)));
+            chain.Add(found);
+            if (found == null) return chain;
+            RequireReachable(request, found);
+            var disk = ChainAt(found, request.Host);
+            child?.RequireChildOf(disk);
+            if (disk.Disk.Parent == null) return chain;
+            recorded = disk.RecordedPaths();
+            child = disk;
         }
-        return chain;
+        throw Invalid($"The chain of parents of '{chain[0]}' is too long.");
     }
 
     /// <summary>Throws unless a disk is in a folder that the caller has named or, as in Hyper-V, on the lab's drives with its configuration.</summary>
@@ -198,8 +207,7 @@ partial class ImportVM
             copies[NewDiskFile(path, request.Host)] = source;
             LabFiles.Copy(Local(source, request.Host), local);
         }
-        var disk = VirtualDisk.Read(local);
-        if (!IsSame(disk.Parent, parent)) disk.Rewrite(local, disk with { Parent = parent });
+        if (parent != "" && ChainAt(path, request.Host) is { Disk.Parent: not null } child) child.Reconnect(Full(parent));
         return path;
     }
 }

@@ -162,7 +162,11 @@ public abstract class PowerCmdlet : VMCmdlet
         if (action == "resume" && machine.State == VMState.PausedCritical) Post("resume-vm", "vm", machine.Name);
         else if (Lab.HasNote(Post("power-vm", "vm", machine.Name, "action", action), "unchanged"))
             WriteWarning("The virtual machine is already in the specified state.");
+        else if (action == "start" && BootDiskOf(machine) is { } disk) LabFiles.MarkWritten(disk);
     }
+
+    static LabFiles.Entry BootDiskOf(VirtualMachine machine) =>
+        LabFiles.Entries.FirstOrDefault(entry => entry is { Kind: "disk", Local: not null } && entry["VMName"] == machine.Name && entry["device"] == "HardDrive0");
 
     /// <summary>Waits as -For and -Timeout say.</summary>
     protected void Await(VirtualMachine machine)

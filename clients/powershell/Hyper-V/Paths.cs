@@ -82,15 +82,15 @@ partial class VMCmdlet
         return local;
     }
 
-    /// <summary>Describes a disk file and checks its parents. Throws if one of them is missing or damaged.</summary>
-    protected VirtualDisk OpenDisk(string path, string host, int depth = 0)
+    /// <summary>Describes a disk file and checks its parents. Throws if one of them is missing, damaged or replaced.</summary>
+    protected VirtualDisk OpenDisk(string path, string host) => ChainAt(path, host).Open()[0].Disk;
+
+    /// <summary>Reads the disk file that a parameter names, and none of its parents. Throws if it is missing or damaged.</summary>
+    protected DiskChain ChainAt(string path, string host)
     {
         string local = Local(path, host);
         if (!File.Exists(local) || !VirtualDisk.HasExtension(local)) throw Invalid($"'{path}' is not an existing virtual hard disk file.");
-        var disk = VirtualDisk.Read(local);
-        if (depth > 50) throw Invalid($"The chain of parents of '{path}' is too long.");
-        if (disk.Parent != "") OpenDisk(disk.Parent, host, depth + 1);
-        return disk;
+        return new DiskChain(Full(path), host, VirtualDisk.Read(local));
     }
 
     /// <summary>Returns what the lab knows about a disk file, or null if no VM has it.</summary>

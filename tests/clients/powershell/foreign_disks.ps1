@@ -8,7 +8,7 @@ Copy-Item C:\crashed.vhdx $root
 Convert-VHD C:\crashed.vhdx $root\converted.vhd
 Optimize-VHD C:\crashed.vhdx, C:\zeroed.vhdx
 Copy-Item C:\crashed.vhdx $root\optimized.vhdx
-$null = Get-Reported { Assert-Error '*partly written*Convert-VHD*' { Optimize-VHD C:\partial.vhdx } }
+Optimize-VHD C:\partial.vhdx
 Assert-Error '*0x80070570*shorter than its log*' { Optimize-VHD C:\truncated.vhdx }
 Add-VMHardDiskDrive Web SCSI -Path $root\crashed.vhdx
 foreach ($name in 'zeroed.vhdx', 'partial.vhdx') {

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tarfile
 from pathlib import Path
 
 import httpx2
@@ -13,6 +14,7 @@ from tests.clients.powershell.scripts import (
     HERE,
     assert_passes,
 )
+from tests.orchestrator.images.disk_files import extracted_by_7z, qemu_img
 from tests.orchestrator.images.vhdx_files import MIB, ZERO, crashed_vhdx, vhdx
 from tests.support.client_lab import client_lab
 
@@ -56,6 +58,43 @@ def test_foreign_vhdx_keeps_the_data_of_its_log_its_zero_blocks_and_its_parent(t
             raw = tmp_path / f"{name}.raw"
             assert run(["vhd", "export", name, str(raw), "--state", str(lab.state_dir)]) == 0
             assert raw.read_bytes().rstrip(b"\0") == block + b"B" * MIB, name
+
+
+@pytest.mark.needs("qemu-img", "7z")
+def test_differencing_disk_finds_its_own_parent_and_accepts_no_other(tmp_path: Path) -> None:
+    """See chains.ps1."""
+    data = bytes(15 * MIB) + b"G" * MIB
+    (tmp_path / "golden.raw").write_bytes(data)
+    qemu_img("convert", "-f", "raw", "-O", "vhdx", tmp_path / "golden.raw", tmp_path / "golden.vhdx")
+    with tarfile.open(HERE / "chains-of-format-13.tar.xz") as archive:
+        archive.extraction_filter = getattr(tarfile, "data_filter", None)  # it came with Python 3.11.4
+        archive.extractall(tmp_path)
+    with client_lab(HERE / "small.toml") as lab:
+        assert_passes(lab.run_powershell(HERE / "chains.ps1", str(tmp_path), node="HV1", timeout=280))
+    exported = tmp_path / "Clone" / "Virtual Hard Disks"
+    assert extracted_by_7z(exported / "clone.vhdx") == data
+    assert extracted_by_7z(tmp_path / "unwritten.vhdx") == data
+
+
+@pytest.mark.needs("7z")
+def test_erased_block_of_a_differencing_disk_does_not_return_from_its_parent(tmp_path: Path) -> None:
+    (tmp_path / "base.vhdx").write_bytes(vhdx({0: b"A", 2: b"B"}))
+    erased = b"C" * MIB + bytes(4 * MIB)
+    (tmp_path / "erased.raw").write_bytes(erased)
+    script = tmp_path / "script.ps1"
+    with client_lab(HERE / "small.toml") as lab:
+
+        def powershell(*lines: str) -> None:
+            script.write_text("\n".join((*lines, "'done'")))
+            assert_passes(lab.run_powershell(script, node="HV1", timeout=240))
+
+        powershell(
+            rf"Copy-Item {tmp_path}/base.vhdx C:\base.vhdx",
+            r"$null = New-VM App 64MB -VHDPath (New-VHD C:\child.vhdx -ParentPath C:\base.vhdx).Path",
+        )
+        assert run(["vhd", "import", "App", str(tmp_path / "erased.raw"), "--state", str(lab.state_dir)]) == 0
+        powershell("Remove-VM App -Force", rf"Optimize-VHD C:\base.vhdx; Copy-Item C:\*.vhdx {tmp_path}")
+    assert extracted_by_7z(tmp_path / "child.vhdx") == erased
 
 
 def test_foreign_export_is_confined_and_an_own_one_is_private(tmp_path: Path) -> None:

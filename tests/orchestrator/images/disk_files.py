@@ -70,3 +70,9 @@ def bootable_vhd(file: Path, size: int, sector: bytes | None = None) -> Path:
     with file.open("r+b") as opened:
         opened.write(boot_sector("idle") if sector is None else sector)
     return file
+
+
+def extracted_by_7z(file: Path) -> bytes:
+    """Return the disk in a VHD or VHDX with the data of its parents, whose identities 7-Zip checks."""
+    command = ["7z", "x", "-so", f"-t{file.suffix[1:]}", str(file)]
+    return subprocess.run(command, capture_output=True, check=True).stdout

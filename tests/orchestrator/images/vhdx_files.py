@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from struct import pack
+from uuid import UUID
 
 import google_crc32c
 
@@ -34,6 +35,18 @@ def log_entry(sequence: int, blocks: list[int], *, tail: int = 0) -> bytes:
     return with_checksum(header.ljust(4096, b"\0") + pack("<4s4x4084sI", b"data", page[8:-4], sequence), length)
 
 
+def _locator(parent: str) -> bytes:
+    """Name another file of this module, whose DataWriteGuid is zero."""
+    path_key = "absolute_win32_path" if ":" in parent else "relative_path"
+    table = pack("<18xH", 2)
+    texts = b""
+    for key, value in (("parent_linkage", f"{{{UUID(int=0)}}}"), (path_key, parent)):
+        at = 44 + len(texts)
+        table += pack("<IIHH", at, at + 2 * len(key), 2 * len(key), 2 * len(value))
+        texts += (key + value).encode("utf-16-le")
+    return table + texts
+
+
 def _metadata(parent: str) -> bytes:
     items = {
         vhdx_file.FILE_PARAMETERS: pack("<II", MIB, 2 if parent else 0),
@@ -43,9 +56,7 @@ def _metadata(parent: str) -> bytes:
         vhdx_file.PHYSICAL_SECTOR: pack("<I", 4096),
     }
     if parent:
-        key = ("absolute_win32_path" if ":" in parent else "relative_path").encode("utf-16-le")
-        value = parent.encode("utf-16-le")
-        items[vhdx_file.PARENT_LOCATOR] = pack("<18xHIIHH", 1, 32, 32 + len(key), len(key), len(value)) + key + value
+        items[vhdx_file.PARENT_LOCATOR] = _locator(parent)
     table = pack("<8s2xH20x", b"metadata", len(items))
     values = b""
     for guid, item in items.items():

@@ -10,35 +10,39 @@ using System.Threading;
 namespace HvCluster;
 
 /// <summary>
-/// Reads VHD and VHDX files through a child process, frontends/powershell/disk_reader.py, which describes the protocol.
-/// The methods throw IOException for a missing or damaged file, and LabException if the process fails.
+/// Reads and writes VHD and VHDX files through a child process, frontends/powershell/disk_files.py, which describes the protocol.
+/// The methods throw IOException for a file that is damaged or cannot be written, and LabException if the process fails.
 /// </summary>
-static class DiskReader
+static class DiskFiles
 {
-    const long Error = -2;
+    const long ReadError = -2, WriteError = -3;
 
-    static readonly string[] Command = Environment.GetEnvironmentVariable("HVC_DISK_READER")?.Split('\n')
-        ?? ["hvc", "--module", "frontends.powershell.disk_reader"];
+    public static readonly JsonSerializerOptions Json = new() { PropertyNamingPolicy = JsonNamingPolicy.SnakeCaseLower };
+
+    static readonly string[] Command = Environment.GetEnvironmentVariable("HVC_DISK_FILES")?.Split('\n')
+        ?? ["hvc", "--module", "frontends.powershell.disk_files"];
 
     /// <summary>A process that waits for the next request, or null. It ends with this one, when its input closes.</summary>
     static Process idle;
 
-    public static VirtualDisk Describe(string path) => JsonSerializer.Deserialize<VirtualDisk>(Frames(path, withData: false).Single().Data);
+    /// <summary>Performs a request that returns nothing.</summary>
+    public static void Run(object request, IEnumerable<(long Offset, byte[] Data)> extents = null) => _ = Ask(request, extents).Count();
 
-    public static IEnumerable<(long Offset, byte[] Data)> Extents(string path) => Frames(path, withData: true).Skip(1);
-
-    static IEnumerable<(long Offset, byte[] Data)> Frames(string path, bool withData)
+    /// <summary>Sends a request with its extents, and yields the frames of the reply.</summary>
+    public static IEnumerable<(long Offset, byte[] Data)> Ask(object request, IEnumerable<(long Offset, byte[] Data)> extents = null)
     {
-        File.OpenRead(path).Dispose(); // for .NET's own errors
-        var process = Send(JsonSerializer.Serialize(new { path = Path.GetFullPath(path), with_data = withData }));
+        var process = Send(JsonSerializer.Serialize(request, Json));
         bool isComplete = false;
         try
         {
+            foreach (var (offset, data) in extents ?? []) SendFrame(process, offset, data);
+            SendFrame(process, 0, []);
             while (!isComplete)
             {
                 var (offset, data) = Receive(process);
-                isComplete = offset == Error || data.Length == 0;
-                if (offset == Error)
+                isComplete = offset is ReadError or WriteError || data.Length == 0;
+                if (offset == WriteError) throw new IOException($"hvcluster: {Encoding.UTF8.GetString(data)}");
+                if (offset == ReadError)
                     throw new IOException($"The file or directory is corrupted and unreadable. (0x80070570) hvcluster: {Encoding.UTF8.GetString(data)}");
                 if (!isComplete) yield return (offset, data);
             }
@@ -66,6 +70,18 @@ static class DiskReader
         catch (Exception error) when (error is IOException or System.ComponentModel.Win32Exception) { throw Failed(error.Message); }
     }
 
+    static void SendFrame(Process process, long offset, byte[] data)
+    {
+        var input = new BinaryWriter(process.StandardInput.BaseStream);
+        try
+        {
+            input.Write(offset);
+            input.Write(data.Length);
+            input.Write(data);
+        }
+        catch (IOException) { throw Failed(process.StandardError.ReadToEnd().Trim()); }
+    }
+
     static (long Offset, byte[] Data) Receive(Process process)
     {
         var output = new BinaryReader(process.StandardOutput.BaseStream);
@@ -79,5 +95,5 @@ static class DiskReader
         catch (EndOfStreamException) { throw Failed(process.StandardError.ReadToEnd().Trim()); }
     }
 
-    static LabException Failed(string reason) => new($"hvcluster's reader of virtual disks has failed: {reason}");
+    static LabException Failed(string reason) => new($"hvcluster's process for virtual disk files has failed: {reason}");
 }
