@@ -8,8 +8,11 @@ from __future__ import annotations
 
 import contextlib
 import os
+import re
 import socket
 import subprocess
+import sys
+import sysconfig
 import tempfile
 import uuid
 from collections.abc import Iterator
@@ -23,6 +26,25 @@ from tests.repo.tree import ROOT
 
 IMAGE = "python:3.13-slim"
 _CONFINED = ("--user=65534:65534", "--cap-drop=ALL", "--security-opt=no-new-privileges", "--network=none")
+
+
+def _disk_files_options() -> list[str]:
+    """Return Docker's options for the process for disk files. Its compiled libraries need this Python's version."""
+    python = Path(sys.executable).resolve()
+    standard_library = Path(sysconfig.get_path("stdlib"))
+    mounts = {
+        python: "/hvc/bin/python",
+        standard_library: f"/hvc/{sys.platlibdir}/{standard_library.name}",
+        Path(sysconfig.get_path("platlib")): "/hvc/site",
+    }
+    for package in ("frontends", "orchestrator", "model"):
+        mounts[ROOT / package] = f"/hvc/source/{package}"
+    linked = subprocess.run(["ldd", python], capture_output=True, text=True, check=False).stdout
+    for library in map(Path, re.findall(r"=> (/\S+)", linked)):
+        mounts[library] = f"/usr/lib/{library.name}"  # the image's own libraries are found first
+    command = ("env", "PYTHONPATH=/hvc/source:/hvc/site", mounts[python], "-Pm", "frontends.powershell.disk_files")
+    volumes = [f"--volume={source}:{target}:ro" for source, target in mounts.items()]
+    return [*volumes, "--env=HVC_DISK_FILES=" + "\n".join(command)]
 
 
 @contextlib.contextmanager
@@ -53,6 +75,7 @@ def sandboxed(lab: Lab, node: str, *arguments: str) -> Iterator[subprocess.Popen
         (folder / "root").mkdir()  # the paths below may be in root's home, which the image hides from other users
         command += [f"--volume={folder}/root:/root"]
         command += [f"--env={key}={value}" for key, value in environment.items()]
+        command += _disk_files_options()
         command += [
             f"--volume={folder}:{folder}:ro"
             for folder in (pwsh.parent, programs.parent, ROOT / "examples", Path(__file__).parent)

@@ -101,6 +101,13 @@ def test_hvc_pwsh_serves_the_api_itself_and_leaves_nothing_behind(lab: Lab, tmp_
 
 @pytest.mark.system
 @pytest.mark.needs("pwsh", "docker")
+def test_sandboxed_session_writes_and_reads_disk_files(lab: Lab) -> None:
+    with sandboxed(lab, "HV3", "-Command", "(New-VHD /tmp/disk.vhdx 8MB).Size / 1MB") as process:
+        assert process.communicate(timeout=240) == ("8\n", "")
+
+
+@pytest.mark.system
+@pytest.mark.needs("pwsh", "docker")
 def test_no_spelling_of_restart_computer_reaches_the_machine(lab: Lab) -> None:
     """See shutdown.ps1."""
     with sandboxed(lab, "ghost", "-File", str(HERE / "shutdown.ps1")) as process:
