@@ -403,13 +403,19 @@ public static class LabFiles
     /// <summary>Yields zeros wherever a file's parents have data. The array leaves out zeros, so what a guest has erased would otherwise return.</summary>
     static IEnumerable<(long, byte[])> ZerosOverParents(string local)
     {
-        List<string> parents;
+        if (VirtualDisk.TryRead(local) is not { Parent: not null } disk) yield break;
+        List<string> parents = null;
         try { parents = ParentsOf(local); }
-        catch (IOException) { yield break; } // a broken chain must not keep the guest's data on the array
+        catch (IOException) { } // a broken chain must not keep the guest's data on the array
+        if (parents == null)
+        {
+            // The parent may return with data in any block.
+            for (long offset = 0; offset < disk.Size; offset += disk.BlockSize) yield return (offset, new byte[disk.LogicalSector]);
+            yield break;
+        }
         parents.ForEach(Fill);
-        long size = VirtualDisk.Read(local).Size;
-        foreach (var (offset, data) in parents.SelectMany(VirtualDisk.Extents).Where(extent => extent.Offset < size))
-            yield return (offset, new byte[Math.Min(data.Length, size - offset)]);
+        foreach (var (offset, data) in parents.SelectMany(VirtualDisk.Extents).Where(extent => extent.Offset < disk.Size))
+            yield return (offset, new byte[Math.Min(data.Length, disk.Size - offset)]);
     }
 
     /// <summary>Returns the real paths of a disk file's parents, the oldest first. Throws as `DiskChain` does.</summary>

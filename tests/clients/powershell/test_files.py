@@ -77,7 +77,8 @@ def test_differencing_disk_finds_its_own_parent_and_accepts_no_other(tmp_path: P
 
 
 @pytest.mark.needs("7z")
-def test_erased_block_of_a_differencing_disk_does_not_return_from_its_parent(tmp_path: Path) -> None:
+@pytest.mark.parametrize("is_away", [False, True])
+def test_erased_block_of_a_differencing_disk_does_not_return_from_its_parent(tmp_path: Path, is_away: bool) -> None:
     (tmp_path / "base.vhdx").write_bytes(vhdx({0: b"A", 2: b"B"}))
     erased = b"C" * MIB + bytes(4 * MIB)
     (tmp_path / "erased.raw").write_bytes(erased)
@@ -93,7 +94,10 @@ def test_erased_block_of_a_differencing_disk_does_not_return_from_its_parent(tmp
             r"$null = New-VM App 64MB -VHDPath (New-VHD C:\child.vhdx -ParentPath C:\base.vhdx).Path",
         )
         assert run(["vhd", "import", "App", str(tmp_path / "erased.raw"), "--state", str(lab.state_dir)]) == 0
-        powershell("Remove-VM App -Force", rf"Optimize-VHD C:\base.vhdx; Copy-Item C:\*.vhdx {tmp_path}")
+        removal = "Remove-VM App -Force"
+        if is_away:
+            removal = rf"Rename-Item C:\base.vhdx away.vhdx; {removal}; Rename-Item C:\away.vhdx base.vhdx"
+        powershell(removal, rf"Optimize-VHD C:\base.vhdx; Copy-Item C:\*.vhdx {tmp_path}")
     assert extracted_by_7z(tmp_path / "child.vhdx") == erased
 
 
