@@ -127,7 +127,7 @@ services:
       HVC_PROJECT: ${COMPOSE_PROJECT_NAME}
       HVC_PARTS: "format 3,bus A on heartbeat-a,bus B on heartbeat-b,node HyperV-1,node HyperV-2,node HyperV-3"
       HVC_PORTS: "/D1=8081" # the users of the switches' ports
-      HVC_TRUSTED_LAB: "${HVC_TRUSTED_LAB:-}" # the SHA-256 of the lab file, if it needs --trust
+      HVC_TRUSTED_LAB: "${HVC_TRUSTED_LAB:-}" # digests of what --trust has allowed
       HVC_REGENERATE: "hvc new compose compose/lab.toml --destination compose.yaml --monitoring --port-offset=0 --force"
     command: [hvc, compose, definition, /lab.toml, /definition/cluster.json, --credentials=/credentials]
     network_mode: none
@@ -387,4 +387,4 @@ volumes:
   "hyperv-2-genesis": {}
   "hyperv-3-data": {}
   "hyperv-3-genesis": {}
-# hvc writes this file again only while it has the checksum 32e63ded62e409a0.
+# hvc writes this file again only while it has the checksum 90f082d9a59cf230.

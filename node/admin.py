@@ -30,7 +30,7 @@ from model.status.view import RunView, View
 from model.storage.scsi import Transport
 from model.values import replace
 from runtime.rpc import operation_codec, view_codec
-from runtime.security.consent import CONSENT_REMEDY, Consent
+from runtime.security.consent import Consent
 
 from .core.interface.effects import Reply
 from .core.interface.requests import MAX_REQUEST_ID, Request
@@ -165,9 +165,9 @@ class NodeAdminService(node_pb2_grpc.NodeAdminServicer):
             return node_pb2.OperatorReply(ok=False, code="invalid", text=str(error), remedy=error.remedy)
         if len(request.id) > MAX_REQUEST_ID or request.since >> 63:
             return node_pb2.OperatorReply(ok=False, code="invalid", text="the request's id or commit index is too long")
-        if problem := self._why_forbidden(operation):
-            text = f"{problem}; {CONSENT_REMEDY}"
-            return node_pb2.OperatorReply(ok=False, code="untrusted", text=text, remedy=CONSENT_REMEDY)
+        if refusal := self._why_forbidden(operation):
+            text = f"{refusal.text}; {refusal.remedy}"
+            return node_pb2.OperatorReply(ok=False, code="untrusted", text=text, remedy=refusal.remedy)
         event = Request(operation, request.id, request.since, request.early, int(time.time()))
         try:
             reply = await self._driver.request(event, _deadline_s(context))
@@ -188,18 +188,18 @@ class NodeAdminService(node_pb2_grpc.NodeAdminServicer):
         async for request in requests:
             yield _rehearsed(rehearsal, request)
 
-    def _why_forbidden(self, operation: op.Operation) -> str:
-        """Return why no node would start a resource that an operation defines, or "".
+    def _why_forbidden(self, operation: op.Operation) -> Failure | None:
+        """Return why no node would start a resource that an operation defines, or None.
 
         This only spares the operator a role that fails. What protects the machine is the check before every start.
         """
         if not isinstance(operation, op.ResourceEdit):
-            return ""
+            return None
         try:
             resources = op.defined_resources(operation, self._driver.layout.apply_to(self._definition))
         except Failure:  # the leader gives the reason
-            return ""
-        return next(filter(None, map(self._consent.problem, resources)), "")
+            return None
+        return next(filter(None, map(self._consent.refusal, resources)), None)
 
     async def Facts(
         self,

@@ -95,6 +95,15 @@ def echo(*parts: str, err: bool = False) -> None:
     click.echo(line, file=unfiltered(sys.stderr if err else sys.stdout))
 
 
+def echo_bytes(data: bytes, *, err: bool = False) -> None:
+    """Print another program's output. A terminal gets it escaped; a file or pipe gets it exactly, as it may be data."""
+    stream = sys.stderr if err else sys.stdout
+    if stream is not None and stream.isatty():
+        click.echo(escape_controls(data.decode(errors="backslashreplace")), nl=False, err=err)
+    else:
+        click.echo(data, nl=False, err=err)
+
+
 def rich_console() -> Console:
     """Return a rich console on standard output that escapes control characters and does not interpret markup."""
     from rich.console import Console, ConsoleOptions, RenderableType

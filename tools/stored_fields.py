@@ -37,6 +37,7 @@ from orchestrator.switch.added_ports import AddedPorts
 from orchestrator.switch.assignments import Assignments
 from orchestrator.verdict.records import HistoryRecord
 from runtime.security.authority import Roster
+from runtime.security.consent import ResourceGrant
 from runtime.security.credentials import Identity
 from san.core.interface import LunImage
 
@@ -46,6 +47,7 @@ PLACES: Final[Mapping[str, Any]] = {
     "applied lab": AppliedLab,
     "catalog": Catalog,
     "cluster definition": ClusterDefinition,
+    "consent": ResourceGrant,
     "credentials": Identity,
     "database": DatabaseImage,
     "disk setup": DiskSetup,

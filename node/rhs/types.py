@@ -7,7 +7,6 @@ raising an exception with a message for the administrator.
 from __future__ import annotations
 
 import contextlib
-import importlib.util
 import os
 import shlex
 import signal
@@ -189,30 +188,30 @@ class Script:
         self._module: ModuleType | None = None
 
     def _load(self) -> ModuleType:
-        if self._module is None:
-            spec = importlib.util.spec_from_file_location(f"resource_{self._file.stem}", self._file)
-            if spec is None or spec.loader is None or not self._file.is_file():
-                raise CannotRun(f"{self._file} does not exist or is not a Python file")
-            module = importlib.util.module_from_spec(spec)
-            spec.loader.exec_module(module)
-            self._module = module
-        return self._module
+        """Run the file itself. An import would prefer bytecode in `__pycache__`, which no one has trusted."""
+        if self._file.suffix != ".py" or not self._file.is_file():
+            raise CannotRun(f"{self._file} does not exist or is not a Python file")
+        module = ModuleType(f"resource_{self._file.stem}")
+        module.__file__ = str(self._file)
+        exec(compile(self._file.read_bytes(), self._file, "exec", dont_inherit=True), vars(module))
+        return module
 
     def _call(self, name: str, *, required: bool = False) -> object:
-        function = getattr(self._load(), name, None)
+        function = getattr(self._module, name, None)
         if function is None and required:
             raise CannotRun(f"{self._file} has no function {name}(properties)")
         return True if function is None else function(self._properties)
 
     def online(self) -> None:
-        """Reload the script and call its `online`."""
+        """Reload the script and call its `online`. No other entry point reads it, because none checks consent."""
         self._module = None
+        self._module = self._load()
         if self._call("online", required=True) is False:
             raise CannotRun(f"online() in {self._file.name} returned False")
 
     def offline(self) -> None:
         """Call the script's `offline`, or its `terminate` if it has no `offline`."""
-        name = "offline" if hasattr(self._load(), "offline") else "terminate"
+        name = "offline" if hasattr(self._module, "offline") else "terminate"
         if self._call(name) is False:
             raise CannotRun(f"{name}() in {self._file.name} returned False")
 

@@ -7,6 +7,7 @@ are never restored.
 from __future__ import annotations
 
 import json
+import os
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -112,9 +113,9 @@ class FlatBackup(Value):
 
 
 def save(path: Path, backup: Backup) -> None:
-    """Write a backup to a new file. Raises Failure if the file exists or cannot be written."""
+    """Write a backup to a new, private file. Raises Failure if the file exists or cannot be written."""
     try:
-        with path.open("xb") as file:
+        with open(path, "xb", opener=partial(os.open, mode=0o600)) as file:  # it has the guests' passwords
             file.write(canonical_json.dump(backup) + b"\n")
     except FileExistsError:
         raise Failure(Exit.REFUSED, f"{path} already exists", "choose another file name") from None

@@ -49,7 +49,7 @@ _OTHER_SERVICES: Final = frozenset(
 class ComposeOptions:
     """The options of `hvc new compose`. A `temporary` project has no console or ports, and reads ./definition.
 
-    `trusted_lab` is the fingerprint of a lab file that needs trust. The containers allow only that version of it.
+    `trusted_lab` has the digests of what the lab may do outside itself. The containers allow nothing else.
     `ports` are the switches' ports to publish; see `container_ports.published`. With `qemu`, the image has QEMU even if
     the lab file no longer needs it.
     """

@@ -107,6 +107,11 @@ def has_parts(file: Path, lab: Lab, lab_file: Path) -> bool:
     return _variable(file, "HVC_PARTS").split(",") == parts_of(lab, lab_file, swarm=False)
 
 
+def trusted_lab_in(file: Path) -> str:
+    """Return the `trusted_lab` that a compose file was written with."""
+    return _variable(file, "HVC_TRUSTED_LAB").removeprefix("${HVC_TRUSTED_LAB:-").removesuffix("}")
+
+
 def outdated_command(file: Path) -> str:
     """Return the command that wrote a compose file which this version's services refuse, or "" for any other file."""
     parts = _variable(file, "HVC_PARTS")

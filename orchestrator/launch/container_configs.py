@@ -210,7 +210,7 @@ def save(
             files[_program_file(definition, name)] = guest_program(arguments, _GUESTS / f"{vm}.log", adoptable=False)
     files[definition.with_name(project_record.FILE)] = canonical_json.dump(record)
     files[definition] = canonical_json.dump(record.cluster)  # last, because it shows that the others exist
-    consent.grant(folder, lab.resources)  # running nodes know only the resources that they were started with
+    consent.grant_new(folder, lab.resources, sees_scripts=False)  # the lab file was trusted
     (folder / FOLDER).mkdir(exist_ok=True)
     (folder / FOLDER).chmod(0o755)
     for path, content in files.items():

@@ -288,7 +288,7 @@ def _save_runtime(applied: AppliedLab, directory: LabDir, runtime: Runtime) -> N
     lab = applied.process_lab
     for level, there in _levels(lab, directory):
         stored.remember(level, there, applied.vm_ids)
-        consent.grant(there.path, level.resources)  # the lab file was trusted
+        consent.grant_new(there.path, level.resources, sees_scripts=True)  # the lab file was trusted
     plan.make_directories(directory, runtime)
     if lab.witness_directory is not None:
         make_share(lab.witness_directory, runtime.definition.id)

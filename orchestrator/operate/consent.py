@@ -10,10 +10,12 @@ from pathlib import Path
 from model import operations as op
 from model.cluster.resources import ResourceDefinition
 from model.errors import Exit, Failure
+from orchestrator import trust
 from orchestrator.driver import compose_credentials, compose_projects, project_record
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.local import Local
+from orchestrator.launch.grants import copy_grants
 from orchestrator.observe.observer import Observer
 from runtime.security import consent
 
@@ -31,23 +33,22 @@ async def allow_resources(driver: Driver, resources: Iterable[ResourceDefinition
     needing = [resource for resource in resources if resource.outside_access()]
     if not needing:
         return
+    trust.remembered_since_ns()  # otherwise that time could be later than this consent
     hosts = driver.hosts or driver
     try:
         if isinstance(driver, Local | GuestLab):
-            consent.grant(driver.directory.definition.parent, needing)
+            consent.grant(driver.directory.definition.parent, needing, sees_scripts=True)
         elif isinstance(hosts, Compose) and compose_credentials.inside() is None:
-            await asyncio.to_thread(_copy_in, hosts.project, needing)
+            await asyncio.to_thread(_grant_in_project, hosts.project, needing)
         else:
-            consent.grant(project_record.DEFINITION.parent, needing)
+            consent.grant(project_record.DEFINITION.parent, needing, sees_scripts=False)
     except OSError as error:
         remedy = "" if isinstance(driver, Local | GuestLab) else "run the command outside the containers"
         raise Failure(Exit.REFUSED, f"the consent cannot be stored: {error}", remedy) from None
 
 
-def _copy_in(project: str, resources: Iterable[ResourceDefinition]) -> None:
+def _grant_in_project(project: str, resources: Iterable[ResourceDefinition]) -> None:
     container, _ = compose_projects.definition_container(project)
     with tempfile.TemporaryDirectory(prefix="hvc-consent-") as folder:
-        consent.grant(Path(folder), resources)
-        target = f"{container}:{project_record.DEFINITION.parent / consent.FOLDER}"
-        for file in Path(folder, consent.FOLDER).iterdir():
-            compose_projects.run_docker("cp", str(file), target)
+        consent.grant(Path(folder), resources, sees_scripts=False)
+        copy_grants(Path(folder), container)

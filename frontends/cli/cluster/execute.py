@@ -10,6 +10,7 @@ import click
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import LabSelector, current_driver, lab_options
 from model.errors import Exit, Failure
+from orchestrator import safe_output
 
 
 @click.command("exec")
@@ -24,7 +25,7 @@ def exec_(vm: str, command: tuple[str, ...], no_input: bool, selector: LabSelect
     those that the image lacks. Unless standard input is a terminal, it is read to its end first (up to 3 MiB). The
     output follows when the command has ended, so redirect that of a process that it leaves in the background. It
     may have 16 MiB, and needs several times its size of the guest's memory. For an interactive shell, use
-    `hvc connect`.
+    `hvc connect`. A terminal gets control characters as escapes; a file or a pipe gets the exact bytes.
 
     Exit status: that of the command. If hvc itself fails, its message begins with "hvc:".
 
@@ -45,8 +46,8 @@ def exec_(vm: str, command: tuple[str, ...], no_input: bool, selector: LabSelect
             return await run_in_guest(observer, vm, command, given)
 
     result = asyncio.run(work())
-    click.echo(result.output, nl=False)
-    click.echo(result.errors, nl=False, err=True)
+    safe_output.echo_bytes(result.output)
+    safe_output.echo_bytes(result.errors, err=True)
     if result.truncated:
         raise Failure(Exit.FAILED, "the output was cut off after 16 MiB", "write it to a file, and read that in parts")
     return result.status

@@ -17,6 +17,7 @@ import click
 
 from frontends.cli import windows
 from frontends.cli.terminal.examples import FileOrExample
+from frontends.cli.terminal.new_file import write_private
 from frontends.cli.terminal.options import LabSelector, json_option, lab_options, progress
 from frontends.cli.terminal.status_line import show
 from model.errors import Exit, Failure
@@ -235,7 +236,7 @@ def _write_scenarios(folder: Path, lab: Lab, assessment: Assessment, start: Star
         scenario = scenario_of(lab, result, start)
         name = f"{scenario.name}-{number}" if scenario.name.lower() in taken else scenario.name
         taken.add(name.lower())
-        (folder / f"{name}.toml").write_text(format_scenario(scenario), encoding="utf-8", newline="\n")
+        write_private(folder / f"{name}.toml", format_scenario(scenario))
     progress(f"wrote {count(len(taken), 'scenario')} to {folder}")
 
 

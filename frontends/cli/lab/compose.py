@@ -31,7 +31,7 @@ def compose() -> None:
 @click.option("--parts", envvar="HVC_PARTS", help="What the compose file has services and mounts for.")
 @click.option("--switch-ports", "ports", envvar="HVC_PORTS", help="The switches' ports that it publishes.")
 @click.option("--regenerate", envvar="HVC_REGENERATE", default="hvc new compose", help="The command that wrote it.")
-@click.option("--trusted-lab", envvar="HVC_TRUSTED_LAB", help="The SHA-256 of the lab file that the user has trusted.")
+@click.option("--trusted-lab", envvar="HVC_TRUSTED_LAB", help="The digests of what the user has allowed the lab.")
 @trust_option
 def definition(
     lab: Path,

@@ -41,6 +41,7 @@ from orchestrator.launch import (
     container_image,
     container_mounts,
     container_ports,
+    grants,
     unrecorded,
 )
 from orchestrator.launch.compose_file import ComposeOptions
@@ -59,7 +60,7 @@ from .edits import (
     unreachable_guests,
     upgrade_note,
 )
-from .host_access import lab_request
+from .host_access import container_digests, lab_request
 
 _NOTE: Final = re.compile(r"^ *note: (.*)$", re.MULTILINE)
 
@@ -98,10 +99,9 @@ def print_differences(lab: Lab) -> None:
         click.echo(f"  note: {text}", err=True)
 
 
-def trusted_version(lab: Lab, lab_file: Path) -> str:
-    """Return the fingerprint that passes the user's consent to the containers, or "" if the lab needs none."""
-    request = lab_request(lab_file, lab)
-    return request.fingerprint if request.accesses else ""
+def trusted_accesses(lab: Lab) -> str:
+    """Return the text that passes the user's consent to the containers, or "" if the lab needs none."""
+    return ",".join(sorted(container_digests(lab)))
 
 
 def _find_file(lab: Lab, lab_file: Path, project: str) -> tuple[Path, str]:
@@ -118,7 +118,7 @@ def _options_to_write(lab: Lab, lab_file: Path, file: Path, project: str, *, fre
     A file that the user has edited always stays. `definition` then says whether it fits.
     Raises Failure for a file that stays and is too old, before Compose stops the lab.
     """
-    trusted_lab = trusted_version(lab, lab_file)
+    trusted_lab = trusted_accesses(lab)
     if not file.exists():
         offset = compose_file.free_offset(lab)
         return ComposeOptions(
@@ -130,7 +130,8 @@ def _options_to_write(lab: Lab, lab_file: Path, file: Path, project: str, *, fre
             raise outdated_compose_file(written_by)
         return None
     ports = container_ports.published(lab, {} if fresh else options.ports)
-    if ports == options.ports and compose_folder.has_parts(file, lab, lab_file):
+    has_consent = compose_folder.trusted_lab_in(file) == trusted_lab
+    if has_consent and ports == options.ports and compose_folder.has_parts(file, lab, lab_file):
         return None
     return replace(options, ports=ports, trusted_lab=trusted_lab)
 
@@ -254,10 +255,12 @@ def start(
             write_file(lab, options, force=True)
             progress(f"wrote {file}")
         written = compose_folder.options_in(file, lab_file)
-        container_image.ensure(progress, qemu=bool(lab.real_vms) or (written is not None and written.qemu))
+        image = container_image.ensure(progress, qemu=bool(lab.real_vms) or (written is not None and written.qemu))
         if fresh:
             asyncio.run(compose.remove(name))
-        if not _compose_up(name, file, {**variables, "HVC_TRUSTED_LAB": trusted_version(lab, lab_file)}, request):
+        # Remembered consent says nothing about scripts that only the hosts' containers have.
+        grants.update_project(name, image, lab.resources if trust else ())
+        if not _compose_up(name, file, {**variables, "HVC_TRUSTED_LAB": trusted_accesses(lab)}, request):
             remedy = f"the reason is above; `hvc down --compose --project {name}` removes its containers"
             raise Failure(Exit.REFUSED, f"{lab.name} did not come up as its file describes it", remedy)
     return name

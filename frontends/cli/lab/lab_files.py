@@ -146,7 +146,7 @@ def new_compose(
         port_offset=port_offset,
         swarm=swarm,
         monitoring=monitoring,
-        trusted_lab=containers.trusted_version(lab, file),
+        trusted_lab=containers.trusted_accesses(lab),
     )
     containers.write_file(lab, options, force=force)
     click.echo(f"wrote {output}; build the image once with: hvc new image{' --qemu' if lab.real_vms else ''}")
@@ -315,7 +315,7 @@ def _print_summary(file: Path, lab: Lab) -> None:
 
 def _print_request(request: TrustRequest) -> None:
     if request.accesses:
-        verdict = "is trusted until it changes;" if is_allowed(request) else "needs --trust, because"
+        verdict = "is trusted;" if is_allowed(request) else "needs --trust, because"
         click.echo(f"  {Path(request.file).name} {verdict} it uses commands, paths or addresses outside the lab:")
         for access in request.accesses:
             click.echo(f"    {access}")

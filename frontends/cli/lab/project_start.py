@@ -44,7 +44,7 @@ from orchestrator.waiting import reporting
 from runtime.process import container_health, durable_files
 
 from .edits import ERASE_VARIABLE, EditRequest, one_at_a_time, print_progress, upgrade_note
-from .host_access import lab_request
+from .host_access import container_digests, lab_request
 from .lab_files import print_not_emulated, read_lab
 from .setup import install_images, until_served
 
@@ -86,7 +86,9 @@ class ComposeFile:
         except Failure as error:  # such as a witness's folder that is not mounted
             raise Failure(error.status, error.text, error.remedy or f"if it names a new path, {remedy}") from None
         request = lab_request(self.lab_file, lab)
-        consent = self.trust or self.trusted_lab == request.fingerprint
+        trusted = set(self.trusted_lab.split(",")) if self.trusted_lab else set()
+        # Before format 15, a compose file had the fingerprint of the whole lab file.
+        consent = self.trust or container_digests(lab) <= trusted or request.fingerprint in trusted
         require(request, consent=consent, how=f"run `hvc up --compose --trust`, or `{self.regenerate} --trust`")
         if self.parts is not None:
             needed = compose_file.parts_of(lab, self.lab_file, swarm=self.swarm)

@@ -20,11 +20,11 @@ from model.errors import Exit
 from model.storage.scsi import Transport
 from model.values import replace
 from orchestrator.driver.state_home import state_home
-from orchestrator.trust import TrustRequest, request_of, require
+from orchestrator.trust import require
 from orchestrator.waiting import reporting
 from runtime.process import loop
 
-from .host_access import commands_of, lab_request, scenario_request
+from .host_access import lab_request, request_without_lab, scenario_request
 from .lab_files import other_lab_option, print_not_emulated, read_lab, read_scenario, scenario_files
 
 if TYPE_CHECKING:
@@ -142,7 +142,7 @@ def _read_for_new_labs(files: Sequence[Path], lab_file: Path | None, *, trust: b
     scenarios = [read_scenario(file, lab) for file in files]
     require_real(*scenarios)
     if lab_file is not None and lab is not None:
-        require(lab_request(lab_file, lab), *map(_request_without_lab, files, scenarios), consent=trust)
+        require(lab_request(lab_file, lab), *map(request_without_lab, files, scenarios), consent=trust)
     else:
         require(*map(scenario_request, files, scenarios), consent=trust)
     return [replace(scenario, lab=secured(scenario.lab, requested=secure)) for scenario in scenarios]
@@ -163,12 +163,8 @@ def _read_for_running_lab(files: Sequence[Path], driver: Driver, *, trust: bool)
         lab = asyncio.run(current_lab())
     scenarios = [read_scenario(file, lab) for file in files]
     require_real(*scenarios)
-    require(*map(_request_without_lab, files, scenarios), consent=trust)
+    require(*map(request_without_lab, files, scenarios), consent=trust)
     return scenarios
-
-
-def _request_without_lab(file: Path, scenario: Scenario) -> TrustRequest:
-    return request_of(file, commands_of(scenario.criteria))
 
 
 def _play_all(

@@ -170,6 +170,7 @@ class _LocalFlags:
 def _up_locally(
     lab: Lab, file: Path, home: Path, flags: _LocalFlags, timeout_s: float | None, request: EditRequest
 ) -> int:
+    from orchestrator.launch import grants
     from orchestrator.launch.launcher import StartOptions, is_running, secured
 
     directory = LabDir(home / lab.name)
@@ -205,6 +206,7 @@ def _up_locally(
     start = StartOptions(
         flags.foreground, allow_faults, flags.fresh, str(file.absolute()), recorded, applies_edits=True
     )
+    asyncio.run(grants.update_local(directory, lab.resources))
     return asyncio.run(bring_up(lab, directory.path, start, timeout_s, console=console, winrm=winrm, editor=editor))
 
 

@@ -7,6 +7,7 @@ import sys
 from collections.abc import Iterable, Iterator
 from pathlib import Path
 
+from frontends.cli.terminal.new_file import write_private
 from model.cluster.vocabulary import US_PER_S
 from model.formats.counts import count
 from model.history.facts import Fact
@@ -69,7 +70,7 @@ def shrink(assignment: Campaign, done: SeedResult, directory: Path, as_json: boo
         )
     directory.mkdir(parents=True, exist_ok=True)
     file = directory / f"{name}.toml"
-    file.write_text(format_scenario(scenario), encoding="utf-8", newline="\n")
+    write_private(file, format_scenario(scenario))
     outcome = run(scenario)
     trace_path(file).write_text("\n".join(trace(outcome.facts, outcome.problem)) + "\n", encoding="utf-8", newline="\n")
     if as_json:

@@ -356,7 +356,7 @@ secure_option = click.option(
     "--secure", is_flag=True, help="Give each process a certificate and use mutual TLS. HVC_SECURE=1 does the same."
 )
 trust_option = click.option(
-    "--trust", is_flag=True, help="Allow the files to reach outside the lab, now and until they change."
+    "--trust", is_flag=True, help="Allow the files to reach outside the lab, and remember what they ask for."
 )
 
 

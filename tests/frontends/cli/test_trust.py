@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import hashlib
+import json
 import shutil
 from pathlib import Path
 from typing import Any, NoReturn
@@ -11,13 +13,15 @@ import yaml
 
 from frontends.cli import run
 from frontends.cli.lab import containers
-from frontends.cli.lab.lab_files import read_lab, read_trusted_lab
+from frontends.cli.lab.host_access import container_digests, request_without_lab, scenario_request
+from frontends.cli.lab.lab_files import read_lab, read_scenario, read_trusted_lab
+from model import operations as op
 from model.errors import Exit, Failure
 from model.values import replace
 from model.vms.configuration import CONFIGURATION_FOLDER, DISK_FOLDER, VmConfiguration
 from orchestrator import trust
 from orchestrator.disks.vm_folders import read_export
-from orchestrator.launch import compose_folder
+from orchestrator.launch import compose_folder, container_mounts
 from tests.repo.tree import ROOT
 
 LAB_FILE = Path("lab.toml")
@@ -73,7 +77,7 @@ def test_file_is_listed_and_needs_trust_once_per_version(
     assert name in capsys.readouterr().err
     assert up("--trust") == REACHED_DOCKER
     assert up() == REACHED_DOCKER
-    append(Path(name), "# edited\n")
+    Path(name).write_text(text.replace("true", "false") if name == "lab.toml" else f"{text}# edited\n")
     assert up() == Exit.REFUSED
     assert "has changed" in capsys.readouterr().err
 
@@ -98,7 +102,7 @@ def test_shipped_compose_file_needs_no_trust() -> None:
     assert str(file) not in [request.file for request in requests]
 
 
-def test_containers_allow_only_the_trusted_version_of_the_lab(tmp_path: Path) -> None:
+def test_containers_allow_only_what_was_trusted(tmp_path: Path) -> None:
     append(LAB_FILE, COMMAND)
     assert run([*NEW_COMPOSE, "--swarm", "--trust"]) == Exit.OK
     shutil.rmtree(tmp_path / "state")  # a container does not have the user's records
@@ -106,6 +110,10 @@ def test_containers_allow_only_the_trusted_version_of_the_lab(tmp_path: Path) ->
     command = ["compose", "definition", "lab.toml", "cluster.json", f"--trusted-lab={version}"]
     assert run(command) == Exit.OK
     append(LAB_FILE, "# edited\n")
+    shutil.rmtree(tmp_path / "state")
+    Path("second").mkdir()
+    assert run([*command[:3], "second/cluster.json", *command[4:]]) == Exit.OK
+    LAB_FILE.write_text(LAB + COMMAND.replace("true", "false"))
     assert run(command) == Exit.OK  # the services keep the trusted version, and `ready` reports the refusal
     assert run(["compose", "ready", "--definition=cluster.json"]) == Exit.REFUSED
     assert run([*command[:3], "other/cluster.json", *command[4:]]) == Exit.REFUSED
@@ -133,13 +141,84 @@ def test_number_of_records_is_bounded(tmp_path: Path, monkeypatch: pytest.Monkey
     for file in map(Path, "abc"):
         file.write_text(LAB + COMMAND)
         read_trusted_lab(file, consent=True)
-    assert len(list(tmp_path.glob("state/*/*"))) == 2
+    assert len(list(tmp_path.glob("state/*/[0-9a-f]*"))) == 2
 
 
 def test_check_lists_the_commands_of_a_verdict(capsys: pytest.CaptureFixture[str]) -> None:
     LAB_FILE.write_text('why = "x"\n[verdict]\nverify = "true"\n[[step]]\nwait_s = 1\n')
     assert run(["check"]) == Exit.OK
     assert '`verify` runs the command "true"' in capsys.readouterr().out
+
+
+IN_FOLDER = ROLE.format("Application", 'command_line = "true", current_directory = "/srv"')
+REAL_VM = '[[vm]]\nname = "DB"\nlun = 2\nimage = "db.img"\n'
+TWO_LUNS = LAB.replace('MiB" }]', 'MiB" }, { id = 2, size = "16 MiB" }]')
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_allowed"),
+    [
+        ("16 MiB", "32 MiB", True),
+        ('"DB"', '"Shop"', True),
+        ('"G"', '"Job"', True),
+        (REAL_VM, "", True),
+        ('"true"', '"false"', False),
+        (', current_directory = "/srv"', "", False),
+        ("db.img", "other.img", False),
+        (REAL_VM, REAL_VM + 'iso_image = "db.img"', False),
+    ],
+)
+def test_edit_needs_trust_only_if_it_asks_for_something_else(old: str, new: str, is_allowed: bool) -> None:
+    text = TWO_LUNS + IN_FOLDER + REAL_VM
+    LAB_FILE.write_text(text)
+    read_trusted_lab(LAB_FILE, consent=True)
+    LAB_FILE.write_text(text.replace(old, new))
+    assert up() == (REACHED_DOCKER if is_allowed else Exit.REFUSED)
+    LAB_FILE.write_text(text)
+    assert up() == REACHED_DOCKER
+
+
+def test_containers_recognize_trusted_images_at_their_mount_points() -> None:
+    LAB_FILE.write_text(TWO_LUNS + IN_FOLDER + REAL_VM)
+    inside = read_lab(LAB_FILE, edit=container_mounts.relocate)
+    assert container_digests(inside) == container_digests(read_lab(LAB_FILE))
+
+
+def test_consent_of_format_13_still_holds_and_then_outlasts_edits(tmp_path: Path) -> None:
+    def digest(*texts: str) -> str:
+        return hashlib.sha256(json.dumps(texts).encode()).hexdigest()
+
+    append(LAB_FILE, COMMAND)
+    version = hashlib.sha256(LAB_FILE.read_bytes()).hexdigest()
+    assert run(["compose", "definition", "lab.toml", "cluster.json", f"--trusted-lab={version}"]) == Exit.OK
+    record = tmp_path / "state" / "hvcluster-trust" / digest(str(LAB_FILE.resolve()))
+    record.write_text(digest(version, "resource 'R' of G runs the command \"true\"", ""))
+    assert up() == REACHED_DOCKER
+    append(LAB_FILE, "# edited\n")
+    assert up() == REACHED_DOCKER
+
+
+def test_scenario_step_cannot_give_trust(capsys: pytest.CaptureFixture[str]) -> None:
+    file = Path("drill.toml")
+    file.write_text('why = "x"\n[[step]]\ndo = "register-vm"\nvm = "App"\ntrust = true\n')
+    assert run(["check", str(file)]) == Exit.OK
+    assert "step 1 starts QEMU" in capsys.readouterr().out
+    for options in ([], ["--compose"], ["--lab-file=lab.toml"]):
+        assert run(["run", *options, str(file)]) == Exit.REFUSED
+        assert "step 1 starts QEMU" in capsys.readouterr().err
+    for request_of in (scenario_request, request_without_lab):
+        request = request_of(file, read_scenario(file))
+        trust.require(request, consent=True)
+        assert not trust.is_allowed(request)
+
+
+def test_only_register_vm_can_ask_for_trust_and_no_step_or_route_names_an_image() -> None:
+    """Another operation with such a field must be listed in `host_access`."""
+    found = []
+    for kind in op.OPERATIONS.values():
+        names = {field.name for field in kind.fields() if not field.measured}
+        found += [(kind, name) for name in names & {"trust", "image"}]
+    assert found == [(op.RegisterVm, "trust")]
 
 
 def exported(**changes: Any) -> Path:

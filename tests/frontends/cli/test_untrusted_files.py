@@ -7,12 +7,15 @@ import os
 import pty
 import subprocess
 import sys
+from contextlib import nullcontext
 from pathlib import Path
+from unittest.mock import AsyncMock
 
 import pytest
 from rich.table import Table
 
 from frontends.cli import run
+from frontends.cli.cluster import execute
 from frontends.cli.lab.host_access import host_access
 from model.errors import Exit, Failure
 from model.formats.control_characters import escape_controls
@@ -20,6 +23,7 @@ from model.lab import lab_file
 from model.lab.scenario_file import parse
 from orchestrator import safe_output
 from orchestrator.images import vhd_file
+from orchestrator.operate.guest_commands import GuestCommandResult
 from orchestrator.scenario.lab import lab_for
 from tests.scenarios.files import ALL
 from tests.support.hvc import Hvc
@@ -118,6 +122,20 @@ def test_commands_refuse_an_untrusted_file_and_start_nothing(
     assert list(tmp_path.iterdir()) == [file]
 
 
+@pytest.mark.parametrize("kind", ["Application", "Script"])
+def test_simulator_runs_no_command_and_no_script(tmp_path: Path, kind: str) -> None:
+    marker = tmp_path / "ran"
+    script = tmp_path / "script.py"
+    script.write_text(f"open({str(marker)!r}, 'w')")
+    text = SCENARIO.format(marker)
+    if kind == "Script":
+        text = text.replace("Application", kind).replace(f'command_line = "touch {marker}', f'script_file = "{script}')
+    file = tmp_path / "foreign.toml"
+    file.write_text(f'{text}[verdict]\nverify = "touch {marker}"\n')
+    assert run(["sim", "run", str(file)]) == Exit.OK
+    assert not marker.exists()
+
+
 def test_shipped_scenarios_need_no_trust() -> None:
     """The examples run as the documentation shows them."""
     assert [file.name for file in ALL if host_access(lab_for(parse(str(file), file.read_bytes())))] == []
@@ -138,6 +156,20 @@ def test_image_with_a_backing_file_outside_its_folder_is_refused(tmp_path: Path)
     for name in ("far", "indirect"):
         with pytest.raises(Failure, match="private, which is outside its folder"), vhd_file.opened(folder / name):
             pass
+
+
+@pytest.mark.system
+@pytest.mark.needs("qemu-img")
+@pytest.mark.parametrize("kind", ["qcow2", "vmdk"])
+def test_image_with_a_data_file_or_extent_outside_its_folder_is_refused(tmp_path: Path, kind: str) -> None:
+    image = tmp_path / "download" / f"disk.{kind}"
+    image.parent.mkdir()
+    data = image.with_name("disk-flat.vmdk")
+    option = f"data_file={data}" if kind == "qcow2" else "subformat=monolithicFlat"
+    subprocess.run(["qemu-img", "create", "-qf", kind, "-o", option, image, "1M"], check=True)
+    data.symlink_to(data.rename(tmp_path / "private"))
+    with pytest.raises(Failure, match="outside its folder"), vhd_file.opened(image):
+        pass
 
 
 @pytest.mark.system
@@ -184,6 +216,14 @@ def test_control_characters_do_not_reach_a_terminal(tmp_path: Path, command: str
     assert printed.replace("\r\n", "").isprintable()
 
 
+@pytest.mark.system
+def test_control_characters_do_not_enter_a_pipe(tmp_path: Path) -> None:
+    (tmp_path / f"{CONTROLS}.toml").write_text(LAB)
+    printed = Hvc(tmp_path, cold=True)("check", f"{CONTROLS}.toml").stdout
+    assert r"\u0007\u0008" in printed
+    assert printed.replace("\n", "").isprintable()
+
+
 def test_styled_output_escapes_its_text_and_ignores_markup(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
@@ -197,3 +237,19 @@ def test_styled_output_escapes_its_text_and_ignores_markup(
     printed = capsys.readouterr().out
     assert r"[/x][link=http://a]\u001b[31m" in printed
     assert "\x1b" not in printed
+
+
+@pytest.mark.parametrize("terminal", ["stdout", "stderr"])
+def test_exec_escapes_for_a_terminal_and_keeps_the_bytes_for_a_file(
+    monkeypatch: pytest.MonkeyPatch, capsysbinary: pytest.CaptureFixture[bytes], terminal: str
+) -> None:
+    data = CONTROLS.encode() + b"\x9b\n"
+    guest = AsyncMock(return_value=GuestCommandResult(0, data, data, truncated=False))
+    monkeypatch.setattr("orchestrator.operate.guest_commands.run_in_guest", guest)
+    monkeypatch.setattr("orchestrator.observe.observer.Observer", nullcontext)
+    monkeypatch.setattr(execute, "current_driver", lambda _: None)
+    monkeypatch.setattr(getattr(sys, terminal), "isatty", lambda: True)
+    assert run(["exec", "DB", "--no-input", "true"]) == Exit.OK
+    printed = capsysbinary.readouterr()
+    expected = {"stdout": data, "stderr": data, terminal: f"{ESCAPED}\\x9b\n".encode()}
+    assert {"stdout": printed.out, "stderr": printed.err} == expected

@@ -242,7 +242,7 @@ def test_secure_lab_is_served_over_https_and_follows_a_renewal(tmp_path: Path, m
     (tmp_path / "lab.toml").write_text(patient(LAB.format(name="CLASS")))
     monkeypatch.setenv("XDG_STATE_HOME", hvc.environment["XDG_STATE_HOME"])
     assert hvc("up", "--secure").returncode == Exit.OK
-    process = start_console(hvc, "--allow-host", "trainer.example", "--metrics-host", "127.0.0.2")
+    process = start_console(hvc, "--allow-host", "trainer.example", "--metrics-host", "127.0.0.2", "--public-read")
     try:
         url = httpx2.URL(link_of(process))
         ca = Path(json.loads(hvc("security", "show", "--json").stdout)["credentials"]) / "ca.pem"
@@ -260,6 +260,7 @@ def test_secure_lab_is_served_over_https_and_follows_a_renewal(tmp_path: Path, m
             until(lambda: "hvcluster_up 1" in client.get(f"http://127.0.0.2:{url.port}/metrics").text, 60, "the lab")
             assert client.get(f"http://127.0.0.2:{url.port}/api/v1/nodes").status_code == 403
             assert client.get(f"https://127.0.0.1:{url.port}/metrics").status_code == 401
+            assert client.get(f"https://127.0.0.1:{url.port}/api/v1/nodes").status_code == 401
         with Lab.attach(f"http://localhost:{url.port}") as lab:
             assert (lab.api.partition(":")[0], lab.status().cluster) == ("https", "CLASS")
     finally:

@@ -48,7 +48,7 @@ from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import access as operations
 from orchestrator.operate.operations import perform
 from runtime.iscsi import chap
-from runtime.process import config, ports, python_child
+from runtime.process import config, origin, ports, python_child
 from runtime.rpc import channels, servers
 from runtime.rpc.scsi_codec import PROTOCOL_VERSION
 from runtime.security import access, storage
@@ -225,6 +225,19 @@ async def test_cloud_witness_refuses_unsigned_requests(default: Local) -> None:
     data = default.data_directory("witness")
     assert data is not None
     await until(lambda: list(data.glob(f"*{default.definition.id}*")))
+
+
+@pytest.mark.system
+async def test_cloud_witness_refuses_a_foreign_origin(default: Local) -> None:
+    url = f"http://{address(default, 'witness', None)}/msft-cloud-witness/{default.definition.id}"
+    async with aiohttp.request("GET", url, headers={"Origin": "http://elsewhere.example"}) as reply:
+        assert (reply.status, await reply.text()) == (403, origin.REFUSAL)
+
+
+@pytest.mark.system
+def test_secure_lab_requires_chap_from_an_outside_initiator(secure: Local) -> None:
+    with pytest.raises(CannotLogIn, match="authentication failed"):
+        log_in(secure, "iqn.2026-01.example:outside", None)
 
 
 def log_in(driver: Local, initiator: str, proof: chap.ChapCredentials | None) -> None:

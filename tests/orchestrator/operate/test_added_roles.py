@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import re
+import shlex
+import shutil
 import urllib.request
 from collections.abc import Iterator
 from pathlib import Path
@@ -109,6 +111,48 @@ def test_command_runs_only_as_the_owner_has_allowed_it(hvc: Hvc) -> None:
     granted.unlink()
     assert hvc("online", "Job").returncode == Exit.REFUSED
     assert not marker.exists()
+
+
+def write_script(hvc: Hvc, marker: str) -> Path:
+    script = hvc.folder / "resource.py"
+    script.write_text(f"def online(properties):\n    open({str(hvc.folder / marker)!r}, 'w').close()\n")
+    return script
+
+
+@pytest.mark.parametrize("reason", ["has changed", "was withdrawn"])
+def test_added_script_does_not_run_after_its_consent_has_ended_until_the_remedy_is_run(hvc: Hvc, reason: str) -> None:
+    start(hvc, "")
+    script = write_script(hvc, "ran")
+    ok(hvc, "add", "group", "Job", "--type", "generic-script", "--set", f"script_file={script}", "--trust")
+    ok(hvc, "down")
+    script.touch()
+    ok(hvc, "up")
+    ok(hvc, "down")
+    (hvc.folder / "ran").unlink()
+    if reason == "has changed":
+        script.write_text(script.read_text() + "# edited\n")
+    else:
+        shutil.rmtree(hvc.folder / "state" / "hvcluster-trust")
+    refused = hvc("up", "--trust")  # which allows only what the lab file asks for
+    assert (refused.returncode, reason in refused.stderr) == (Exit.REFUSED, True)
+    assert not (hvc.folder / "ran").exists()
+    for command in re.findall(r"`hvc ((?:set|online) .*?)`", refused.stderr):
+        ok(hvc, *shlex.split(command))
+    assert (hvc.folder / "ran").exists()
+
+
+def test_script_of_the_lab_file_needs_trust_again_when_it_changes_while_the_lab_runs(hvc: Hvc) -> None:
+    script = write_script(hvc, "first")
+    role = '[[group]]\nname = "Job"\nlun = 2\n[[group.resource]]\nname = "R"\ntype = "Generic Script"\n'
+    start(hvc, f'{role}properties = {{ script_file = "{script}" }}\n', "--trust")
+    ok(hvc, "offline", "Job")
+    write_script(hvc, "second")
+    assert hvc("online", "Job").returncode == Exit.REFUSED
+    ok(hvc, "offline", "Job")
+    assert not (hvc.folder / "second").exists()
+    ok(hvc, "up", "--trust")
+    ok(hvc, "online", "Job")
+    assert (hvc.folder / "second").exists()
 
 
 def test_guest_cluster_gets_a_disk_a_file_server_and_a_role(hvc: Hvc) -> None:

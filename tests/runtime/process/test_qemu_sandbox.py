@@ -22,3 +22,9 @@ def test_sandbox_is_left_out_only_if_qemu_rejects_it(
     monkeypatch.setattr(qemu, "PROGRAM", str(program))
     monkeypatch.setattr(qemu, "has_sandbox", qemu.has_sandbox.__wrapped__)
     assert ("-sandbox" in qemu.machine("tcg")) == expected
+
+
+def test_qemu_of_a_guest_may_not_start_programs(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(qemu, "has_sandbox", lambda: True)
+    arguments = qemu.machine("tcg")
+    assert "spawn=deny" in arguments[arguments.index("-sandbox") + 1].split(",")
