@@ -30,6 +30,7 @@ from node.guest.qemu_saved_state import SavedStateHeader
 from node.state import vm_disk_store
 from orchestrator.changes.backups import Backup, FlatBackup
 from orchestrator.driver.applied import AppliedLab
+from orchestrator.driver.ownership import OwningFile
 from orchestrator.driver.project_record import ProjectRecord
 from orchestrator.driver.state import Runtime
 from orchestrator.driver.stored import StoredProbes, UpOptions
@@ -60,6 +61,7 @@ PLACES: Final[Mapping[str, Any]] = {
     "LUN": LunImage,
     "mount in a log entry": MountResult,
     "options": UpOptions,
+    "owning file": OwningFile,
     "probes": StoredProbes,
     "processes": Runtime,
     "project": ProjectRecord,

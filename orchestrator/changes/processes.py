@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+import asyncio
+import time
 from pathlib import Path
 
 from model import operations as op
 from model.changes import limits
+from model.errors import Exit, Failure
 from orchestrator.driver import applied as records
 from orchestrator.driver import project_record
 from orchestrator.driver.applied import AppliedLab
@@ -17,8 +20,12 @@ from orchestrator.launch import container_configs, launcher
 from orchestrator.observe.observer import Observer
 from orchestrator.operate import access
 from orchestrator.operate.operations import perform
+from orchestrator.switch import acknowledgement
+from runtime.process import config
 
 REJOIN_S = 120.0
+SWITCH_TIMEOUT_S = 60.0
+POLL_S = 0.02
 
 
 class LocalProcesses:
@@ -36,7 +43,19 @@ class LocalProcesses:
         driver = Local(self._directory)
         for host in new_hosts:
             await driver.start(host)
+        for process in driver.runtime.of_role(ProcessRole.SWITCH):
+            await self._until_followed(driver, process.spec.name)
         return driver
+
+    async def _until_followed(self, driver: Driver, switch: str) -> None:
+        """Wait until a running switch has its new ports. Before, it would give a new VM a port only for a moment."""
+        wanted = config.load(config.SwitchConfig, self._directory.config(switch))
+        deadline = time.monotonic() + SWITCH_TIMEOUT_S
+        while not acknowledgement.is_saved(wanted) and (await member(driver, switch)).state is ProcessState.RUNNING:
+            if time.monotonic() > deadline:
+                text = f"timed out after {SWITCH_TIMEOUT_S:g} s waiting for {switch} to read its configuration"
+                raise Failure(Exit.TIMEOUT, text, f"see {self._directory.log(switch)}, and run `hvc up` again")
+            await asyncio.sleep(POLL_S)
 
     async def restart(self, observer: Observer, name: str) -> None:
         assert name != limits.WHOLE_LAB, "`hvc up` stops and starts the lab itself"

@@ -13,7 +13,7 @@ from typing import Final
 
 from model.errors import Exit, Failure
 
-from . import project_record
+from . import folder_labs, project_record
 from .engine import PROJECT, SERVICE
 from .project_record import ProjectRecord
 
@@ -43,21 +43,33 @@ def listed() -> list[ListedProject]:
     found = {}
     for _, name, clusters, files in rows:
         if clusters:
-            file = Path(files.partition(",")[0])
+            file = _first_file(files)
             found[name] = ListedProject(
                 name=name, clusters=tuple(clusters.split()), compose_file=file, running=running[name]
             )
     return [found[name] for name in sorted(found)]
 
 
+def _first_file(label: str) -> Path:
+    """Return the first of the absolute paths that Compose has joined with commas. A path may contain one too."""
+    return Path(label.partition(",/")[0])
+
+
 def choose(projects: Sequence[ListedProject], lab: str | None, folder: Path) -> str:
     """Return the project that has the cluster `lab` (NAME or LAB/NAME). Raises Failure unless there is exactly one.
 
-    Projects whose compose file is in `folder` are preferred, and then running ones.
+    Projects whose compose file is in `folder` are preferred, and then running ones. Beside a lab file, the project of
+    another folder must be named.
     """
     wanted = set(lab.lower().split("/")) if lab else set()
     matching = [project for project in projects if wanted <= set(map(str.lower, project.clusters))]
-    matching = [project for project in matching if project.compose_file.parent == folder] or matching
+    nearest = folder_labs.lab_folder(folder)
+    own = _started_in(folder, matching) or _started_in(nearest or folder, matching)
+    if matching and not own and not lab and nearest is not None:
+        lines = ["no lab runs in containers for this folder"]
+        lines += [f"the project {project.name} was started from {project.compose_file}" for project in matching]
+        raise Failure(Exit.NOT_FOUND, "\n".join(lines), f"{_START}; or choose a project with --project NAME")
+    matching = own or matching
     matching = [project for project in matching if project.running] or matching
     if not matching:
         text = f"no lab {lab!r} runs in containers" if lab else "no lab runs in containers"
@@ -68,11 +80,15 @@ def choose(projects: Sequence[ListedProject], lab: str | None, folder: Path) -> 
     return matching[0].name
 
 
+def _started_in(folder: Path, projects: Sequence[ListedProject]) -> list[ListedProject]:
+    return [project for project in projects if project.compose_file.parent.resolve() == folder]
+
+
 def compose_file_of(project: str) -> Path | None:
     """Return the file that any project's containers were created from, or None if it has none. Raises Failure."""
     template = f'{{{{.Label "{PROJECT}.config_files"}}}}'
     files = run_docker("ps", "-a", f"--filter=label={PROJECT}={project}", "--format", template).splitlines()
-    return Path(files[0].partition(",")[0]) if files else None
+    return _first_file(files[0]) if files else None
 
 
 def definition_container(project: str) -> tuple[str, str]:

@@ -383,6 +383,7 @@ class LabDir:
             self.added_ports.name,
             self.accelerator.name,
             "tie",
+            "*.acknowledged",
             "bus-?.conf",
             "*.program.json",
             "processes/*.json",

@@ -5,6 +5,7 @@
     cluster.json  the initial cluster definition, with the cluster id that all saved state belongs to
     layout        a cache of the groups, volumes and witness, if they have changed since (see `known_layout`)
     applied.json  the lab file as it was last applied (see `applied`)
+    lab-file.json the file that the lab belongs to (see `ownership`)
     probes.json   the readiness probes of the lab file
     windows*.json what scripts find on the hosts (see `host_data`)
     genesis/      one marker file for each node that has ever saved state
@@ -35,7 +36,7 @@ from model.values import Value
 from runtime.process import durable_files
 from runtime.witness import witness_file
 
-from . import host_data, owner
+from . import host_data, owner, ownership
 from .state import START_OVER, LabDir, Unreadable, keep_data_remedy, labs
 
 T = TypeVar("T")
@@ -91,7 +92,7 @@ def files_before_upgrade(directory: LabDir) -> dict[Path, bytes | None]:
     """Return the files that an upgrade of a lab replaces, with None for a missing one. Raises Unreadable or OSError."""
     if check_format(directory) == FORMAT:
         return {}
-    files = []
+    files = [directory.path / ownership.FILE]
     for there in (directory, *directory.guests()):
         files += [there.format, there.definition, there.path / PROBES_FILE, there.options, there.applied]
     return {file: file.read_bytes() if file.exists() else None for file in files}

@@ -61,6 +61,12 @@ def services_request(file: Path) -> TrustRequest:
     return trust.request_of(file, [HostAccess("Docker", "runs, with the rights of root, the services in", file.name)])
 
 
+def lab_file_of(file: Path) -> Path | None:
+    """Return the lab file that a compose file names, if any."""
+    origin = _origin_of(file)
+    return None if origin is None else origin[1]
+
+
 def _origin_of(file: Path) -> tuple[str, Path] | None:
     """Return the project and the lab file that a compose file names, or None for any other or no file."""
     try:

@@ -28,14 +28,18 @@ def default_tag(*, qemu: bool) -> str:
     return "hvcluster:qemu" if qemu else "hvcluster:latest"
 
 
-def ensure(progress: Progress, *, qemu: bool) -> None:
-    """Build the image if it is missing or from other sources. One in HVC_IMAGE is never replaced. Raises Failure."""
+def ensure(progress: Progress, *, qemu: bool) -> str:
+    """Build the image if it is missing or from other sources, and return its tag. Raises Failure.
+
+    One in HVC_IMAGE is never replaced.
+    """
     chosen = os.environ.get(VARIABLE)
     tag = chosen or default_tag(qemu=qemu)
     exists = bool(run_docker("image", "ls", "--quiet", tag).strip())
     if not exists or not (chosen or has_current_sources(tag)):
         progress(f"building the image {tag}, which takes a few minutes the first time")
         build(tag, qemu=qemu)
+    return tag
 
 
 def build(tag: str, *, qemu: bool) -> None:

@@ -35,6 +35,7 @@ from orchestrator.driver import processes, stored
 from orchestrator.driver.applied import AppliedLab, EditedLab
 from orchestrator.driver.known_layout import KnownLayout
 from orchestrator.driver.local import Local
+from orchestrator.driver.ownership import LabClaim
 from orchestrator.driver.processes import NO_TIE, STOP_ORDER, Tie
 from orchestrator.driver.state import (
     LabDir,
@@ -87,6 +88,8 @@ class StartOptions:
     """The command-line options to record for the next start."""
     applies_edits: bool = False
     """Whether the caller applies an edited lab file after the start. Otherwise such a file is refused."""
+    claim: LabClaim | None = None
+    """None for a temporary lab, which has a directory of its own."""
 
 
 def secured(lab: Lab, *, requested: bool = False) -> Lab:
@@ -123,6 +126,8 @@ async def _up(
     lab = secured(lab)
     require_startable(lab)
     with await directory.lock(create=True), contextlib.ExitStack() as until_nodes_start:
+        if options.claim is not None:
+            options.claim.check(directory)
         _require_stopped(directory, fresh=options.fresh, spared=preloader.pid)
         # Only the nodes make an upgrade final. A lab that fails before they start stays as it was.
         if not options.fresh and (earlier_files := stored.files_before_upgrade(directory)):
@@ -218,6 +223,8 @@ def _prepare(lab: Lab, directory: LabDir, options: StartOptions) -> Runtime:
             definitions=definitions,
             added_hosts=applied.added_hosts,
         )
+    if options.claim is not None:
+        options.claim.record(directory)
     records.save(directory.path, applied)
     stored.save_options(directory, options.recorded)
     _save_runtime(applied, directory, runtime)

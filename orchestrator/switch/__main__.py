@@ -36,7 +36,7 @@ from runtime.rpc import channels
 from runtime.security import credentials
 from runtime.security.access import node_server_name
 
-from . import added_ports, assignments
+from . import acknowledgement, added_ports, assignments
 from .guests import NoFreeAddress, RealVmNetwork
 from .hub import HubPort
 from .relay import Port, connection_limit
@@ -439,7 +439,9 @@ async def _follow_config(file: Path, switch: Switch, log: Logger) -> None:
             status = file.stat()
             if (status.st_ino, status.st_mtime_ns) != seen:
                 seen = (status.st_ino, status.st_mtime_ns)
-                await switch.reconfigure(load(SwitchConfig, file))
+                config = load(SwitchConfig, file)
+                await switch.reconfigure(config)
+                acknowledgement.save(config)
         except FileNotFoundError:  # the lab is being stopped
             continue
         except (OSError, BadConfig) as error:

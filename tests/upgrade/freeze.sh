@@ -129,6 +129,7 @@ mkdir project
 hvc compose definition shop.toml project/cluster.json
 
 rm -r labs/*/credentials chaos-*.toml
+rm -f labs/*/lab-file.json project/lab-file.json  # they name this folder, and the tests use another
 find labs -path '*/logs/*' -delete
 cp -r --sparse=always labs copies  # opening a store changes its files
 python -m tests.upgrade.replay copies databases.json

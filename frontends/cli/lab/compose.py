@@ -63,6 +63,15 @@ def definition(
 
 
 @compose.command()
+def adopt() -> None:
+    """Make the mounted lab file the one that the project belongs to."""
+    from orchestrator.driver import project_record
+    from orchestrator.launch import project_ownership
+
+    project_ownership.record_inside(project_ownership.MOUNTED_FILE, project_record.DEFINITION.parent)
+
+
+@compose.command()
 @click.argument("definition_file", type=click.Path(path_type=Path))
 @click.argument("root", type=click.Path(path_type=Path))
 @click.option("--secure", is_flag=True, help="Issue certificates.")

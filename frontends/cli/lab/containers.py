@@ -41,6 +41,7 @@ from orchestrator.launch import (
     container_image,
     container_mounts,
     container_ports,
+    project_ownership,
     unrecorded,
 )
 from orchestrator.launch.compose_file import ComposeOptions
@@ -194,9 +195,10 @@ def _require_no_guests(project: str) -> None:
         raise unreachable_guests(f"the project {project}", f"--compose --project {project}")
 
 
-def dry_run(lab: Lab, lab_file: Path, project: str, request: EditRequest) -> None:
+def dry_run(lab: Lab, lab_file: Path, project: str, request: EditRequest, *, adopt: bool) -> None:
     """Print what `start` would do with an edited lab file. Raises Failure if the edit cannot be applied."""
     file, name = _find_file(lab, lab_file, project)
+    project_ownership.check(name, lab_file, file, adopts=adopt)
     request.report.name = lab.name
     if _options_to_write(lab, lab_file, file, project, fresh=False) is not None:
         request.report.note(f"{file} would be written, and Compose would create the services that differ")
@@ -220,14 +222,6 @@ async def _check_edit(lab: Lab, lab_file: Path, project: str, request: EditReque
         request.show(applied, edited, plan)
 
 
-def _require_own(project: str, file: Path) -> None:
-    """Raise Failure (REFUSED) if starting `file` would replace the containers of another file's project."""
-    other = compose_projects.compose_file_of(project)
-    if other is not None and other.resolve() != file.resolve():
-        remedy = f"name another with --project NAME, or stop that one: `docker compose -p {project} down`"
-        raise Failure(Exit.REFUSED, f"the project {project} was started from {other}", remedy)
-
-
 def start(
     lab: Lab,
     lab_file: Path,
@@ -236,6 +230,7 @@ def start(
     request: EditRequest,
     *,
     fresh: bool,
+    adopt: bool,
     trust: bool,
 ) -> str:
     """Start a lab with `docker compose up`, which waits for `ready`, and return its project. Raises Failure."""
@@ -244,19 +239,21 @@ def start(
     requests = compose_folder.trust_requests(file, lab, lab_file, is_replaced=options is not None)
     require(lab_request(lab_file, lab), *requests, consent=trust)
     run_docker("compose", "version", remedy="install Docker's Compose plugin")
-    _require_own(name, file)
     state_home().mkdir(mode=0o700, parents=True, exist_ok=True)
     # Two runs of Compose would remove each other's containers.
     with one_at_a_time(state_home(), f"project.{name}.lock"):
+        project_ownership.check(name, lab_file, file, adopts=adopt)
         if not fresh:
             asyncio.run(_check_edit(lab, lab_file, name, request))
         if options is not None:
             write_file(lab, options, force=True)
             progress(f"wrote {file}")
         written = compose_folder.options_in(file, lab_file)
-        container_image.ensure(progress, qemu=bool(lab.real_vms) or (written is not None and written.qemu))
+        image = container_image.ensure(progress, qemu=bool(lab.real_vms) or (written is not None and written.qemu))
         if fresh:
             asyncio.run(compose.remove(name))
+        elif adopt:
+            project_ownership.adopt(name, lab_file, image)
         if not _compose_up(name, file, {**variables, "HVC_TRUSTED_LAB": trusted_version(lab, lab_file)}, request):
             remedy = f"the reason is above; `hvc down --compose --project {name}` removes its containers"
             raise Failure(Exit.REFUSED, f"{lab.name} did not come up as its file describes it", remedy)
@@ -348,9 +345,8 @@ def stop(selector: LabSelector, *, purge: bool, turn_off: bool) -> None:
     if listed is not None:
         if selector.lab is not None and selector.lab.lower() != listed.clusters[0].lower():
             raise Failure(Exit.REFUSED, f"the hosts of project {project} are {listed.clusters[0]}", "omit --lab")
-        if purge and not (selector.project or selector.lab or listed.compose_file.parent == Path.cwd()):
-            text = f"the project {project} was started from another folder"
-            raise Failure(Exit.USAGE, text, f"to delete its data, add --project {project}")
+        if purge and not (selector.project or selector.lab):
+            _require_of_this_folder(project, listed.compose_file)
     if purge:
         progress(f"removing the containers of {project}")
         asyncio.run(compose.remove(project))
@@ -358,6 +354,20 @@ def stop(selector: LabSelector, *, purge: bool, turn_off: bool) -> None:
         asyncio.run(_stop(project, turn_off=turn_off, running=listed is not None and listed.running > 0))
     kept = f"in Docker volumes until `hvc down --compose --purge --project {project}`"
     click.echo(f"{project} is down; its data is {'gone' if purge else kept}.")
+
+
+def _require_of_this_folder(project: str, file: Path) -> None:
+    """Raise Failure (USAGE) unless a project's compose file is in the working folder, and names its own lab file."""
+    remedy = f"to delete its data, add --project {project}"
+    if file.parent.resolve() != Path.cwd():
+        raise Failure(Exit.USAGE, f"the project {project} was started from another folder, with {file}", remedy)
+    # A refused `docker compose up` leaves this folder's containers on the volumes of another.
+    lab_file = compose_folder.lab_file_of(file)
+    if lab_file is None or not lab_file.is_file():
+        raise Failure(Exit.USAGE, f"the lab file of the project {project} was not found", remedy)
+    owner = project_ownership.owner_of(project, lab_file, remedy)
+    if owner is not None and not owner.is_file(lab_file):
+        raise Failure(Exit.USAGE, f"the project {project} belongs to {owner}; nothing was deleted", remedy)
 
 
 async def _stop(project: str, *, turn_off: bool, running: bool) -> None:

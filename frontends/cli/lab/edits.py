@@ -26,6 +26,7 @@ if TYPE_CHECKING:
     from orchestrator.changes.applying import LabPlan, LabProcesses
     from orchestrator.driver.applied import AppliedLab, EditedLab
     from orchestrator.driver.driver import Addresses, Driver
+    from orchestrator.driver.ownership import LabClaim
     from orchestrator.observe.snapshot import Snapshot
 
 LOCK_FILE: Final = "applied.lock"
@@ -238,7 +239,7 @@ class LocalEditor:
         if (found := stored.check_format(self._directory)) != FORMAT:
             self.report.note(upgrade_note(found))
 
-    async def can_continue(self, stop_lab: Callable[[LabDir], Awaitable[object]]) -> bool:
+    async def can_continue(self, stop_lab: Callable[[LabDir], Awaitable[object]], claim: LabClaim) -> bool:
         """Return True if the lab runs, and its processes can stay. Raises Failure if the edit cannot be applied.
 
         Its dead processes are started. If the edit needs all processes to restart, the lab is stopped.
@@ -254,7 +255,10 @@ class LocalEditor:
                 self._note_upgrade()
             return False
         with await directory.lock():  # another `hvc up` may be starting the lab
+            claim.check(directory)
             applied, edited = self._compare()
+            stored.require_own_processes(directory)
+            claim.record(directory)
         launcher.require_startable(self._version.lab)
         driver = Local(directory)
         if edited.edits:

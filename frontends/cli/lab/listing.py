@@ -16,6 +16,7 @@ from model.errors import Failure
 from model.formats.counts import count
 from orchestrator.driver import state as states
 from orchestrator.driver import stored
+from orchestrator.driver.folder_labs import owner_of
 from orchestrator.driver.state import LabDir, ProcessState, Unreadable, process_state
 from orchestrator.driver.state_home import state_home
 
@@ -24,7 +25,7 @@ from orchestrator.driver.state_home import state_home
 class ListedLab:
     """A lab of local processes, which has a `directory`, or of containers, which has a `project`.
 
-    `running` counts its processes or containers that run. `file` is the lab file of a started lab, or the compose file.
+    `running` counts its processes or containers that run. `file` is the lab file, if it is known, or the compose file.
     """
 
     name: str
@@ -45,7 +46,7 @@ class ListedLab:
         if self.state == "unknown":
             return f"unknown  its state file is damaged or from another version; data in {self.directory}"
         if self.processes is None:
-            return f"stopped  data in {self.directory}"
+            return f"stopped  data in {self.directory}  {self.file or ''}".rstrip()
         tied = f"  tied to pid {self.tied_to_pid}" if self.tied_to_pid else ""
         return f"{self.state}  {self.running} of {self.processes} processes  {self.file}{tied}"
 
@@ -79,8 +80,10 @@ def _local_lab(directory: LabDir) -> ListedLab:
         runtime = directory.load()
     except Unreadable:
         return ListedLab(name, "unknown", guests, directory=path)
+    owner = owner_of(directory)
+    file = None if owner is None else owner.path
     if runtime is None:
-        return ListedLab(name, "stopped", guests, running=0, directory=path)
+        return ListedLab(name, "stopped", guests, running=0, file=file, directory=path)
     alive = sum(process_state(process, runtime.boot) is not ProcessState.DEAD for process in runtime.processes)
     return ListedLab(
         name,
@@ -88,7 +91,7 @@ def _local_lab(directory: LabDir) -> ListedLab:
         guests,
         running=alive,
         processes=len(runtime.processes),
-        file=str(runtime.lab_file),
+        file=file or "",
         directory=path,
         tied_to_pid=runtime.tied_to or None,
     )

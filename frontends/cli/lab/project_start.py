@@ -2,7 +2,8 @@
 
 `definition` has no network, and all other services wait for it. So it never fails because of an edit: it leaves the
 services as they were, and `ready` reports the reason. `ready` then applies an edit that `definition` has accepted.
-Only in an upgrade, `definition` fails itself, and leaves the volumes as they were (see `project_upgrade`).
+`definition` fails itself, and leaves the volumes as they were, only in an upgrade (see `project_upgrade`) and for
+another lab file than the project's own (see `project_ownership`).
 """
 
 from __future__ import annotations
@@ -36,6 +37,7 @@ from orchestrator.launch import (
     container_mounts,
     container_ports,
     launcher,
+    project_ownership,
     project_upgrade,
     unrecorded,
 )
@@ -127,6 +129,7 @@ def create_project(file: ComposeFile, definition: Path, root: Path | None) -> Pr
         record = replace(record, ports=container_ports.of_switches(lab, file.listed_ports(), None))
     _prepare_services(lab, record, root)
     applied = AppliedLab.created(LabVersion.of(lab, file.lab_file.name))
+    project_ownership.record_inside(file.lab_file, definition.parent)
     records.save(definition.parent, applied)
     _save_checked(definition, CheckedFile(applied.version))
     has_data = container_configs.array_has_catalogs()
@@ -140,6 +143,7 @@ def resume_project(file: ComposeFile, definition: Path, root: Path | None, proje
     """Configure the services of a project with data for its lab file, if that can be applied. Raises Failure."""
     folder = definition.parent
     found_format = stored.check_project_format(definition, project)
+    project_ownership.check_inside(file.lab_file, folder, project)
     earlier = project_record.load(folder, stored.project_remedy(project))
     with contextlib.ExitStack() as stack:
         try:
@@ -169,6 +173,7 @@ def resume_project(file: ComposeFile, definition: Path, root: Path | None, proje
             project_upgrade.require_readable_array(project, has_run=has_run)
             click.echo(f"  note: {upgrade_note(found_format)}", err=True)
             project_upgrade.keep_earlier_files(folder, project)
+        project_ownership.record_inside(file.lab_file, folder)
         records.save(folder, applied)
         stored.save_project_format(definition)
         record = container_configs.save_edited(applied, earlier, ports, definition)

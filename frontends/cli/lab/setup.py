@@ -29,7 +29,8 @@ from model.cluster.vocabulary import NodeState, NodeStatus
 from model.errors import Exit, Failure
 from model.formats.counts import count
 from model.lab.lab import Lab
-from orchestrator.driver import stored
+from orchestrator.driver import folder_labs, ownership, stored
+from orchestrator.driver.ownership import LabClaim, OwningFile
 from orchestrator.driver.state import LabDir, Unreadable, marked
 from orchestrator.waiting import reporting
 from runtime.process import loop
@@ -52,6 +53,7 @@ _STILL_RUNNING = "the lab is still running: see `hvc status` and `hvc log`, or s
 @click.option("--compose", is_flag=True, envvar="HVC_COMPOSE", help="Run the lab in containers, with the console.")
 @project_option
 @click.option("--fresh", is_flag=True, help="Discard the data from earlier runs of this lab.")
+@click.option("--adopt", is_flag=True, help="Make FILE the file of the existing lab, as after moving its folder.")
 @click.option("--dry-run", is_flag=True, help="Print the plan for an edited lab file, and change nothing.")
 @erase_option
 @click.option(
@@ -81,6 +83,7 @@ def up(
     compose: bool,
     project: str,
     fresh: bool,
+    adopt: bool,
     dry_run: bool,
     erase: tuple[str, ...],
     as_json: bool,
@@ -95,7 +98,7 @@ def up(
 
     FILE is a lab file (default: lab.toml) or the name of an example: two-nodes, two-sites, guest-cluster,
     converged-networks or bare-hosts. The lab runs in the background until you run `hvc down`. Labs with different names
-    can run side by side.
+    can run side by side. A lab belongs to the file that started it; another file with its name needs --adopt.
 
     If the file has changed since it was last applied, the command prints a plan and carries it out. Data stays, and so
     does what operators have changed, unless the edit touches it. An edit that cannot be applied changes nothing. Dead
@@ -128,16 +131,27 @@ def up(
     request = EditRequest(erase, dry_run)
     with contextlib.redirect_stdout(sys.stderr) if as_json else contextlib.nullcontext():
         if compose:
-            status = _up_in_containers(file, project, timeout, request, secure=secure, fresh=fresh, trust=trust)
+            status = _up_in_containers(
+                file, project, timeout, request, secure=secure, fresh=fresh, adopt=adopt, trust=trust
+            )
         else:
             lab = read_trusted_lab(file, consent=trust)
             scheme = "https" if winrm_https else "http" if winrm else ""
-            flags = _LocalFlags(secure, chaos, console, scheme, foreground, fresh)
+            flags = _LocalFlags(secure, chaos, console, scheme, foreground, fresh, _claim(file, state, adopts=adopt))
             with _explaining_changed_example(file):
                 status = _up_locally(lab, file, LabSelector(lab.name, state, False, "").home(), flags, timeout, request)
     if as_json and status == Exit.OK:
         click.echo(json.dumps(dataclasses.asdict(request.report) | {"dry_run": dry_run}))
     return status
+
+
+def _claim(file: Path, state: Path | None, *, adopts: bool) -> LabClaim:
+    folder = file.parent.resolve()
+    example = file.stem if folder == (EXAMPLES / "labs").resolve() else ""
+    command = ["hvc", "up", example or str(file)]
+    if state is not None:
+        command += ["--state", str(state)]
+    return LabClaim(OwningFile(str(folder / file.name), example, str(Path.cwd())), tuple(command), adopts)
 
 
 @contextlib.contextmanager
@@ -150,7 +164,7 @@ def _explaining_changed_example(file: Path) -> Iterator[None]:
             raise
         remedy = (
             "the example differs from the file that the lab was started with; to keep the lab, run `hvc new examples`, "
-            f"undo these edits in examples/labs/{file.name}, and start the lab with that file from now on"
+            f"undo these edits in examples/labs/{file.name}, and run `hvc up examples/labs/{file.name} --adopt`"
         )
         raise error.reworded(error.text, remedy) from None
 
@@ -165,6 +179,7 @@ class _LocalFlags:
     winrm: str
     foreground: bool
     fresh: bool
+    claim: LabClaim
 
 
 def _up_locally(
@@ -175,6 +190,7 @@ def _up_locally(
     directory = LabDir(home / lab.name)
     if not flags.fresh:
         stored.check_format(directory)  # before a file of a newer version is taken for a damaged one
+    flags.claim.check(directory)  # and again under the lab's lock, because another file may be starting it
     last = stored.last_options(directory)
     lab = secured(lab, requested="--secure" in last if flags.secure is None else flags.secure)
     allow_faults = "--no-chaos" not in last if flags.chaos is None else flags.chaos
@@ -203,7 +219,13 @@ def _up_locally(
     if dropped := [option for option in last if option not in recorded]:
         print_progress(f"starting without {' and '.join(dropped)}, unlike the last start")
     start = StartOptions(
-        flags.foreground, allow_faults, flags.fresh, str(file.absolute()), recorded, applies_edits=True
+        flags.foreground,
+        allow_faults,
+        flags.fresh,
+        str(file.absolute()),
+        recorded,
+        applies_edits=True,
+        claim=flags.claim,
     )
     return asyncio.run(bring_up(lab, directory.path, start, timeout_s, console=console, winrm=winrm, editor=editor))
 
@@ -216,6 +238,7 @@ def _up_in_containers(
     *,
     secure: bool | None,
     fresh: bool,
+    adopt: bool,
     trust: bool,
 ) -> int:
     from orchestrator.launch.launcher import SECURE_VARIABLE
@@ -223,14 +246,16 @@ def _up_in_containers(
     from . import containers
 
     if request.dry_run:
-        containers.dry_run(read_lab(file), file, project, request)
+        if file.is_relative_to(EXAMPLES) and Path(file.name).exists():
+            file = containers.own_copy(file, Path())
+        containers.dry_run(read_lab(file), file, project, request, adopt=adopt)
         return Exit.OK
     file = containers.own_copy(file, Path())
     lab = read_lab(file)
     variables = {} if secure is None else {SECURE_VARIABLE: str(int(secure))}
     if timeout_s is not None:
         variables["HVC_TIMEOUT"] = str(timeout_s)
-    project = containers.start(lab, file, project, variables, request, fresh=fresh, trust=trust)
+    project = containers.start(lab, file, project, variables, request, fresh=fresh, adopt=adopt, trust=trust)
     containers.print_differences(lab)
     snapshot, addresses, lines = asyncio.run(containers.observe(project))
     request.report.name = lab.name
@@ -282,9 +307,11 @@ async def _start_or_continue(
     from orchestrator.driver.local import Local
     from orchestrator.launch import launcher
 
-    if editor is not None and not (start.tied or start.fresh) and await editor.can_continue(_stop_lab):
-        stored.save_options(directory, start.recorded)
-        return Local(directory), False
+    if editor is not None and not (start.tied or start.fresh):
+        assert start.claim is not None, "only a lab with a file can be edited"
+        if await editor.can_continue(_stop_lab, start.claim):
+            stored.save_options(directory, start.recorded)
+            return Local(directory), False
     return await launcher.up(lab, directory, start, print_progress), True
 
 
@@ -505,7 +532,7 @@ def down(purge: bool, turn_off: bool, selector: LabSelector) -> None:
     with a warning, if it takes more than 30 s or its offline_action is turn-off. --purge does not wait for guests.
 
     The lab's data is kept for the next `hvc up` unless you pass --purge. To purge a stopped lab, name it with --lab, or
-    run the command in the directory that contains its lab.toml.
+    run the command in the directory that contains its lab.toml. To purge the lab of another folder, name it too.
 
     \b
     hvc down
@@ -555,12 +582,18 @@ def _require_intended(directory: LabDir) -> None:
     """Raise Failure (USAGE) unless it is clear that `--purge` without `--lab` refers to this lab.
 
     It is clear if ./lab.toml describes this lab, or if this lab is running and ./lab.toml does not describe another lab
-    that has stored data.
+    that has stored data. It is never clear for the lab of another folder, or of another file with the same name.
     """
     try:
         local_name = read_lab(Path(DEFAULT_LAB)).name
     except Failure:
         local_name = None
+    by_name = f"to delete that lab's data, name it: `hvc down --purge --lab {directory.name}`"
+    owner = ownership.load(directory.path, by_name) or folder_labs.owner_of(directory)
+    if owner is not None:
+        only_shares_name = local_name == directory.name and not owner.is_file(Path(DEFAULT_LAB))
+        if only_shares_name or not folder_labs.is_of_folder(owner, Path()):
+            raise Failure(Exit.USAGE, f"lab {directory.name!r} belongs to {owner}; nothing was deleted", by_name)
     if local_name == directory.name:
         return
     if local_name is not None and LabDir(directory.path.with_name(local_name)).has_data:

@@ -104,13 +104,21 @@ class LabSelector:
 
         Raises Failure if no lab or several labs match.
         """
+        from orchestrator.driver.folder_labs import owner_of, selectable
         from orchestrator.driver.state import labs
 
         known = labs(self.home())
-        running = [directory for directory in known if directory.is_started]
         if self.lab is not None:
             return _named(self.lab, [*known, *(guest for hosts in known for guest in hosts.guests())], stopped)
-        candidates = [directory for directory in running if _alive(directory)] or running or (known if stopped else [])
+        here = selectable(known, Path())
+        running = [directory for directory in here if directory.is_started]
+        candidates = [directory for directory in running if _alive(directory)] or running or (here if stopped else [])
+        elsewhere = [directory for directory in known if directory not in here and (stopped or directory.is_started)]
+        if elsewhere and not candidates:
+            lines = ["no lab is running for this folder"]
+            lines += [f"lab {directory.name!r} belongs to {owner_of(directory)}" for directory in elsewhere]
+            remedy = "start this folder's lab with `hvc up`; or choose another with --lab NAME"
+            raise Failure(Exit.NOT_FOUND, "\n".join(lines), f"{remedy}; for a lab in containers, add --compose")
         if not candidates:
             remedy = "start one with `hvc up`, or watch a demo with `hvc demo`; for a lab in containers, add --compose"
             raise Failure(Exit.NOT_FOUND, "no lab is running", remedy)
@@ -136,6 +144,8 @@ class LabSelector:
         variables = {"HVC_COMPOSE": "1", "HVC_PROJECT": self.project_name()} if self.compose else {}
         if self.lab is not None:
             variables["HVC_LAB"] = self.lab
+        elif self.is_local:
+            variables["HVC_LAB"] = self.directory().name
         if self.state is not None:
             variables["HVC_STATE"] = str(self.state.absolute())
         return variables
@@ -264,7 +274,7 @@ def lab_options(command: F) -> F:
             metavar="NAME",
             envvar="HVC_LAB",
             shell_complete=complete.labs,
-            help="The lab to use if several are running; LAB/NAME for a guest cluster.",
+            help="The lab to use instead of this folder's; LAB/NAME for a guest cluster.",
         ),
     ):
         wrapper = option(wrapper)

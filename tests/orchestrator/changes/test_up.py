@@ -164,3 +164,13 @@ def test_guest_cluster_gets_a_role_and_a_property(hvc: Hvc) -> None:
     write(hvc, more=guests % f"properties = {{ same_subnet_threshold = 50 }}, {role}")
     assert "in Guests: add Orders" in up(hvc)["steps"]
     assert hvc.probe("Orders", "Guests")["acknowledged"] > 0
+
+
+def test_up_prints_the_port_that_the_switch_keeps(hvc: Hvc) -> None:
+    """The switch reads its configuration only twice a second, and these edits take less time."""
+    write(hvc, WEB, hosts="HV1")
+    up(hvc)
+    for port in ports.free(4, ports.LOOPBACK):
+        write(hvc, WEB, MAIL.replace(" }", f", port = {port} }}"), hosts="HV1")
+        assert address(up(hvc), "Mail") == f"127.0.0.1:{port}"
+        append(f"127.0.0.1:{port}", "at once")

@@ -27,7 +27,7 @@ from model.lab import lab_file
 from node.state.fact_log import FactLog
 from node.state.initial_state import StateOrigin, load_initial_state
 from node.state.store import CorruptState
-from orchestrator.driver import applied, processes, stored
+from orchestrator.driver import applied, ownership, processes, stored
 from orchestrator.driver.state import RECORD, LabDir, labs, marked
 from orchestrator.launch import launcher
 from runtime.process import logs, termination
@@ -74,6 +74,7 @@ def original(tmp_path_factory: pytest.TempPathFactory) -> Path:
     finally:
         asyncio.run(launcher.down(directory_of(hvc)))
     assert has_record(directory_of(hvc))
+    (directory_of(hvc).path / ownership.FILE).unlink()  # each test starts a copy, from another folder
     return hvc.folder
 
 
@@ -82,6 +83,7 @@ def hvc(original: Path, tmp_path: Path) -> Iterator[Hvc]:
     """`hvc` with a private copy of the stopped lab."""
     shutil.copytree(original, tmp_path, dirs_exist_ok=True)
     made = Hvc(tmp_path)
+    ownership.save(directory_of(made).path, ownership.OwningFile(str(tmp_path / "lab.toml"), started_in=str(tmp_path)))
     yield made
     asyncio.run(launcher.down(directory_of(made)))
 

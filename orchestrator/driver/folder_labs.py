@@ -1,0 +1,77 @@
+"""Which labs a command without `--lab` may act on, given its working folder."""
+
+from __future__ import annotations
+
+import contextlib
+import os
+from collections.abc import Sequence
+from pathlib import Path
+from typing import Final
+
+from . import ownership
+from .ownership import OwningFile, is_same_folder
+from .state import LabDir, Unreadable
+
+_DEFAULT_FILE: Final = "lab.toml"
+
+
+def owner_of(directory: LabDir) -> OwningFile | None:
+    """Return a lab's file as far as it is known. One lab's damaged record must not keep commands from the others."""
+    with contextlib.suppress(Unreadable):
+        if (owner := ownership.load(directory.path, "")) is not None:
+            return owner
+    with contextlib.suppress(Unreadable):
+        runtime = directory.load()  # earlier versions recorded the file only while the lab ran
+        if runtime is not None and runtime.lab_file:
+            return OwningFile(runtime.lab_file)
+    return None
+
+
+def is_of_folder(owner: OwningFile, folder: Path) -> bool:
+    """Return True if a lab's file is in `folder`, or the lab's last `hvc up` ran there."""
+    return (
+        is_same_folder(owner.started_in, folder)
+        or is_same_folder(Path(owner.path).parent, folder)
+        or owner.is_file(folder / _DEFAULT_FILE)
+    )
+
+
+def lab_folder(folder: Path) -> Path | None:
+    """Return `folder` if it has a lab file, or else the nearest folder above it with a lab.toml, as Compose does."""
+    try:
+        folder = folder.absolute()
+    except FileNotFoundError:  # the working folder was deleted
+        return None
+    if os.path.isfile(folder / _DEFAULT_FILE) or any(map(_is_lab_file, folder.glob("*.toml"))):
+        return folder
+    return next((above for above in folder.parents if os.path.isfile(above / _DEFAULT_FILE)), None)
+
+
+def _is_lab_file(file: Path) -> bool:
+    # Most commands find their lab without these slow imports.
+    from model.formats.toml_reader import TomlSyntaxError, parse_toml
+    from model.lab.lab_file import MAX_FILE_BYTES, is_lab
+
+    try:
+        return file.is_file() and file.stat().st_size <= MAX_FILE_BYTES and is_lab(parse_toml(file.read_bytes())[1])
+    except (OSError, TomlSyntaxError):
+        return False
+
+
+def selectable(known: Sequence[LabDir], folder: Path) -> list[LabDir]:
+    """Return the labs of `folder`. If none of them runs, add those without a file, such as a demo's.
+
+    Where there is no lab file, a command may act on any lab.
+    """
+    owners = {lab: owner for lab in known if (owner := owner_of(lab)) is not None}
+    own = [lab for lab, owner in owners.items() if is_of_folder(owner, folder)]
+    if any(lab.is_started for lab in own):
+        return own
+    nearest = lab_folder(folder) if owners else None
+    if nearest is None:
+        return list(known)
+    own = [lab for lab, owner in owners.items() if lab in own or is_of_folder(owner, nearest)]
+    if any(lab.is_started for lab in own):
+        return own
+    without_file = [lab for lab in known if lab not in owners]
+    return own + [lab for lab in without_file if lab.is_started or not own]
