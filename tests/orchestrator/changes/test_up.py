@@ -192,3 +192,13 @@ def test_up_fails_if_an_operator_crosses_its_plan(hvc: Hvc, meanwhile: tuple[str
         assert done.returncode == Exit.OK, done.stderr
         assert reason in first.stderr.read()
     assert first.returncode == Exit.REFUSED
+
+
+def test_up_prints_the_port_that_the_switch_keeps(hvc: Hvc) -> None:
+    """The switch reads its configuration only twice a second, and these edits take less time."""
+    write(hvc, WEB, hosts="HV1")
+    up(hvc)
+    for port in ports.free(4, ports.LOOPBACK):
+        write(hvc, WEB, MAIL.replace(" }", f", port = {port} }}"), hosts="HV1")
+        assert address(up(hvc), "Mail") == f"127.0.0.1:{port}"
+        append(f"127.0.0.1:{port}", "at once")
