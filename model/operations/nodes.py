@@ -185,11 +185,13 @@ class RemoveHost(Operation):
 class AddNode(Operation):
     """Add a node that was evicted or is marked `outside` in the lab file.
 
-    The node's process is started if it is dead. For a new host, add it to the lab file and run `hvc up`.
+    The node's process is started if it is dead. The result comes when the node has joined and has its vote, unless the
+    quorum rules give it none. For a new host, add it to the lab file and run `hvc up`.
 
     Raises:
         NOT_FOUND: The lab file has no such node.
-        REFUSED: The cluster has no quorum.
+        REFUSED: The cluster has no quorum, or the node is frozen or quarantined.
+        TIMEOUT: The node was added, but has not joined.
     """
 
     name: NodeName

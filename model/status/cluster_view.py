@@ -141,6 +141,21 @@ class ClusterView:
         best = self.best
         return best is not None and best.quorum and best.leader == best.node and best.commit == best.last_index
 
+    def has_joined(self, node: NodeId) -> bool:
+        """Return True if a node is a member, and has its vote unless the quorum rules give it none.
+
+        Every member that replied must know the voter set, so that the next failure may be the leader's.
+        """
+        best = self.best
+        if best is None or not self.is_settled or (best.votes_will_change and not best.forced):
+            return False
+        members = {row.id for row in best.nodes if row.active and not row.outside} & self.replies.keys()
+        if node not in members or self.replies[node].service is not ServiceState.UP:
+            return False
+        if self.replies[node].incarnation != next(row.incarnation for row in best.nodes if row.id == node):
+            return False
+        return all(self.replies[member].voters == best.voters for member in members)
+
     def group(self, name: str) -> GroupView | None:
         """Return a group from the most authoritative view, or None."""
         return self._groups.get(name)

@@ -268,6 +268,12 @@ class View(Value):
     disconnected: tuple[str, ...] = ()  # the cluster networks to which the node has no link, by letter
     unanswering: tuple[NodeId, ...] = ()  # set only on the leader: followers that send heartbeats but no replies
     core: CoreGroups = CoreGroups()
+    votes_will_change: bool = False  # set only on the leader: the voter set does not fit the membership yet
+
+    @property
+    def voters(self) -> set[NodeId]:
+        """The nodes that have a vote now."""
+        return {node.id for node in self.nodes if node.dynamic_weight}
 
     @property
     def witness(self) -> str:

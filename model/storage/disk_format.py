@@ -28,7 +28,9 @@ _CHECKSUM_BYTES: Final = 8
 _CLAIM_MAGIC: Final = b"HVCCLAIM"
 _CLAIM: Final = struct.Struct(">8sQIH482x")  # magic, disk, fencing token, node
 _SLOT_MAGIC: Final = b"HVCLAYER"
-_TREE: Final = struct.Struct(">8sQH?QQQQ?QQH")  # magic, the fields of the tree, the number of layers
+_TREE: Final = struct.Struct(">8sQH?QQQQBQQH")  # magic, the fields of the tree, the number of layers
+_RESTORED: Final = 1
+_UNBOOTED: Final = 2
 _LAYER: Final = struct.Struct(">QqQ")
 
 assert _TREE.size + MAX_LAYERS * _LAYER.size + _CHECKSUM_BYTES <= SLOT_BLOCKS * BLOCK_BYTES
@@ -64,7 +66,8 @@ class Claim(Value):
 
 def encode_slot(tree: LayerTree) -> bytes:
     """Return as many whole blocks as a tree needs."""
-    fields = (tree.disk, tree.lun, tree.shared, tree.blocks, tree.leaf, tree.generation, tree.order, tree.restored)
+    flags = _RESTORED * tree.restored | _UNBOOTED * tree.unbooted
+    fields = (tree.disk, tree.lun, tree.shared, tree.blocks, tree.leaf, tree.generation, tree.order, flags)
     layers = b"".join(_LAYER.pack(layer.first, layer.parent, layer.checkpoint) for layer in tree.layers)
     saved = tree.saved or SavedMemory(0, 0)
     slot = sealed(_TREE.pack(_SLOT_MAGIC, *fields, saved.first, saved.length, len(tree.layers)) + layers)
@@ -75,13 +78,15 @@ def decode_slot(blocks: bytes) -> LayerTree | None:
     """Return the tree at the start of `blocks`, or None if the slot is blank, torn or damaged."""
     if not blocks.startswith(_SLOT_MAGIC):
         return None
-    _, disk, lun, shared, size, leaf, generation, order, restored, memory, length, count = _TREE.unpack_from(blocks)
+    _, disk, lun, shared, size, leaf, generation, order, flags, memory, length, count = _TREE.unpack_from(blocks)
     body = blocks[: _TREE.size + count * _LAYER.size]
     if not blocks.startswith(sealed(body)):
         return None
     layers = tuple(Layer(*fields) for fields in _LAYER.iter_unpack(body[_TREE.size :]))
     saved = SavedMemory(memory, length) if length else None
-    tree = LayerTree(disk, lun, shared, size, layers, leaf, generation, order, restored, saved)
+    restored = bool(flags & _RESTORED)
+    unbooted = bool(flags & _UNBOOTED)
+    tree = LayerTree(disk, lun, shared, size, layers, leaf, generation, order, restored, saved, unbooted)
     return tree if tree.is_valid else None
 
 

@@ -5,6 +5,9 @@ so a delayed duplicate write is harmless. If a multi-block write is torn, the bl
 never acknowledged; later records overwrite these leftovers. Each record carries the VM's damage flags, and only a
 DAMAGE record can add to them.
 
+The first record identifies a journal and all its copies, whatever their VMs are named later. It has no predecessor, so
+its `previous` is free to tell apart journals that would otherwise begin alike, as in two labs of one lab file.
+
 `TailSearch` finds the end of the journal in a logarithmic number of reads. Up to the end, the nth block always holds
 record n; MAX_GROUP or more blocks past the end, it never does. An exponential search followed by bisection finds a
 record that is followed by a missing one, and the chunk before that point contains the end.
@@ -20,7 +23,7 @@ from functools import lru_cache
 from typing import Final
 
 from model.cluster.vocabulary import BLOCK_BYTES, MAX_LUN_BYTES, FencingToken, NodeId
-from model.values import Value
+from model.values import Value, replace
 
 from . import damage as damages
 
@@ -72,7 +75,7 @@ _KINDS: Final = {kind.value: kind for kind in RecordKind}
 
 
 class Record(Value):
-    """A decoded record. `vm` is `digest(name)`, and `previous` is the checksum of the preceding record."""
+    """A decoded record. `vm` is the `digest` of the journal's first VM, and `previous` is the preceding checksum."""
 
     vm: bytes
     kind: RecordKind
@@ -112,7 +115,7 @@ class Chain(Value):
 
 
 def digest(vm: str) -> bytes:
-    """Return the 8-byte id that identifies a VM in journal records."""
+    """Return the 8 bytes that stand for a VM's name in journal records."""
     return hashlib.blake2b(vm.encode(), digest_size=8, person=b"hvcluster-vm").digest()
 
 
@@ -124,13 +127,8 @@ def _mark(body: bytes) -> bytes:
 
 
 def genesis(vm: str) -> Tail:
-    """Return the tail of an empty journal. Its checksum is unique to the VM, so no other VM's record can follow it."""
-    return empty_tail(digest(vm))
-
-
-def empty_tail(name: bytes) -> Tail:
-    """Return the `genesis` of the VM whose `digest` is `name`."""
-    return Tail(name, FIRST_SEQUENCE - 1, FencingToken(0), NodeId(0), 0, _CHECKSUM.unpack(name)[0])
+    """Return the tail of the empty journal of the VM with this name."""
+    return Tail(digest(vm), FIRST_SEQUENCE - 1, FencingToken(0), NodeId(0), 0, 0)
 
 
 def tail_after(record: Record) -> Tail:
@@ -249,7 +247,7 @@ def follow_problem(tail: Tail, record: Record) -> str | None:
         return f"{where} belongs to another VM"
     if record.sequence != tail.sequence + 1:
         return f"{where} has the sequence number {record.sequence}"
-    if record.previous != tail.checksum:
+    if record.sequence > FIRST_SEQUENCE and record.previous != tail.checksum:
         return f"{where} does not follow record {tail.sequence}: the checksum of its predecessor differs"
     if record.damage != tail.damage and (record.kind is not RecordKind.DAMAGE or tail.damage & ~record.damage):
         return f"{where} has different damage flags from record {tail.sequence}"
@@ -332,9 +330,9 @@ class JournalBroken(Value):
 class TailSearch:
     """Finds the end of a journal. Pass the data for each `next_read` to `feed` until it returns a result."""
 
-    def __init__(self, empty: Tail, blocks: int) -> None:
-        """Start a search. `empty` is the VM's `genesis`; `blocks` is the journal's capacity in records (at least 1)."""
-        self._empty = empty
+    def __init__(self, blocks: int, vm: str = "") -> None:
+        """Start a search. `blocks` is the journal's capacity in records (at least 1). `vm` names an empty journal."""
+        self._empty = genesis(vm)
         self._blocks = blocks
         self._low = 0  # the highest record known to exist
         self._high = 0  # the lowest record known to be missing, or 0
@@ -355,6 +353,8 @@ class TailSearch:
         blocks = [data[at : at + BLOCK_BYTES] for at in range(0, len(data), BLOCK_BYTES)]
         if self._from > FIRST_SEQUENCE:
             return self._last_chunk(blocks)
+        if (first := decode(blocks[0])) is not None:
+            self._empty = replace(self._empty, vm=first.vm)
         chain = check(self._empty, blocks)
         if chain.broken is not None:
             return JournalBroken(f"the journal of the VM is broken: {chain.broken}")

@@ -87,6 +87,7 @@ class LayerTree(Value):
         generation: The number of commits. It is 0 for a disk that is not known to be formatted.
         order: The id of the latest order that was committed.
         restored: A restore or an import has replaced the contents, and no guest has started since.
+        unbooted: The disk was `restored`, and guests have used it only as a data disk since.
         saved: The saved state from which the VM may continue, once.
     """
 
@@ -100,6 +101,7 @@ class LayerTree(Value):
     order: int = 0
     restored: bool = False
     saved: SavedMemory | None = None
+    unbooted: bool = False
 
     @staticmethod
     def new(disk: int, lun: LunId, first: int, blocks: int, *, shared: bool) -> LayerTree:
@@ -181,6 +183,11 @@ class LayerTree(Value):
     def with_checkpoint(self, checkpoint: int, first: int) -> LayerTree:
         """Pin the leaf, and continue in a new leaf whose extent starts at `first`."""
         return self._with_pin(self.layer(self.leaf), checkpoint)._with_leaf(Layer(first, self.leaf))
+
+    @property
+    def may_have_foreign_tokens(self) -> bool:
+        """Whether the last guest that booted from these contents may have had another cluster's fencing token."""
+        return self.restored or self.unbooted
 
     def restored_to(self, parent: Layer, first: int) -> LayerTree:
         """Drop the leaf, and continue in a new leaf at `first`, on top of the pinned layer `parent`."""

@@ -139,6 +139,7 @@ def view_of(core: Parts, now: Instant, *, brief: bool = False) -> View:
         stranded=core.failover_targets.stranded(database, core.group_planner.candidates()) if judges_targets else (),
         detached_disks=tuple(vhd_view(database.virtual, disk) for disk in database.layout.detached_disks),
         core=database.core,
+        votes_will_change=state.leads and core.planner.votes_will_change(),
     )
 
 

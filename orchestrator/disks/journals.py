@@ -1,21 +1,23 @@
-"""Find the end of the journal of a VM without an image, in a file or in a checkpoint."""
+"""Read the journal of a VM without an image: in a file, on its disk or in a checkpoint."""
 
 from __future__ import annotations
 
-from model.storage.journal import JournalBroken, TailFound, TailSearch, capacity, genesis
+from model.cluster.definition import Role
+from model.errors import Exit, Failure
+from model.storage.journal import JOURNAL_LBA, JournalBroken, Record, TailFound, TailSearch, capacity, decode, genesis
 from orchestrator.images.vhd_file import OpenVhd
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.vm_disk import choose_disks, locate_disks
+from orchestrator.operate.vm_disk import DiskChoice, choose_disks, locate_disks
 
 from .stored_disk import reading
 
 
-def journal_in(image: OpenVhd, vm: str) -> TailFound | JournalBroken:
-    """Find the end of a VM's journal in an image."""
+def journal_in(image: OpenVhd) -> TailFound | JournalBroken:
+    """Find the end of the journal in an image."""
     records = capacity(image.blocks + 1)  # the footer follows the image
     if not records:
-        return TailFound(genesis(vm))  # the journal starts beyond the image, where the disk is blank
-    search = TailSearch(genesis(vm), records)
+        return TailFound(genesis(""))  # the journal starts beyond the image, where the disk is blank
+    search = TailSearch(records)
     found = None
     while found is None:
         found = search.feed(image.read(*search.next_read()))
@@ -26,8 +28,25 @@ async def records_at(observer: Observer, vm: str, checkpoint: int) -> int:
     """Return the length of a VM's journal in the checkpoint with this id, or 0 if it has none. Raises Failure."""
     disk, *_ = await locate_disks(observer, await choose_disks(observer, vm))
     async with reading(observer, disk, checkpoint) as reader:
-        search = TailSearch(genesis(vm), capacity(reader.tree.blocks + 1))
+        search = TailSearch(capacity(reader.tree.blocks + 1))
         found = None
         while found is None:
             found = search.feed(await reader.read(*search.next_read()))
     return found.tail.sequence if isinstance(found, TailFound) else 0
+
+
+def first_record_in(image: OpenVhd) -> Record | None:
+    """Return the record that identifies the journal in an image, if there is one."""
+    return decode(image.read(JOURNAL_LBA, 1)) if image.blocks > JOURNAL_LBA else None
+
+
+async def first_record_of(observer: Observer, vm: Role) -> Record | None:
+    """Return the record that identifies a VM's journal, or None if its disk is blank or damaged. Raises Failure."""
+    try:
+        (disk,) = await locate_disks(observer, DiskChoice(vm.name, vm, vm.disk.id))
+        async with reading(observer, disk) as reader:
+            return decode(await reader.read(JOURNAL_LBA, 1)) if reader.tree.blocks > JOURNAL_LBA else None
+    except Failure as error:
+        if error.status is not Exit.REFUSED:
+            raise
+        return None

@@ -17,7 +17,7 @@ from model.errors import Exit, Failure
 from model.storage import vhd
 from model.storage.damage import Damage, describe_damage
 from model.storage.disk_format import base_footer
-from model.storage.journal import JournalBroken, genesis
+from model.storage.journal import JournalBroken, digest
 from model.vms import vm_settings
 from model.vms.real_machine import machine_of
 from orchestrator.clients.probe import Probe
@@ -33,7 +33,7 @@ from orchestrator.operate.vm_disk import DiskChoice, VmDisk, find_vm, session
 from . import imports
 from .exports import files_for
 from .holds import holding
-from .journals import journal_in
+from .journals import first_record_in, first_record_of, journal_in
 from .percent import Percent, no_percent
 from .stored_disk import read_footer, stored_tree
 
@@ -80,7 +80,7 @@ async def restore(
                 await imports.require_room(observer, disk, image)
                 images[disk.definition.id] = image
             await _require_same_drives(observer, held.disks, images, file)
-            _require_bootable(observer, group, images[held.disks[0].definition.id], file)
+            await _require_bootable(observer, group, images[held.disks[0].definition.id], file)
             await require_no_checkpoints(observer, group.name)
             await require_quorum_without(observer, group.name)
         return await _replace(observer, group, images, file, percent)
@@ -135,25 +135,43 @@ async def _require_same_drives(
             raise Failure(Exit.REFUSED, text, remedy)
 
 
-def _require_bootable(observer: Observer, vm: Role, image: OpenVhd, file: Path) -> None:
+async def _require_bootable(observer: Observer, vm: Role, image: OpenVhd, file: Path) -> None:
     """Raise Failure unless a VM can boot from `image`."""
     if vm.vm.is_real:
         plan_boot(file, machine_of(vm).setup, vm_settings.value(vm, "Generation"))
-    elif (problem := _start_problem(observer, image, vm.name)) is not None:
-        remedy = f"use a file written by `hvc vhd export {shlex.quote(vm.name)} FILE`"
+        return
+    name = shlex.quote(vm.name)
+    remedy = f"use a file written by `hvc vhd export {name} FILE`"
+    if (problem := _start_problem(image)) is not None:
         raise Failure(Exit.REFUSED, f"{vm.name} cannot boot from {file}: {problem}", remedy)
+    if (other := await _other_source(observer, vm, image)) is not None:
+        load = f"hvc vhd import {name} {shlex.quote(str(file))}"
+        remedy += f"; or replace its first disk anyway with `hvc offline {name}`, `{load}` and `hvc online {name}`"
+        raise Failure(Exit.REFUSED, f"{vm.name} cannot boot from {file}: it is the disk of {other}", remedy)
 
 
-def _start_problem(observer: Observer, image: OpenVhd, vm: str) -> str | None:
-    """Return why a VM could not boot from `image`, or None if it could."""
-    found = journal_in(image, vm)
+async def _other_source(observer: Observer, vm: Role, image: OpenVhd) -> str | None:
+    """Return the VM from which `image` was copied, or None if it counts as a backup of `vm`. Raises Failure."""
+    copied = first_record_in(image)
+    own = await first_record_of(observer, vm)
+    if copied is None or copied == own:
+        return None
+    for other in observer.driver.definition.groups:
+        if not (other.resources or other.vm.is_real) and await first_record_of(observer, other) == copied:
+            return other.name
+    # The original is damaged, removed or in another lab, so only a name can show that this VM takes its place.
+    if own is None or copied.vm in (own.vm, digest(vm.name)):
+        return None
+    return "a VM that was created under another name"
+
+
+def _start_problem(image: OpenVhd) -> str | None:
+    """Return why no VM could boot from `image`, or None."""
+    found = journal_in(image)
     if isinstance(found, JournalBroken):
         return found.reason
     if not found.tail.sequence and any(image.extents()):
         return "it holds data, but no journal, so it may be a data disk"
-    for other in observer.driver.definition.groups:
-        if other.name != vm and genesis(other.name).vm == found.tail.vm:
-            return f"it is the disk of {other.name}"
     return describe_damage(found.tail.damage) if found.tail.damage & Damage.SYSTEM else None
 
 

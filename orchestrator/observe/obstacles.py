@@ -89,6 +89,17 @@ def to_run(name: str) -> Obstacles:
     return lambda snapshot, _: _processes(member for member in snapshot.members if member.name == name)
 
 
+def to_join(name: str) -> Obstacles:
+    """Return a function that finds what keeps the named node from joining."""
+
+    def find(snapshot: Snapshot, within_s: float) -> dict[str, str]:
+        if any(node.name == name and node.state is NodeState.PAUSED for node in snapshot.nodes):
+            return to_run(name)(snapshot, within_s)  # a pause is no obstacle
+        return {subject: text for subject, text in to_health(snapshot, within_s).items() if subject == name}
+
+    return find
+
+
 def to_quorum(snapshot: Snapshot, _within_s: float) -> dict[str, str]:
     """Return an obstacle if all nodes are stopped or wiped. Whether fewer can form the cluster is not predicted."""
     if snapshot.is_wiped:

@@ -10,7 +10,6 @@ from hvcluster.v1 import san_pb2
 from model.cluster.creation import unused_luns
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import LunId, NodeId, PathName, ReservationKey
-from model.formats.wording import name_list
 from model.links.table import AttackRecord, LinkRule
 from model.status import health, served
 from model.status.cluster_view import ClusterView
@@ -43,6 +42,8 @@ class Snapshot(ClusterView):
     attack: AttackRecord | None = None
     guest_problems: tuple[health.HealthProblem, ...] = ()
     """Set by `orchestrator.operate.lab_health`, because an `Observer` sees only one cluster."""
+    unused_data: tuple[str, ...] = ()
+    """The remarks about `unread_luns`. Set by `orchestrator.operate.unused_data`, which has to read those LUNs."""
 
     @property
     def silent(self) -> frozenset[str]:
@@ -119,15 +120,6 @@ class Snapshot(ClusterView):
 def unverified_note(vms: Sequence[str], separator: str = "") -> str:
     """Return `separator` and the remark that belongs next to a good result, or "" if `vms` is empty."""
     return f"{separator}{', '.join(vms)}: {NOT_VERIFIED} (no readiness probe)" if vms else ""
-
-
-def unread_note(luns: Sequence[int]) -> str:
-    """Return the remark about `Snapshot.unread_luns`, or "" if there are none."""
-    if not luns:
-        return ""
-    names = name_list([f"LUN {lun}" for lun in luns])
-    remedy = f"look for VMs with `hvc add volume {luns[0]}`, or on a VM's own LUN with `hvc add disk {luns[0]}`"
-    return f"The cluster does not use the data on {names}; {remedy}"
 
 
 def key_text(key: int, shared: bool = False) -> str:

@@ -11,6 +11,7 @@ from model.cluster.vocabulary import BLOCK_BYTES, LunId
 from model.errors import Exit, Failure, not_emulated
 from model.formats.wording import format_size, listed
 from model.status.lun_survey import LunKind, LunSurvey
+from model.status.unregistered import unregistered_vms
 from model.vms.registration import find_unregistered
 from orchestrator.observe.observer import POLL_S, REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -163,11 +164,11 @@ async def _add_disk(operation: op.AddDisk | op.AddVolume, caller: Caller) -> Ope
     if problem := dict(snapshot.definition.catalog_problems).get(lun):
         remedy = f"it stays in the cluster until you run `hvc remove disk {lun}`"
         raise Failure(Exit.REFUSED, problem, remedy, code="failed")
-    vms = [vm.name for vm in snapshot.definition.unregistered_vms if lun in vm.luns]
+    vms = [vm for vm in unregistered_vms(snapshot.definition) if lun in vm.configuration.luns]
     if not vms:
         return OperationResult(text)
-    text += f"; {listed(vms)} {'awaits' if len(vms) == 1 else 'await'} registration"
-    return OperationResult(text, f"register {vms[0]}", f"hvc vm register {shlex.quote(vms[0])}")
+    text += f"; {listed([vm.name for vm in vms])} {'awaits' if len(vms) == 1 else 'await'} registration"
+    return OperationResult(text, f"register {vms[0].name}", vms[0].command)
 
 
 def _is_read(snapshot: Snapshot, lun: LunId) -> bool:

@@ -18,6 +18,7 @@ from model.status.view import GroupView
 from orchestrator.driver.driver import Driver, LabMember, StartMode, member
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.observer import REQUEST_S, Observer
+from orchestrator.observe.obstacles import to_join
 from orchestrator.observe.snapshot import Snapshot
 
 from . import access, faults
@@ -132,7 +133,22 @@ async def _add(operation: op.AddNode, caller: Caller) -> OperationResult:
     if found.state is ProcessState.DEAD and not found.is_inferred:
         await driver.start(found.name, StartMode.NORMAL)
         text += f"; {found.name} started"
+    joined = await _until_joined(observer, found)
+    if joined.best is not None and joined.best.forced and found.node not in joined.best.voters:
+        return OperationResult(text, warnings=(f"{found.name} has no vote while quorum is forced",))
     return OperationResult(text)
+
+
+async def _until_joined(observer: Observer, node: LabMember) -> Snapshot:
+    """Wait until an added node has joined, and the votes are adjusted. Raises Failure."""
+    goal = f"{node.name} to join and get its vote"
+    try:
+        return await observer.until(
+            lambda now: now.has_joined(node.node), goal, REQUEST_S, obstacles=to_join(node.name)
+        )
+    except Failure as error:
+        text = f"{node.name} was added, and joins as soon as it can; {error.text}"
+        raise Failure(error.status, text, error.remedy) from None
 
 
 async def restore_access(driver: Driver, name: str) -> None:

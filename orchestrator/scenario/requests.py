@@ -127,11 +127,12 @@ class StepRequests:
         parents = {checkpoint.id: checkpoint.parent for checkpoint in vm.checkpoints}
         current = vm.current_checkpoint
         target = (await checkpoints.lookup(self._observer, vm.name, operation.name)).id
-        while current != target:  # a parent has a lower id than its children
-            if current > target:
-                current = parents.get(current, 0)
-            else:
-                target = parents.get(target, 0)
+        ancestors = {0}
+        while current not in ancestors:
+            ancestors.add(current)
+            current = parents.get(current, 0)
+        while target not in ancestors:
+            target = parents.get(target, 0)
         return target
 
     async def _kept_records(self, vm: str, checkpoint: int) -> int:

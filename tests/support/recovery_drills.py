@@ -19,17 +19,17 @@ COMMAND_S = 540
 """The limit for one command. `hvc up` may have to build the containers' image."""
 
 
-def _first_block(language: str) -> str:
+def first_block(language: str) -> str:
     return GUIDE.split(f"```{language}\n")[1].split("```")[0]
 
 
 @contextlib.contextmanager
 def drill(heading: str, folder: Path, **variables: str) -> Iterator[list[str]]:
     """Run a section's commands, and yield their outputs. Its last command, which removes the lab, runs on exit."""
-    (folder / "lab.toml").write_text(patient(_first_block("toml"), REAL_VM_DETECTION_S))
+    (folder / "lab.toml").write_text(patient(first_block("toml"), REAL_VM_DETECTION_S))
     path = f"{Path(sys.executable).parent}{os.pathsep}{os.environ['PATH']}"
     environment = Hvc(folder).environment | {"PATH": path, "no_proxy": "*", **variables}
-    prelude = [_first_block("sh")]
+    prelude = [first_block("sh")]
 
     def run(command: str, expected: list[str]) -> str:
         shell = ["bash", "-o", "pipefail", "-c", "\n".join([*prelude, command])]

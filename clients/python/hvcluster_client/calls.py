@@ -2780,7 +2780,8 @@ class Calls(ABC):
     def add_node(self, name: str) -> ActionResult:
         """Add a node that was evicted or is marked `outside` in the lab file.
 
-        The node's process is started if it is dead. For a new host, add it to the lab file and run `hvc up`.
+        The node's process is started if it is dead. The result comes when the node has joined and has its vote,
+        unless the quorum rules give it none. For a new host, add it to the lab file and run `hvc up`.
 
         Args:
             name: A node's name (case-insensitive) or id.
@@ -2790,8 +2791,8 @@ class Calls(ABC):
 
         Raises:
             NotFoundError: The lab file has no such node.
-            RefusedError: The cluster has no quorum.
-            LabTimeoutError: The result did not arrive in time.
+            RefusedError: The cluster has no quorum, or the node is frozen or quarantined.
+            LabTimeoutError: The node was added, but has not joined.
             UnreachableError: The API, or a process that it needs, does not respond.
 
         Example:

@@ -55,7 +55,7 @@ def export(vm: str, file: Path, name: str, force: bool, as_json: bool, selector:
     path = file / f"{vm}.vhd" if file.is_dir() else file
     disks = export_files(selector, vm, path, name, force=force)
     files = [str(disk.file) for disk in disks]
-    records = None if vm in driver.definition.real_vms else records_in(path, vm)
+    records = None if vm in driver.definition.real_vms else records_in(path)
     if as_json:
         document = {"vm": vm, "file": str(path), "files": files, "bytes": path.stat().st_size, "records": records}
         click.echo(json.dumps(document))
@@ -66,7 +66,7 @@ def export(vm: str, file: Path, name: str, force: bool, as_json: bool, selector:
     click.echo(f"saved {vm} to {', '.join(files)} ({contents})")
 
 
-def records_in(file: Path, vm: str) -> int | None:
+def records_in(file: Path) -> int | None:
     """Return the length of the journal in an exported file, or None if it has none or would have to be converted."""
     from model.storage.journal import TailFound
     from orchestrator.disks.journals import journal_in
@@ -75,7 +75,7 @@ def records_in(file: Path, vm: str) -> int | None:
     if vhd_file.format_of(file).name != "VHD":
         return None
     with vhd_file.opened(file) as image:
-        found = journal_in(image, vm)
+        found = journal_in(image)
     return found.tail.sequence if isinstance(found, TailFound) else None
 
 

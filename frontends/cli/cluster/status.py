@@ -54,11 +54,14 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
         from orchestrator.observe.observer import Observer
         from orchestrator.observe.snapshot import unverified_note
         from orchestrator.operate.lab_health import lab_snapshot, until_lab_healthy
+        from orchestrator.operate.unused_data import with_unused_data
 
         if watch:
             await _watch(selector, driver, show_all=show_all)
         async with Observer(driver) as observer:
             snapshot = await lab_snapshot(observer) if wait is None else await until_lab_healthy(observer, wait)
+            if not (as_json or check):
+                snapshot = await with_unused_data(observer, snapshot)
             addresses = await driver.addresses()
         if as_json:
             from orchestrator.observe import json_views
@@ -94,13 +97,19 @@ def _screen(
 async def _watch(selector: LabSelector, driver: Driver, *, show_all: bool) -> None:
     from rich.live import Live
 
+    from model.values import replace
     from orchestrator.observe.observer import Observer
     from orchestrator.operate.lab_health import lab_snapshot
+    from orchestrator.operate.unused_data import with_unused_data
 
+    surveyed: Snapshot | None = None
     async with Observer(driver) as observer:
         with Live(console=safe_output.rich_console(), screen=True, auto_refresh=False) as live:
             while True:
                 snapshot, addresses = await lab_snapshot(observer), await driver.addresses()
+                if surveyed is None or surveyed.unread_luns() != snapshot.unread_luns():
+                    surveyed = await with_unused_data(observer, snapshot)
+                snapshot = replace(snapshot, unused_data=surveyed.unused_data)
                 live.update(_screen(selector, driver, snapshot, addresses, show_all=show_all), refresh=True)
                 await asyncio.sleep(REFRESH_S)
 

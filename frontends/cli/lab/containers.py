@@ -48,6 +48,7 @@ from orchestrator.observe.observer import Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.guest_lab import guest_labs
 from orchestrator.operate.guest_power import power_cuts_at_stop, shut_down_guests
+from orchestrator.operate.unused_data import with_unused_data
 from orchestrator.trust import remember, require
 
 from .edits import (
@@ -326,7 +327,7 @@ async def observe(project: str) -> tuple[Snapshot, Addresses, list[str]]:
     """Return a project's state, its addresses, and lines about its guests' roles and its console."""
     driver = Compose(project)
     async with Observer(driver) as observer:
-        snapshot = await observer.snapshot(retry=True)
+        snapshot = await with_unused_data(observer, await observer.snapshot(retry=True))
     addresses = await driver.addresses()
     lines = []
     for guests in guest_labs(driver):

@@ -413,6 +413,7 @@ async def _settle(driver: Driver, timeout_s: float) -> tuple[Snapshot, list[Bloc
     from orchestrator.observe.observer import Observer
     from orchestrator.observe.obstacles import Blocked, remaining
     from orchestrator.operate.guest_lab import guest_labs
+    from orchestrator.operate.unused_data import with_unused_data
 
     snapshots, blocked = [], []
     clusters: list[Driver] = [driver, *guest_labs(driver)]
@@ -425,7 +426,8 @@ async def _settle(driver: Driver, timeout_s: float) -> tuple[Snapshot, list[Bloc
             blocked.append(error)
             if not _only_idle_nodes(error):  # a guest cluster may lack the VMs that it needs
                 break
-    return snapshots[0], blocked
+    async with Observer(driver) as observer:
+        return await with_unused_data(observer, snapshots[0]), blocked
 
 
 def _only_paused(blocked: Blocked) -> bool:
@@ -447,7 +449,7 @@ def _print_summary(
     from model.status.redundancy import warning_line
     from model.status.unregistered import registration_note
     from orchestrator.driver.driver import describe_address
-    from orchestrator.observe.snapshot import unread_note, unverified_note
+    from orchestrator.observe.snapshot import unverified_note
 
     running = {name for node in snapshot.replies for name in snapshot.running(node)}
     groups = [group for group in snapshot.definition.groups if group.name in running]
@@ -480,7 +482,7 @@ def _print_summary(
         click.echo(note)
     if note := registration_note(cluster, "  "):
         click.echo(note)
-    if note := unread_note(snapshot.unread_luns()):
+    for note in snapshot.unused_data:
         click.echo(f"  {note}")
     first = snapshot.group(vms[0]) if vms else None
     target = snapshot.node_name(first.owner) if first is not None else lab.nodes[0].name

@@ -26,7 +26,7 @@ from orchestrator.driver.driver import Addresses, describe_address
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe.disk_tables import disk_job
 from orchestrator.observe.json_views import attack_status, group_state, link_faults, lun_for, machine, node_state
-from orchestrator.observe.snapshot import NOT_READY, Snapshot, unread_note, unverified_note
+from orchestrator.observe.snapshot import NOT_READY, Snapshot, unverified_note
 
 _COLOURS = {
     "UP": "green", "ONLINE": "green", "DOWN": "red", "FAILED": "red", "OFFLINE": "red", "PENDING": "yellow",
@@ -62,7 +62,7 @@ def status(
     sections = (
         [_verdict(snapshot, noun, qualify), *_problems(snapshot, limit, qualify), *_unverified(snapshot)],
         _unregistered(snapshot, limit, qualify),
-        _unread_luns(snapshot, qualify),
+        _unused_data(snapshot, limit, qualify),
         _attack(snapshot, qualify),
         _link_faults(snapshot, limit, qualify),
         _quorum(snapshot),
@@ -118,9 +118,9 @@ def _unregistered(snapshot: Snapshot, limit: int | None, qualify: Callable[[str]
     return [title, *lines, *_more(len(vms) - len(lines), "hvc status --all")] if vms else []
 
 
-def _unread_luns(snapshot: Snapshot, qualify: Callable[[str], str]) -> list[RenderableType]:
-    note = unread_note(snapshot.unread_luns())
-    return [Text(qualify(note), "yellow")] if note else []
+def _unused_data(snapshot: Snapshot, limit: int | None, qualify: Callable[[str], str]) -> list[RenderableType]:
+    lines = [Text(qualify(note), "yellow") for note in snapshot.unused_data[:limit]]
+    return [*lines, *_more(len(snapshot.unused_data) - len(lines), "hvc status --all")]
 
 
 def _attack(snapshot: Snapshot, qualify: Callable[[str], str]) -> list[RenderableType]:

@@ -112,8 +112,10 @@ class DiskSet:
         if (saved := self.saved_state()) is not None:
             self._memory_blocks = saved.blocks
         for disk in self.by_id.values():
-            if disk.tree.restored or disk.tree.saved is not None:
-                yield from disk.commit(replace(disk.tree, restored=False, saved=None))
+            unbooted = disk.tree.may_have_foreign_tokens and disk is not self.first
+            started = replace(disk.tree, restored=False, saved=None, unbooted=unbooted)
+            if started != disk.tree:
+                yield from disk.commit(started)
                 disk.release()
         self.report_changes()
 

@@ -14,7 +14,7 @@ from typing import Final
 
 from model.cluster.vocabulary import FencingToken, Instant, NodeId
 from model.storage.damage import Damage, describe_damage
-from model.storage.journal import RecordKind, genesis
+from model.storage.journal import RecordKind
 from model.storage.layers import LayerTree
 from model.values import replace
 from node.core.disk.channel import TIMER_PREFIX, Channel
@@ -110,7 +110,7 @@ class Guest:
         self._journal = JournalWorkload(
             self._disks,
             emit,
-            genesis(start.group),
+            start.group,
             fencing_token=start.fencing_token,
             node=node,
             written=self._written,
@@ -326,7 +326,7 @@ class Guest:
                 yield from journal.write_marker(RecordKind.RESUME)
                 return GuestOnline(self.fencing_token, resumed=True)
             self._begin_boot_delay()
-        yield from journal.find_tail()
+        yield from journal.find_tail(self._channel.now)
         kind = RecordKind.BOOT
         if journal.tail.saved and self._start.restore_us is not None:
             kind = RecordKind.RESTORED

@@ -11,24 +11,23 @@ from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from model.cluster.vocabulary import BLOCK_BYTES, FencingToken, NodeId
+from model.cluster.vocabulary import FencingToken, Instant, NodeId
 from model.storage.damage import Damage, describe_damage, names
 from model.storage.journal import (
     MAX_GROUP,
     MAX_PAYLOAD_BYTES,
     JournalBroken,
     RecordKind,
-    Tail,
     TailSearch,
     capacity,
     client_capacity,
-    decode,
-    empty_tail,
     encode,
+    genesis,
     lba_of,
     size_problem,
     superseded_reason,
 )
+from model.values import replace
 from node.core.disk.disk_set import DiskSet
 from node.core.disk.steps import DiskError, DiskSteps, reply_to
 from node.core.interface.messages import GuestImage, matches_journal, tail_range
@@ -49,23 +48,24 @@ class JournalWorkload:
         self,
         disks: DiskSet,
         emit: Callable[[GuestEffect], None],
-        empty: Tail,
+        vm: str,
         *,
         fencing_token: FencingToken,
         node: NodeId,
         written: Callable[[], None],
         max_blocks: int | None = None,
     ) -> None:
-        """`empty` is the VM's `genesis`. `written` is called after each write of `write_next`."""
+        """`written` is called after each write of `write_next`."""
         self._disks = disks
         self._emit = emit
         self._fencing_token = fencing_token
         self._node = node
         self._written = written
         self._max_blocks = max_blocks
-        self.tail = empty
+        self._vm = vm
+        self.tail = genesis(vm)
         """The durable end of the journal."""
-        self._next_tail = empty  # including the records being written
+        self._next_tail = self.tail  # including the records being written
         self.max_sequence = 0
         """The highest sequence number available to a client's record."""
         self._capacity = 0
@@ -112,31 +112,33 @@ class JournalWorkload:
         self.tail = self._next_tail = image.tail
         return True
 
-    def find_tail(self) -> DiskSteps[None]:
+    def find_tail(self, now: Instant) -> DiskSteps[None]:
         """Find the end of the journal. Raises DiskError if the VM cannot boot from it."""
         if problem := size_problem(self.vhd_blocks):
             raise DiskError(problem)
-        search = TailSearch(self.tail, self._capacity)
+        search = TailSearch(self._capacity, self._vm)
         data = yield from self._read(*search.next_read())
-        if (first := decode(data[:BLOCK_BYTES])) is not None:  # the disk may have belonged to a VM with another name
-            search = TailSearch(empty_tail(first.vm), self._capacity)
         while (found := search.feed(data)) is None:
             data = yield from self._read(*search.next_read())
         if isinstance(found, JournalBroken):
             raise DiskError(found.reason)
         newer = superseded_reason(found.tail, self._fencing_token, self._node)
-        if newer is not None and not self._disks.first.tree.restored:
+        if newer is not None and not self._disks.first.tree.may_have_foreign_tokens:
             raise DiskError(newer, "fenced")
         if found.tail.damage & Damage.SYSTEM:
             raise DiskError(describe_damage(found.tail.damage))
-        self.tail = self._next_tail = found.tail
+        tail = found.tail
+        if not tail.sequence:
+            tail = replace(tail, checksum=abs(now))  # makes the first record unique
+        self.tail = self._next_tail = tail
 
     def write_marker(self, kind: RecordKind) -> DiskSteps[None]:
         """Write the record with which an instance begins or is saved. Raises DiskError if the journal is full."""
         if self.tail.sequence >= self._capacity:
             raise DiskError("the journal is full: there is no space for a boot record")
         disk = self._disks.first
-        block, tail = encode(self.tail, kind, self._fencing_token, self._node, after_restore=disk.tree.restored)
+        after_restore = disk.tree.may_have_foreign_tokens
+        block, tail = encode(self.tail, kind, self._fencing_token, self._node, after_restore=after_restore)
         yield from reply_to(partial(disk.write, lba_of(tail.sequence), block))
         self.tail = self._next_tail = tail
 

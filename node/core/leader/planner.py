@@ -23,6 +23,7 @@ from model.cluster.votes import (
     witness_switch,
 )
 from model.history.fact_codes import FactCode
+from model.values import replace
 from node.core.database.context import NodeContext
 from node.core.database.database import Database
 from node.core.database.records import Member
@@ -80,7 +81,7 @@ class Planner:
         )
         self._drained_at: dict[NodeId, Instant] = {}  # when each leaving node finished draining
         self._formed = False
-        self._votes_settled = False  # the last plan found that no vote has to change
+        self._settled_for: Electorate | None = None  # set if the last plan found that no vote has to change
         self.steps_down = False
         """Whether the number of votes is even and an operator chose this node, the leader, to lose its vote."""
 
@@ -89,7 +90,8 @@ class Planner:
         self._confirming = None
         self._drained_at = {}
         self._counts_on_witness.reset()
-        self._formed = self._votes_settled = False
+        self._formed = False
+        self._settled_for = None
         self.steps_down = False
         self._group_planner.start(now)
         self._volume_planner.start(now)
@@ -114,7 +116,8 @@ class Planner:
     def plan(self, now: Instant) -> list[Command]:
         """Return the commands to propose now, if any."""
         database = self._database()
-        self.steps_down = self._votes_settled = False
+        self.steps_down = False
+        self._settled_for = None
         if not self._formed:
             self._formed = True
             if not any(self._node_status.is_alive(member) for member in database.members.values()):
@@ -146,7 +149,15 @@ class Planner:
         """Return True if a follower's progress could let it join the cluster or could change the voter set."""
         member = self._database().members.get(node)
         steady = member is not None and self._node_status.is_alive(member) and self._state.may_count(node, store)
-        return not (steady and self._votes_settled)
+        return not (steady and self._settled_for is not None)
+
+    def votes_will_change(self) -> bool:
+        """Return False if the voter set stays as it is, even when all members and the witness have caught up."""
+        electorate = self._settled_for
+        if electorate is None:
+            return True
+        caught_up = replace(electorate, ready=electorate.entitled, witness_ready=electorate.witness_usable)
+        return next_vote_change(self._state.log.configuration, caught_up) is not None
 
     # Membership
 
@@ -323,7 +334,7 @@ class Planner:
             disk_only=database.disk_only and successor is None and not self._is_evicted_voter(mine),
         )
         step = next_vote_change(self._state.log.configuration, electorate)
-        self._votes_settled = step is None
+        self._settled_for = electorate if step is None else None
         if step is None or not self._confirmed(now, step.configuration):
             return []
         if not self._quorum.would_keep_quorum(now, step.configuration):

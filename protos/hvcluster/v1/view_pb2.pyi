@@ -78,6 +78,7 @@ class View(_message.Message):
     DISCONNECTED_FIELD_NUMBER: _builtins.int
     UNANSWERING_FIELD_NUMBER: _builtins.int
     CORE_FIELD_NUMBER: _builtins.int
+    VOTES_WILL_CHANGE_FIELD_NUMBER: _builtins.int
     node: _builtins.int
     service: _builtins.str
     """One of: JOINING, UP, ISOLATED, STOPPING, STOPPED."""
@@ -101,6 +102,7 @@ class View(_message.Message):
     last_fact: _builtins.int
     oldest_command_us: _builtins.int
     link_table_version: _builtins.int
+    votes_will_change: _builtins.bool
     @_builtins.property
     def nodes(self) -> _containers.RepeatedCompositeFieldContainer[Global___NodeView]: ...
     @_builtins.property
@@ -164,10 +166,11 @@ class View(_message.Message):
         disconnected: _abc.Iterable[_builtins.str] | None = ...,
         unanswering: _abc.Iterable[_builtins.int] | None = ...,
         core: Global___CoreGroups | None = ...,
+        votes_will_change: _builtins.bool = ...,
     ) -> None: ...
     _HasFieldArgType: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness", "_witness_lun", b"_witness_lun", "core", b"core", "file_witness", b"file_witness", "witness_lun", b"witness_lun"]  # noqa: Y015
     def HasField(self, field_name: _HasFieldArgType) -> _builtins.bool: ...
-    _ClearFieldArgType: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness", "_witness_lun", b"_witness_lun", "commit", b"commit", "core", b"core", "detached_disks", b"detached_disks", "disconnected", b"disconnected", "disk_only", b"disk_only", "file_witness", b"file_witness", "forced", b"forced", "groups", b"groups", "incarnation", b"incarnation", "last_fact", b"last_fact", "last_index", b"last_index", "layout_version", b"layout_version", "leader", b"leader", "link_table_version", b"link_table_version", "needed", b"needed", "node", b"node", "nodes", b"nodes", "oldest_command_us", b"oldest_command_us", "paths", b"paths", "quorum", b"quorum", "rejected_messages", b"rejected_messages", "routes", b"routes", "rules", b"rules", "runs", b"runs", "service", b"service", "stranded", b"stranded", "term", b"term", "unanswering", b"unanswering", "volumes", b"volumes", "votes", b"votes", "witness_dynamic_weight", b"witness_dynamic_weight", "witness_held_here", b"witness_held_here", "witness_lun", b"witness_lun", "witness_name", b"witness_name"]  # noqa: Y015
+    _ClearFieldArgType: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness", "_witness_lun", b"_witness_lun", "commit", b"commit", "core", b"core", "detached_disks", b"detached_disks", "disconnected", b"disconnected", "disk_only", b"disk_only", "file_witness", b"file_witness", "forced", b"forced", "groups", b"groups", "incarnation", b"incarnation", "last_fact", b"last_fact", "last_index", b"last_index", "layout_version", b"layout_version", "leader", b"leader", "link_table_version", b"link_table_version", "needed", b"needed", "node", b"node", "nodes", b"nodes", "oldest_command_us", b"oldest_command_us", "paths", b"paths", "quorum", b"quorum", "rejected_messages", b"rejected_messages", "routes", b"routes", "rules", b"rules", "runs", b"runs", "service", b"service", "stranded", b"stranded", "term", b"term", "unanswering", b"unanswering", "volumes", b"volumes", "votes", b"votes", "votes_will_change", b"votes_will_change", "witness_dynamic_weight", b"witness_dynamic_weight", "witness_held_here", b"witness_held_here", "witness_lun", b"witness_lun", "witness_name", b"witness_name"]  # noqa: Y015
     def ClearField(self, field_name: _ClearFieldArgType) -> None: ...
     _WhichOneofReturnType__file_witness: _TypeAlias = _typing.Literal["file_witness"]  # noqa: Y015
     _WhichOneofArgType__file_witness: _TypeAlias = _typing.Literal["_file_witness", b"_file_witness"]  # noqa: Y015

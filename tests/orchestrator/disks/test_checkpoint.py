@@ -57,7 +57,7 @@ def test_restore_recovers_vm_with_corrupted_os(lab: Lab, tmp_path: Path) -> None
     same = lab.run("vm", "restore", "D1", str(tmp_path / "broken.vhd"))
     assert (same.returncode, "cannot boot" in same.stderr) == (Exit.REFUSED, True), same.stderr
     back = json.loads(lab.ok("vm", "restore", "D1", str(file), "--json"))
-    assert back["records_after"] == records_in(file, "D1")
+    assert back["records_after"] == records_in(file)
     lab.probe(0.2)
 
 
@@ -129,3 +129,17 @@ def test_break_refuses_offline_vm_with_remedy(lab: Lab) -> None:
     assert refused.returncode == Exit.REFUSED
     assert "D1 is offline" in refused.stderr
     assert "`hvc online D1" in refused.stderr
+
+
+def test_disk_from_another_cluster_boots_after_it_was_a_data_disk(lab: Lab, tmp_path: Path) -> None:
+    path = "C:/ClusterStorage/Volume1/foreign.vhd"
+    booted, _ = encode(genesis("D9"), RecordKind.BOOT, FencingToken(1 << 24), NodeId(40))
+    (tmp_path / "foreign.raw").write_bytes(bytes(JOURNAL_LBA * BLOCK_BYTES) + booted)
+    lab.ok("add", "volume", "new")
+    lab.ok("add", "vhd", path, "--size", "2MiB")
+    lab.ok("vhd", "import", path, "foreign.raw")
+    lab.ok("add", "device", "D1", "HardDrive", "--set", "ControllerType=SCSI", "--set", f"Path={path}")
+    lab.ok("move", "D1", "--type", "shutdown")
+    lab.ok("remove", "device", "D1", "HardDrive1")
+    lab.ok("add", "vm", "Found", "--storage", path)
+    lab.hvc.probe("Found", lab.name, 0.2)

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import json
 import random
+import re
+import shlex
 import subprocess
 from pathlib import Path
 
@@ -213,3 +215,40 @@ def test_deleted_disk_returns_its_space_to_the_machine(tmp_path: Path) -> None:
         before = file.stat().st_blocks * 512
         lab.ok("remove", "vhd", "data.vhdx")
         assert before - file.stat().st_blocks * 512 > 7 * MIB
+
+
+def test_each_remedy_for_unused_data_works_and_an_emptied_lun_has_none(copies: Path, tmp_path: Path) -> None:
+    with running(Lab(Hvc(tmp_path), "LUNS", LAB)) as lab:
+        lab.ok("vm", "move-storage", "D1", "Volume1")
+        lab.ok("add", "group", "Files", "--type", "file-server", "--storage", "3", "--size", "16MiB")
+        lab.ok("offline", "Files")
+        lab.ok("lun", "export", "3", "role.lun")
+        for lun, file in enumerate((copies / "Web.lun", copies / "D1.lun", "role.lun"), 7):
+            lab.ok("lun", "import", str(file), "--lun", str(lun))
+        notes = re.findall(r"does not use LUN (\d+).*`hvc (.*)`", lab.hvc("up", "LUNS.toml").stdout)
+        assert [lun for lun, _ in notes] == re.findall(r"does not use LUN (\d+)", lab.ok("status")) == ["7", "8", "9"]
+        for _, remedy in notes:
+            lab.ok(*shlex.split(remedy.replace("TYPE", "file-server")))
+        assert "does not use" not in lab.ok("status")
+
+
+def test_vm_accepts_its_own_backup_under_any_name_and_its_namesake_does_not(copies: Path, tmp_path: Path) -> None:
+    with running(Lab(Hvc(tmp_path), "LUNS", LAB)) as lab:
+        lab.ok("vhd", "export", "D1", "Shop.vhd")
+        lab.ok("offline", "D1")
+        lab.ok("vm", "rename", "D1", "Shop")
+        lab.ok("add", "vm", "D1", "--size", "4MiB")
+        lab.ok("vhd", "export", "D1", "D1.vhd")
+        lab.ok("lun", "import", str(copies / "D1.lun"), "--lun", "7")
+        lab.ok("add", "disk", "7")
+        lab.ok("vm", "register", "D1", "--name", "Moved", "--start")
+        backups = {"Shop": "Shop.vhd", "D1": "D1.vhd", "Moved": str(copies / "D1.raw")}
+        for vm, file in backups.items():
+            lab.ok("vm", "restore", vm, file)
+            lab.hvc.probe(vm, "LUNS", 0.2)
+            for other in backups.keys() - {vm}:
+                assert f"it is the disk of {vm}" in refusal(lab, "vm", "restore", other, file)
+        _, *anyway = re.findall(r"`hvc (.*?)`", refusal(lab, "vm", "restore", "D1", "Shop.vhd"))
+        for command in anyway:
+            lab.ok(*shlex.split(command))
+        lab.ok("vm", "restore", "D1", "Shop.vhd")

@@ -95,7 +95,7 @@ def test_checkpoint_and_restore_of_a_large_disk_copy_only_its_data(lab: Lab, tmp
     """Reading every block of 1 TiB would take an hour. Records written after the checkpoint are gone."""
     file = tmp_path / "D1.vhd"
     lab.ok("vhd", "export", "D1", str(file))
-    kept = records_in(file, "D1")
+    kept = records_in(file)
     assert (file.stat().st_size > 1 << 40, file.stat().st_blocks * 512 < 1 << 20) == (True, True)
     lab.ok("probe", "D1", "--seconds", "0.5", "--interval-ms", "1")
     restored = json.loads(lab.ok("vm", "restore", "D1", str(file), "--json"))

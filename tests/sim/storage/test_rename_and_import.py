@@ -6,6 +6,7 @@ import pytest
 
 from model import operations as op
 from model.cluster.identity import vm_guid
+from model.storage.journal import JOURNAL_LBA, decode
 from model.values import replace
 from model.vms import configuration, vm_settings
 from model.vms.real_machine import mac_address
@@ -76,3 +77,22 @@ def test_kept_disk_is_shown_as_merging_until_it_can_be_held() -> None:
     assert vhd_view(virtual, virtual.detached[0]).merging
     lab.run_until(lambda: not vhd_view(virtual, virtual.detached[0]).merging)
     lab.perform(op.HoldDisk("D1.vhd", "reader", "export"))
+
+
+@pytest.mark.parametrize("renames", [True, False], ids=["renamed", "kept disk"])
+def test_journal_continues_under_another_name_and_a_reused_name_gets_a_new_one(renames: bool) -> None:
+    lab = Operator(1)
+    old = lab.disk()
+    first = decode(old.current.sector(JOURNAL_LBA))
+    lab.perform(op.Move("D1", "HyperV-3"), op.PowerVm("D1", "turn-off"))
+    records = old.current.records
+    folder = r"C:\ClusterStorage\Volume1"
+    if renames:
+        lab.perform(op.RenameVm("D1", "Shop"), op.Online("Shop"))
+    else:
+        lab.perform(op.RemoveVm("D1", keep_disks=True), op.AddVm("Shop", rf"{folder}\D1\D1.vhd"))
+    lab.perform(op.AddVm("D1", rf"{folder}\new.vhd", size="1 MiB"), op.Move("Shop"), op.Move("D1"))
+    (new,) = (disk for disk in lab.world.checker.sectors.disks.values() if disk is not old)
+    assert old.current.records > records
+    assert decode(old.current.sector(JOURNAL_LBA)) == first
+    assert decode(new.current.sector(JOURNAL_LBA)) not in (first, None)

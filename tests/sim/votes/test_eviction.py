@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from typing import Literal
+
 import pytest
 
 from model import operations as op
@@ -9,10 +11,12 @@ from model.cluster.definition import FileWitnessKind
 from model.cluster.vocabulary import NodeId
 from model.history.facts import FactKind
 from model.scenario.faults import HealLinks, PartitionNodes
+from model.status.cluster_view import ClusterView
 from model.values import replace
 from node.core.interface import events as ev
 from node.core.interface.requests import Request
 from node.core.quorum.force_quorum import refusal
+from node.core.status import view_of
 from sim.checkers.lab import CheckedWorld
 from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
@@ -196,3 +200,38 @@ def test_evicted_leader_keeps_witness_until_it_has_a_successor(kind: FileWitness
     wait(world, 60)
     assert leader(world) is other
     assert not since(world, began, FactKind.QUORUM_LOST)
+
+
+@pytest.mark.parametrize(
+    ("nodes", "witness", "static", "weight", "has_vote"),
+    [
+        (3, False, False, 1, True),
+        (3, True, False, 1, True),
+        (3, True, False, 0, False),
+        (4, False, False, 1, False),  # the new node breaks the tie
+        (4, False, True, 1, True),
+        (2, True, False, 1, True),
+    ],
+)
+def test_cluster_survives_its_leader_as_soon_as_an_added_node_has_joined(
+    nodes: int, witness: bool, static: bool, weight: Literal[0, 1], has_vote: bool
+) -> None:
+    world = lab(nodes, witness=witness, static=static)
+    added = max(node for node in world.machines if node != leader(world).node)
+    assert send_request(world, op.RemoveNode(str(added), force=True), seconds=10).ok
+    assert send_request(world, op.SetNode(str(added), weight=weight), seconds=1).ok
+
+    def has_joined() -> bool:
+        views = {node: view_of(machine.core, machine.clock()) for node, machine in world.machines.items()}
+        return ClusterView(world.definition, views).has_joined(added)
+
+    assert not has_joined()
+    FaultInjector(world).requests.send(leader(world), op.AddNode(str(added)))
+    deadline = world.now + 10_000_000
+    while not has_joined():
+        assert world.now < deadline
+        world.run_for(1_000)
+    assert (added in votes(world)[0]) is has_vote
+    leader(world).kill()
+    wait(world, 40)
+    assert view_of(leader(world).core, leader(world).clock()).quorum
