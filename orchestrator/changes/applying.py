@@ -307,18 +307,8 @@ class EditRun:
                 await _start(observer, action, waits=step.is_restart)
             case op.Operation():
                 await perform(observer, action, progress=self._progress)
-                await self._after(observer, action)
             case _:
                 raise AssertionError(f"a plan has no {action}")
-
-    async def _after(self, observer: Observer, operation: op.Operation) -> None:
-        """Wait for what the next step may need."""
-        if isinstance(operation, op.AddNode):
-
-            def is_up(now: Snapshot) -> bool:
-                return any(node.name == operation.name and node.state is not NodeState.DOWN for node in now.nodes)
-
-            await observer.until(is_up, f"{operation.name} to join", self._timeout_s)
 
     async def _copy(self, observer: Observer, copy: CopyImage) -> None:
         version = self._edited.version
