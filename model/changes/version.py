@@ -7,7 +7,8 @@ files of unnamed disks. In a lab that exists, these stay as they were, so that r
 from __future__ import annotations
 
 import ntpath
-from collections.abc import Callable, Collection, Iterator, Mapping
+from collections import Counter, defaultdict
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from itertools import count
 from pathlib import Path
 from typing import Any, Final
@@ -21,13 +22,6 @@ from model.links.table import LinkKind
 from model.values import Value, replace
 
 IMAGE_KEYS: Final = ("image", "iso_image")
-_SAME_DISK: Final[tuple[Callable[[VirtualDisk], object], ...]] = (
-    lambda disk: (disk.lun, disk.blocks, disk.dynamic),
-    lambda disk: disk.lun,
-    lambda disk: (disk.blocks, disk.dynamic),
-    lambda _: "the order of those that remain",
-)
-"""What shows that two unnamed disks are the same one, best evidence first."""
 
 
 class ImageFile(Value):
@@ -198,29 +192,40 @@ def _keep_files(vm: LabVm, earlier: LabVm, named_files: Collection[str]) -> LabV
     others = [disk for disk in earlier.role.data_disks if disk.file.lower() not in named]
     taken = named | {disk.file.lower() for disk in others}
     candidates = [disk for disk in others if is_default_name(ntpath.basename(disk.file), vm.name)]
-
-    def keep(at: int, match: VirtualDisk) -> None:
-        disks[at] = replace(disks[at], file=match.file)
-        candidates.remove(match)
-        unnamed.remove(at)
-
-    for evidence in _SAME_DISK:
-        is_guess = evidence is not _SAME_DISK[0]
-        if len(unnamed) == len(candidates):  # of disks that look alike, each keeps its position
-            for at, disk in list(zip(unnamed, candidates, strict=True)):
-                if evidence(disk) == evidence(disks[at]):
-                    keep(at, disk)
-        elif is_guess:
-            break
-        for at in list(unnamed):
-            alike = [disk for disk in candidates if evidence(disk) == evidence(disks[at])]
-            if 0 < len(alike) <= sum(evidence(disks[other]) == evidence(disks[at]) for other in unnamed):
-                keep(at, alike[0])
+    partners = _partners([disks[at] for at in unnamed], candidates)
     files = (_default_file(vm.name, number) for number in count(1))
     free = (file for file in files if file.lower() not in taken)
-    for at in unnamed:
-        disks[at] = replace(disks[at], file=next(free))
+    for at, partner in zip(unnamed, partners, strict=True):
+        disks[at] = replace(disks[at], file=next(free) if partner is None else partner.file)
     return replace(vm, role=replace(vm.role, data_disks=tuple(disks)))
+
+
+def _shape(disk: VirtualDisk) -> tuple[int, int, bool]:
+    return disk.lun, disk.blocks, disk.dynamic
+
+
+def _partners(disks: list[VirtualDisk], earlier: list[VirtualDisk]) -> Sequence[VirtualDisk | None]:
+    """Return the earlier disk that each unnamed disk is, or None if it is new or the edit has several readings."""
+    now = Counter(map(_shape, disks))
+    before = Counter(map(_shape, earlier))
+    if not (now <= before or before <= now):
+        return earlier if _are_changed_in_place(disks, earlier) else [None] * len(disks)
+    # Disks were only reordered, and added or removed. If one of several equal ones has left, it could be any.
+    staying = defaultdict[object, list[VirtualDisk]](list)
+    for disk in earlier:
+        if before[_shape(disk)] <= now[_shape(disk)]:
+            staying[_shape(disk)].append(disk)
+    return [staying[shape].pop(0) if staying[shape] else None for shape in map(_shape, disks)]
+
+
+def _are_changed_in_place(disks: list[VirtualDisk], earlier: list[VirtualDisk]) -> bool:
+    """Return True if nothing suggests that a changed disk has come from another position."""
+    if len(disks) != len(earlier):
+        return False
+    changed = [(new, old) for new, old in zip(disks, earlier, strict=True) if _shape(new) != _shape(old)]
+    if {_shape(new) for new, _ in changed} & {_shape(old) for _, old in changed}:
+        return False
+    return len(changed) == 1 or all(new.lun == old.lun or new.blocks == old.blocks for new, old in changed)
 
 
 def _default_file(vm: str, number: int) -> str:

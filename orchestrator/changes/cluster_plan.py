@@ -28,6 +28,7 @@ from .erasures import Erasures
 from .matching import DiskMatching
 from .planning import Planning
 from .present_disks import DiskChoices, PresentDisks
+from .returning_volumes import added_volumes, as_if_mounted
 from .steps import CopyImage, Phase, RefusedPlan, RefusedStep, Step
 
 
@@ -108,19 +109,35 @@ async def plan_cluster(
     except RefusedStep as step:
         raise RefusedPlan([_for_present_names(step, disks.matching)]) from None
     matching = disks.matching
-    # What such a volume holds is known only when the edit is planned again.
-    unread = {step.key[1] for step in steps if step.reveals_disks}
-    planned = {entry: disk for entry, disk in disks.planned.items() if disk.shape and str(disk.shape.lun) not in unread}
-    return ClusterPlan(
+    plan = ClusterPlan(
         cluster=cluster,
         steps=tuple(steps),
         notes=tuple(edit.notes),
         keys=frozenset(edit.touched.keys),
         pending=pending,
-        storage=RememberedStorage(matching.records.stored(matching.present, planned), edit.earlier_sizes),
+        storage=RememberedStorage(matching.records.stored(matching.present, disks.planned), edit.earlier_sizes),
         vm_ids={name: vm.id for name, vm in matching.vms.items() if name in images and edit.covers("vm", name)},
         used_consents=tuple(matching.consented[disk] for disk in disks.erased),
     )
+    if not disks.unmounted:
+        return plan
+    # Only the volumes are added before the edit is planned again, so nothing else is recorded yet.
+    return replace(_provisional(plan, disks), keys=frozenset(), pending=edit.pending, storage=known)
+
+
+def _provisional(plan: ClusterPlan, disks: DiskEdit) -> ClusterPlan:
+    """Return a plan with notes in place of the steps in which an empty disk has stood for an unmounted one."""
+    notes = list(plan.notes)
+    postponed = set()
+    for entry, disk in disks.matching.matched.items():
+        if disk.disk.lun in disks.unmounted:
+            postponed.add(entry.key[:2])
+            result = "an empty disk" if disk.id in disks.erased else f"the kept disk {disk.label}"
+            notes.append(f"{entry} gets {result}; the steps for {entry.vm} are planned once its volume is added")
+    erased_later = (disk for disk in disks.erased.values() if disk.disk.lun in disks.unmounted)
+    notes += [f"{disk.label} is erased once its volume is added" for disk in erased_later]
+    steps = tuple(step for step in plan.steps if step.erases or step.key[:2] not in postponed)
+    return replace(plan, steps=steps, notes=tuple(notes))
 
 
 def _for_present_names(step: RefusedStep, matching: DiskMatching) -> RefusedStep:
@@ -144,7 +161,10 @@ async def _decide_disks(
     """Return which disks stay, which are erased and which are new. Raises RefusedPlan."""
     now = await planning.configuration()
     _touch_moved_disks(edit)
-    matching = DiskMatching(edit, PresentDisks(now.definition), known.disks, choices)
+    surveys = await planning.other_luns() if added_volumes(edit, now.definition) else {}
+    cluster = as_if_mounted(edit, now.definition, surveys, known.disks)
+    unmounted = {volume.lun for volume in cluster.volumes if volume not in now.definition.volumes}
+    matching = DiskMatching(edit, PresentDisks(cluster), known.disks, choices)
     for disk in matching.present.by_id.values():
         record = matching.records.get(disk.id)
         if record.awaits_image and disk.vm and now.conditions[disk.vm].has_served:
@@ -152,11 +172,13 @@ async def _decide_disks(
             not_copied = record.image and ImageFile(record.image.path)
             matching.records.update(disk.id, awaits_image=False, image=not_copied)
     misses_disk = any(matching.records.id_of(declared.entry) for declared in questions.undecided(matching))
-    questions.ask(matching, await planning.other_luns() if misses_disk else {})
+    if misses_disk and not surveys:
+        surveys = await planning.other_luns()
+    questions.ask(matching, {lun: survey for lun, survey in surveys.items() if lun not in unmounted})
     erased = Erasures(matching, planning.sizes, images, now.conditions).disks
     if matching.refusals:
         raise RefusedPlan(matching.refusals)
-    return DiskEdit(matching, erased, planning.sizes, images)
+    return DiskEdit(matching, erased, planning.sizes, images, unmounted)
 
 
 def _touch_moved_disks(edit: ClusterEdit) -> None:
@@ -174,6 +196,8 @@ async def _plan_steps(planning: Planning, disks: DiskEdit) -> tuple[list[Step], 
     removed_vms = _removed_vms(disks, recreated)
     edit.keep_settings(removed_vms)
     new = groups.touch_new_groups(edit, before, recreated)
+    if disks.unmounted:
+        await planning.add([partial(_mount_steps, planning, disks)])
     await planning.add(_phases(planning, disks, {*new, *edit.pending.create}), may_stop=True)
     changes = list(planning.steps)
     after = await planning.configuration()
@@ -189,6 +213,11 @@ async def _plan_steps(planning: Planning, disks: DiskEdit) -> tuple[list[Step], 
             changes.insert(last + 1, replace(start, is_restart=True))
             starts.remove(start)
     return [*changes, *copies, *starts], pending
+
+
+def _mount_steps(planning: Planning, disks: DiskEdit, now: ClusterConfiguration) -> Iterator[Step]:
+    steps = chain(storage.provide_luns(disks.edit, planning.sizes, now), storage.provide_volumes(disks.edit, now))
+    return (step for step in steps if int(step.key[1]) in disks.unmounted)
 
 
 def _removed_vms(disks: DiskEdit, recreated: set[str]) -> tuple[Role, ...]:

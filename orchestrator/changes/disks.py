@@ -39,6 +39,7 @@ class DiskEdit:
         erased: The disks to erase, by id.
         kept: The id of the disk that each entry keeps.
         planned: The disks to create.
+        unmounted: The volumes whose disks the rehearsal lacks. It creates empty ones in their place.
     """
 
     def __init__(
@@ -47,12 +48,15 @@ class DiskEdit:
         erased: Mapping[int, PresentDisk],
         sizes: Mapping[int, int],
         images: Mapping[str, ImageFile],
+        unmounted: Collection[int],
     ) -> None:
         """`sizes` has the blocks of each LUN, and `images` the image that the file names for each VM."""
         self.matching = matching
         self.edit = matching.edit
         self.erased = erased
-        self.kept = {entry: disk.id for entry, disk in matching.matched.items() if disk.id not in erased}
+        self.unmounted = unmounted
+        mounted = {entry: disk for entry, disk in matching.matched.items() if disk.disk.lun not in unmounted}
+        self.kept = {entry: disk.id for entry, disk in mounted.items() if disk.id not in erased}
         self.planned: dict[DiskEntry, RememberedDisk] = {}
         self._sizes = sizes
         self._present = matching.present

@@ -71,9 +71,10 @@ class Erasures:
             reason = "; ".join(mismatch.reason for mismatch in required)
             matching.refuse((*entry.key, required[0].key), f"keep {disk.label} of {vm.name}", reason, *remedies)
             return
+        moves = disk.disk.lun != declared.shape.lun and self._edit.covers(*entry.key, "lun")  # its label changes
         for mismatch in mismatches:
             if mismatch.key == "image" or self._edit.covers(*entry.key, mismatch.key) or known.shape != declared.shape:
-                remedy = "" if is_guest_node else f"; {self._erase_remedy(disk)}"
+                remedy = "" if is_guest_node or moves else f"; {self._erase_remedy(disk)}"
                 self._edit.note(f"{vm.name} keeps {disk.label}, although {mismatch.reason}{remedy}")
         matching.records.accept_shape(disk.id, declared)
         image = None if entry.name else self._images.get(vm.name)
@@ -99,7 +100,7 @@ class Erasures:
             return
         before = known.shape if known.shape is not None and known.shape.on_volume else None
         blocks = disk.blocks or self._sizes.get(disk.lun, 0) - OWN_LUN_OVERHEAD
-        if 0 < shape.blocks < blocks:
+        if 0 < shape.blocks < blocks - 1:  # an operator's disk of the same size has one more block, for its footer
             reason = f"it has {describe_size(blocks * BLOCK_BYTES)}, and cannot shrink"
             last = 0 if before is None else before.blocks or blocks
             shrinks = shape.blocks < last and shape.blocks not in known.sizes and self._edit.covers(*key, "size")

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import ntpath
 import shlex
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 
 from model.changes.keys import HOSTS
@@ -259,7 +259,6 @@ class DiskMatching:
                 others = [disk for disk in others if self.records.get(disk.id).entry is None]
             if declared.entry not in self.matched and (disk := _with_same_name(declared, others)) is not None:
                 self._take(declared.entry, disk)
-        self._match_numbered([declared for declared in further if not self._answer(declared.entry)], attached)
 
     def _match_numbered(self, entries: list[DeclaredDisk], disks: list[PresentDisk]) -> None:
         """Pair unnamed entries with the unnamed disks of the same shape, unless there are more such disks."""
@@ -268,6 +267,10 @@ class DiskMatching:
             entry = declared.entry
             if entry.is_numbered and entry not in self.matched and self._recorded(entry) is None:
                 by_shape[declared.shape].append(entry)
+        wanted = Counter({shape: len(wanting) for shape, wanting in by_shape.items()})
+        offered = Counter(filter(None, map(self._numbered_shape, self._untaken(disks))))
+        if wanted - offered and offered - wanted:  # some were changed, and one may now look like another
+            return
         for shape, wanting in by_shape.items():
             alike = [disk for disk in self._untaken(disks) if self._numbered_shape(disk) == shape]
             if len(alike) > len(wanting):
@@ -292,7 +295,12 @@ class DiskMatching:
     # The disks that a VM must get
 
     def _match_further(self, vm: str, further: list[DeclaredDisk]) -> None:
-        for declared in sorted(further, key=lambda declared: not self._answer(declared.entry)):
+        unanswered = [declared for declared in further if not self._answer(declared.entry)]
+        for declared in further:
+            if declared not in unanswered:
+                self._match_missing(declared)
+        self._match_numbered(unanswered, self.spare_disks(vm))
+        for declared in unanswered:
             self._match_missing(declared)
         lacking = [disk for disk in further if self.lacks_disk(disk.entry) and disk.entry not in self.wants_new]
         if not lacking:

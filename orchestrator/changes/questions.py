@@ -56,7 +56,7 @@ def _describe(matching: DiskMatching, disk: PresentDisk) -> str:
 
 
 def _is_elsewhere(matching: DiskMatching, declared: DeclaredDisk, other_luns: Mapping[LunId, LunSurvey]) -> bool:
-    """Return True if the missing disk of an entry may exist. That is a refusal, unless the edit adds its volume."""
+    """Refuse an entry and return True if its missing disk may still exist."""
     entry, edit = declared.entry, matching.edit
     known = matching.records.get(matching.records.id_of(entry))
     action = f"give {matching.describe(entry)} its disk"
@@ -64,10 +64,9 @@ def _is_elsewhere(matching: DiskMatching, declared: DeclaredDisk, other_luns: Ma
         disks = [listed.entry.disk for listed in survey.disks]
         if not any(disk.id == known.id or disk.file == known.file for disk in disks):
             continue
-        if not (edit.reaches("volume", str(lun)) and any(volume.lun == lun for volume in edit.lab.volumes)):
-            remedy = f"run `hvc add {'volume' if survey.kind is LunKind.VOLUME else 'disk'} {lun}` first"
-            reason = f"it is on LUN {lun}, which the cluster does not use"
-            matching.refuse(entry.key, action, reason, remedy, matching.new_disk_remedy(entry))
+        remedy = f"run `hvc add {'volume' if survey.kind is LunKind.VOLUME else 'disk'} {lun}` first"
+        reason = f"it is on LUN {lun}, which the cluster does not use"
+        matching.refuse(entry.key, action, reason, remedy, matching.new_disk_remedy(entry))
         return True
     unreadable = [lun for lun, _ in matching.present.cluster.catalog_problems]
     if unreadable:

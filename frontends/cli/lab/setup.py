@@ -109,7 +109,8 @@ def up(
     A VM with an image must pass its readiness probe. Without one, it is "running, not verified".
 
     A restarted lab keeps --secure and --no-chaos. If a problem needs an operator, the command names it once the other
-    VMs run, and exits with status 4, or with 0 for a paused node. The lab keeps running.
+    VMs run, and exits with status 4, or with 0 for a paused node, wiped hosts or a VM that awaits registration.
+    The lab keeps running.
 
     --compose writes the lab's compose file to this folder unless one fits, and builds the image if needed. A
     compose file that hvc did not write, an override file and .env need --trust.

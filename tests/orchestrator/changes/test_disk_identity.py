@@ -177,3 +177,34 @@ def test_unfinished_edit_of_format_14_is_finished(tmp_path: Path) -> None:
     lab.applied = records.load(tmp_path)
     assert lab.applied.state == ClustersChanging((("", "vm", "DB"),), {"": PendingWork(start=("DB",))})
     assert lab.apply(REAL) == ["copy the image of DB", "start DB"]
+
+
+def test_unnamed_disk_that_gets_the_size_of_another_is_a_question() -> None:
+    sizes = 'disk = [{{ volume = "Volume1", size = "{} MiB" }}, {{ volume = "Volume1", size = "{} MiB" }}]'
+    lab = SimulatedLab(with_web(sizes.format(2, 4)))
+    doubled = with_web(sizes.format(4, 8))
+    with pytest.raises(RefusedPlan) as refused:
+        lab.apply(doubled)
+    assert len(refused.value.steps) == 2
+    answers = ["Web/Web-3.vhd=Web-1.vhd", "Web/Web-4.vhd=Web-2.vhd"]
+    assert lab.apply(doubled, answers=answers, stop_after=1) == ["grow Web-1.vhd of Web to 4 MiB"]
+    assert lab.apply(doubled) == ["grow Web-2.vhd of Web to 8 MiB"]
+
+
+def test_plan_knows_the_disks_of_a_volume_that_returns_in_the_same_edit() -> None:
+    lab = SimulatedLab(LAB)
+    before = disks(lab, "Web")
+    lab.apply(HEAD.replace('volume = [{ name = "Volume1", lun = 1 }]', "") + MAIL)
+    smaller = LAB.replace('"4 MiB"', '"2 MiB"')
+    assert "--erase Volume1/Web/Web.vhd" in refusal(lab, smaller)[1].error.remedy
+    plan, _ = lab.plan(lab.compare(smaller), ["Web"])
+    assert (plan.used_consents, "Volume1/Web/Web.vhd is erased" in plan.notes[-1]) == (("Web",), True)
+    lab.apply(LAB.replace("Web", "Shop"), answers=["Shop=Volume1/Web/Web.vhd"])
+    assert disks(lab, "Shop") == before
+
+
+def test_disk_of_an_operator_with_the_size_of_its_entry_needs_no_note() -> None:
+    lab = SimulatedLab(LAB)
+    lab.perform(op.AddVhd("C:/ClusterStorage/Volume1/Web/data.vhdx", "20 MiB"))
+    assert "attach the kept disk Volume1/Web/data.vhdx to Web" in lab.apply(with_web(TWO_DISKS.format(8, 20)))
+    assert lab.notes == []
