@@ -42,7 +42,7 @@ name = "APP"
 timing = "lab"
 properties.same_subnet_threshold = 60
 witness.lun = 10
-node = [{ name = "APP1", volume = "V1", size = "8 MiB" }, { name = "APP2", volume = "V2" }]
+node = [{ name = "APP1", volume = "V1", size = "32 MiB" }, { name = "APP2", volume = "V2" }]
 lun = [{ id = 10, size = "4 MiB" }, { id = 11, size = "16 MiB" }]
 """
 ROLE = 'role = [{ name = "Orders", lun = 11 }]\n'
@@ -104,6 +104,6 @@ def test_guest_cluster_has_the_same_records_after_an_edit_and_its_revert(hvc: Hv
     request("append", b"first order")
     before = request("records")
     assert "first order" in str(before)
-    up(hvc, GUESTS.replace('"V1", size = "8 MiB"', '"V2", size = "80 MiB"'))
+    up(hvc, GUESTS.replace('"V1", size = "32 MiB"', '"V2", size = "80 MiB"'))
     up(hvc, GUESTS + ROLE)
     assert request("records")[: len(before)] == before
