@@ -24,6 +24,7 @@ from model.formats import canonical_json, upgrades
 from model.operations.cluster import require_cluster
 from model.status.configuration import ClusterConfiguration, GroupActivity
 from model.values import Value, replace
+from model.vms.renaming import renamed_vm
 from orchestrator.observe.observer import Observer
 from orchestrator.operate.operations import perform
 
@@ -169,17 +170,40 @@ async def plan_restore(rehearsal: LeaderCopy, backup: Backup | FlatBackup) -> li
         text = f"the backup is from cluster {backup.cluster} ({backup.cluster_id}), but this is {now.name}"
         raise Failure(Exit.REFUSED, f"{text} ({now.instance_id})", "use a backup of this cluster")
     wanted = backup.configuration if isinstance(backup, Backup) else backup.over(now)
-    ids = {group.name: group.id for group in now.groups}
-    for group in wanted.definition.groups:
-        if ids.get(group.name) != group.id:
-            other = f"; the current {group.name} is a new VM with the same name" if group.name in ids else ""
-            text = f"group {group.name} is in the backup but no longer exists{other}"
-            raise Failure(Exit.REFUSED, text, "use a backup that was made after it was removed")
+    wanted = _with_present_names(wanted, now)
     try:
         await planning.add([partial(comparison, wanted) for comparison in _COMPARISONS])
     except RefusedStep as step:
         raise step.error.reworded(f"nothing was restored: {step}", step.error.remedy) from None
     return planning.steps
+
+
+def _with_present_names(saved: ClusterConfiguration, now: ClusterDefinition) -> ClusterConfiguration:
+    """Return saved settings for the same groups under their present names. Raises Failure if one is gone."""
+    present = {group.key: group.name for group in now.groups}
+    cluster = saved.definition
+    names = {}
+    groups = []
+    for group in cluster.groups:
+        if group.key not in present:
+            is_reused = group.name in present.values()
+            other = f"; the current {group.name} is a new VM with the same name" if is_reused else ""
+            text = f"group {group.name} is in the backup but no longer exists{other}"
+            raise Failure(Exit.REFUSED, text, "use a backup that was made after it was removed")
+        name = names[group.name] = present[group.key]
+        groups.append(group if name == group.name else renamed_vm(cluster, group, name))
+
+    def renamed(members: tuple[str, ...]) -> tuple[str, ...]:
+        return tuple(names.get(name, name) for name in members)
+
+    definition = replace(
+        cluster,
+        groups=tuple(groups),
+        rules=tuple(replace(rule, groups=renamed(rule.groups)) for rule in cluster.rules),
+        sets=tuple(replace(found, groups=renamed(found.groups)) for found in cluster.sets),
+    )
+    conditions = {names.get(name, name): condition for name, condition in saved.conditions.items()}
+    return replace(saved, definition=definition, conditions=conditions)
 
 
 async def restore(

@@ -75,8 +75,18 @@ class DiskEdit:
                 image=image,
                 awaits_image=image is not None,
             )
+            self._note_larger_lun(declared)
             if entry.name:  # a VM that is created again is touched as a whole later
                 self.edit.touch(*entry.key)
+
+    def _note_larger_lun(self, declared: DeclaredDisk) -> None:
+        """Say so if a disk will be larger than the file says. A LUN grows for checkpoints, and never shrinks."""
+        if declared.shape.on_volume:
+            return
+        lun = next(lun for lun in self.edit.lab.luns if lun.id == declared.shape.lun)
+        if (blocks := self._sizes.get(lun.id, 0)) > lun.blocks:
+            sizes = f"{describe_size(blocks * BLOCK_BYTES)}, not {describe_size(lun.size_bytes)}"
+            self.edit.note(f"the disk of {declared.entry} fills LUN {lun.id}, which now has {sizes}")
 
     def present(self, now: ClusterConfiguration) -> PresentDisks:
         if self._present.cluster is not now.definition:
@@ -172,6 +182,7 @@ class DiskEdit:
                 is_elsewhere = disk.vm == vm.name and disk.disk.lun != declared.shape.lun
                 if is_elsewhere and self.edit.covers(*declared.entry.key, "lun"):
                     moves.append((declared, disk))
+                    self._note_larger_lun(declared)
             yield from self._moves(present, moves, self.present(now))
 
     def _moves(self, vm: Role, moves: list[tuple[DeclaredDisk, PresentDisk]], present: PresentDisks) -> Iterator[Step]:

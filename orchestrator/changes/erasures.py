@@ -71,10 +71,11 @@ class Erasures:
             reason = "; ".join(mismatch.reason for mismatch in required)
             matching.refuse((*entry.key, required[0].key), f"keep {disk.label} of {vm.name}", reason, *remedies)
             return
-        moves = disk.disk.lun != declared.shape.lun and self._edit.covers(*entry.key, "lun")  # its label changes
+        moves = disk.disk.lun != declared.shape.lun and self._edit.covers(*entry.key, "lun")
+        gets_other_label = moves or self._edit.covers("volume", str(disk.disk.lun), "name")
         for mismatch in mismatches:
             if mismatch.key == "image" or self._edit.covers(*entry.key, mismatch.key) or known.shape != declared.shape:
-                remedy = "" if is_guest_node or moves else f"; {self._erase_remedy(disk)}"
+                remedy = "" if is_guest_node or gets_other_label else f"; {self._erase_remedy(disk)}"
                 self._edit.note(f"{vm.name} keeps {disk.label}, although {mismatch.reason}{remedy}")
         matching.records.accept_shape(disk.id, declared)
         image = None if entry.name else self._images.get(vm.name)

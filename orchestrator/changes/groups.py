@@ -42,7 +42,7 @@ def touch_new_groups(edit: ClusterEdit, now: ClusterConfiguration, recreated: se
         if group.name in recreated or (key not in present and edit.reaches(*key)):
             edit.touch(*key)
             new.append(group.name)
-        elif key not in present:
+        elif key not in present and all(vm.name != group.name for vm in now.definition.unregistered_vms):
             edit.note(f"the cluster has no {group.name} any more; it returns only if you edit its table")
     for table, items in (("affinity", edit.lab.rules), ("set", edit.lab.sets)):
         for item in items:

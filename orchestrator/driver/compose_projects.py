@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import subprocess
 import tempfile
@@ -102,9 +103,19 @@ def definition_container(project: str) -> tuple[str, str]:
 
 def copy_out(project: str, path: Path, folder: Path) -> None:
     """Copy a file or folder that the `definition` service wrote into `folder`. Raises Failure."""
-    container, _ = definition_container(project)
+    container, image = definition_container(project)
     remedy = f"see whether the lab file was accepted: `docker compose -p {project} logs definition`"
-    run_docker("cp", f"{container}:{path}", str(folder), remedy=remedy)
+    try:
+        run_docker("cp", f"{container}:{path}", str(folder), remedy=remedy)
+    except Failure:
+        # Docker mounts all that a container has before it copies, and the lab file may have moved since.
+        mounts = json.loads(run_docker("inspect", "--format={{json .Mounts}}", container))
+        volumes = [f"--volume={mount['Name']}:{mount['Destination']}" for mount in mounts if mount["Type"] == "volume"]
+        reader = run_docker("create", "--pull=never", "--network=none", *volumes, image, "true").strip()
+        try:
+            run_docker("cp", f"{reader}:{path}", str(folder), remedy=remedy)
+        finally:
+            run_docker("rm", reader)
 
 
 def read_record(project: str) -> ProjectRecord:

@@ -21,10 +21,10 @@ def owner_of(directory: LabDir) -> OwningFile | None:
         if (owner := ownership.load(directory.path, "")) is not None:
             return owner
     with contextlib.suppress(Unreadable):
-        runtime = directory.load()  # earlier versions recorded the file only while the lab ran
+        runtime = directory.load()  # earlier versions have the full path at least while the lab runs
         if runtime is not None and runtime.lab_file:
             return OwningFile(runtime.lab_file)
-    return None
+    return ownership.of_earlier_version(directory)
 
 
 def is_of_folder(owner: OwningFile, folder: Path) -> bool:

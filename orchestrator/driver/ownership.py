@@ -1,11 +1,12 @@
 """Which lab file a lab belongs to. Another file with the same cluster name is refused, unless it adopts the lab.
 
-A lab without a record belongs to the first file that starts it. A compose project keeps the same record in a volume
-(see `launch.project_ownership`).
+A lab that has recorded no file belongs to the first file that starts it. A compose project keeps the same record in
+a volume (see `launch.project_ownership`).
 """
 
 from __future__ import annotations
 
+import json
 import os
 import shlex
 from dataclasses import dataclass
@@ -20,6 +21,7 @@ from runtime.process import durable_files
 from .state import LabDir, Unreadable
 
 FILE: Final = "lab-file.json"
+_FIRST_FORMAT: Final = 15
 
 
 class OwningFile(Value):
@@ -67,6 +69,19 @@ def load(folder: Path, remedy: str) -> OwningFile | None:
         raise Unreadable(folder / FILE, str(error.strerror), remedy) from None
 
 
+def of_earlier_version(directory: LabDir) -> OwningFile | None:
+    """Return the file that a lab from before format 15 has last applied, if it noted a full path that still exists."""
+    try:
+        if int(directory.format.read_bytes()) >= _FIRST_FORMAT:
+            return None
+        file = Path(json.loads(directory.applied.read_bytes())["version"]["file"])
+    except (OSError, ValueError, LookupError, TypeError):
+        return None
+    if not file.is_absolute() or not os.path.isfile(file):
+        return None
+    return OwningFile(str(file), example=file.stem if file.match("examples/labs/*") else "")
+
+
 def decode(data: bytes, folder: Path, remedy: str) -> OwningFile:
     """Return the record that was read from `folder`. Raises Unreadable, with `remedy`."""
     try:
@@ -103,7 +118,7 @@ class LabClaim:
         if self.adopts or not (directory.has_data or directory.is_started):
             return
         adopt = shlex.join([*self.command, "--adopt"])
-        owner = load(directory.path, f"if this is the lab's own file, run `{adopt}`")
+        owner = load(directory.path, f"if this is the lab's own file, run `{adopt}`") or of_earlier_version(directory)
         if owner is None or owner.is_same(self.file):
             return
         separate = "change `name` in [cluster]"

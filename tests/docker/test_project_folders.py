@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import json
 import re
 import shlex
 import shutil
@@ -78,6 +79,7 @@ def test_copied_folder_neither_edits_nor_deletes_the_project(first: Hvc, tmp_pat
 def test_printed_remedies_follow_a_moved_folder(first: Hvc, tmp_path: Path) -> None:
     first.folder = first.folder.rename(tmp_path / "moved")
     (remedy,) = re.findall("`hvc ([^`]*--adopt)`", first("up", "--compose").stderr)
+    assert json.loads(ok(first, f"{remedy} --dry-run --json"))["steps"] == []
     ok(first, remedy)
     ok(first, "up --compose --dry-run")
     assert "Draft" in ok(first, "get checkpoint --compose")

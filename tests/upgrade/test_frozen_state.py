@@ -350,3 +350,20 @@ def test_refused_edit_of_an_example_names_a_file_that_the_user_can_edit(tmp_path
     frozen.lab("NEST").path.rename(frozen.lab("HOSTS").path)
     done = Hvc(tmp_path)("up", "guest-cluster")
     assert (done.returncode, "`hvc new examples`" in done.stderr) == (Exit.REFUSED, True), done.stderr
+
+
+@pytest.mark.parametrize("has_full_path", [True, False])
+def test_file_of_another_folder_does_not_purge_an_earlier_lab(tmp_path: Path, has_full_path: bool) -> None:
+    frozen = Frozen.unpack(13, tmp_path)
+    frozen.lab("NEST").purge()
+    shop = frozen.lab("SHOP")
+    record = json.loads(shop.applied.read_bytes())
+    record["version"]["file"] = str(tmp_path / "shop.toml") if has_full_path else "shop.toml"
+    shop.applied.write_text(json.dumps(record))
+    hvc = Hvc(tmp_path)
+    hvc.folder = tmp_path / "other"
+    hvc.folder.mkdir()
+    (hvc.folder / "lab.toml").write_text((tmp_path / "shop.toml").read_text())
+    assert hvc("down", "--purge").returncode == (Exit.NOT_FOUND if has_full_path else Exit.USAGE)
+    assert shop.has_data
+    assert hvc("up", "--dry-run").returncode == (Exit.REFUSED if has_full_path else Exit.OK)

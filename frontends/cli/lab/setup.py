@@ -138,7 +138,8 @@ def up(
                 file, project, timeout, request, secure=secure, fresh=fresh, adopt=adopt, trust=trust
             )
         else:
-            lab = read_trusted_lab(file, consent=trust)
+            # A dry run does not remember its consent.
+            lab = read_lab(file) if dry_run and trust else read_trusted_lab(file, consent=trust)
             scheme = "https" if winrm_https else "http" if winrm else ""
             flags = _LocalFlags(secure, chaos, console, scheme, foreground, fresh, _claim(file, state, adopts=adopt))
             with _explaining_changed_example(file):
@@ -601,6 +602,8 @@ def _require_intended(directory: LabDir) -> None:
         only_shares_name = local_name == directory.name and not owner.is_file(Path(DEFAULT_LAB))
         if only_shares_name or not folder_labs.is_of_folder(owner, Path()):
             raise Failure(Exit.USAGE, f"lab {directory.name!r} belongs to {owner}; nothing was deleted", by_name)
+    elif directory.has_data and not directory.is_started:
+        raise Failure(Exit.USAGE, f"lab {directory.name!r} has not recorded its file; nothing was deleted", by_name)
     if local_name == directory.name:
         return
     if local_name is not None and LabDir(directory.path.with_name(local_name)).has_data:

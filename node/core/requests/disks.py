@@ -5,7 +5,6 @@ The error codes are those that Windows Server reports in the same situation.
 
 from __future__ import annotations
 
-import ntpath
 import shlex
 from itertools import count
 from typing import Final
@@ -16,7 +15,6 @@ from model.cluster.definition import (
     MAX_VMS,
     OBJECT_NAME,
     OBJECT_NAME_RULE,
-    ClusterDefinition,
     FileWitnessKind,
     Role,
     VirtualDisk,
@@ -33,6 +31,7 @@ from model.reply_codes import ReplyNote
 from model.storage.orders import OrderKind
 from model.values import replace
 from model.vms import real_settings, unclustered, vm_rules, vm_settings
+from model.vms.renaming import renamed_vm
 from node.core.database.database import Database
 from node.core.database.hardware import with_iso
 from node.core.interface.catalog_commands import RemountLun
@@ -59,7 +58,6 @@ from .decision import (
     unchanged,
 )
 from .drives import detached_disk, hidden_file, with_firmware_disk, with_system_of_disk
-from .names import fixed_resources
 from .orders import (
     EXISTS,
     IN_USE,
@@ -191,20 +189,6 @@ def _remove_vm(operation: op.RemoveVm, cluster: Cluster) -> Decision:
         require_no_order(cluster, name)
     text = f"{name} is removed, and its disks are kept" if keeps else f"{name} is removed"
     return done(text, DropGroup(name, cluster.database.disks.created(name), keeps))
-
-
-def renamed_vm(cluster: ClusterDefinition, vm: Role, name: str) -> Role:
-    """Return a VM with another name. The ids and the visible paths that followed from its name stay."""
-    folder = vm_settings.values(cluster, vm)[""]["Path"]
-    new = vm_settings.with_values(replace(vm, name=name, first_key=vm.key), {"Path": folder})
-    disks = []
-    for disk in vm.disks:
-        # A later VM with the old name needs the paths of the hidden disks.
-        hidden = f"{name}\\{name}{ntpath.splitext(disk.file)[1]}"
-        disks.append(replace(disk, file=disk.file_of(vm.name) if disk.drive else hidden))
-    resources = dict(zip(fixed_resources(vm), fixed_resources(new), strict=True))
-    descriptions = tuple((resources.get(old, old), text) for old, text in vm.settings.resource_descriptions)
-    return replace(new.with_disks(disks), settings=replace(vm.settings, resource_descriptions=descriptions))
 
 
 @decide.register

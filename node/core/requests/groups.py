@@ -16,6 +16,7 @@ from model.cluster.vocabulary import NO_NODE, GroupState, NodeId, ResourceState
 from model.errors import NOT_EMULATED, Exit, Failure
 from model.formats.toml_groups import POLICY_KEYS
 from model.operations.groups import DEFAULT
+from model.vms.renaming import fixed_resources
 from node.core.database.database import Group
 from node.core.database.records import ResourceStatus
 from node.core.interface.commands import ChangeGroup, FailNow, SetDesired, SetPaused, SetResourceDesired
@@ -38,7 +39,7 @@ from .decision import (
     without_node,
 )
 from .drives import open_files
-from .names import fixed_resources, resolve
+from .names import resolve
 from .orders import require_not_held
 from .roles import change_resources
 from .vms import require_role

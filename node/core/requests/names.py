@@ -5,30 +5,15 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Any, Final, TypeVar
 
-from model.cluster.definition import Role
 from model.cluster.resources import disk_name
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.errors import Exit, Failure, find
 from model.operations import Operation, Ref
 from model.values import replace
+from model.vms.renaming import fixed_resources
 from node.core.database.database import Database
 
 OperationT = TypeVar("OperationT", bound=Operation)
-
-
-def fixed_resources(group: Role) -> tuple[str, ...]:
-    """Return the names of the resources that cannot be controlled separately from their group."""
-    if group.resources:
-        return (disk_name(group.disk.lun),)
-    if not group.clustered:
-        return ()
-    data_disks = (disk_name(disk.lun) for disk in group.data_disks if disk.extent is None)
-    return (
-        disk_name(group.disk.lun),
-        *data_disks,
-        f"Virtual Machine Configuration {group.name}",
-        f"Virtual Machine {group.name}",
-    )
 
 
 def witness_resources(database: Database) -> tuple[str, ...]:

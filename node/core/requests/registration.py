@@ -15,11 +15,12 @@ from model.operations.cluster import no_cluster
 from model.values import replace
 from model.vms import real_settings, registration, unclustered, vm_rules, vm_settings
 from model.vms.registration import OTHER_NAME_REMEDY
+from model.vms.renaming import renamed_vm
 from node.core.database.hardware import with_iso
 from node.core.interface.disk_commands import PutGroup
 
 from .decision import Cluster, Decision, decide
-from .disks import added_vm, first_owner, refuse_name, renamed_vm
+from .disks import added_vm, first_owner, refuse_name
 from .drives import require_attachable, with_firmware_disk
 from .names import resolve
 from .orders import EXISTS, IN_USE, Allocation

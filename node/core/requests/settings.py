@@ -14,12 +14,12 @@ from model.cluster.settings import (
 )
 from model.errors import Exit, Failure
 from model.values import replace
+from model.vms.renaming import fixed_resources
 from node.core.database.database import Database
 from node.core.interface.commands import ChangeGroupSettings, ChangeSettings, SingleCommand
 from node.core.interface.disk_commands import DescribeDisk
 
 from .decision import Cluster, Decision, decide, done, refused
-from .names import fixed_resources
 from .orders import lun_named
 from .vms import require_role
 

@@ -259,3 +259,9 @@ def test_link_out_of_an_export_needs_trust(tmp_path: Path, part: str) -> None:
 def test_path_that_an_import_would_not_see_is_refused(changes: dict[str, Any]) -> None:
     with pytest.raises(Failure, match="has the key"):
         read_export(exported(**changes), trust=True)
+
+
+def test_dry_run_does_not_remember_its_consent() -> None:
+    append(LAB_FILE, COMMAND)
+    assert run(["up", "--dry-run", "--trust"]) == Exit.OK
+    assert run(["up", "--dry-run"]) == Exit.REFUSED

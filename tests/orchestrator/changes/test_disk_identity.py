@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import json
 import os
 import re
@@ -14,12 +15,13 @@ from model.changes.states import ClustersChanging, PendingWork, ProcessesRestart
 from model.cluster.policy import Priority
 from model.errors import Failure
 from model.values import replace
+from orchestrator.changes import backups
 from orchestrator.changes.steps import RefusedPlan
 from orchestrator.driver import applied as records
 from tests.orchestrator.images.disk_files import MIB, bootable_vhd
 from tests.sim.lab import leader
 
-from .simulated import SimulatedLab
+from .simulated import SimulatedLab, SimulatedRehearsal
 from .small_lab import HEAD, LAB, MAIL, WEB, refusal, with_web
 
 TWO_DISKS = """disk = [
@@ -208,3 +210,25 @@ def test_disk_of_an_operator_with_the_size_of_its_entry_needs_no_note() -> None:
     lab.perform(op.AddVhd("C:/ClusterStorage/Volume1/Web/data.vhdx", "20 MiB"))
     assert "attach the kept disk Volume1/Web/data.vhdx to Web" in lab.apply(with_web(TWO_DISKS.format(8, 20)))
     assert lab.notes == []
+
+
+def test_move_back_to_a_lun_that_has_grown_is_noted() -> None:
+    text = LAB.replace("lun = [", 'lun = [{ id = 3, size = "16 MiB" }, ')
+    lab = SimulatedLab(text)
+    lab.perform(op.TakeCheckpoint("Mail"))
+    lab.perform(op.RemoveCheckpoint("Mail"))
+    lab.apply(text.replace("lun = 2\n", "lun = 3\n"))
+    assert lab.notes == []
+    lab.apply(text)
+    assert "fills LUN 2" in lab.notes[0]
+
+
+def test_settings_backup_follows_a_renamed_vm() -> None:
+    lab = SimulatedLab(LAB + '[[affinity]]\nname = "R"\nkind = "different-node"\ngroups = ["Web", "Mail"]\n')
+    lab.perform(op.SetDescription("ours", resource="Virtual Machine Web"))
+    backup = backups.Backup(lab.configuration())
+    rename(lab, "Web", "Shop")
+    lab.perform(op.Online("Shop"))
+    lab.perform(op.SetGroup("Shop", {"priority": "high"}))
+    steps = asyncio.run(backups.plan_restore(SimulatedRehearsal(lab.world), backup))
+    assert [step.action for step in steps] == [op.SetGroup("Shop", {"priority": "medium"})]
