@@ -1,6 +1,7 @@
 """Finds the disk that each entry of the lab file stands for, where that is certain (decision 0087).
 
 1. A table describes the VM that has its name now. If an operator has renamed that VM, its disks' entries follow it.
+   If the table's own VM has a name that the file lacks, the user must say which is meant.
 2. An entry stands for the disk that it stood for last, whatever that disk's path is now, unless the VM has another disk
    in its place.
 3. An unnamed disk that is new to the file is recognised by its place, size and kind.
@@ -164,6 +165,7 @@ class DiskMatching:
             elif name not in self.leaving_vms:
                 self.records.add_former_entry(vm.disk.id, DiskEntry(name))
                 self.edit.note(f"an operator has renamed {entry.vm} to {name}, which stays as it is")
+                self._consider_namesake(entry, name)
         self._rename_entries(renamed)
         for name in sorted(self.leaving_vms & self.present.vms.keys()):
             vm = self.present.vms[name]
@@ -173,6 +175,22 @@ class DiskMatching:
             user = self.present.vms.get(declared.entry.vm)
             if user is not None and declared.entry.name and not self.is_declared(declared.entry):
                 self._see_replacement(declared, user)
+
+    def _consider_namesake(self, entry: DiskEntry, new_name: str) -> None:
+        """Keep a table whose VM was renamed from changing another VM that an operator has given the old name."""
+        namesake = self.present.vms.get(entry.vm)
+        disk = None if namesake is None else self.present.by_id.get(namesake.disk.id)
+        if disk is None or self._answer(entry):
+            return
+        if entry.vm in self.leaving_vms:
+            self.leaving_vms.remove(entry.vm)
+            self.edit.note(f"the present {entry.vm} is not the VM of the removed table, and stays too")
+        elif entry.vm in self.vms and self.edit.reaches(*entry.key):
+            reason = f"its VM is now named {new_name}, and another has that name"
+            other = f"add `{disk_option(self.edit.cluster, entry, disk.label)}` if you mean the other"
+            self.refuse(entry.key, f"tell which VM {entry.vm} means", reason, f'write name = "{new_name}"', other)
+        else:
+            self.vms.pop(entry.vm, None)
 
     def _see_replacement(self, leaving: DeclaredDisk, vm: Role) -> None:
         """Remember the disk that an operator has put in the place of an entry that leaves the file."""

@@ -232,3 +232,14 @@ def test_settings_backup_follows_a_renamed_vm() -> None:
     lab.perform(op.SetGroup("Shop", {"priority": "high"}))
     steps = asyncio.run(backups.plan_restore(SimulatedRehearsal(lab.world), backup))
     assert [step.action for step in steps] == [op.SetGroup("Shop", {"priority": "medium"})]
+
+
+def test_table_of_a_renamed_vm_does_not_take_the_vm_that_has_its_name_now() -> None:
+    lab = SimulatedLab(LAB)
+    rename(lab, "Web", "Shop")
+    lab.perform(op.AddVm("Web", "C:/ClusterStorage/Volume1/other.vhd", "4 MiB"))
+    lab.apply(LAB + 'notes = "only Mail is edited"\n')
+    assert "remove Web, and keep its disks" not in lab.apply(HEAD + MAIL)
+    (answer,) = re.findall(r"--disk (\S+)`", refusal(lab, LAB)[1].error.remedy)
+    assert lab.apply(LAB, answers=[answer]) == []
+    assert "remove Web, and keep its disks" in lab.apply(HEAD + MAIL)

@@ -94,7 +94,7 @@ def test_luns_move_to_a_lab_with_the_same_file_under_other_numbers(copies: Path,
         assert "exists" in refusal(lab, "lun", "import", str(copies / "Web.lun"), "--lun", "1")
         for vm, noun, lun in (("Web", "volume", 7), ("D1", "disk", 8)):
             assert f"hvc add {noun} {lun}" in lab.ok("lun", "import", str(copies / f"{vm}.lun"), "--lun", str(lun))
-            assert f"the data on LUN {lun};" in lab.ok("status")
+            assert f"does not use LUN {lun}," in lab.ok("status")
             assert f"{vm} awaits registration" in lab.ok("add", noun, str(lun))
             (row,) = [row for row in json.loads(lab.ok("get", "vhd", "-o", "json")) if row["Lun"] == lun]
             assert row["UnregisteredVM"] == vm
@@ -151,7 +151,7 @@ def test_lun_of_a_removed_vm_is_not_said_to_hold_data(tmp_path: Path) -> None:
         assert "the data on" not in lab.ok("status")
         lab.ok("offline", "Web")
         lab.ok("remove", "volume", "Volume1")
-        assert "the data on LUN 1;" in lab.ok("status")
+        assert "does not use LUN 1," in lab.ok("status")
 
 
 def test_lun_with_data_is_refused_until_it_is_formatted(copies: Path, tmp_path: Path) -> None:
