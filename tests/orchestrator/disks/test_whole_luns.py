@@ -148,7 +148,7 @@ def test_lun_of_a_removed_vm_is_not_said_to_hold_data(tmp_path: Path) -> None:
     with running(Lab(Hvc(tmp_path), "LUNS", LAB)) as lab:
         lab.probe(0.2)
         lab.ok("remove", "vm", "D1", "--force")
-        assert "the data on" not in lab.ok("status")
+        assert "does not use" not in lab.ok("status")
         lab.ok("offline", "Web")
         lab.ok("remove", "volume", "Volume1")
         assert "does not use LUN 1," in lab.ok("status")
