@@ -211,6 +211,9 @@ class DiskMatching:
             if known.entry is not None and known.entry.vm in names:
                 entries[known.id] = self._renamed_entry(known.entry, names[known.entry.vm])
                 self.records.unbind(known.id)
+            elif known.entries and (last := known.entries[-1]).name and last.vm in names:
+                # A kept disk is still this VM's, although another has taken its entry.
+                self.records.add_former_entry(known.id, self._renamed_entry(last, names[last.vm]))
         for disk_id, entry in entries.items():
             other = self.present.by_id.get(self.records.id_of(entry))
             if other is None or other.vm != entry.vm:

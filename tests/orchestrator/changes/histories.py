@@ -108,11 +108,19 @@ class EditHistory:
             before = self.file
             print(f"{action.__name__} {vm}")
             has_acted = action(vm)
-            if self.file != before:
+            has_edited = self.file != before
+            if has_edited:
                 self._apply(before, can_revert=action in edits)
-            if has_acted or self.file != before:
+            if has_acted or has_edited:
                 self._check_vms()
+            if has_acted or self.file != before:  # an edit that was reverted at once does not count
                 steps -= 1
+
+    def edit(self, file: WrittenFile) -> None:
+        """Apply a chosen file, and check the marks."""
+        self.file = file
+        self._up()
+        self._check_vms()
 
     # What the user expects
 

@@ -10,7 +10,7 @@ import pytest
 from tests.conftest import amount
 from tests.support.hvc import Hvc
 
-from .histories import EditHistory
+from .histories import EditHistory, WrittenDisk, WrittenVm
 from .marked_labs import MarkedProcesses, MarkedSimulation
 
 STEPS = 15
@@ -21,6 +21,17 @@ STEPS = 15
 @pytest.mark.parametrize("seed", range(amount(30, 500)))
 def test_history_in_the_simulator_keeps_every_mark(seed: int) -> None:
     EditHistory(seed, MarkedSimulation).run(STEPS)
+
+
+def test_kept_unnamed_disk_returns_after_two_renames_of_its_vm() -> None:
+    history = EditHistory(0, MarkedSimulation)
+    first, kept, other = (WrittenDisk(100 + number, 1, 4096 + 512 * number) for number in range(3))
+    others = history.file
+    history.edit((*others, WrittenVm("Web", (first, kept, other))))
+    history.edit((*others, WrittenVm("Web", (first, other))))
+    for name in ("Shop", "Store"):  # after the first, `other` has the number that `kept` had
+        history.edit((*others, WrittenVm(name, (first, other))))
+    history.edit((*others, WrittenVm("Store", (first, other, kept))))
 
 
 @pytest.mark.system
