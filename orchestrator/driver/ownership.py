@@ -1,7 +1,7 @@
 """Which lab file a lab belongs to. Another file with the same cluster name is refused, unless it adopts the lab.
 
-A lab that has recorded no file belongs to the first file that starts it. A compose project keeps the same record in
-a volume (see `launch.project_ownership`).
+A lab that has recorded no file belongs to the first file that starts it without erasing it. A compose project keeps
+the same record in a volume (see `launch.project_ownership`).
 """
 
 from __future__ import annotations
@@ -105,6 +105,12 @@ def refusal(lab: str, owner: OwningFile, file: OwningFile, *, separate: str, ado
     return Failure(Exit.REFUSED, text, f"for a separate lab, {separate}; {move}")
 
 
+def unknown_owner(lab: str, *, separate: str, adopt: str) -> Failure:
+    """Return the error for --fresh on a lab that has recorded no file. The arguments are those of `refusal`."""
+    text = f"{lab} has not recorded its lab file, so its data may belong to another folder; nothing was changed"
+    return Failure(Exit.REFUSED, text, f"to erase it anyway, run `{adopt} --fresh`; for a separate lab, {separate}")
+
+
 @dataclass(frozen=True, slots=True)
 class LabClaim:
     """A file's request to start or edit a local lab. `command` is the `hvc up` that selects the file and the lab."""
@@ -112,19 +118,21 @@ class LabClaim:
     file: OwningFile
     command: tuple[str, ...]
     adopts: bool
+    erases: bool = False
 
     def check(self, directory: LabDir) -> None:
-        """Raise Failure (REFUSED) if the lab belongs to another file."""
+        """Raise Failure (REFUSED) if the lab belongs to another file, or would be erased although it might."""
         if self.adopts or not (directory.has_data or directory.is_started):
             return
         adopt = shlex.join([*self.command, "--adopt"])
         owner = load(directory.path, f"if this is the lab's own file, run `{adopt}`") or of_earlier_version(directory)
-        if owner is None or owner.is_same(self.file):
-            return
         separate = "change `name` in [cluster]"
         if self.file.example:
             separate = f"copy the example with `hvc new examples`, and {separate}"
-        raise refusal(f"lab {directory.name!r}", owner, self.file, separate=separate, adopt=adopt)
+        if owner is None and self.erases:
+            raise unknown_owner(f"lab {directory.name!r}", separate=separate, adopt=adopt)
+        if owner is not None and not owner.is_same(self.file):
+            raise refusal(f"lab {directory.name!r}", owner, self.file, separate=separate, adopt=adopt)
 
     def record(self, directory: LabDir) -> None:
         """Make the file the lab's owner. The caller must have held the lab's lock since `check`. Raises OSError."""

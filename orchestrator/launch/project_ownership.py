@@ -59,7 +59,8 @@ def check_inside(file: Path, folder: Path, project: str) -> None:
         return
     text = (
         f"the project {project} belongs to {owner}, not to {mounted}; its data was not changed\n"
-        "if Compose has stopped that lab, start it again from its own folder"
+        "if Compose has stopped that lab, start it again from its own folder\n"
+        "do not run `docker compose down -v` here: Compose would delete that lab's data"
     )
     remedy = (
         f"for a separate lab, run `docker compose -p {_other_name(project, Path(mounted.path))} up -d`; "
@@ -68,7 +69,7 @@ def check_inside(file: Path, folder: Path, project: str) -> None:
     raise Failure(Exit.REFUSED, text, remedy)
 
 
-def check(project: str, lab_file: Path, compose_file: Path, *, adopts: bool) -> None:
+def check(project: str, lab_file: Path, compose_file: Path, *, adopts: bool, erases: bool = False) -> None:
     """Raise Failure (REFUSED) if a project has the data of another lab file, or containers of another compose file."""
     started_from = compose_projects.compose_file_of(project)
     if started_from is not None and started_from.resolve() == compose_file.resolve():
@@ -83,6 +84,8 @@ def check(project: str, lab_file: Path, compose_file: Path, *, adopts: bool) -> 
         owner = owner_of(project, lab_file, f"if this is the project's own lab file, run `{adopt_command}`")
         if owner is None and started_from is not None:  # only the containers of an earlier version show the file
             owner = OwningFile(str(last_file or started_from))
+        if owner is None and erases:
+            raise ownership.unknown_owner(f"the project {project}", separate=separate, adopt=adopt_command)
         if owner is not None and not owner.is_file(lab_file):
             file = OwningFile(str(lab_file.resolve()))
             raise ownership.refusal(f"the project {project}", owner, file, separate=separate, adopt=adopt_command)

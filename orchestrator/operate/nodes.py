@@ -30,6 +30,8 @@ from .steps import Caller, run
 
 HANDOVER_S: Final = 30.0
 """How long an evicted node of a secure lab keeps its access, at most, to hand over its vote and its leadership."""
+CORE_MOVE_S: Final = 3.0
+"""How long a drained leader may take to begin the move of Cluster Group: a heartbeat and one commit."""
 
 
 @run.register
@@ -43,10 +45,26 @@ async def _pause(operation: op.Pause, caller: Caller) -> OperationResult:
             f"{node.name} is paused and draining; keep it running until `hvc status` shows it as drained"
         )
     view = await until_core_group_rests(caller) if operation.drain else None
-    if view is not None and view.core.owner == node.node:
+    if view is not None and view.core.owner == node.node and not await _core_group_leaves(caller, node.node):
         warning = f"{node.name} keeps {CORE_GROUP}, because no other node can take over as the leader"
         return OperationResult(text, warnings=(warning,))
     return OperationResult(text)
+
+
+async def _core_group_leaves(caller: Caller, drained: NodeId) -> bool:
+    """Wait for the move of Cluster Group that a leader proposes only after it has reported the end of its drain."""
+
+    def has_begun(now: Snapshot) -> bool:
+        return now.best is not None and (bool(now.best.core.moving_to) or now.best.core.owner != drained)
+
+    try:
+        await caller.observer.until(has_begun, f"{CORE_GROUP} to move", CORE_MOVE_S)
+    except Failure as error:
+        if error.status is not Exit.TIMEOUT:
+            raise
+        return False
+    view = await until_core_group_rests(caller)
+    return view is None or view.core.owner != drained
 
 
 @run.register

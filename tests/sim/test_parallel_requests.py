@@ -7,13 +7,14 @@ import pytest
 from model import operations as op
 from model.cluster.vocabulary import LunId, NodeId
 from model.history.facts import FactKind
-from model.scenario.faults import DegradeLinks
+from model.scenario.faults import CrashVm, DegradeLinks
 from node.core.database.database import Database
 from node.core.database.requests import MAX_RECORDS
 from node.core.interface import events as ev
 from node.core.interface.effects import Reply
 from node.core.interface.requests import Request
 from sim.checkers.lab import CheckedWorld
+from sim.faults.injector import FaultInjector
 from sim.faults.labs import Plan
 from sim.world.machine import Machine
 from tests.sim.lab import leader, owners, running, send_request, since, together, wait
@@ -190,3 +191,13 @@ def test_waiting_operation_ends_with_the_reason(world: CheckedWorld) -> None:
     assert [reply.text for reply in replies if not reply.ok] == [
         "D2 was removed", "HyperV-1 was resumed before the drain completed", "D3 was brought online in the meantime",
     ]  # fmt: skip
+
+
+def test_offline_request_ends_if_the_group_fails_meanwhile(world: CheckedWorld) -> None:
+    machine = leader(world)
+    machine.deliver(ev.Requested(0, Request(op.Offline("D2"))))
+    FaultInjector(world).inject(CrashVm("D2"))
+    wait(world, 10)
+    assert not machine.replies[0].ok
+    assert "D2 failed while it was stopping" in machine.replies[0].text
+    assert codes(together(world, op.Offline("D2"))) == ["ok"]

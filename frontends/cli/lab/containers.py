@@ -252,7 +252,7 @@ def start(
     state_home().mkdir(mode=0o700, parents=True, exist_ok=True)
     # Two runs of Compose would remove each other's containers.
     with one_at_a_time(state_home(), f"project.{name}.lock"):
-        project_ownership.check(name, lab_file, file, adopts=adopt)
+        project_ownership.check(name, lab_file, file, adopts=adopt, erases=fresh)
         if not fresh:
             asyncio.run(_check_edit(lab, lab_file, name, request))
         if options is not None:

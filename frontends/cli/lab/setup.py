@@ -141,7 +141,8 @@ def up(
             # A dry run does not remember its consent.
             lab = read_lab(file) if dry_run and trust else read_trusted_lab(file, consent=trust)
             scheme = "https" if winrm_https else "http" if winrm else ""
-            flags = _LocalFlags(secure, chaos, console, scheme, foreground, fresh, _claim(file, state, adopts=adopt))
+            claim = _claim(file, state, adopts=adopt, erases=fresh)
+            flags = _LocalFlags(secure, chaos, console, scheme, foreground, fresh, claim)
             with _explaining_changed_example(file):
                 status = _up_locally(lab, file, LabSelector(lab.name, state, False, "").home(), flags, timeout, request)
     if as_json and status == Exit.OK:
@@ -149,13 +150,14 @@ def up(
     return status
 
 
-def _claim(file: Path, state: Path | None, *, adopts: bool) -> LabClaim:
+def _claim(file: Path, state: Path | None, *, adopts: bool, erases: bool) -> LabClaim:
     folder = file.parent.resolve()
     example = file.stem if folder == (EXAMPLES / "labs").resolve() else ""
     command = ["hvc", "up", example or str(file)]
     if state is not None:
         command += ["--state", str(state)]
-    return LabClaim(OwningFile(str(folder / file.name), example, str(Path.cwd())), tuple(command), adopts)
+    owner = OwningFile(str(folder / file.name), example, str(Path.cwd()))
+    return LabClaim(owner, tuple(command), adopts=adopts, erases=erases)
 
 
 @contextlib.contextmanager

@@ -101,6 +101,8 @@ def _state_result(wait: GroupSettles, cluster: Cluster) -> Outcome | None:
     if group.desired != wait.online:
         return failed(f"{group.name} was {'taken offline' if wait.online else 'brought online'} in the meantime")
     if not wait.online:
+        if group.state is GroupState.FAILED:  # nothing changes that state until the next request
+            return failed(f"{group.name} failed while it was stopping: {group.reason}")
         return succeeded(f"{group.name} is offline") if group.state is GroupState.OFFLINE else None
     if group.state is GroupState.FAILED and group.fencing_token > wait.group.fencing_token:
         return failed(f"{group.name} failed to come online: {group.reason}; see `hvc why {shlex.quote(group.name)}`")

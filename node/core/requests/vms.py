@@ -129,8 +129,6 @@ def _start(cluster: Cluster, group: Group) -> Decision:
 @result_of.register
 def _power_result(wait: PowerSettles, cluster: Cluster) -> Outcome | None:
     result, group = result_of(wait.wanted, cluster), cluster.group(wait.wanted.group)
-    if not wait.wanted.online and not group.desired and group.state is GroupState.FAILED:
-        return failed(f"{group.name} failed while it was stopping: {group.reason}")
     if result is None or not result.ok:
         return result
     if wait.saved and not group.power.saved:

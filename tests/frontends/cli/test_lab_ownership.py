@@ -154,3 +154,14 @@ def test_command_selects_the_lab_of_its_folder(tmp_path: Path, monkeypatch: pyte
     assert selected("empty") == Exit.NOT_FOUND
     started(home, "example", OwningFile("/installed/two-nodes.toml", "two-nodes", str(tmp_path / "two")))
     assert selected("two") == "example"
+
+
+def test_lab_without_a_record_is_erased_only_by_a_file_that_adopts_it(tmp_path: Path) -> None:
+    file = OwningFile("/mine/lab.toml")
+    lab = started(tmp_path, "OLD", file)
+    (lab.path / ownership.FILE).unlink()
+    with pytest.raises(Failure) as refused:
+        LabClaim(file, ("hvc", "up"), adopts=False, erases=True).check(lab)
+    assert "`hvc up --adopt --fresh`" in refused.value.remedy
+    LabClaim(file, ("hvc", "up"), adopts=True, erases=True).check(lab)
+    LabClaim(file, ("hvc", "up"), adopts=False).check(lab)

@@ -64,7 +64,7 @@ def text_of(file: WrittenFile, volumes: tuple[int, ...] = LASTING_VOLUMES) -> st
         tables.append({"name": vm.name, "processors": vm.processors, "boot_delay_ms": 0, **first, "disk": further})
     return tomli_w.dumps(
         {
-            "cluster": {"name": "STORY", "profile": "ws2012r2"},
+            "cluster": {"name": "MARKS", "profile": "ws2012r2"},
             "node": [{"name": "HV1"}, {"name": "HV2", "weight": 0}],
             "lun": [{"id": lun, "size": "1 GiB" if lun in VOLUMES else "8 MiB"} for lun in sorted(luns)],
             "volume": [{"name": f"V{lun}", "lun": lun} for lun in sorted(luns) if lun in VOLUMES],

@@ -184,7 +184,7 @@ class MarkedSimulation(MarkedLab):
 class MarkedProcesses(MarkedLab):
     def __init__(self, hvc: Hvc, text: str) -> None:
         self.hvc = hvc
-        self._directory = LabDir(hvc.folder / "state" / "hvcluster" / "STORY")
+        self._directory = LabDir(hvc.folder / "state" / "hvcluster" / "MARKS")
         assert self.up(text, (), (), None) == []
 
     def run(self, *arguments: str) -> str:
@@ -195,7 +195,7 @@ class MarkedProcesses(MarkedLab):
     def cluster(self) -> ClusterDefinition:
         async def read() -> ClusterDefinition:
             async with Observer(Local(self._directory)) as observer:
-                # The last step of a killed `up` goes on without it.
+                # The last step of a killed `up` continues without it.
                 await observer.until(is_quiet, "the disks to come to rest", TIMEOUT_S)
                 return (await backups.current(observer)).configuration.definition
 

@@ -95,7 +95,7 @@ def test_new_name_in_the_file_is_a_question_and_its_answer_keeps_the_checkpoints
     assert lab.configuration().conditions["Web"].checkpoints == 1
 
 
-def test_unnamed_disks_that_look_alike_are_told_apart_by_position_or_by_the_user() -> None:
+def test_unnamed_disks_that_look_alike_are_distinguished_by_position_or_by_the_user() -> None:
     lab = SimulatedLab(with_web(f"disk = [{UNNAMED}, {UNNAMED}]"))
     assert refusal(lab, with_web(f"disk = [{UNNAMED}]"))[1].error.remedy.count("--disk") == 3
     larger = with_web(f'disk = [{{ volume = "Volume1", size = "2 MiB" }}, {UNNAMED}]')

@@ -42,4 +42,4 @@ def test_history_on_processes_keeps_every_mark(seed: int, tmp_path: Path) -> Non
     try:
         EditHistory(seed, partial(MarkedProcesses, hvc)).run(STEPS)
     finally:
-        hvc("down", "--purge", "--lab", "STORY")
+        hvc("down", "--purge", "--lab", "MARKS")

@@ -144,6 +144,7 @@ def test_added_script_does_not_run_after_its_consent_has_ended_until_the_remedy_
 def test_script_of_the_lab_file_needs_trust_again_when_it_changes_while_the_lab_runs(hvc: Hvc) -> None:
     script = write_script(hvc, "first")
     role = '[[group]]\nname = "Job"\nlun = 2\n[[group.resource]]\nname = "R"\ntype = "Generic Script"\n'
+    role += 'restart_action = "dont-restart"\n'  # a restart that fails during `hvc offline` fails that command
     start(hvc, f'{role}properties = {{ script_file = "{script}" }}\n', "--trust")
     ok(hvc, "offline", "Job")
     write_script(hvc, "second")
