@@ -31,17 +31,19 @@ from orchestrator.disks import images
 from orchestrator.driver.applied import EDIT_REFUSED, AppliedLab, EditedLab, located, refusal
 from orchestrator.driver.driver import Driver
 from orchestrator.observe.observer import Observer
+from orchestrator.observe.obstacles import idle_guest_nodes
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate import lun_masks, luns
 from orchestrator.operate.done import Progress
 from orchestrator.operate.guest_lab import guest_labs
+from orchestrator.operate.lab_health import for_guest_cluster
 from orchestrator.operate.new_real_vm import prepare_machine, require_free_host_name
 from orchestrator.operate.operations import perform
 
 from . import leader
 from .cluster_plan import ClusterPlan, begin, clusters_of, plan_cluster, touched_keys
 from .planning import Planning
-from .present_disks import DiskChoices, entry_name
+from .present_disks import DiskChoices, entry_name, require_one_disk
 from .steps import CopyImage, EnlargeLun, PresentLuns, ProvideLun, RefusedPlan, RefusedStep, Step
 
 QUIET_S: Final = 30.0
@@ -113,24 +115,46 @@ async def plan_lab(
     plans = []
     refused = []
     notes: list[str] = []
+    found_labels: list[str] = []
     for name, cluster_driver in _drivers(driver).items():
-        if name not in clusters and not choices.may_concern(name):
+        if name not in clusters and (refused or not choices.may_concern(name, found_labels)):
             continue
+        if name != HOSTS:
+            await _require_guest_nodes(driver, cluster_driver, timeout_s)
         try:
             async with Observer(cluster_driver) as observer:
                 snapshot = await _until_quiet(observer, timeout_s, quiet_s)
                 plans.append(await _plan_cluster(observer, snapshot, name, applied, edited, choices))
         except RefusedPlan as plan:
-            refused += [RefusedEdit((name, *step.key), str(step), step.error.remedy) for step in plan.steps]
+            refused += [_refused_edit(name, cluster_driver, step) for step in plan.steps]
         else:
             notes += plans[-1].notes
+            found_labels += plans[-1].named.values()
     if refused:
         raise refusal(version, refused, has_begun=bool(applied.unfinished.keys))
     for name in choices.erase:
+        require_one_disk(name, [plan.named[name] for plan in plans if name in plan.named])
         if all(name not in plan.used_consents for plan in plans):
             notes.append(f"--erase {name} names no disk that is kept or differs from the file, and erases nothing")
     restarts = applied.restarts_for(version.lab, driver.initial_definition)
     return LabPlan(begin(applied, edited, plans, driver.initial_definition), restarts, plans, notes)
+
+
+def _refused_edit(cluster: str, driver: Driver, step: RefusedStep) -> RefusedEdit:
+    text, remedy = str(step), step.error.remedy
+    if cluster != HOSTS:
+        text, remedy = for_guest_cluster(text, driver), for_guest_cluster(remedy, driver)
+    return RefusedEdit((cluster, *step.key), text, remedy)
+
+
+async def _require_guest_nodes(hosts: Driver, guests: Driver, timeout_s: float) -> None:
+    """Raise Failure if a guest cluster cannot be asked until an operator starts one of its VMs."""
+    async with Observer(hosts) as observer:
+        snapshot = await _until_quiet(observer, timeout_s, quiet_s=0)
+    idle = idle_guest_nodes(snapshot, guests.definition)
+    if len(idle) == len(guests.definition.nodes):
+        text = "\n".join([f"the edit needs the guest cluster {guests.definition.name}, which is off", *idle.values()])
+        raise Failure(Exit.REFUSED, text, code=EDIT_REFUSED)
 
 
 def _require_entries(lab: Lab, choices: DiskChoices) -> None:
@@ -140,7 +164,7 @@ def _require_entries(lab: Lab, choices: DiskChoices) -> None:
         for vm in cluster.vms:
             unknown -= {entry_name(name, declared.entry).lower() for declared in declared_disks(vm)}
     if unknown:
-        remedy = "write VM for a first disk, or VM/NAME for a further one"
+        remedy = "write VM for a first disk, VM/NAME for a further one, or CLUSTER:ROLE in a guest cluster"
         raise Failure(Exit.USAGE, f"--disk: the lab file has no {min(unknown)}", remedy, code=EDIT_REFUSED)
 
 

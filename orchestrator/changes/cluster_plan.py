@@ -38,6 +38,7 @@ class ClusterPlan(Value, kw_only=True):
     Attributes:
         keys: All keys that the steps touch.
         vm_ids: The ids of the real VMs whose tables are new, if they exist already.
+        named: The label of the disk that each value of `--erase` fits, if this cluster has one.
         used_consents: The values of `--erase` that the steps need.
     """
 
@@ -48,6 +49,7 @@ class ClusterPlan(Value, kw_only=True):
     pending: PendingWork
     storage: RememberedStorage
     vm_ids: dict[str, int]
+    named: dict[str, str]
     used_consents: tuple[str, ...]
 
     @property
@@ -117,7 +119,8 @@ async def plan_cluster(
         pending=pending,
         storage=RememberedStorage(matching.records.stored(matching.present, disks.planned), edit.earlier_sizes),
         vm_ids={name: vm.id for name, vm in matching.vms.items() if name in images and edit.covers("vm", name)},
-        used_consents=tuple(matching.consented[disk] for disk in disks.erased),
+        named={name: disk.label for name, disk in matching.named.items()},
+        used_consents=tuple(name for name, disk in matching.named.items() if disk.id in disks.erased),
     )
     if not disks.unmounted:
         return plan

@@ -17,7 +17,6 @@ import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 
-from model.changes.keys import HOSTS
 from model.changes.known_disks import DeclaredDisk, DiskEntry, DiskShape, RememberedDisk, declared_disks
 from model.changes.version import is_default_name
 from model.cluster.definition import FIRST_DRIVE, Role
@@ -26,7 +25,7 @@ from model.values import replace
 
 from .cluster_edit import ClusterEdit
 from .disk_records import EntryRecords
-from .present_disks import NEW_DISK, DiskChoices, PresentDisk, PresentDisks, disk_option, entry_name
+from .present_disks import NEW_DISK, DiskChoices, PresentDisk, PresentDisks, disk_option, entry_name, require_one_disk
 from .steps import RefusedStep
 
 
@@ -39,7 +38,8 @@ class DiskMatching:
         vms: The VM that each table describes. It may have another name yet, or await registration.
         matched: The disk of each entry that has one.
         wants_new: The entries for which the user has chosen an empty disk.
-        consented: The disks that may be erased, with the name that the user gave.
+        named: The disk of this cluster that each value of `--erase` fits.
+        consented: The ids of those disks.
         refusals: Why the edit cannot be applied.
     """
 
@@ -65,7 +65,8 @@ class DiskMatching:
 
         self.records.complete(self.earlier.values(), edit.initial, present)
         self._follow_operators()
-        self.consented = {disk.id: name for name in choices.erase if (disk := self._named(name)) is not None}
+        self.named = {name: disk for name in choices.erase if (disk := self._named(name)) is not None}
+        self.consented = {disk.id for disk in self.named.values()}
         for name, role in self.vms.items():
             self._match_attached(name, role)
         # An answer goes before what another entry remembers.
@@ -130,13 +131,9 @@ class DiskMatching:
         """Return the disk that the user means by a path, or by a VM with only that disk. Raises Failure (USAGE)."""
         disks = self.present.by_id.values()
         found = [disk for disk in disks if disk.label.lower() == text.lower()]
-        if not found and self.edit.cluster == HOSTS:  # only a label is unique among the clusters of a lab
+        if not found:
             found = [disk for disk in disks if disk.is_named(text) or self._last_user(disk).lower() == text.lower()]
-        if len(found) > 1:
-            labels = ", ".join(disk.label for disk in found)
-            raise Failure(
-                Exit.USAGE, f"{text} is not one disk", f"name each that you mean: {labels}", code="edit-refused"
-            )
+        require_one_disk(text, [disk.label for disk in found])
         return found[0] if found else None
 
     def _last_user(self, disk: PresentDisk) -> str:

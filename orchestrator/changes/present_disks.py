@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ntpath
 import shlex
-from collections.abc import Iterable, Mapping
+from collections.abc import Collection, Iterable, Mapping
 from typing import Final
 
 import msgspec
@@ -42,12 +42,12 @@ class DiskChoices(Value):
                 raise Failure(Exit.USAGE, f"--disk {answer} is not valid", remedy)
         return DiskChoices(tuple(erase), parsed)
 
-    def may_concern(self, cluster: str) -> bool:
-        """Return True if a cluster may have one of the disks or entries. A guest cluster has only whole LUNs."""
-        if cluster == HOSTS:
-            return bool(self.erase or self.answers)
-        names_entry = any(entry.startswith(f"{cluster.lower()}:") for entry in self.answers)
-        return names_entry or any(name.upper().startswith("LUN") for name in self.erase)
+    def may_concern(self, cluster: str, found: Iterable[str]) -> bool:
+        """Return True if a cluster may have one of the entries, or a disk besides those whose labels were `found`."""
+        prefix = "" if cluster == HOSTS else f"{cluster.lower()}:"
+        names_entry = any(entry.startswith(prefix) for entry in self.answers)
+        labels = set(map(str.lower, found))
+        return names_entry or any(name.lower() not in labels for name in self.erase)
 
 
 class PresentDisk(Value):
@@ -111,3 +111,10 @@ def entry_name(cluster: str, entry: DiskEntry) -> str:
 
 def disk_option(cluster: str, entry: DiskEntry, disk: str) -> str:
     return "--disk " + shlex.quote(f"{entry_name(cluster, entry)}={disk}")
+
+
+def require_one_disk(name: str, labels: Collection[str]) -> None:
+    """Raise Failure (USAGE) if a name that the user gave fits several disks."""
+    if len(labels) > 1:
+        remedy = f"name each that you mean: {', '.join(labels)}"
+        raise Failure(Exit.USAGE, f"{name} is not one disk", remedy, code="edit-refused")

@@ -6,10 +6,12 @@ Each function returns the problems by the name of their process, node, volume or
 
 from __future__ import annotations
 
+import math
 import shlex
 from collections.abc import Callable, Collection, Iterable
 from typing import TypeAlias
 
+from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import US_PER_S, GroupState, NodeState, NodeStatus, ResourceState, ServiceState
 from model.errors import Exit, Failure
 from model.status import health
@@ -58,6 +60,29 @@ def remaining(snapshot: Snapshot, within_s: float) -> dict[str, str]:
         g.name for g in snapshot.definition.groups if any(resource.name in found for resource in g.resources)
     }
     return {} if unsettled - failed_roles else found
+
+
+def idle_guest_nodes(hosts: Snapshot, guests: ClusterDefinition) -> dict[str, str]:
+    """Return the nodes of a guest cluster whose VMs the hosts will not start."""
+    names = [node.name for node in guests.nodes]
+    found = to_start(names)(hosts, math.inf)
+    for name in names:
+        if hosts.group(name) is None:
+            found[name] = f"{name} is not registered (register it with `hvc vm register {shlex.quote(name)} --start`)"
+    return found
+
+
+def remaining_in_guests(hosts: Snapshot) -> Obstacles:
+    """Return `remaining` for a guest cluster of settled `hosts`. A node whose VM stays off is an obstacle too."""
+
+    def find(snapshot: Snapshot, within_s: float) -> dict[str, str]:
+        idle = idle_guest_nodes(hosts, snapshot.definition)
+        if not snapshot.has_leader:
+            return idle if len(idle) == len(snapshot.definition.nodes) else remaining(snapshot, within_s)
+        outside = {node.name for node in snapshot.nodes if node.outside}
+        return remaining(snapshot, within_s) | {name: text for name, text in idle.items() if name not in outside}
+
+    return find
 
 
 def to_start(names: Collection[str]) -> Obstacles:

@@ -63,7 +63,7 @@ def for_guest_cluster(text: str, guests: Driver) -> str:
     name = guests.initial_definition.name
     if isinstance(guests.hosts, Local):  # another lab may have a guest cluster of the same name
         name = f"{guests.hosts.directory.name}/{name}"
-    return re.sub(r"`(hvc (?![^`]* --lab )[^`]*)`", lambda found: f"`{found[1]} --lab {shlex.quote(name)}`", text)
+    return re.sub(r"`(hvc (?!up\b|[^`]* --lab )[^`]*)`", lambda found: f"`{found[1]} --lab {shlex.quote(name)}`", text)
 
 
 def _guest_clusters(driver: Driver) -> Sequence[Driver]:

@@ -110,7 +110,7 @@ def up(
 
     A restarted lab keeps --secure and --no-chaos. If a problem needs an operator, the command names it once the other
     VMs run, and exits with status 4, or with 0 for a paused node, wiped hosts or a VM that awaits registration.
-    The lab keeps running.
+    A guest cluster needs all its VMs. The lab keeps running.
 
     --compose writes the lab's compose file to this folder unless one fits, and builds the image if needed. A
     compose file that hvc did not write, an override file and .env need --trust.
@@ -446,16 +446,18 @@ async def _settle(driver: Driver, timeout_s: float) -> tuple[Snapshot, list[Bloc
     Return the lab's snapshot, and the obstacles of each cluster that has any. Raises Failure as `Observer.until` does.
     """
     from orchestrator.observe.observer import Observer
-    from orchestrator.observe.obstacles import Blocked, remaining
+    from orchestrator.observe.obstacles import Blocked, remaining, remaining_in_guests
     from orchestrator.operate.guest_lab import guest_labs
     from orchestrator.operate.unused_data import with_unused_data
 
-    snapshots, blocked = [], []
+    snapshots: list[Snapshot] = []
+    blocked = []
     clusters: list[Driver] = [driver, *guest_labs(driver)]
     for cluster in clusters:
+        obstacles = remaining if cluster is driver else remaining_in_guests(snapshots[0])
         try:
             async with Observer(cluster) as observer:
-                snapshots.append(await observer.until_healthy(timeout_s, obstacles=remaining))
+                snapshots.append(await observer.until_healthy(timeout_s, obstacles=obstacles))
         except Blocked as error:
             snapshots.append(error.snapshot)
             blocked.append(error)

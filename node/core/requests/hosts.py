@@ -110,7 +110,9 @@ def _add_host(operation: op.AddHost, cluster: Cluster) -> Decision:
     if node in database.members:
         return refused("exists", f"{cluster.name_of(node)} has the id {node}; choose another id")
     if node in database.hosts.removed:
-        return refused("exists", f"a removed host had the id {node}, which is never used again; choose another id")
+        # Only `hvc up` sends this operation, and it knows the hosts that finished edits have removed.
+        remedy = "remove it from the lab file again and run `hvc up`, and then put it back"
+        return refused("exists", f"an interrupted edit has already removed the host with the id {node}; {remedy}")
     return done(text, put_host(cluster, NodeDefinition(node, operation.name), f"added the host {operation.name}"))
 
 

@@ -127,6 +127,16 @@ def test_interrupted_edit_is_undone_if_the_file_is_changed_back() -> None:
     assert (lab.group("Web").vm.processors, lab.configuration().conditions["Web"].runs) == (1, True)
 
 
+def test_host_that_an_interrupted_edit_has_removed_returns_by_the_printed_remedy() -> None:
+    three = LAB.replace('"8 GB" }]', '"8 GB" }, { name = "HV3" }]')
+    lab = SimulatedLab(three)
+    plan, _ = lab.plan(lab.compare(LAB))
+    assert lab.apply(LAB, stop_after=len(plan.steps))[-1] == "remove the host HV3"
+    assert "remove it from the lab file again" in str(refusal(lab, three)[1])
+    lab.apply(LAB)
+    assert "add HV3 to the cluster" in lab.apply(three)
+
+
 def test_unnamed_disks_keep_their_files_when_one_is_removed_before_them() -> None:
     lab = SimulatedLab(with_web('disk = [{ volume = "Volume1" }, { volume = "Volume1", size = "2 MiB" }]'))
     kept = lab.group("Web").data_disks[1]

@@ -170,6 +170,42 @@ def test_guest_cluster_gets_a_role_and_a_property(hvc: Hvc) -> None:
     assert hvc.probe("Orders", "Guests")["acknowledged"] > 0
 
 
+def guests_with(*roles: str) -> str:
+    """Return a guest cluster of one node, with up to two roles."""
+    tables = ", ".join(f'{{ name = "{name}", lun = {lun} }}' for lun, name in enumerate(roles, 7))
+    luns = 'lun = [{ id = 7, size = "16 MiB" }, { id = 8, size = "16 MiB" }]'
+    nodes = 'node = [{ name = "G1", volume = "Volume1" }]'
+    return f'guest_cluster = [{{ name = "Guests", timing = "lab", {nodes}, {luns}, role = [{tables}] }}]'
+
+
+def test_name_of_a_disk_to_erase_must_be_unique_among_hosts_and_guests(hvc: Hvc) -> None:
+    write(hvc, WEB, more=guests_with("Web", "Orders"))
+    append(address(up(hvc), "Web"), "kept")
+    write(hvc, more=guests_with())
+    for _ in ("leaving", "kept"):
+        for name in ("Web", "Web.vhd"):
+            done = hvc("up", "--erase", name)
+            assert done.returncode == Exit.USAGE
+            assert "Volume1/Web/Web.vhd, LUN7/Web/Web.vhd" in done.stderr
+        up(hvc)
+    assert up(hvc, "--erase", "Orders")["steps"] == ["in Guests: erase LUN8/Orders/Orders.vhd"]
+    assert up(hvc, "--erase", "LUN7/Web/Web.vhd")["steps"] == ["in Guests: erase LUN7/Web/Web.vhd"]
+    write(hvc, WEB, more=guests_with())
+    assert "kept" in records(address(up(hvc), "Web"))
+
+
+def test_up_names_the_guest_node_that_an_operator_has_left_off(hvc: Hvc) -> None:
+    write(hvc, more=guests_with())
+    up(hvc)
+    assert hvc("offline", "G1").returncode == Exit.OK
+    for guests in (guests_with(), guests_with("Orders")):
+        write(hvc, more=guests)
+        done = hvc("up")
+        assert (done.returncode, "`hvc online G1`" in done.stderr) == (Exit.REFUSED, True)
+    assert hvc("online", "G1").returncode == Exit.OK
+    assert "in Guests: add Orders" in up(hvc)["steps"]
+
+
 @pytest.mark.parametrize(
     ("meanwhile", "reason"),
     [
