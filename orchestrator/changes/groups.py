@@ -43,7 +43,7 @@ def touch_new_groups(edit: ClusterEdit, now: ClusterConfiguration, recreated: se
             edit.touch(*key)
             new.append(group.name)
         elif key not in present and all(vm.name != group.name for vm in now.definition.unregistered_vms):
-            edit.note(f"the cluster has no {group.name} any more; it returns only if you edit its table")
+            edit.note(f"the cluster has no {group.name} any more; `hvc up` adds it only if you edit its table")
     for table, items in (("affinity", edit.lab.rules), ("set", edit.lab.sets)):
         for item in items:
             if not set(new).isdisjoint(item.groups):

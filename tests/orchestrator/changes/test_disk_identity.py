@@ -63,6 +63,22 @@ def test_erasing_a_first_disk_does_not_take_the_checkpoints_of_the_others() -> N
         lab.apply(text.replace('"4 MiB"', '"2 MiB"'), ["Web.vhd"])
 
 
+@pytest.mark.parametrize("table_leaves_after", range(3))
+def test_vm_that_an_operator_has_renamed_and_removed_may_be_any_new_table(table_leaves_after: int) -> None:
+    lab = SimulatedLab(LAB)
+    before = disks(lab, "Web")
+    lab.perform(op.PowerVm("Web", "turn-off"))
+    operations = (op.RenameVm("Web", "Old"), op.RenameVm("Old", "Shop"), op.RemoveVm("Shop", keep_disks=True))
+    for position, operation in enumerate(operations):
+        lab.perform(operation)
+        if position == table_leaves_after:
+            lab.apply(HEAD + MAIL)
+    shop = LAB.replace("Web", "Shop")
+    assert "--disk Shop=Volume1/Web/Web.vhd" in refusal(lab, shop)[1].error.remedy
+    lab.apply(shop, answers=["Shop=Volume1/Web/Web.vhd"])
+    assert disks(lab, "Shop") == before
+
+
 def test_saved_vm_is_not_removed() -> None:
     lab = SimulatedLab(LAB)
     lab.perform(op.PowerVm("Web", "save"))
