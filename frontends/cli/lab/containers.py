@@ -297,9 +297,10 @@ def _compose_up(project: str, file: Path, variables: Mapping[str, str], request:
             if reason := _logs(project, files, since, "--tail=1", service):
                 progress(f"{service} has exited: {reason}")
         return False
-    request.report.note(*_NOTE.findall(_logs(project, files, since, "definition")))
     if request.report.steps is None:  # the plan was not printed here
-        progress(_logs(project, files, since, "ready"))
+        lines = _logs(project, files, since, "ready").splitlines()
+        progress("\n".join(line for line in lines if not _NOTE.match(line)))
+    request.report.note(*_NOTE.findall(_logs(project, files, since, "definition", "ready")))
     _remove_orphans(project, files)
     return True
 

@@ -313,6 +313,13 @@ class LocalEditor:
             processes = LocalProcesses(self._directory)
             return await self._request.apply_plan(processes, driver, applied, edited, plan, self._timeout_s)
 
+    async def note_lost_edits(self, driver: Driver) -> None:
+        """Print how the settled lab differs from its file after a disaster. Raises Failure."""
+        from orchestrator.changes import lost_edits
+        from orchestrator.driver import applied as records
+
+        self.report.note(*await lost_edits.notes_on(driver, records.load(self._directory.path).version.lab))
+
 
 async def _start_dead_processes(driver: Driver) -> None:
     """Start what has died or was stopped, as `docker compose up` does. The storage and the brokers come first."""

@@ -216,6 +216,7 @@ def _listed_in(variable: str) -> tuple[str, ...]:
 
 async def finish_start(definition: Path, request: EditRequest, timeout_s: float | None) -> Snapshot:
     """Do the work of `ready`, and return the lab's state. Raises Failure."""
+    from orchestrator.changes import lost_edits
     from orchestrator.changes.processes import ProjectProcesses
     from orchestrator.driver.in_container import InContainer
 
@@ -236,4 +237,6 @@ async def finish_start(definition: Path, request: EditRequest, timeout_s: float 
             raise error.reworded(f"{error.text}\n({OPTIONS_HINT})", error.remedy) from None
         if plan is not None:
             driver = await request.apply_plan(ProjectProcesses(definition), driver, applied, edited, plan, timeout_s)
-    return await until_served(driver, timeout_s)
+    snapshot = await until_served(driver, timeout_s)
+    request.report.note(*await lost_edits.notes_on(driver, checked.version.lab))
+    return snapshot

@@ -360,6 +360,8 @@ async def bring_up(
             if editor is not None:
                 driver = await editor.apply(driver)
             snapshot, blocked = await _settle(driver, await timeout_or_default(timeout_s, driver))
+            if editor is not None:
+                await editor.note_lost_edits(driver)
         except asyncio.CancelledError:
             if started:
                 await _stop_lab(directory)

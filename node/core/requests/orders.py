@@ -223,6 +223,8 @@ class Allocation:
             text = f"{identity.vhd_path(self._cluster.definition, disk, vm)} exists: the file exists (0x80070050)"
             owner = unregistered_user(self._cluster, other)
             remedy = "delete it with `hvc remove vhd`" if owner is None else f"get its VM back with `{owner.command}`"
+            if user and other.drive:
+                remedy = f"move it first, because {user} uses it"
             raise Failure(Exit.REFUSED, text, f"choose another name, or {remedy}", code="exists")
 
     def _others(self, disk: VirtualDisk) -> list[tuple[str, VirtualDisk]]:

@@ -15,7 +15,7 @@ from model.changes.states import ClustersChanging, PendingWork, ProcessesRestart
 from model.cluster.policy import Priority
 from model.errors import Failure
 from model.values import replace
-from orchestrator.changes import backups
+from orchestrator.changes import backups, lost_edits
 from orchestrator.changes.steps import RefusedPlan
 from orchestrator.driver import applied as records
 from tests.orchestrator.images.disk_files import MIB, bootable_vhd
@@ -259,3 +259,14 @@ def test_table_of_a_renamed_vm_does_not_take_the_vm_that_has_its_name_now() -> N
     (answer,) = re.findall(r"--disk (\S+)`", refusal(lab, LAB)[1].error.remedy)
     assert lab.apply(LAB, answers=[answer]) == []
     assert "remove Web, and keep its disks" in lab.apply(HEAD + MAIL)
+
+
+def test_whole_comparison_finds_objects_that_only_one_side_has() -> None:
+    lab = SimulatedLab(LAB)
+
+    def differences(text: str) -> list[str]:
+        return list(lost_edits.differences(lab.compare(text).version.lab, lab.initial, lab.configuration()))
+
+    assert differences(LAB) == []
+    assert differences(HEAD + WEB) == ["the group Mail is only in the cluster"]
+    assert "the disks of Web differ" in differences(with_web(f"disk = [{UNNAMED}]"))[0]

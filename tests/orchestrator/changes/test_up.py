@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+import re
+import shlex
 import signal
 import socket
 import subprocess
@@ -238,3 +240,19 @@ def test_up_prints_the_port_that_the_switch_keeps(hvc: Hvc) -> None:
         write(hvc, WEB, MAIL.replace(" }", f", port = {port} }}"), hosts="HV1")
         assert address(up(hvc), "Mail") == f"127.0.0.1:{port}"
         append(f"127.0.0.1:{port}", "at once")
+
+
+def test_up_names_the_edits_that_forced_quorum_has_undone(hvc: Hvc) -> None:
+    write(hvc, WEB)
+    up(hvc)
+    for command in ("set node HV2 --weight 0", "cut HV2 bus", "wait Web"):
+        assert hvc(*command.split()).returncode == Exit.OK
+    write(hvc, WEB.replace(" }", ', priority = "high" }'))
+    assert "set priority" in hvc("up", "--timeout", "5").stderr
+    for command in ("kill HV1", "kill HV2", "heal --all", "start HV2 --force-quorum", "start HV1"):
+        assert hvc(*command.split()).returncode == Exit.OK
+    notes = "\n".join(up(hvc)["notes"])
+    assert "priority" in notes
+    for command in re.findall("`hvc (.*?)`", notes):
+        assert hvc(*shlex.split(command)).returncode == Exit.OK
+    assert up(hvc)["notes"] == []
