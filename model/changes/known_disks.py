@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import ntpath
 from collections import Counter
-from typing import Final
 
 import msgspec
 
@@ -33,10 +32,6 @@ class DiskEntry(Value):
 
     def __str__(self) -> str:
         return f"{self.vm}/{self.name}" if self.name else self.vm
-
-
-UNKNOWN_VM: Final = DiskEntry("")
-"""A former entry of a first disk whose VM an operator may have renamed and removed between two edits."""
 
 
 class DiskShape(Value):

@@ -191,6 +191,7 @@ class VirtualDisk(Value):
     - `measured_blocks`: the size of a VHD on its own LUN. It is set before the LUN grows for other layers, and
       from the start for a disk that `is_external`.
     - `image`, `ports`, `setup`: those of the real VM that it was the first disk of, for the next VM that boots it.
+    - `removed_vm`: the name of the latest VM that was removed while this was its first disk.
     """
 
     lun: LunId
@@ -203,6 +204,7 @@ class VirtualDisk(Value):
     image: str = ""
     ports: tuple[int, ...] = ()
     setup: GuestSetup | None = None
+    removed_vm: str = ""
 
     @property
     def id(self) -> int:

@@ -113,7 +113,7 @@ async def plan_lab(
     if applied.has_rebuilt_image(version):
         clusters.add(HOSTS)
     plans = []
-    refused = []
+    refused: list[RefusedEdit] = []
     notes: list[str] = []
     found_labels: list[str] = []
     for name, cluster_driver in _drivers(driver).items():

@@ -58,10 +58,6 @@ class EntryRecords:
         others = (former for former in self.get(disk_id).former_entries if former != entry)
         self.update(disk_id, former_entries=(*others, entry)[-MAX_HISTORY:])
 
-    def remove_former_entry(self, disk_id: int, entry: DiskEntry) -> None:
-        others = (former for former in self.get(disk_id).former_entries if former != entry)
-        self.update(disk_id, former_entries=tuple(others))
-
     def accept_shape(self, disk_id: int, declared: DeclaredDisk) -> None:
         sizes = dict.fromkeys((*self.get(disk_id).sizes, declared.shape.blocks))
         self.update(disk_id, shape=declared.shape, sizes=tuple(sizes)[-MAX_HISTORY:])

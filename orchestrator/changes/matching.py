@@ -17,7 +17,7 @@ import shlex
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 
-from model.changes.known_disks import UNKNOWN_VM, DeclaredDisk, DiskEntry, DiskShape, RememberedDisk, declared_disks
+from model.changes.known_disks import DeclaredDisk, DiskEntry, DiskShape, RememberedDisk, declared_disks
 from model.changes.version import is_default_name
 from model.cluster.definition import FIRST_DRIVE, Role
 from model.errors import Exit, Failure
@@ -65,7 +65,6 @@ class DiskMatching:
 
         self.records.complete(self.earlier.values(), edit.initial, present)
         self._follow_operators()
-        self._note_removed_vms()
         self.named = {name: disk for name in choices.erase if (disk := self._named(name)) is not None}
         self.consented = {disk.id for disk in self.named.values()}
         for name, role in self.vms.items():
@@ -143,7 +142,6 @@ class DiskMatching:
 
     def _take(self, entry: DiskEntry, disk: PresentDisk) -> None:
         self.records.see(entry, disk.id)
-        self.records.remove_former_entry(disk.id, UNKNOWN_VM)
         self.matched[entry] = disk
         self._taken.add(disk.id)
         if self.records.get(disk.id).shape is None and entry in self.earlier:
@@ -162,9 +160,9 @@ class DiskMatching:
                 if entry.vm in self.declared and entry.vm not in self.present.vms and self.edit.covers("vm", name):
                     self.edit.touch(*entry.key)  # the file has both names now, so the old one means a new VM
             elif name not in self.leaving_vms:
-                self.records.add_former_entry(vm.disk.id, UNKNOWN_VM)
                 self.records.add_former_entry(vm.disk.id, DiskEntry(name))
-                self.edit.note(f"an operator has renamed {entry.vm} to {name}, which stays as it is")
+                if entry.vm in self.declared or entry.vm in self.leaving_vms:
+                    self.edit.note(f"an operator has renamed {entry.vm} to {name}, which stays as it is")
                 self._consider_namesake(entry, name)
         self._rename_entries(renamed)
         for name in sorted(self.leaving_vms & self.present.vms.keys()):
@@ -175,16 +173,6 @@ class DiskMatching:
             user = self.present.vms.get(declared.entry.vm)
             if user is not None and declared.entry.name and not self.is_declared(declared.entry):
                 self._see_replacement(declared, user)
-
-    def _note_removed_vms(self) -> None:
-        """Remember the first disks of the VMs that operators have removed. The cluster forgets their last names."""
-        removed_by_edit = {vm.disk.id for vm in self.edit.pending.removed_vms}
-        unregistered = {vm.disk.id for vm in self.present.cluster.unregistered_vms}
-        with_known_name = removed_by_edit | unregistered
-        for vm in self.edit.earlier.vms:
-            disk = self.present.by_id.get(self.records.id_of(DiskEntry(vm.name)))
-            if disk is not None and not disk.vm and disk.id not in with_known_name:
-                self.records.add_former_entry(disk.id, UNKNOWN_VM)
 
     def _consider_namesake(self, entry: DiskEntry, new_name: str) -> None:
         """Keep a table whose VM was renamed from changing another VM that an operator has given the old name."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 import ntpath
 from collections.abc import Mapping
 
-from model.changes.known_disks import UNKNOWN_VM, DeclaredDisk, DiskEntry, RememberedDisk
+from model.changes.known_disks import DeclaredDisk, DiskEntry, RememberedDisk
 from model.cluster.vocabulary import LunId
 from model.status.lun_survey import LunKind, LunSurvey
 
@@ -102,12 +102,12 @@ def _could_be_first_disk(
     unregistered = matching.present.cluster.unregistered_vms
     if any(vm.disk.id == disk.id and vm.name.lower() == declared.entry.vm.lower() for vm in unregistered):
         return True
-    if not known.entries:  # an operator or an earlier version has removed its VM, under a name that is unknown
+    if disk.disk.removed_vm.lower() == declared.entry.vm.lower():
+        return True
+    if not known.entries:  # no table is known to have described it, so any similar one may
         folder = ntpath.dirname(disk.file)
         was_first = disk.file == f"{folder}\\{folder}.vhd"
         return was_first and disk.disk.lun == shape.lun and shape.blocks in (0, disk.disk.blocks)
-    if UNKNOWN_VM in known.entries and disk.disk.lun == shape.lun:
-        return True
     if known.entries[-1].name or not _leaves_file(matching, known):
         return False
     before = known.shape

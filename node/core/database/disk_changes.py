@@ -81,7 +81,7 @@ class DiskChanges:
         match command:
             case DropGroup():
                 return command.created == self._disks.created(user.name) and self._drop(
-                    user, keep_disks=command.keep_disks
+                    user, keep_disks=command.keep_disks, keep_name=command.keep_name
                 )
             case RenameGroup():
                 return self._rename_group(user, command.definition)
@@ -164,7 +164,7 @@ class DiskChanges:
         self._virtual.stand_ins[stand_in.name] = stand_in
         self._database.put(stand_in)
 
-    def _detach(self, user: Group, disk: VirtualDisk, use: DiskUse) -> None:
+    def _detach(self, user: Group, disk: VirtualDisk, use: DiskUse, removed_vm: str = "") -> None:
         """Give a disk to a new stand-in, with those checkpoints of `use` that the disk is part of.
 
         A hidden disk has no path by which to find it, so it is deleted.
@@ -175,6 +175,8 @@ class DiskChanges:
         detached = as_listed(disk, user.name)
         if disk == user.definition.disk:
             detached = detached.with_system_of(user.definition.vm)
+        if removed_vm and disk.id == user.definition.disk.id:
+            detached = replace(detached, removed_vm=removed_vm)
         self.add_stand_in(detached, user.owner, self._disks.next_token(user.fencing_token))
         self._virtual.put_checkpoints(stand_in_name(disk), use.checkpoints.of_disk(disk.id))
 
@@ -230,13 +232,13 @@ class DiskChanges:
             for user in users:
                 self._forget(user)
 
-    def _drop(self, user: Group, *, keep_disks: bool) -> bool:
+    def _drop(self, user: Group, *, keep_disks: bool, keep_name: bool = False) -> bool:
         use = replace(self._virtual.of(user.name), checkpoints=CheckpointTree())  # they are removed with their VM
         with self.changing(user):
             self.unlist(user)
             for disk in user.definition.disks:
                 if keep_disks:
-                    self._detach(user, disk, use)
+                    self._detach(user, disk, use, removed_vm=user.name if keep_name else "")
                 else:
                     self._delete(user, disk, use)
         self._database.layout_changed()

@@ -22,11 +22,15 @@ class PutGroup(Tagged):
 
 
 class DropGroup(Tagged):
-    """Delete a VM or role, turning it off if it runs. Ignored unless its creation token is `created`."""
+    """Delete a VM or role, turning it off if it runs. Ignored unless its creation token is `created`.
+
+    With `keep_name`, a first disk that is kept gets the VM's name as its `removed_vm`.
+    """
 
     group: str
     created: FencingToken
     keep_disks: bool = False
+    keep_name: bool = False
 
 
 class RenameGroup(Tagged):

@@ -188,7 +188,7 @@ def _remove_vm(operation: op.RemoveVm, cluster: Cluster) -> Decision:
     if keeps and order is not None and order.kind is not OrderKind.MERGE:  # only its end tells where the layers are
         require_no_order(cluster, name)
     text = f"{name} is removed, and its disks are kept" if keeps else f"{name} is removed"
-    return done(text, DropGroup(name, cluster.database.disks.created(name), keeps))
+    return done(text, DropGroup(name, cluster.database.disks.created(name), keep_disks=keeps, keep_name=keeps))
 
 
 @decide.register

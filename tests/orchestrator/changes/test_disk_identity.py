@@ -64,7 +64,7 @@ def test_erasing_a_first_disk_does_not_take_the_checkpoints_of_the_others() -> N
 
 
 @pytest.mark.parametrize("table_leaves_after", range(3))
-def test_vm_that_an_operator_has_renamed_and_removed_may_be_any_new_table(table_leaves_after: int) -> None:
+def test_vm_that_an_operator_has_renamed_and_removed_is_known_by_its_last_name(table_leaves_after: int) -> None:
     lab = SimulatedLab(LAB)
     before = disks(lab, "Web")
     lab.perform(op.PowerVm("Web", "turn-off"))
@@ -77,6 +77,15 @@ def test_vm_that_an_operator_has_renamed_and_removed_may_be_any_new_table(table_
     assert "--disk Shop=Volume1/Web/Web.vhd" in refusal(lab, shop)[1].error.remedy
     lab.apply(shop, answers=["Shop=Volume1/Web/Web.vhd"])
     assert disks(lab, "Shop") == before
+
+
+def test_vm_that_an_operator_has_built_on_a_kept_disk_and_removed_is_known_by_its_name() -> None:
+    lab = SimulatedLab(LAB)
+    lab.apply(HEAD + MAIL)
+    lab.perform(op.AddVm("Shop", "C:/ClusterStorage/Volume1/Web/Web.vhd"))
+    lab.perform(op.RemoveVm("Shop", force=True, keep_disks=True))
+    assert "--disk Shop=Volume1/Web/Web.vhd" in refusal(lab, LAB.replace("Web", "Shop"))[1].error.remedy
+    assert lab.apply(LAB.replace("Web", "Other")) == ["add Other", "start Other"]
 
 
 def test_saved_vm_is_not_removed() -> None:
