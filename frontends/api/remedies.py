@@ -53,6 +53,7 @@ COMMANDS: Final = {
     "vm move-storage": "Move-VMStorage",
     "vm rename": "Rename-VM",
     "vm register {} --trust": "Import-VM",
+    "vm register {} --start": "Import-VM",
     "vm register {}": "Import-VM",
     "remove cluster": "Remove-Cluster",
     "remove disk '{}'": "Remove-ClusterResource {}",

@@ -13,6 +13,8 @@ from dataclasses import dataclass, field
 from enum import Enum
 from typing import Final
 
+from msgspec import UNSET, UnsetType
+
 from model.values import Value, replace
 
 from .guest_setup import GuestSetup
@@ -191,7 +193,8 @@ class VirtualDisk(Value):
     - `measured_blocks`: the size of a VHD on its own LUN. It is set before the LUN grows for other layers, and
       from the start for a disk that `is_external`.
     - `image`, `ports`, `setup`: those of the real VM that it was the first disk of, for the next VM that boots it.
-    - `removed_vm`: the name of the latest VM that was removed while this was its first disk.
+    - `removed_vm`: the name of the latest VM that was removed while this was its first disk. It is left out of the
+      JSON while unset, because the database has digests of that JSON from before this field.
     """
 
     lun: LunId
@@ -204,7 +207,7 @@ class VirtualDisk(Value):
     image: str = ""
     ports: tuple[int, ...] = ()
     setup: GuestSetup | None = None
-    removed_vm: str = ""
+    removed_vm: str | UnsetType = UNSET
 
     @property
     def id(self) -> int:

@@ -7,6 +7,8 @@ from collections.abc import Mapping
 from dataclasses import fields
 from typing import Any, Final
 
+from msgspec import UNSET
+
 from model.cluster.definition import (
     DEFAULT_DOMAIN,
     EXTENT_BLOCKS,
@@ -92,7 +94,7 @@ def _lab_node(node: NodeDefinition) -> LabNode:
 
 def _lab_vm(group: Role) -> LabVm:
     """Return a VM without its image, because a definition does not say where that file is."""
-    group = group.with_disks(replace(disk, serial=0, measured_blocks=0, removed_vm="") for disk in group.disks)
+    group = group.with_disks(replace(disk, serial=0, measured_blocks=0, removed_vm=UNSET) for disk in group.disks)
     return LabVm(replace(group, id=INITIAL_ID, vm=replace(group.vm, image="", ports=())))
 
 

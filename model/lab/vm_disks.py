@@ -74,7 +74,7 @@ class VmDiskReader:
             blocks = HEADER_BLOCKS + read_size(table, MIN_VHD_BYTES, MAX_LUN_BYTES) // BLOCK_BYTES
             return self._on_volume(table, "volume", volume, vm, blocks=blocks, dynamic=table.get("dynamic_disk"))
         if "size" in table:
-            table.error("size", "a VM with its own LUN has the size of that LUN", "remove size, or set volume")
+            table.error("size", "a disk without `volume` has the size of its own LUN", "remove size, or set volume")
         if table.get("dynamic_disk"):
             table.error("dynamic_disk", "a disk on its own LUN is fixed", "remove dynamic_disk, or set volume")
         if lun != NO_LUN:

@@ -361,8 +361,12 @@ class DiskMatching:
 
     def _certain_disk(self, declared: DeclaredDisk) -> PresentDisk | None:
         entry = declared.entry
-        if (recorded := self._recorded(entry)) is not None or self.records.is_planned(entry):
-            return recorded
+        if self.records.is_planned(entry):
+            return self._recorded(entry)
+        if (recorded := self._recorded(entry)) is not None:
+            return None if self.is_free(recorded) and self.replacements(declared) else recorded
+        if (restored := self._restored_under_other_name(entry)) is not None:
+            return restored
         if entry.is_numbered and self.records.id_of(entry) in self.present.by_id:
             return None
         reverted = [known.id for known in self.records.by_id.values() if self._is_reverted(known, declared)]
@@ -371,7 +375,37 @@ class DiskMatching:
         disk = self.present.at(declared.shape.lun, declared.file)
         if disk is None or disk.vm or self.records.get(disk.id).entries:
             return None
+        if any(other != disk for other in self.replacements(declared)):
+            return None
         return None if entry.is_numbered and self._numbered_shape(disk) != declared.shape else disk
+
+    def replacements(self, declared: DeclaredDisk) -> list[PresentDisk]:
+        """Return the kept disks that an operator may have given to an entry's VM in place of the remembered one."""
+        entry, pending = declared.entry, self.edit.pending
+        if entry.vm in pending.create or any(vm.name == entry.vm for vm in pending.removed_vms):
+            return []  # an interrupted edit has decided, or has seen the VM's disks
+        unregistered = {vm.disk.id: vm.name for vm in self.present.cluster.unregistered_vms}
+        found = []
+        for disk in self._untaken(self.present.by_id.values()):
+            known = self.records.get(disk.id)
+            if disk.vm or disk.id in self.consented or self.is_declared(known.entry):
+                continue
+            last_vm = unregistered.get(disk.id, disk.disk.removed_vm) or ""
+            was_first_disk = not entry.name and last_vm.lower() == entry.vm.lower()
+            has_its_path = disk.is_in_folder_of(entry.vm) and _with_same_name(declared, [disk]) is not None
+            if was_first_disk or (has_its_path and not known.entries):
+                found.append(disk)
+        return found
+
+    def _restored_under_other_name(self, entry: DiskEntry) -> PresentDisk | None:
+        """Return the first disk of a VM outside the file that may be a restored copy of the entry's deleted disk."""
+        if entry.name or not self.records.id_of(entry):
+            return None
+        for disk in self.present.by_id.values():
+            is_unknown = disk.disk.drive == FIRST_DRIVE and not self.records.get(disk.id).entries
+            if is_unknown and disk.is_in_folder_of(entry.vm) and not self.is_free(disk):
+                return disk
+        return None
 
     def _is_reverted(self, known: RememberedDisk, declared: DeclaredDisk) -> bool:
         """Return True if a disk has gone from an entry to another, and this edit only takes that back."""

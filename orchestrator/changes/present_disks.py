@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import ntpath
+import re
 import shlex
 from collections.abc import Collection, Iterable, Mapping
 from typing import Final
@@ -67,6 +68,11 @@ class PresentDisk(Value):
     def name(self) -> str:
         """The name of its file."""
         return ntpath.basename(self.file)
+
+    def is_in_folder_of(self, vm: str) -> bool:
+        """Return True if it lies where a VM of this name is created or imported, as in "DB" or "DB+2"."""
+        folder = self.file.partition("\\")[0]
+        return re.sub(r"\+\d+$", "", folder).lower() == vm.lower()
 
     @property
     def erase_option(self) -> str:

@@ -32,7 +32,8 @@ def ask(matching: DiskMatching, other_luns: Mapping[LunId, LunSurvey]) -> None:
         disk_id = matching.records.id_of(entry)
         if disk_id and disk_id not in matching.present.by_id and _is_elsewhere(matching, declared, other_luns):
             continue
-        candidates = [disk for disk in free if _could_mean(matching, declared, disk)]
+        replacements = matching.replacements(declared)
+        candidates = [disk for disk in free if disk in replacements or _could_mean(matching, declared, disk)]
         is_new_table = DiskEntry(entry.vm) not in matching.earlier
         for disk in matching.spare_disks(entry.vm):
             is_unclaimed = disk not in candidates and disk.id not in matching.consented
@@ -102,7 +103,7 @@ def _could_be_first_disk(
     unregistered = matching.present.cluster.unregistered_vms
     if any(vm.disk.id == disk.id and vm.name.lower() == declared.entry.vm.lower() for vm in unregistered):
         return True
-    if disk.disk.removed_vm.lower() == declared.entry.vm.lower():
+    if (disk.disk.removed_vm or "").lower() == declared.entry.vm.lower():
         return True
     if not known.entries:  # no table is known to have described it, so any similar one may
         folder = ntpath.dirname(disk.file)

@@ -88,6 +88,38 @@ def test_vm_that_an_operator_has_built_on_a_kept_disk_and_removed_is_known_by_it
     assert lab.apply(LAB.replace("Web", "Other")) == ["add Other", "start Other"]
 
 
+def replace_web(lab: SimulatedLab, *, keep_disks: bool) -> None:
+    """Give Web another disk, where an import would put it."""
+    path = "C:/ClusterStorage/Volume1/Web/Virtual Hard Disks/Web.vhd"
+    lab.perform(op.RemoveVm("Web", force=True, keep_disks=keep_disks))
+    lab.perform(op.AddVhd(path, "4 MiB"))
+    lab.perform(op.AddVm("Web", path))
+    lab.settle()
+
+
+@pytest.mark.parametrize("table_leaves", [False, True])
+def test_entry_asks_if_its_vm_has_had_another_disk_since_the_last_edit(table_leaves: bool) -> None:
+    lab = SimulatedLab(LAB)
+    replace_web(lab, keep_disks=True)
+    newer = disks(lab, "Web")
+    lab.perform(op.RemoveVm("Web", force=True, keep_disks=True))
+    if table_leaves:
+        lab.apply(HEAD + MAIL)
+    edited = with_web("processors = 2")
+    offered = re.findall(r"--disk '?Web=([^`']*)", refusal(lab, edited)[1].error.remedy)
+    assert sorted(offered) == ["Volume1/Web/Virtual Hard Disks/Web.vhd", "Volume1/Web/Web.vhd", "new"]
+    lab.apply(edited, answers=[f"Web={min(offered)}"], stop_after=0)
+    lab.apply(edited)
+    assert disks(lab, "Web") == newer
+
+
+def test_entry_gets_no_empty_disk_if_its_restored_vm_was_renamed() -> None:
+    lab = SimulatedLab(LAB)
+    replace_web(lab, keep_disks=False)
+    rename(lab, "Web", "Shop")
+    assert 'write name = "Shop"' in refusal(lab, with_web("processors = 2"))[1].error.remedy
+
+
 def test_saved_vm_is_not_removed() -> None:
     lab = SimulatedLab(LAB)
     lab.perform(op.PowerVm("Web", "save"))
