@@ -19,13 +19,14 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
     public static DiskChain At(string path, string host) => new(path, host, VirtualDisk.Read(WindowsPath.ToLocal(path, host)));
 
     /// <summary>Returns this disk, and then all its parents.</summary>
-    public List<DiskChain> Open()
+    public List<DiskChain> Open(bool toResize = false)
     {
         List<DiskChain> chain = [this];
         while (chain[^1] is { Disk.Parent: not null } child)
         {
             if (chain.Count > MaxParents) throw new IOException($"The chain of parents of '{Path}' is too long.");
             chain.Add(child.OpenParent());
+            if (!toResize) child.RequireSizeOf(chain[^1]);
         }
         return chain;
     }
@@ -41,9 +42,17 @@ public sealed record DiskChain(string Path, string Host, VirtualDisk Disk)
         return parent;
     }
 
+    static string Quoted(string text) => $"'{text.Replace("'", "''")}'";
+
+    void RequireSizeOf(DiskChain parent)
+    {
+        if (parent.Disk.Size <= Disk.Size) return;
+        throw new IOException($"The chain of virtual hard disks is corrupted. The parent virtual hard disk '{parent.Path}' is larger than the differencing "
+            + $"disk '{Path}'. (0xC03A0017) hvcluster: put the original parent back; or run `Resize-VHD {Quoted(Path)} {parent.Disk.Size} -ComputerName {Host}`");
+    }
+
     public void RequireChildOf(DiskChain parent)
     {
-        static string Quoted(string text) => $"'{text.Replace("'", "''")}'";
         if (Disk.IsChildOf(parent.Disk)) return;
         throw new IOException($"The chain of virtual hard disks is corrupted. There is a mismatch in the identifiers of the parent virtual hard disk "
             + $"'{parent.Path}' and differencing disk '{Path}'. (0xC03A000E) hvcluster: put the original parent back; or, if this one has the same data, "

@@ -124,7 +124,7 @@ partial class ResizeVHD
 {
     protected override void Run() => EachDisk((path, host) =>
     {
-        var (disk, use) = (OpenDisk(path, host), UseOf(path, host));
+        var (disk, use) = (ChainAt(path, host).Open(toResize: true)[0].Disk, UseOf(path, host));
         if ((long)SizeBytes == disk.Size) return path;
         if (use is { InUse: true } && !(disk.IsVhdx && use["ControllerType"] == "SCSI")) throw InUse(path);
         if ((long)SizeBytes < disk.Size) throw LabException.NotEmulated("Shrinking a disk", "the lab does not read its partitions");

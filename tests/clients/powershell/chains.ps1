@@ -41,6 +41,13 @@ foreach ($kind in 'vhdx', 'vhd') {
     Assert-Equal $other (Get-Parent C:\alone.$kind)
     Assert-Reported disk-keeps-old-parent-data { Set-VHD $child -ParentPath $other -IgnoreIdMismatch }
     Remove-VM App -Force
+
+    # A parent that has outgrown its child is refused until the child has grown too.
+    Resize-VHD $other 32MB
+    Assert-Error '*0xC03A0017*' { Test-VHD C:\alone.$kind }
+    $remedy = try { Test-VHD C:\alone.$kind } catch { "$_".Split('`')[1] }
+    Invoke-Expression $remedy
+    Assert-Equal $other (Get-Parent C:\alone.$kind)
     Remove-Item C:\Backup -Recurse
 }
 
