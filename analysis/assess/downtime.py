@@ -12,7 +12,7 @@ from model.cluster.vocabulary import US_PER_S
 from model.history.bars import DownPhase
 from model.history.fact_codes import FactCode
 from model.history.outages import Outages
-from model.history.recorded import CLIENT, CLIENT_WAITING, RecordedFact, from_simulator, observed, process_changed
+from model.history.recorded import CLIENT, CLIENT_WAITING, RecordedFact, as_recorded, observed, process_changed
 
 from .cluster_probe import ClusterProbe
 from .result import Downtime, VmFate
@@ -55,7 +55,7 @@ class Interruptions:
                 if write.acknowledged:
                     yield observed(CLIENT, unskipped(write.replied_at), "", {"group": write.group})
         for number, fact in enumerate(world.facts[self._first_fact :]):
-            yield from_simulator(fact, number, unskipped(fact.at))
+            yield as_recorded(fact, number, unskipped(fact.at))
 
     def fate_of(self, group: Role) -> tuple[VmFate, Downtime] | None:
         """Return what happened to a group that serves again, or None if it was not interrupted.

@@ -26,8 +26,8 @@ from orchestrator import safe_output
 from runtime.process import python_child
 
 from . import windows
-from .grammar import remedy_for_first_word
-from .terminal.groups import SuggestingGroup, with_replacement
+from .grammar import in_documented_form, remedy_for_first_word
+from .terminal.groups import SuggestingGroup
 
 SECTIONS: Final[dict[str, tuple[str, ...]]] = {
     "Lab": (
@@ -87,7 +87,7 @@ More:
   hvc serve FILE           run a lab and its HTTP API for another program
 
 Exit status: 0 success; 1 a check failed; 2 usage error; 3 not found; 4 refused; 5 timed out; 6 invalid lab or scenario
-file; 7 port in use; 8 unreachable; 130 interrupted.
+file; 7 port in use; 8 unreachable; 9 inconclusive; 130 interrupted.
 """
 
 
@@ -169,9 +169,6 @@ def run(arguments: list[str]) -> int:
         return Exit.USAGE
     except ClickExit as error:
         return error.exit_code
-    except click.NoSuchOption as error:
-        with_replacement(error, arguments).show()
-        return Exit.USAGE
     except ClickException as error:
         error.show()
         return Exit.USAGE
@@ -207,7 +204,7 @@ def _dispatch(arguments: Sequence[str]) -> int:
 
         if cmdlet := cmdlets.first_cmdlet(arguments[0]):
             return cmdlets.run(cmdlet, arguments)
-    result = cli.main([*arguments], prog_name="hvc", standalone_mode=False)
+    result = cli.main(in_documented_form(arguments, _SOURCES), prog_name="hvc", standalone_mode=False)
     return result if isinstance(result, int) else Exit.OK
 
 

@@ -6,8 +6,7 @@ as in `hvc vm export`, or is a short verb for a lab, a fault or a move. See deci
 
 from __future__ import annotations
 
-import shlex
-from collections.abc import Mapping, Sequence
+from collections.abc import Collection, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -31,7 +30,7 @@ class ObjectKind:
         cmdlet: The cmdlet whose columns it has, or "".
         instead: The remedy for each of `add`, `set` and `remove` that is not a command for this kind.
         second_table: The table that a flag selects, if it has one.
-        synonyms: Words that people use for it. They are errors that give the right word.
+        synonyms: Words that people use for it. `get` takes them, and the other verbs name the right word.
     """
 
     summary: str = ""
@@ -83,7 +82,6 @@ KINDS: Final[Mapping[str, ObjectKind]] = {
         second_table=SecondTable(
             "addable", "List the unused LUNs that `hvc add disk` can add (Get-ClusterAvailableDisk)."
         ),
-        synonyms=("availabledisk",),
     ),
     "checkpoint": ObjectKind(
         "List the checkpoints of all VMs, or of the named VMs.",
@@ -171,75 +169,66 @@ KINDS: Final[Mapping[str, ObjectKind]] = {
     ),
 }
 
-REPLACED: Final[Mapping[str, str]] = {
-    # Commands of earlier versions.
+GUESSES: Final[Mapping[str, str]] = {
     "add role": "`hvc vm cluster` for a VM, or `hvc add group` for another role",
-    "checkpoint remove": "`hvc remove checkpoint`",
-    "checkpoint settings": "`hvc settings save`",
-    "checkpoint vm": "`hvc add checkpoint`, or `hvc vhd export` to write a file",
-    "get availabledisk": "`hvc get disk --addable`",
-    "get coregroup": "`hvc get group --core`",
-    "get coreresource": "`hvc get resource --core`",
-    "get csv": "`hvc get volume --per-node`",
-    "register vm": "`hvc vm register`",
-    "remove config": "`hvc node clear`",
     "remove role": "`hvc vm uncluster` for a VM, or `hvc remove group` for another role",
-    "restore settings": "`hvc settings restore`",
-    "restore vm": "`hvc checkpoint restore`, or `hvc vm restore` for a file",
-    "storage cancel": "`hvc vhd cancel-move`",
-    "storage export": "`hvc lun export`",
-    "storage format": "`hvc lun format`",
-    "storage hold": "`hvc vhd hold`",
-    "storage import": "`hvc lun import`",
-    "storage move": "`hvc vm move-storage`",
-    "storage release": "`hvc vhd release`",
-    "storage rename": "`hvc set disk`",
-    "test cluster": "`hvc cluster test`",
-    "volume check": "`hvc lun check`",
-    "volume extract": "`hvc lun extract`",
-    "volume ls": "`hvc lun ls`",
-    # Commands that people know from other tools.
+    "lun erase": "`hvc lun format`",
+    "vm start": "`hvc power VM start`",
+    "vm stop": "`hvc power VM shut-down`",
+    "apply": "`hvc up FILE`",
+    "cordon": "`hvc drain`",
     "evict": "`hvc remove node`",
     "export": "`hvc vm export`",
     "failover": "`hvc move`",
     "migrate": "`hvc move`",
-    "pause": "`hvc drain`",
+    "partition": "`hvc cut`",
+    "pause": "`hvc freeze` for a process, `hvc drain` for a node, or `hvc power VM pause`",
     "rename": "`hvc vm rename`",
     "restart": "`hvc kill NAME` and `hvc start NAME`",
-    "version": "`hvc --version`",
+    "rollback": "`hvc checkpoint restore`",
+    "snapshot": "`hvc add checkpoint`",
+    "uncordon": "`hvc resume`",
+    "unpause": "`hvc thaw` for a process, `hvc resume` for a node, or `hvc online VM`",
 }
-"""What to use in place of words that are not a command."""
+"""What to use in place of the commands of other tools that would change a lab."""
 
-REPLACED_OPTIONS: Final[Mapping[tuple[str, str], str]] = {
-    ("console", "--name"): "--allow-host",
-    ("down", "--keep-data"): "`hvc down` alone, which keeps the data",
-    ("exec", "-n"): "--no-input",
-    ("get log", "--level"): "--log-level",
-    ("get log", "--time-span"): "--since with a unit, such as 5m",
-    ("move", "--node"): "--to",
-    ("move", "--volume"): "`hvc volume move`",
-    ("new compose", "--output"): "--destination",
-    ("new compose", "-o"): "--destination",
-    ("run", "--image"): "--container-image",
-    ("run", "--name"): "--lab, or --project with --compose",
-    ("set groupset", "--delay"): "--startup-delay-s",
-    ("sim explore", "--lab"): "`hvc sim explore FILE`",
-    ("sim run", "--lab"): "--lab-file",
-    ("start", "-cq"): "--clear-quarantine",
-    ("start", "-fq"): "--force-quorum",
-    ("start", "-ips"): "--ignore-persistent-state",
-    ("start", "-pq"): "--prevent-quorum",
-    ("why", "--generation"): "--fencing-token",
-    ("why", "--token"): "--fencing-token",
-}
-"""What to use in place of a command's option of an earlier version."""
-
+_READING_COMMANDS: Final = {"logs": "log", "ps": "status", "version": "--version"}
 _VERB_SYNONYMS: Final = {"list": "get", "ls": "get", "show": "get", "create": "add", "delete": "remove", "rm": "remove"}
+_EXPLAINED_KINDS: Final = ("vm", "group", "node")
 
 
-def with_present_options(line: str, command: str) -> str:
-    """Return a command line that an earlier version has stored, with the present names of the options of `command`."""
-    return shlex.join(REPLACED_OPTIONS.get((command, word), word) for word in shlex.split(line))
+def in_documented_form(words: Sequence[str], commands: Collection[str]) -> list[str]:
+    """Return the arguments of `hvc` without plurals, and without other spellings of the commands that only read.
+
+    `commands` are the first words that exist.
+    """
+    first, second = (*words, "", "")[:2]
+    has_operand = bool(second) and not second.startswith("-")
+    if first in _READING_COMMANDS:
+        return [_READING_COMMANDS[first], *words[1:]]
+    if first in ("describe", "inspect"):
+        return _described(words[1:])
+    for verb, noun in ((first, second), (second, first)):
+        is_other_command = (first, second) == ("lun", "ls") or first == "log"
+        if _VERB_SYNONYMS.get(verb, verb) == "get" and _kind_meant(noun) and not is_other_command:
+            return ["get", _kind_meant(noun), *words[2:]]
+    if first in VERBS and _kind_meant(second) in _singulars(second):
+        return [first, _kind_meant(second), *words[2:]]
+    if first not in commands and first not in GUESSES and not has_operand:
+        kind = "vm" if _VERB_SYNONYMS.get(first) == "get" else _kind_meant(first)
+        if kind:
+            return ["get", kind, *words[1:]]
+    return [*words]
+
+
+def _described(words: Sequence[str]) -> list[str]:
+    """Return the command for `describe [KIND] [NAME]`."""
+    kind = _kind_meant(words[0]) if words else ""
+    if not kind:
+        return ["why", *words]
+    if kind in _EXPLAINED_KINDS and len(words) > 1 and not words[1].startswith("-"):
+        return ["why", *words[1:]]
+    return ["get", kind, *(("-o", "yaml") if KINDS[kind].summary else ()), *words[1:]]
 
 
 def remedy_for_command(words: Sequence[str]) -> str:
@@ -248,7 +237,7 @@ def remedy_for_command(words: Sequence[str]) -> str:
     `words` are the arguments of `hvc`. Only the first two count.
     """
     first, second = (*words, "")[:2]
-    if replacement := REPLACED.get(f"{first} {second}") or REPLACED.get(first):
+    if replacement := GUESSES.get(f"{first} {second}") or GUESSES.get(first):
         return f"use {replacement}"
     for verb, noun in ((first, second), (second, first)):
         verb, kind = _VERB_SYNONYMS.get(verb, verb), _kind_meant(noun)
@@ -260,15 +249,16 @@ def remedy_for_command(words: Sequence[str]) -> str:
 
 
 def remedy_for_first_word(word: str) -> str:
-    """Return what to type in place of a first word that is a kind or was a group of commands, or else ""."""
-    if kind := _kind_meant(word):
-        return f"the verb comes first, as in `hvc get {kind}`"
-    replacements = [new for old, new in REPLACED.items() if old.startswith(f"{word} ")]
-    return f"use {', '.join(replacements)}" if replacements else ""
+    """Return what to type in place of a first word that is a kind, or else ""."""
+    kind = _kind_meant(word)
+    return kind and f"the verb comes first, as in `hvc get {kind}`"
+
+
+def _singulars(word: str) -> set[str]:
+    word = word.lower()
+    return {word, word.removesuffix("s"), word.removesuffix("es"), f"{word.removesuffix('ies')}y"} - {""}
 
 
 def _kind_meant(word: str) -> str:
     """Return the kind for its word or a synonym, in any case and number, or else ""."""
-    word = word.lower()
-    singulars = {word, word.removesuffix("s"), word.removesuffix("es"), f"{word.removesuffix('ies')}y"}
-    return next((name for name, kind in KINDS.items() if singulars & {name, *kind.synonyms}), "")
+    return next((name for name, kind in KINDS.items() if _singulars(word) & {name, *kind.synonyms}), "")

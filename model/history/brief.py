@@ -1,46 +1,74 @@
-"""The short form of the cluster log, which tells a failover in a few lines."""
+"""Which facts are main events, and the sentence for each."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
+from model.cluster.networks import BUS_LETTERS, NETWORK_PREFIX
 from model.cluster.vocabulary import NodeId
+from model.formats.counts import count
 
 from .event_ids import Level, level_of
 from .facts import FactKind
+from .recorded import PROCESS, RecordedFact
 
 _NUMBERED: Final = re.compile(r"\bnode (\d+)\b")
-_MILESTONES: Final = frozenset(
-    (
-        FactKind.SERVICE_STARTED,
-        FactKind.SERVICE_STOPPED,
-        FactKind.CLUSTER_CREATED,
-        FactKind.CLUSTER_DESTROYED,
-        FactKind.CLUSTER_FORMED,
-        FactKind.QUORUM_FORCED,
-        FactKind.LEADER_ELECTED,
-        FactKind.NODE_UP,
-        FactKind.NODE_ADDED,
-        FactKind.NODE_PAUSED,
-        FactKind.QUARANTINE_ENDED,
-        FactKind.GROUP_WAITING,
-        FactKind.GROUP_REMOVED,
-        FactKind.DISK_PREEMPTED,
-        FactKind.VM_ONLINE,
-        FactKind.VM_STOPPED,
-        FactKind.VM_RESUMED,
-        FactKind.PATH_UP,
-        FactKind.LINK_UP,
-    )
-)
-"""Shown although they are neither Windows events nor warnings."""
-_ECHOES: Final = frozenset(
-    (FactKind.HEARTBEATS_MISSED, FactKind.ROUTE_DOWN, FactKind.CONNECTION_LOST, FactKind.NODE_LOSS_SEEN)
-)
-"""Left out, because every survivor reports them for the same lost node."""
+_GUEST_SWITCH: Final = "switch-"
+_PROCESSES: Final = {
+    "san": "SAN array",
+    "switch": "Virtual switch",
+    **{f"bus-{bus}": NETWORK_PREFIX + bus for bus in BUS_LETTERS},
+}
+_HEADLINES: Final = {
+    "CLUSTER_CREATED": "A cluster was created",
+    "CLUSTER_DESTROYED": "The cluster was destroyed",
+    "NODE_DOWN": "{peer} was removed from membership",
+    "NODE_LOSS_SEEN": "{peer} was removed from membership",
+    "NODE_UP": "{peer} joined the cluster",
+    "NODE_ISOLATED": "{peer} is isolated",
+    "NODE_UNREACHABLE": "{peer} is unreachable",
+    "VMS_UNMONITORED": "The VMs of {peer} are unmonitored",
+    "GROUP_ASSIGNED": "{group} was assigned to {owner}",
+    "VM_ONLINE": "{group} is online on {node}",
+    "DISK_PREEMPTED": "{node} preempted an old reservation key",
+    "LEADER_ELECTED": "{node} is the leader",
+    "VOTES_CHANGED": "Votes are now held by {voters}",
+    "GROUP_REMOVED": "{group} was removed",
+    "VM_RESUMED": "{group} resumed",
+    "CHECKPOINT_TAKEN": "A checkpoint of {group} was taken",
+    "CHECKPOINT_RESTORED": "{group} is being restored from a checkpoint",
+    "CHECKPOINT_FAILED": "A checkpoint operation on {group} failed",
+    "STORAGE_MOVING": "The disk of {group} is moving",
+    "STORAGE_MOVED": "The disk of {group} has moved",
+    "STORAGE_MOVE_FAILED": "The disk of {group} did not move",
+    "SERVICE_STARTED": "The cluster service started",
+    "SERVICE_STOPPED": "The cluster service stopped",
+    "CLUSTER_FORMED": "The cluster formed",
+    "QUORUM_FORCED": "Quorum was forced on {node}",
+    "QUORUM_LOST": "Quorum was lost",
+    "NODE_ADDED": "{peer} was added to the cluster",
+    "NODE_EVICTED": "{peer} was evicted",
+    "NODE_PAUSED": "{peer} was {paused}",
+    "NODE_QUARANTINED": "{peer} is quarantined",
+    "QUARANTINE_ENDED": "{peer} is no longer quarantined",
+    "GROUP_WAITING": "{group} is waiting for a node",
+    "GROUP_MOVING": "{group} is moving to {target}",
+    "GROUP_FAILED": "{group} stays failed",
+    "VM_STOPPED": "{group} stopped on {node}",
+    "WITNESS_REFUSED": "{node} did not get the witness",
+    "PATH_UP": "Path {path} to the array is up",
+    "PATH_DOWN": "Path {path} to the array is down",
+    "LINK_UP": "The link to {vm_network} is up",
+    "LINK_DOWN": "The link to {vm_network} is down",
+    "INTERFACE_UP": "The interface of {peer} on {network} is up",
+    "INTERFACE_FAILED": "The interface of {peer} on {network} has failed",
+    "NETWORK_UP": "{network} is up",
+    "NETWORK_PARTITIONED": "{network} is partitioned",
+    "NETWORK_DOWN": "{network} is down",
+}
+"""Facts of these kinds are listed even if Windows Server logs no event for them. So are warnings."""
 
 
 def with_node_names(text: str, definition: ClusterDefinition) -> str:
@@ -48,15 +76,51 @@ def with_node_names(text: str, definition: ClusterDefinition) -> str:
     return _NUMBERED.sub(lambda match: definition.node_name(NodeId(int(match[1]))), text)
 
 
-def brief_line(kind: FactKind, reason: str, about: Mapping[str, object], definition: ClusterDefinition) -> str | None:
-    """Return a fact as a sentence with names in place of node ids, or None if it is not a main event."""
-    is_problem = level_of(kind.name).number <= Level.WARNING.number
-    if kind in _ECHOES or not (kind.event_id or is_problem or kind in _MILESTONES):
-        return None
-    subjects = [str(about[key]) for key in ("group", "resource", "volume", "path", "network") if about.get(key)]
-    for key in ("peer", "owner", "target"):
-        node = str(about.get(key, ""))
-        if node.isdecimal() and int(node):
-            subjects.append(definition.node_name(NodeId(int(node))))
-    named = f" ({', '.join(subjects)})" if subjects else ""
-    return f"{kind.meaning}{named}: {with_node_names(reason, definition)}"
+def process_title(name: str) -> str:
+    """Return the display name of a process that is not a node."""
+    if name.startswith(_GUEST_SWITCH):
+        return f"Virtual switch of {name.removeprefix(_GUEST_SWITCH)}"
+    return _PROCESSES.get(name, name[:1].upper() + name[1:])
+
+
+def is_main_event(fact: RecordedFact) -> bool:
+    if fact.kind == "CONNECTION_LOST":
+        return False  # NODE_UNREACHABLE follows, with the same reason
+    is_problem = level_of(fact.kind, fact.event_id).number <= Level.WARNING.number
+    return bool(fact.event_id) or is_problem or fact.kind in _HEADLINES or fact.kind == PROCESS
+
+
+def headline_of(fact: RecordedFact, cluster: ClusterDefinition) -> str:
+    """Return what has happened, without the reason."""
+    about = fact.about
+
+    def node_in(attribute: str) -> str:
+        return cluster.node_name(NodeId(fact.number(attribute))) if fact.number(attribute) else ""
+
+    if fact.kind == PROCESS:
+        return f"{node_in('node') or process_title(about['process'])} is {about['state']}"
+    if fact.kind not in _HEADLINES:
+        kind = FactKind.__members__.get(fact.kind)
+        meaning = kind.meaning if kind else fact.kind
+        subject = next(filter(None, map(about.get, ("resource", "group", "core_group", "volume"))), "")
+        names = ", ".join(filter(None, (subject, node_in("peer"), node_in("owner"))))
+        return meaning[0].upper() + meaning[1:] + (names and f" ({names})")
+    network = about.get("network", "")
+    return _HEADLINES[fact.kind].format(
+        node=cluster.node_name(fact.node),
+        peer=node_in("peer"),
+        owner=node_in("owner") or "no node",
+        target=node_in("target") or "another node",
+        group=about.get("group"),
+        path=about.get("path"),
+        network=next((found.name for found in cluster.cluster_networks if found.bus == network), network),
+        vm_network=f"the VM network {network}".rstrip(),
+        paused="paused" if fact.number("paused") else "resumed",
+        voters=_voters(fact),
+    )
+
+
+def _voters(fact: RecordedFact) -> str:
+    """Return who votes after a VOTES_CHANGED fact, such as "2 nodes and the witness"."""
+    nodes = sum(map(str.isdigit, fact.about.get("nodes", "").split(",")))
+    return count(nodes, "node") + (" and the witness" if fact.number("witness") else "")

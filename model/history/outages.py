@@ -60,19 +60,26 @@ class Outages:
     """
 
     def __init__(self, definition: ClusterDefinition) -> None:
-        self.rows = {group.name: TimelineRow("group", group.name) for group in definition.groups}
+        self.rows: dict[str, TimelineRow] = {}
         self.latest_failover: tuple[str, int] | None = None
         self._names: dict[int, str] = {node.id: node.name for node in definition.nodes}
         self._paths = {f"path {path}" for path in definition.paths}
         self._link_of = definition.link_of
         self._heartbeat_us = definition.timing().delay
-        self._groups = {group.name: _Group(group) for group in definition.groups}
+        self._groups: dict[str, _Group] = {}
         self._lacks: dict[str, set[str]] = defaultdict(set)
         """For each host, what it cannot reach: "path A", "network Shop" or "lun 3"."""
         self._detected_us: dict[str, int] = {}
         self._logged_us: dict[str, int] = {}
         self._isolated: set[str] = set()
         self._changes: list[GroupStateChange] = []
+        self.add_groups(definition)
+
+    def add_groups(self, definition: ClusterDefinition) -> None:
+        """Track the groups that are new in a definition."""
+        for group in definition.groups:
+            self.rows.setdefault(group.name, TimelineRow("group", group.name))
+            self._groups.setdefault(group.name, _Group(group))
 
     def assume_serving(self, name: str, host: str, fencing_token: int, at_us: int) -> None:
         """Start from a group that serves on `host`, for a caller that lacks the facts of its start."""

@@ -44,8 +44,8 @@ class RecordedFact:
         return int(text) if text.isdigit() else 0
 
 
-def from_simulator(fact: Fact, sequence: int, at_us: int) -> RecordedFact:
-    """Return a fact of a simulated node as if it had been recorded at `at_us`."""
+def as_recorded(fact: Fact, sequence: int, at_us: int) -> RecordedFact:
+    """Return a fact of a core as if it had been recorded at `at_us`."""
     about = {name: str(value) for name, value in fact.about}
     kind = fact.kind
     return RecordedFact(

@@ -18,9 +18,10 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.formats import canonical_json
-from model.history.brief import brief_line
 from model.history.event_ids import Level, level_of
+from model.history.events import EventList
 from model.history.facts import Fact
+from model.history.recorded import as_recorded
 from model.values import Value
 from runtime.process import log_rotation
 from runtime.process.logs import Logger
@@ -29,6 +30,8 @@ FILE_NAME: Final = "facts.jsonl"
 """When the file reaches the log size limit, it is renamed to `facts.jsonl.1` and a new one is started."""
 MAX_RETAINED: Final = 100_000
 """The number of facts kept in memory: one day's worth in a busy lab, or about 50 MB at most."""
+MAX_COUNTED: Final = 100
+"""The number of different messages whose repetitions the process log counts."""
 DEBOUNCE_S: Final = 0.02
 MAX_DEBOUNCES: Final = 6
 """Readers are notified once no fact has arrived for DEBOUNCE_S, or after this many intervals at the latest."""
@@ -52,7 +55,7 @@ class FactLog:
         self, folder: Path, log: Logger, retained: int = MAX_RETAINED, *, brief_for: ClusterDefinition | None = None
     ) -> None:
         """With `brief_for`, the process log gets only the main events, with the node names of that cluster."""
-        self._brief_for = brief_for
+        self._events = None if brief_for is None else EventList(brief_for, MAX_COUNTED)
         self._path = folder / FILE_NAME
         self._log = log
         self._ring: deque[NumberedFact] = deque(maxlen=retained)
@@ -77,12 +80,13 @@ class FactLog:
             self._write(_json_line(item, text))
         except OSError as error:
             self._log.error("cannot write to the fact log", error=str(error))
-        if self._brief_for is None:
+        if self._events is None:
             about = {f"fact_{key}": value for key, value in fact.about}
             self._log.info(text, fact=fact.kind.name, event_id=fact.kind.event_id, **about)
-        elif line := brief_line(fact.kind, fact.reason, dict(fact.about), self._brief_for):
+        else:
             by_level = {Level.WARNING: self._log.warning, Level.ERROR: self._log.error, Level.CRITICAL: self._log.error}
-            by_level.get(level_of(fact.kind.name), self._log.info)(line)
+            for event in self._events.add(as_recorded(fact, item.sequence, item.wall_us)):
+                by_level.get(level_of(fact.kind.name), self._log.info)(event.text)
         self._more.set()
         self._more = asyncio.Event()
 

@@ -252,6 +252,9 @@ async def member(driver: Driver, name: str, role: ProcessRole | None = None) -> 
     for found in members:
         if found.name.lower() == name.lower() or (found.node and str(found.node) == name):
             return found
+    for found in members:
+        if found.role is ProcessRole.SAN and name.lower() == "array":  # the name of its compose service
+            return found
     names = [m.name for m in members]
     what = "process" if role is None else role.name.lower()
     remedy = suggest(name, names) or f"choose from: {', '.join(names)}"

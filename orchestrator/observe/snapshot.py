@@ -42,6 +42,8 @@ class Snapshot(ClusterView):
     attack: AttackRecord | None = None
     guest_problems: tuple[health.HealthProblem, ...] = ()
     """Set by `orchestrator.operate.lab_health`, because an `Observer` sees only one cluster."""
+    guests: tuple[Snapshot, ...] = ()
+    """The guest clusters, which are set together with `guest_problems`."""
     unused_data: tuple[str, ...] = ()
     """The remarks about `unread_luns`. Set by `orchestrator.operate.unused_data`, which has to read those LUNs."""
 

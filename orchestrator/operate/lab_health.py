@@ -3,18 +3,20 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import re
 import shlex
 import time
-from collections.abc import Sequence
+from collections.abc import AsyncIterator, Callable, Iterable, Sequence
 from typing import Final
 
-from model.errors import Failure
+from model.cluster.definition import ClusterDefinition
+from model.errors import Exit, Failure, find
 from model.status import health
 from model.values import replace
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.local import Local
-from orchestrator.observe.observer import Observer
+from orchestrator.observe.observer import Observer, refresh_layout
 from orchestrator.observe.obstacles import to_health
 from orchestrator.observe.snapshot import Snapshot
 
@@ -23,13 +25,13 @@ MAX_REASONS: Final = 3
 
 async def lab_snapshot(observer: Observer) -> Snapshot:
     """Return `observer.snapshot()` with the problems of the lab's guest clusters. Raises Failure."""
-    drivers = _guest_clusters(observer.driver)
+    drivers = guest_clusters(observer.driver)
     hosts, *guests = await asyncio.gather(observer.snapshot(), *map(_snapshot_of, drivers))
     return with_guests(hosts, list(zip(drivers, guests, strict=True)))
 
 
 def with_guests(hosts: Snapshot, guests: Sequence[tuple[Driver, Snapshot]]) -> Snapshot:
-    """Return the hosts' snapshot with one problem for each guest cluster that is not healthy."""
+    """Return the hosts' snapshot with those of its guest clusters, and a problem for each that is not healthy."""
     found = []
     for driver, snapshot in guests:
         problems = health.problems(snapshot.lab_state())
@@ -41,21 +43,54 @@ def with_guests(hosts: Snapshot, guests: Sequence[tuple[Driver, Snapshot]]) -> S
         subject = f"guest cluster {snapshot.definition.name}"
         text = f"{subject} is {snapshot.verdict().value}: {reasons} (see `hvc status`)"
         found.append(health.HealthProblem(subject, for_guest_cluster(text, driver)))
-    return replace(hosts, guest_problems=tuple(found)) if found else hosts
+    return replace(hosts, guest_problems=tuple(found), guests=tuple(snapshot for _, snapshot in guests))
 
 
 async def until_lab_healthy(observer: Observer, timeout_s: float) -> Snapshot:
     """Wait until the hosts and then the guest clusters are healthy. Raises Failure as `Observer.until` does."""
     end = time.monotonic() + timeout_s
     snapshot = await observer.until_healthy(timeout_s)
-    for driver in _guest_clusters(observer.driver):
-        try:
-            async with Observer(driver) as guests:
-                await guests.until_healthy(max(0.0, round(end - time.monotonic(), 1)))
-        except Failure as error:
-            text = f"guest cluster {driver.definition.name}: {for_guest_cluster(error.text, driver)}"
-            raise error.reworded(text, for_guest_cluster(error.remedy, driver)) from None
+    for driver in guest_clusters(observer.driver):
+        async with observing_guests(driver) as guests:
+            await guests.until_healthy(max(0.0, round(end - time.monotonic(), 1)))
     return snapshot
+
+
+@contextlib.asynccontextmanager
+async def observing_guests(driver: Driver) -> AsyncIterator[Observer]:
+    """Observe a guest cluster for a command that has selected its hosts. A Failure then names that cluster."""
+    try:
+        async with Observer(driver) as guests:
+            yield guests
+    except Failure as error:
+        text = f"guest cluster {driver.definition.name}: {for_guest_cluster(error.text, driver)}"
+        raise error.reworded(text, for_guest_cluster(error.remedy, driver)) from None
+
+
+async def find_in_lab(
+    driver: Driver, what: str, name: str, names_in: Callable[[ClusterDefinition], Iterable[str]]
+) -> tuple[Driver, str]:
+    """Return the cluster that has an object, and its exact name. The hosts go before their guest clusters.
+
+    Raises:
+        NOT_FOUND: No cluster has it.
+        USAGE: Several guest clusters have it.
+    """
+    known = list(names_in(driver.definition))
+    if name.lower() in map(str.lower, known):
+        return driver, find(what, name, known)
+    having = []
+    for guests in guest_clusters(driver):
+        await refresh_layout(guests)
+        names = list(names_in(guests.definition))
+        known += names
+        if name.lower() in map(str.lower, names):
+            having.append(guests)
+    exact = find(what, name, dict.fromkeys(known))
+    if len(having) > 1:
+        clusters = ", ".join(guests.initial_definition.name for guests in having)
+        raise Failure(Exit.USAGE, f"several guest clusters have {exact}", f"choose one with --lab: {clusters}")
+    return having[0], exact
 
 
 def for_guest_cluster(text: str, guests: Driver) -> str:
@@ -66,7 +101,8 @@ def for_guest_cluster(text: str, guests: Driver) -> str:
     return re.sub(r"`(hvc (?!up\b|[^`]* --lab )[^`]*)`", lambda found: f"`{found[1]} --lab {shlex.quote(name)}`", text)
 
 
-def _guest_clusters(driver: Driver) -> Sequence[Driver]:
+def guest_clusters(driver: Driver) -> Sequence[Driver]:
+    """Return the drivers of a lab's guest clusters. Raises Failure."""
     if isinstance(driver, Local) and not driver.directory.guests():
         return ()
     from .guest_lab import guest_labs  # loads every driver and operation, which would slow down `hvc status`

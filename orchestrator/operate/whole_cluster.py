@@ -9,13 +9,14 @@ from collections.abc import Sequence
 from typing import Annotated, TypeAlias
 
 from model import operations as op
+from model.cluster.definition import ClusterDefinition
 from model.cluster.settings import CORE_GROUP
 from model.cluster.vocabulary import GroupState, NodeState, NodeStatus
-from model.errors import Exit, Failure, find
+from model.errors import Exit, Failure
 from model.operations.cluster import require_cluster
 from model.status.redundancy import offline_note
 from model.status.unregistered import registration_note
-from orchestrator.driver.driver import LabMember
+from orchestrator.driver.driver import Driver, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.inventory import witness_name
 from orchestrator.observe.observer import REQUEST_S, Observer
@@ -26,7 +27,7 @@ from . import faults
 from .done import OperationResult
 from .guest_lab import guest_labs
 from .guest_power import shut_down_guests
-from .lab_health import until_lab_healthy
+from .lab_health import find_in_lab, observing_guests, until_lab_healthy
 from .operations import perform
 
 Timeout: TypeAlias = Annotated[float, "Real seconds to wait, regardless of the lab's time scale."]
@@ -105,33 +106,58 @@ async def wait(
         TIMEOUT: The time is up. The message lists the lab's problems.
         USAGE: `timeout_s` is negative or more than a day.
     """
-    return describe_served(*await until_served(observer, vms, timeout_s))
+    return describe_served(await until_served(observer, vms, timeout_s))
 
 
-async def until_served(observer: Observer, vms: Sequence[str], timeout_s: float) -> tuple[Snapshot, list[str]]:
-    """Wait as `wait` does. Return the snapshot that ended the wait, and the exact names of `vms`."""
+ServedGroups: TypeAlias = list[tuple[Snapshot, list[str]]]
+"""For each cluster, the snapshot that has ended a wait, and the exact names of the awaited groups."""
+
+
+async def until_served(observer: Observer, vms: Sequence[str], timeout_s: float) -> ServedGroups:
+    """Wait as `wait` does."""
     _check(timeout_s)
-    definition = observer.driver.definition
-    names = [find("VM", vm, [group.name for group in definition.groups]) for vm in vms]
-    if not names:
-        return await until_lab_healthy(observer, timeout_s), names
-    goal = f"{', '.join(names)} to be online and served"
-    snapshot = await observer.until(
+    if not vms:
+        return [(await until_lab_healthy(observer, timeout_s), [])]
+    end = time.monotonic() + timeout_s
+    by_cluster: dict[str, tuple[Driver, list[str]]] = {}
+    for vm in vms:
+        driver, name = await find_in_lab(observer.driver, "VM", vm, _group_names)
+        by_cluster.setdefault(driver.definition.id, (driver, []))[1].append(name)
+    served = []
+    for driver, names in by_cluster.values():
+        if driver is observer.driver:
+            served.append((await _until_groups_served(observer, names, timeout_s), names))
+        else:
+            async with observing_guests(driver) as guests:
+                served.append((await _until_groups_served(guests, names, timeout_s), names))
+        timeout_s = max(0.0, round(end - time.monotonic(), 1))
+    return served
+
+
+def _group_names(cluster: ClusterDefinition) -> list[str]:
+    return [group.name for group in cluster.groups]
+
+
+async def _until_groups_served(observer: Observer, names: list[str], timeout_s: float) -> Snapshot:
+    return await observer.until(
         lambda now: all(_served_by(now, name) for name in names),
-        goal,
+        f"{', '.join(names)} to be online and served",
         timeout_s,
         clients=True,
         obstacles=to_start(names),
     )
-    return snapshot, names
 
 
-def describe_served(snapshot: Snapshot, names: Sequence[str]) -> OperationResult:
+def describe_served(served: ServedGroups) -> OperationResult:
     """Return the result of `wait` for what `until_served` has returned."""
-    if not names:
-        return _healthy(snapshot)
-    note = unverified_note([vm for vm in snapshot.unverified() if vm in names], "\n")
-    return OperationResult("\n".join(f"{name} is online on {_served_by(snapshot, name)}" for name in names) + note)
+    lines = []
+    unverified = []
+    for snapshot, names in served:
+        if not names:
+            return _healthy(snapshot)
+        lines += [f"{name} is online on {_served_by(snapshot, name)}" for name in names]
+        unverified += [vm for vm in snapshot.unverified() if vm in names]
+    return OperationResult("\n".join(lines) + unverified_note(unverified, "\n"))
 
 
 async def reset(observer: Observer, timeout_s: Timeout = 60.0) -> OperationResult:

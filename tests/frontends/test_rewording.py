@@ -18,7 +18,7 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import LunId, NodeId
 from model.errors import Exit, Failure
 from model.history.facts import Fact
-from model.history.recorded import RecordedFact, from_simulator
+from model.history.recorded import RecordedFact, as_recorded
 from model.reply_codes import ReplyNote
 from model.values import replace
 from node.core.interface.effects import Reply
@@ -107,8 +107,8 @@ def test_reader_of_facts_ignores_the_wording_of_reasons(
     name: str, reader: Callable[[ClusterDefinition, Sequence[RecordedFact]], set[object]], expected: object
 ) -> None:
     definition, facts = facts_of(name)
-    original = [from_simulator(fact, at, fact.at) for at, fact in enumerate(facts)]
-    reworded = [from_simulator(replace(fact, reason=OTHER_WORDS), at, fact.at) for at, fact in enumerate(facts)]
+    original = [as_recorded(fact, at, fact.at) for at, fact in enumerate(facts)]
+    reworded = [as_recorded(replace(fact, reason=OTHER_WORDS), at, fact.at) for at, fact in enumerate(facts)]
     assert expected in reader(definition, reworded)
     assert reader(definition, reworded) == reader(definition, original)
 

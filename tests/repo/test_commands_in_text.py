@@ -10,7 +10,7 @@ from pathlib import Path
 import click
 import pytest
 
-from frontends.cli.grammar import REPLACED
+from frontends.cli.grammar import GUESSES
 from tests.repo import tree
 from tests.repo.command_tree import commands, options_of
 
@@ -25,7 +25,8 @@ UNKNOWN = "?"
 _LINE = re.compile(r"""(`|\$ )?(?<![\w./-])hvc((?: [^\s`"|&;#()<>]+)+)""")
 _WORD = re.compile(r"[a-z][a-z-]*")
 _OPTION = re.compile(r"--?[a-zA-Z][\w-]*")
-_FIRST_WORDS = {path.partition(" ")[0] for path in (*commands(), *REPLACED)} - {""}
+_FORMER_GROUPS = ("register", "restore", "storage", "test")
+_FIRST_WORDS = {path.partition(" ")[0] for path in (*commands(), *GUESSES, *_FORMER_GROUPS)} - {""}
 
 
 def problem(words: Sequence[str]) -> str:

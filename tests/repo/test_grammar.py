@@ -9,7 +9,7 @@ import click
 import pytest
 
 from frontends import cli
-from frontends.cli.grammar import KINDS, REPLACED, REPLACED_OPTIONS, VERBS
+from frontends.cli.grammar import GUESSES, KINDS, VERBS, in_documented_form
 from frontends.cli.terminal.options import LabSelector
 from model.errors import Exit
 from model.scenario.faults import interactive_faults
@@ -130,32 +130,53 @@ def test_other_actions_follow_the_name_of_their_object() -> None:
         assert not subcommands(group) & {*VERBS}, f"the verb comes before {group}"
 
 
-def test_replaced_commands_and_options_are_errors_that_give_the_replacement(capsys: pytest.CaptureFixture[str]) -> None:
-    for line, replacement in REPLACED.items():
+def test_guessed_command_that_would_change_a_lab_names_the_right_one(capsys: pytest.CaptureFixture[str]) -> None:
+    for line, replacement in GUESSES.items():
         assert f"use {replacement}" in usage_error(f"{line} X", capsys)
-    for (command, option), replacement in REPLACED_OPTIONS.items():
-        assert f"no option {option}; use {replacement}" in usage_error(f"{command} {option} X", capsys)
-        for new_option in re.findall(r"^--[\w-]+", replacement):
-            assert new_option in options_of(commands()[command])
+
+
+@pytest.mark.parametrize(
+    ("line", "documented"),
+    [
+        ("get luns", "get lun"),
+        ("get VM", "get vm"),
+        ("get switches", "get switch"),
+        ("get role", "get group"),
+        ("get sharedvolume", "get volume"),
+        ("list vms -o wide", "get vm -o wide"),
+        ("vm list", "get vm"),
+        ("node ls", "get node"),
+        ("ls", "get vm"),
+        ("nodes --json", "get node --json"),
+        ("events", "get event"),
+        ("logs -f hyperv-1", "log -f hyperv-1"),
+        ("ps", "status"),
+        ("describe vm D1", "why D1"),
+        ("inspect D1", "why D1"),
+        ("describe volumes", "get volume -o yaml"),
+        ("remove vms D1", "remove vm D1"),
+    ],
+)
+def test_plurals_and_other_spellings_of_reading_commands_are_accepted(line: str, documented: str) -> None:
+    assert in_documented_form(line.split(), commands()) == documented.split()
+
+
+def test_no_other_spelling_hides_a_command() -> None:
+    for path in commands():
+        assert in_documented_form(path.split(), commands()) == path.split()
 
 
 @pytest.mark.parametrize(
     ("line", "remedy"),
     [
-        ("get luns", "use `hvc get lun`"),
-        ("get VM", "use `hvc get vm`"),
-        ("get switches", "use `hvc get switch`"),
-        ("get role", "use `hvc get group`"),
-        ("get sharedvolume", "use `hvc get volume`"),
         ("add csv", "use `hvc add volume`"),
         ("set volumes", "`hvc volume grow`"),
-        ("vm list", "use `hvc get vm`"),
         ("disk add", "use `hvc add disk`"),
         ("delete vm", "use `hvc remove vm`"),
-        ("disk", "as in `hvc get disk`"),
-        ("restore", "`hvc settings restore`"),
+        ("disk X", "as in `hvc get disk`"),
+        ("start A B --force-quorum", "for one node"),
         ("get nod", "did you mean 'node'"),
-        ("move D1 HV2", "`hvc move D1 --to HV2`"),
+        ("move D1 HV2 --to HV3", "given twice"),
         ("run node-killed --lab lab.toml", "--lab-file"),
     ],
 )

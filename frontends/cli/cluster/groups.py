@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import shlex
 from typing import Any, get_args
 
 import click
@@ -16,14 +15,15 @@ from model.errors import Exit, Failure
 online, offline, power = command(op.Online), command(op.Offline), command(op.PowerVm)
 
 
-@click.command(context_settings={"allow_extra_args": True})
+@click.command()
 @click.argument("name", metavar="VM", shell_complete=complete.groups)
+@click.argument("node", required=False, shell_complete=complete.nodes)
 @click.option(
     "--to",
     "target",
     metavar="NODE",
     shell_complete=complete.nodes,
-    help="Destination node. Default: the best available node.",
+    help="Destination node, in place of the argument. Default: the best available node.",
 )
 @click.option(
     "--type",
@@ -43,6 +43,7 @@ online, offline, power = command(op.Online), command(op.Offline), command(op.Pow
 @lab_options
 def move(
     name: str,
+    node: str | None,
     target: str | None,
     how: Any,
     ignore_locked: bool,
@@ -60,10 +61,9 @@ def move(
     hvc move D1 --type quick
     hvc move D1 --cancel
     """
-    if extra := click.get_current_context().args:
-        remedy = f"give the destination with --to: `hvc move {shlex.quote(name)} --to {shlex.quote(extra[0])}`"
-        raise Failure(Exit.USAGE, f"unexpected argument {extra[0]!r}", remedy)
+    if node and target:
+        raise Failure(Exit.USAGE, "the destination is given twice", "omit NODE or --to")
     if cancel:
         perform(selector, op.CancelMove(name))
     else:
-        perform(selector, op.Move(name, target, how, ignore_locked), wait_s)
+        perform(selector, op.Move(name, target or node, how, ignore_locked), wait_s)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import time
-from collections.abc import AsyncIterator
+from collections.abc import Collection, Iterable
+from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
 
@@ -15,21 +17,19 @@ from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import LabSelector, lab_options
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
-from model.errors import Exit, Failure
+from model.errors import Exit, Failure, find
 from model.formats.suggestions import suggest
-from model.history.brief import brief_line
 from model.history.event_ids import EVENTS, level_of
 from model.history.facts import FactKind
-from model.history.recorded import RecordedFact, in_time_order
+from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Driver, member
 from orchestrator.driver.state import ProcessRole
 
 if TYPE_CHECKING:
-    from orchestrator.observe.observer import Observer
+    from model.history.events import ClusterEvent
+    from orchestrator.observe.merged_log import LoggedFact
     from orchestrator.observe.records import Records
 
-SETTLE_S = 0.3
-"""How long `--follow` buffers facts, so that lines from different nodes are printed in time order."""
 _CHANNELS = {"SYSTEM": "System", "OPERATIONAL": "Operational", "VMMS": "VMMS", "HA": "HA"}
 _NODES = click.option(
     "-n",
@@ -46,9 +46,13 @@ _SINCE = click.option(
 
 
 def warn_unreadable(found: Records, driver: Driver) -> None:
-    """Print a warning for each node whose log could not be read."""
-    for node in found.unread:
-        click.echo(f"hvc: cannot read the log of {driver.definition.node_name(node)}", err=True)
+    """Print a note for each node whose log could not be read."""
+    _note_unread(map(driver.definition.node_name, found.unread))
+
+
+def _note_unread(nodes: Iterable[str]) -> None:
+    for node in nodes:
+        click.echo(f"note: the log of {node} is left out, because that node does not respond", err=True)
 
 
 async def _read_records(driver: Driver) -> Records:
@@ -207,6 +211,7 @@ def event(
 
 
 @click.command()
+@click.argument("names", nargs=-1, metavar="[NAME]...", shell_complete=complete.groups_and_nodes)
 @click.option("-f", "--follow", is_flag=True, help="Keep printing new entries until Ctrl-C.")
 @_NODES
 @click.option(
@@ -218,16 +223,24 @@ def event(
     help="Show only entries of this kind, such as GROUP_ASSIGNED.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
-@click.option("--brief", is_flag=True, help="Show only the main events, in short lines.")
+@click.option("--brief", is_flag=True, help="Show only the main events, in the words of the console.")
 @lab_options
 def log(
-    follow: bool, nodes: tuple[str, ...], kinds: tuple[str, ...], as_json: bool, brief: bool, selector: LabSelector
+    names: tuple[str, ...],
+    follow: bool,
+    nodes: tuple[str, ...],
+    kinds: tuple[str, ...],
+    as_json: bool,
+    brief: bool,
+    selector: LabSelector,
 ) -> None:
     """Print the logs of all nodes, merged by time.
 
-    The logs of dead nodes are read from disk.
+    This includes the nodes of guest clusters. The logs of dead nodes are read from disk. A NAME selects what that node
+    has logged, or the entries about that VM or role.
 
     \b
+    hvc log --brief D1
     hvc log -f -k GROUP_ASSIGNED -k VM_ONLINE
     hvc log --node HyperV-2
     """
@@ -238,58 +251,78 @@ def log(
             remedy = suggest(kind, FactKind.__members__) or "`hvc log --json` shows the kind of each entry"
             raise Failure(Exit.NOT_FOUND, f"unknown log entry kind {kind!r}", remedy)
     wanted = {kind.upper() for kind in kinds}
-
-    async def work(driver: Driver) -> None:
-        from orchestrator.observe.observer import Observer
-        from orchestrator.observe.records import as_model
-
-        ids = {(await member(driver, name, ProcessRole.NODE)).node for name in nodes}
-        async with Observer(driver) as observer:
-            async for entry in _facts(observer, follow):
-                if (not ids or entry.node in ids) and (not wanted or entry.kind in wanted):
-                    if as_json:
-                        click.echo(json.dumps(as_model(entry, driver.definition)))
-                    elif brief:
-                        _print_main_event(entry, driver.definition)
-                    else:
-                        click.echo(_log_line(entry, driver.definition.node_name(entry.node)))
-
-    asyncio.run(work(selector.driver()))
+    form = "json" if as_json else "brief" if brief else "text"
+    asyncio.run(_print_log(selector.driver(), _LogFilter(names, nodes, wanted), follow=follow, form=form))
 
 
-async def _facts(observer: Observer, follow: bool) -> AsyncIterator[RecordedFact]:
-    if not follow:
-        from orchestrator.observe import records
+@dataclass(frozen=True)
+class _LogFilter:
+    """The entries that `hvc log` prints. An empty field selects all."""
 
-        for fact in (await records.read(observer)).facts:
-            yield fact
-        return
-    pending: list[RecordedFact] = []
-    arrived = asyncio.Event()
+    names: Collection[str]
+    nodes: Collection[str]
+    kinds: Collection[str]
 
-    async def listen(node: NodeId) -> None:
-        async for entry in observer.follow(node):
-            pending.append(entry)
-            arrived.set()
+    def resolved(self, clusters: list[ClusterDefinition]) -> _LogFilter:
+        """Return the filter with exact names. The hosts come first in `clusters`. Raises Failure (NOT_FOUND)."""
+        nodes: list[str] = []
+        groups: list[str] = []
+        for cluster in clusters:
+            nodes += [node.name for node in cluster.nodes]
+            groups += [group.name for group in cluster.groups]
+        by_id = {str(node.id): node.name for node in clusters[0].nodes}
+        return _LogFilter(
+            [find("VM, role or node", name, dict.fromkeys(groups + nodes)) for name in self.names],
+            [find("node", by_id.get(name, name), nodes) for name in self.nodes],
+            self.kinds,
+        )
 
-    async with asyncio.TaskGroup() as group:
-        for node in observer.driver.definition.nodes:
-            group.create_task(listen(node.id), name=f"facts of {node.name}")
-        while True:
-            await arrived.wait()
-            arrived.clear()
-            await asyncio.sleep(SETTLE_S)
-            ready, pending[:] = sorted(pending, key=in_time_order), []
-            for entry in ready:
-                yield entry
+    def selects(self, fact: RecordedFact, cluster: ClusterDefinition) -> bool:
+        node = cluster.node_name(fact.node)
+        if self.names and node not in self.names and fact.about.get("group") not in self.names:
+            return False
+        return (not self.nodes or node in self.nodes) and (not self.kinds or fact.kind in self.kinds)
 
 
-def _print_main_event(entry: RecordedFact, definition: ClusterDefinition) -> None:
+async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, form: str) -> None:
+    from orchestrator.observe import merged_log
+    from orchestrator.observe.observer import Observer
+    from orchestrator.observe.records import as_model
+    from orchestrator.operate.lab_health import guest_clusters
+
+    async def show_facts(batch: list[LoggedFact]) -> None:
+        for fact, observer in batch:
+            cluster = observer.driver.definition
+            if not wanted.selects(fact, cluster):
+                continue
+            if form == "json":
+                click.echo(json.dumps(as_model(fact, cluster)))
+            else:
+                click.echo(_log_line(fact, cluster.node_name(fact.node)))
+
+    async def show_events(batch: list[LoggedFact]) -> None:
+        for main_event in await events.of(batch):
+            if any(wanted.selects(fact, main_event.definition) for fact in main_event.reports):
+                click.echo(_event_line(main_event, driver.definition))
+
+    show = show_events if form == "brief" else show_facts
+    async with contextlib.AsyncExitStack() as stack:
+        clusters = [await stack.enter_async_context(Observer(each)) for each in (driver, *guest_clusters(driver))]
+        wanted = wanted.resolved([cluster.driver.definition for cluster in clusters])
+        events = merged_log.MainEvents(clusters)
+        if follow:
+            await merged_log.follow(clusters, show)
+        else:
+            facts, unread = await merged_log.read(clusters)
+            await show(facts)
+            _note_unread(unread)
+
+
+def _event_line(main_event: ClusterEvent, selected: ClusterDefinition) -> str:
     from orchestrator.observe.logs import stamp
 
-    kind = FactKind.__members__.get(entry.kind)
-    if kind is not None and (text := brief_line(kind, entry.reason, entry.about, definition)):
-        click.echo(f"{stamp(entry.wall_us, form='%H:%M:%S')} {definition.node_name(entry.node)}  {text}")
+    place = "" if main_event.definition.id == selected.id else f"in {main_event.definition.name}: "
+    return f"{stamp(main_event.fact.wall_us, form='%H:%M:%S')} {main_event.source:<8}  {place}{main_event.text}"
 
 
 def _log_line(entry: RecordedFact, name: str) -> str:

@@ -125,6 +125,8 @@ def wait(vms: tuple[str, ...], timeout: float | None, as_json: bool, selector: L
     A VM is served when a client's request that needs its disk completes within 2 s. Exits with status 5 on
     timeout, and with 4 as soon as only an operator can help, for example because a node is paused or the VM is off.
 
+    The roles of guest clusters count as VMs.
+
     A VM with an image must also pass its readiness probe. Without one, it is "running, not verified".
 
     \b
@@ -134,20 +136,20 @@ def wait(vms: tuple[str, ...], timeout: float | None, as_json: bool, selector: L
     from orchestrator.observe.observer import Observer
     from orchestrator.operate import whole_cluster
 
-    async def work() -> tuple[Snapshot, list[str]]:
+    async def work() -> whole_cluster.ServedGroups:
         async with Observer(selector.driver()) as observer:
             timeout_s = await timeout_or_default(timeout, observer.driver)
             return await whole_cluster.until_served(observer, vms, timeout_s)
 
-    snapshot, names = asyncio.run(work())
-    message = whole_cluster.describe_served(snapshot, names).text
+    served = asyncio.run(work())
+    message = whole_cluster.describe_served(served).text
     if not as_json:
         click.echo(message)
         return
-    groups = [group for group in snapshot.groups if group.name in names or not names]
-    document = {
-        "message": message,
-        "owners": {group.name: snapshot.node_name(group.owner) if group.owner else None for group in groups},
-        "not_verified": [vm for vm in snapshot.unverified() if vm in names or not names],
-    }
-    click.echo(json.dumps(document))
+    owners: dict[str, str | None] = {}
+    not_verified = []
+    for snapshot, names in served:
+        groups = [group for group in snapshot.groups if group.name in names or not names]
+        owners |= {group.name: snapshot.node_name(group.owner) if group.owner else None for group in groups}
+        not_verified += [vm for vm in snapshot.unverified() if vm in names or not names]
+    click.echo(json.dumps({"message": message, "owners": owners, "not_verified": not_verified}))

@@ -9,9 +9,10 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.options import LabSelector, current_driver, json_option, lab_options
+from model.cluster.definition import ClusterDefinition
 from model.cluster.settings import AVAILABLE_STORAGE, CORE_GROUP
 from model.cluster.vocabulary import GroupState
-from model.errors import Exit, Failure, find
+from model.errors import Exit, Failure
 from model.history.brief import with_node_names
 from orchestrator.driver.driver import Driver
 
@@ -39,17 +40,18 @@ def why(name: str, fencing_token: int | None, as_json: bool, selector: LabSelect
     log.
 
     For a node, "Cluster Group" or "Available Storage", it shows the most recent changes, each followed by the node that
-    logged it.
+    logged it. A name that the hosts lack is looked up in their guest clusters.
 
     \b
     hvc why D1
     hvc why D1 --fencing-token 2
     hvc why HyperV-1
     """
-    driver = current_driver(selector)
+    from orchestrator.operate.lab_health import find_in_lab
+
+    driver, name = asyncio.run(find_in_lab(current_driver(selector), "VM, role or node", name, _names_in))
     groups = [group.name for group in driver.definition.groups]
     nodes = [node.name for node in driver.definition.nodes]
-    name = find("VM, role or node", name, dict.fromkeys([*groups, *nodes, CORE_GROUP, AVAILABLE_STORAGE]))
     if name in groups:
         asyncio.run(_explain_group(driver, name, fencing_token or 0, as_json=as_json))
     elif fencing_token:
@@ -59,6 +61,11 @@ def why(name: str, fencing_token: int | None, as_json: bool, selector: LabSelect
         )
     else:
         asyncio.run(_list_changes(driver, name, as_json=as_json))
+
+
+def _names_in(cluster: ClusterDefinition) -> list[str]:
+    groups = [group.name for group in cluster.groups]
+    return [*groups, *(node.name for node in cluster.nodes), CORE_GROUP, AVAILABLE_STORAGE]
 
 
 async def _explain_group(driver: Driver, name: str, fencing_token: int, *, as_json: bool) -> None:

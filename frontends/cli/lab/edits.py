@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import fcntl
+import shlex
 from collections.abc import Awaitable, Callable, Iterator
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -11,7 +12,6 @@ from typing import TYPE_CHECKING, Any, Final
 
 import click
 
-from frontends.cli.grammar import with_present_options
 from frontends.cli.terminal.options import timeout_or_default
 from model.errors import Exit, Failure
 from model.formats.counts import count
@@ -61,7 +61,9 @@ def upgrade_note(found_format: int) -> str:
 
 def outdated_compose_file(command: str) -> Failure:
     """Return the error for a compose file that another version has written with `command`."""
-    remedy = f"run `{with_present_options(command, 'new compose')}` in the compose file's folder"
+    # The files of early versions have another name for this option.
+    words = ["--destination" if word in ("-o", "--output") else word for word in shlex.split(command)]
+    remedy = f"run `{shlex.join(words)}` in the compose file's folder"
     return Failure(Exit.REFUSED, "another version of hvcluster wrote the compose file", remedy)
 
 

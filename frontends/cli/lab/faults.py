@@ -6,7 +6,7 @@ Only irregular options are written here: flags that select a value of a field, a
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, get_args
 
 import click
@@ -16,8 +16,20 @@ from frontends.cli.terminal.operations import add_commands, command
 from frontends.cli.terminal.options import LabSelector, operate, print_result
 from model.errors import Exit, Failure
 from model.operations import Ref
-from model.scenario.faults import BreakVm, Fault, HealLinks, StartOption, StartProcess, interactive_faults
+from model.scenario.faults import (
+    BreakVm,
+    Fault,
+    FreezeProcess,
+    HealLinks,
+    KillProcess,
+    StartOption,
+    StartProcess,
+    TargetedFault,
+    ThawProcess,
+    interactive_faults,
+)
 from model.values import replace
+from orchestrator.driver.driver import Driver, member
 from orchestrator.operate import faults
 
 _EXPLAINED: Final = {
@@ -28,6 +40,7 @@ _EXPLAINED: Final = {
     Ref.GUESTS: "VM",
 }
 """The arguments whose forms the help lists."""
+_WITH_SEVERAL_TARGETS: Final = (KillProcess, StartProcess, FreezeProcess, ThawProcess)
 
 
 def inject(selector: LabSelector, fault: Fault, _wait_s: float | None = None) -> None:
@@ -35,9 +48,32 @@ def inject(selector: LabSelector, fault: Fault, _wait_s: float | None = None) ->
     print_result(selector, asyncio.run(faults.inject(fault, selector.driver())))
 
 
-def _command(kind: type[Fault], *options: Any, run: Callable[..., None] = inject, without: str = "") -> click.Command:
-    derived = command(kind, *options, run=run, without=without)
+async def _require_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> None:
+    """Raise Failure for a misspelt process among several, before the first is touched."""
+    for fault in chosen[1:]:
+        if ":" not in fault.target:  # as in site:Paris
+            await member(driver, fault.target)
+
+
+def _inject_each(selector: LabSelector, chosen: Sequence[TargetedFault], _wait_s: None) -> None:
+    async def work(driver: Driver) -> None:
+        await _require_targets(driver, chosen)
+        for fault in chosen:
+            print_result(selector, await faults.inject(fault, driver))
+
+    asyncio.run(work(selector.driver()))
+
+
+def _command(
+    kind: type[Fault], *options: Any, run: Callable[..., None] | None = None, without: str = ""
+) -> click.Command:
+    several = "target" if kind in _WITH_SEVERAL_TARGETS else ""
+    derived = command(
+        kind, *options, run=run or (_inject_each if several else inject), without=without, several=several
+    )
     notes = [f"{_EXPLAINED[field.ref]}: {field.description}" for field in kind.fields() if field.ref in _EXPLAINED]
+    if several:
+        notes.append("Several targets are taken one after another, until one is refused. Each has its own result.")
     derived.epilog = "\n\n".join(notes) or None
     return derived
 
@@ -50,13 +86,22 @@ def __getattr__(name: str) -> click.Command:
     raise AttributeError(f"no fault has the command {name!r}")
 
 
-def _start(selector: LabSelector, fault: StartProcess, _wait_s: None, *, clear_quarantine: bool, **flags: bool) -> None:
+def _start(
+    selector: LabSelector, chosen: list[StartProcess], _wait_s: None, *, clear_quarantine: bool, **flags: bool
+) -> None:
     modes = [mode for mode in get_args(StartOption) if flags.get(mode.replace("-", "_"))]
     if len(modes) > 1:
         given = " and ".join(f"--{mode}" for mode in modes)
         raise Failure(Exit.USAGE, f"{given} cannot be combined", "use only one")
-    if modes:
-        fault = replace(fault, mode=modes[0])
+    if len(chosen) > 1:
+        if modes == ["force-quorum"]:
+            raise Failure(Exit.USAGE, "--force-quorum is for one node", "force one, and then start the others")
+        asyncio.run(_require_targets(selector.driver(), chosen))
+    for fault in chosen:
+        _start_one(selector, replace(fault, mode=modes[0]) if modes else fault, clear_quarantine=clear_quarantine)
+
+
+def _start_one(selector: LabSelector, fault: StartProcess, *, clear_quarantine: bool) -> None:
     if clear_quarantine:
         operate(selector, lambda observer: faults.clear_quarantine(observer, fault.target, fault.mode))
     else:

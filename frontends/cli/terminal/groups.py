@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable
 from typing import Any
 
 import click
 
-from frontends.cli.grammar import KINDS, REPLACED_OPTIONS, VERBS, remedy_for_command
+from frontends.cli.grammar import KINDS, VERBS, remedy_for_command
 from model.formats.suggestions import suggest
 
 
@@ -45,16 +45,6 @@ class SuggestingGroup(click.Group):
         if name in KINDS:
             return f"`{self.name}` does not apply to the kind {name!r}; {remedy}"
         return f"there is no kind of object {name!r}; {remedy}"
-
-
-def with_replacement(error: click.NoSuchOption, arguments: Sequence[str]) -> click.UsageError:
-    """Return an error that names the replacement of an option that was removed, or else `error`."""
-    command = " ".join(_words_of(error.ctx))
-    for argument in arguments:  # click would report only the first letter of `-fq`
-        option = argument.partition("=")[0]
-        if option.startswith(error.option_name) and (command, option) in REPLACED_OPTIONS:
-            return click.UsageError(f"there is no option {option}; use {REPLACED_OPTIONS[command, option]}", error.ctx)
-    return error
 
 
 def _words_of(ctx: click.Context | None) -> list[str]:

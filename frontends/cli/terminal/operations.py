@@ -86,11 +86,12 @@ def add_commands(group: click.Group) -> None:
 
 
 def command(
-    kind: type[ActionValue], *options: Any, run: Callable[..., None] | None = None, without: str = ""
+    kind: type[ActionValue], *options: Any, run: Callable[..., None] | None = None, without: str = "", several: str = ""
 ) -> click.Command:
     """Return the command for an operation or fault.
 
     `run` replaces `perform`, and also gets the values of `options`. They stand in for the field named by `without`.
+    The argument named by `several` takes a list, and `run` then gets an action for each of its values.
     """
     offered = [field for field in kind.offered_fields() if field.name != without]
 
@@ -102,6 +103,9 @@ def command(
                 values[field.name] = not values[field.name]
         fields = {field.name: values.pop(field.name) for field in offered}
         handler: Callable[..., None] = run or perform
+        if several:
+            handler(selector, [kind(**fields | {several: value}) for value in fields[several]], wait_s, **values)
+            return
         action = kind(**fields)
         if isinstance(action, op.ResourceEdit) and values.pop("trust"):
             _allow(selector, action)
@@ -111,16 +115,17 @@ def command(
     function: Any = json_option(lab_options(callback))
     function = WAIT(function) if kind.SPEC.lasts else function
     function = _TRUST(function) if issubclass(kind, op.ResourceEdit) else function
-    for parameter in reversed([*map(_parameter, offered), *options]):
+    parameters = [_parameter(field, is_repeated=field.name == several) for field in offered]
+    for parameter in reversed([*parameters, *options]):
         function = parameter(function)
     text = kind.description().partition("\n\nRaises:")[0]
     examples = "\n".join(kind.SPEC.usage or (kind.from_values(kind.SPEC.example).command_line(),))
     return click.command(kind.SPEC.command.rpartition(" ")[2], help=f"{text}\n\n\b\n{examples}")(function)
 
 
-def _parameter(field: Field) -> Any:
+def _parameter(field: Field, *, is_repeated: bool) -> Any:
     """Return the decorator that adds a field to a command."""
-    option, many = field.option, field.type in (tuple, dict)
+    option, many = field.option, is_repeated or field.type in (tuple, dict)
     settings: dict[str, Any] = {"required": field.required, "metavar": field.cli and field.cli.metavar}
     if field.ref is not None:
         settings["shell_complete"] = _COMPLETIONS.get(field.ref)
@@ -131,6 +136,8 @@ def _parameter(field: Field) -> Any:
         settings["type"] = click.Choice(field.choices, case_sensitive=False)
     elif field.type in (int, float, bool):
         settings["type"] = field.type
+    if is_repeated:
+        settings["metavar"] += "..."
     if not option:
         settings["metavar"] = settings["metavar"] or ("KEY=VALUE..." if field.type is dict else None)
         return click.argument(field.name, nargs=-1 if many else 1, **settings)

@@ -6,7 +6,7 @@ The layout fits 80 columns. Long lists are shortened to the rows that need atten
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Final
 
 from rich.console import Group, RenderableType
@@ -59,7 +59,7 @@ def status(
     """
     noun = "roles" if guest or any(group.resources for group in snapshot.definition.groups) else "VMs"
     limit = None if show_all else MAX_ROWS
-    sections = (
+    sections: tuple[Sequence[RenderableType], ...] = (
         [_verdict(snapshot, noun, qualify), *_problems(snapshot, limit, qualify), *_unverified(snapshot)],
         _unregistered(snapshot, limit, qualify),
         _unused_data(snapshot, limit, qualify),
@@ -68,6 +68,7 @@ def status(
         _quorum(snapshot),
         [_hosts(snapshot) if snapshot.definition.bare else _nodes(snapshot, noun)],
         _groups(snapshot, addresses, limit),
+        *(_guest_cluster(guests, limit) for guests in snapshot.guests),
         _floating_addresses(addresses.as_published()),
         _warnings(snapshot, limit),
         _luns(snapshot, limit),
@@ -91,6 +92,20 @@ def _verdict(snapshot: Snapshot, noun: str, qualify: Callable[[str], str]) -> Te
         text.append(f", {len(waiting)} awaiting registration", "yellow")
     text.append(qualify(redundancy.offline_note(snapshot, "; ")), "yellow")
     return text
+
+
+def _guest_cluster(guests: Snapshot, limit: int | None) -> list[RenderableType]:
+    title = Text.assemble("Guest cluster ", _verdict(guests, "roles", str), style="bold")
+    table = _table("Role", "State", "Owner")
+    for role in guests.definition.groups[:limit]:
+        row = guests.group(role.name)
+        if row is None:
+            table.add_row(Text(role.name), _coloured("UNKNOWN"), "-")
+        else:
+            owner = guests.node_name(row.owner) if row.owner else "-"
+            table.add_row(Text(role.name), _coloured(group_state(guests, row)), owner)
+    hidden = len(guests.definition.groups) - table.row_count
+    return [title, table, *_more(hidden, "hvc status --all")] if table.row_count else [title]
 
 
 def _is_online(snapshot: Snapshot, row: GroupView) -> bool:

@@ -16,10 +16,11 @@ from frontends.console.pages.clock import Clock, clock_of
 from frontends.console.pages.cluster_page import ClusterPage
 from frontends.console.pages.frame import frame, preview
 from frontends.console.pages.widgets import Topology, button, card, pill
-from frontends.console.state.events import SAME_EVENT_US, ClusterEvent, event_count, newest_events
+from frontends.console.state.events import event_count, newest_events
 from frontends.console.state.items import ACTIVE, group_state, node_state, tone_of, url_of, votes_present, whole_scene
 from frontends.console.state.notices import Notice, notices
 from model.formats.counts import count
+from model.history.events import SAME_EVENT_US, ClusterEvent
 
 MAX_NOTICES: Final = 3
 MAX_EVENTS: Final = 8
@@ -183,7 +184,7 @@ def _event_row(clock: Clock, event: ClusterEvent, similar: int) -> str:
     cells = (
         f'<a href="{url_of("event", event.name)}">{clock.time(event.fact.wall_us)}</a>',
         pill(str(event.fact.event_id or event.level.replace("Information", "Info")), tone_of(event.level)),
-        f'{html.escape(event.headline)}{more}<span class="dim">{reason}</span>',
+        f'{html.escape(event.counted_headline)}{more}<span class="dim">{reason}</span>',
         html.escape(event.source),
     )
     return f"<tr><td>{'</td><td>'.join(cells)}</td></tr>"

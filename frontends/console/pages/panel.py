@@ -20,9 +20,10 @@ from frontends.console.pages.widgets import button, card
 from frontends.console.state import rows
 from frontends.console.state.commands import Command, commands_for, move_targets
 from frontends.console.state.disks import disk_sections
-from frontends.console.state.events import ClusterEvent, events_of, newest_events
+from frontends.console.state.events import events_of, newest_events
 from frontends.console.state.items import describe, lab_items, level_of, node_state, url_of, whole_scene
 from model.history.brief import with_node_names
+from model.history.events import ClusterEvent
 from orchestrator.observe import causes, explanation
 
 MAX_STEPS: Final = 60
@@ -197,7 +198,7 @@ class Panel:
         )
         time = (self._clock.name, self._clock.time(event.fact.wall_us))
         values = _properties([time, ("Level", event.level), ("Event ID", event.fact.event_id or "none")])
-        return f"<p>{html.escape(event.headline)}.</p>{values}<h3>Reported by</h3>{reports}"
+        return f"<p>{html.escape(event.counted_headline)}.</p>{values}<h3>Reported by</h3>{reports}"
 
     def _explain_group(self) -> str:
         lab = level_of(self._lab, "group", self._name)

@@ -11,8 +11,9 @@ from urllib.parse import quote
 
 from frontends.api.live.monitor import LiveLab
 from frontends.api.live.scene import Scene, SceneGroup, SceneNode, copy_scene, nested
-from model.cluster.networks import BUS_LETTERS, NETWORK_PREFIX
+from model.cluster.networks import NETWORK_PREFIX
 from model.formats.counts import count
+from model.history.brief import process_title
 from model.scenario.fault_domains import RACK, SITE, rack_name
 from orchestrator.observe.json_views import UNUSED
 
@@ -21,12 +22,6 @@ STOPPED: Final = ("dead", "frozen")
 NOT_IN_CLUSTER: Final = "The hosts are not in a cluster."
 ACTIVE: Final = ("Up", "Paused")
 """The states of a node that counts as up."""
-_GUEST_SWITCH: Final = "switch-"
-_PROCESSES: Final = {
-    "san": "SAN array",
-    "switch": "Virtual switch",
-    **{f"bus-{bus}": NETWORK_PREFIX + bus for bus in BUS_LETTERS},
-}
 _TONES: Final = {
     **dict.fromkeys(("Up", "Online", "Running", "Reserved"), "good"),
     **dict.fromkeys(
@@ -113,9 +108,7 @@ def url_of(kind: str, name: str) -> str:
 def title(kind: str, name: str) -> str:
     """Return an item's display name."""
     if kind == "process":
-        if name.startswith(_GUEST_SWITCH):
-            return f"Virtual switch of {name.removeprefix(_GUEST_SWITCH)}"
-        return _PROCESSES.get(name, name[:1].upper() + name[1:])
+        return process_title(name)
     if kind in ("site", "rack"):
         return f"{kind.capitalize()} {name}"
     return {"lun": f"LUN {name}", "witness": "Witness", "event": "Event"}.get(kind, name)

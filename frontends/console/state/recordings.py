@@ -17,7 +17,7 @@ from frontends.api.live.scene import Scene
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE
 from model.history.facts import Fact
-from model.history.recorded import RecordedFact, from_simulator, in_time_order, process_changed
+from model.history.recorded import RecordedFact, as_recorded, in_time_order, process_changed
 from model.scenario.fault_domains import expand
 from model.scenario.faults import (
     CrashArray,
@@ -111,7 +111,7 @@ def recorded(
 ) -> list[RecordedFact]:
     """Convert simulator facts to recorded facts, and add a PROCESS fact for each process fault. Times are virtual."""
     ids = {node.name: node.id for node in definition.nodes}
-    found = [from_simulator(fact, number, fact.at) for number, fact in enumerate(facts, 1)]
+    found = [as_recorded(fact, number, fact.at) for number, fact in enumerate(facts, 1)]
     for scheduled in performed:
         parts = expand(definition, scheduled.action) if isinstance(scheduled.action, Fault) else ()
         for process, state in (change for part in parts for change in _process_changes(part, definition)):

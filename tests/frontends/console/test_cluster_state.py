@@ -144,7 +144,7 @@ def test_every_command_is_valid_for_the_api_and_the_command_line(lab: LiveLab) -
 
 
 def test_reports_of_one_event_are_merged_but_a_repetition_is_not(lab: LiveLab) -> None:
-    """The leader and its followers log event 1135 for different kinds of facts."""
+    """The leader and its followers log event 1135 for different kinds of facts. The VM of HV-2 stops only once."""
     before = events_of(lab.fact_log).total
     follower = next(kind.name for kind in FactKind if kind.event_id == 1135 and kind is not FactKind.NODE_DOWN)
     record(lab, 10, 3, follower, peer=2)
@@ -154,7 +154,7 @@ def test_reports_of_one_event_are_merged_but_a_repetition_is_not(lab: LiveLab) -
     record(lab, 30, 3, "NODE_DOWN", peer=2)
     events = [*events_of(lab.fact_log).events][before:]
     assert [(event.headline[:4], len(event.reports)) for event in events] == [
-        ("HV-2", 2), ("HV-4", 1), ("HV-2", 1), ("HV-2", 1),
+        ("HV-2", 2), ("SQL ", 1), ("HV-4", 1), ("HV-2", 1), ("HV-2", 1),
     ]  # fmt: skip
 
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from model.history.recorded import RecordedFact, from_simulator
+from model.history.recorded import RecordedFact, as_recorded
 from orchestrator.observe.logs import entries
 from tests.scenarios.files import find, read
 from tests.scenarios.simulations import played
@@ -13,7 +13,7 @@ pytestmark = pytest.mark.xdist_group("scenarios")
 
 
 def facts_of(scenario: str) -> list[RecordedFact]:
-    return [from_simulator(fact, number, fact.at) for number, fact in enumerate(played(find(scenario)).facts)]
+    return [as_recorded(fact, number, fact.at) for number, fact in enumerate(played(find(scenario)).facts)]
 
 
 def logged(scenario: str, *ids: int) -> list[RecordedFact]:

@@ -1,0 +1,151 @@
+"""A cluster's main events, as the console, `hvc log --brief` and the containers' logs show them.
+
+The reports of several nodes about one change are one event, and so are the failures of an attempt that a node repeats.
+"""
+
+from __future__ import annotations
+
+import itertools
+from collections import deque
+from collections.abc import Iterable
+from dataclasses import dataclass
+from typing import Final
+
+from model.cluster.definition import ClusterDefinition
+
+from .brief import headline_of, is_main_event, with_node_names
+from .event_ids import level_of
+from .outages import GroupStateChange
+from .recorded import PROCESS, RecordedFact
+from .service_changes import ServiceChanges
+
+MAX_EVENTS: Final = 5_000
+SAME_EVENT_US: Final = 5_000_000
+"""Different nodes that report the same change within this time report one event."""
+SAME_RETRY_US: Final = 120_000_000
+"""An attempt that fails again within this time is counted. With Windows Server's timing, retries are seconds apart."""
+_IDENTITY: Final = (
+    "peer", "group", "resource", "volume", "lun", "route", "path", "network", "fencing_token", "owner", "term",
+)  # fmt: skip
+"""The attributes that distinguish events of the same kind."""
+_RETRIED: Final = frozenset((
+    "WITNESS_REFUSED", "WITNESS_NEWER", "WITNESS_CHECK_FAILED", "WITNESS_NOT_ONLINE", "WITNESS_NOT_WON",
+    "WITNESS_MISSING", "CLOUD_WITNESS_UNREACHABLE", "CLOUD_WITNESS_BARRED", "JOIN_REFUSED", "PATH_SLOW",
+))  # fmt: skip
+"""Failed attempts. A change of state is never counted, because its order among the others matters."""
+_ENDS_RETRIES: Final = frozenset(("WITNESS_HELD", "NODE_UP"))
+
+
+@dataclass(slots=True, eq=False)
+class ClusterEvent:
+    """One change, with the fact of each node that reported it, oldest first. It has happened `times` times."""
+
+    reports: list[RecordedFact]
+    level: str
+    headline: str
+    reason: str
+    definition: ClusterDefinition
+    times: int = 1
+
+    @property
+    def fact(self) -> RecordedFact:
+        """The first report."""
+        return self.reports[0]
+
+    @property
+    def counted_headline(self) -> str:
+        return self.headline if self.times == 1 else f"{self.headline} ({self.times} times since then)"
+
+    @property
+    def text(self) -> str:
+        """The headline, followed by the reason if there is one."""
+        return self.counted_headline + (self.reason and f": {self.reason}")
+
+    @property
+    def source(self) -> str:
+        """The node that reported the event, or the number of such nodes."""
+        if len(self.reports) > 1:
+            return f"{len(self.reports)} nodes"
+        return self.definition.node_name(self.fact.node) if self.fact.node else "console"
+
+    @property
+    def name(self) -> str:
+        """A name that identifies the event in a URL."""
+        fact = self.fact
+        return f"{fact.wall_us}-{fact.node}-{fact.sequence or fact.about.get('process') or fact.about.get('group')}"
+
+
+class EventList:
+    """The latest `limit` events of a cluster, oldest first. `total` also counts those that were dropped."""
+
+    def __init__(self, definition: ClusterDefinition, limit: int = MAX_EVENTS) -> None:
+        self.definition = definition
+        self.events: deque[ClusterEvent] = deque()
+        self.total = 0
+        self._limit = limit
+        self._services = ServiceChanges()
+        self._recent: dict[tuple[str | None, ...], ClusterEvent] = {}
+        self._retries: dict[tuple[object, ...], tuple[ClusterEvent, int]] = {}  # with the time of the latest
+
+    def add(self, fact: RecordedFact, changes: Iterable[GroupStateChange] = ()) -> list[ClusterEvent]:
+        """Add a fact, and the `changes` that `Outages` has found in it. Return the events that a log prints now.
+
+        These are the new ones, those with a further report, and one that has happened for the 10th or 100th time.
+        """
+        if fact.kind in _ENDS_RETRIES:
+            self._retries.clear()
+        found = []
+        if fact.kind in _RETRIED:
+            found += self._count(fact)
+        elif is_main_event(fact):
+            found.append(self._merge(fact))
+        for change in changes:
+            if (derived := self._services.apply(change, fact, self.definition)) is not None:
+                level = "Information" if change.state.phase is None else "Warning"
+                found.append(
+                    self._insert(ClusterEvent([derived], level, derived.line, derived.reason, self.definition))
+                )
+        return found
+
+    def _count(self, fact: RecordedFact) -> list[ClusterEvent]:
+        key = (fact.node, fact.kind, fact.reason, fact.about.get("peer"), fact.about.get("path"))
+        event, latest_us = self._retries.pop(key, (None, 0))
+        if event is None or fact.wall_us - latest_us > SAME_RETRY_US:
+            event = self._insert(self._event(fact))
+        else:
+            event.times += 1
+        if len(self._retries) >= self._limit:
+            del self._retries[next(iter(self._retries))]
+        self._retries[key] = event, fact.wall_us
+        is_power_of_ten = str(event.times).rstrip("0") == "1"
+        return [event] if is_power_of_ten else []
+
+    def _merge(self, fact: RecordedFact) -> ClusterEvent:
+        while self._recent and fact.wall_us - next(iter(self._recent.values())).fact.wall_us > SAME_EVENT_US:
+            del self._recent[next(iter(self._recent))]
+        key = (str(fact.event_id or fact.kind), *(fact.about.get(name) for name in _IDENTITY))
+        event = self._recent.pop(key, None)
+        is_recent = event is not None and fact.wall_us - event.fact.wall_us <= SAME_EVENT_US
+        if event is not None and is_recent and all(report.node != fact.node for report in event.reports):
+            event.reports.append(fact)
+        else:
+            event = self._insert(self._event(fact))
+        self._recent[key] = event
+        return event
+
+    def _insert(self, event: ClusterEvent) -> ClusterEvent:
+        """Add an event in time order. The facts of different nodes may arrive slightly out of order."""
+        if len(self.events) == self._limit:
+            self.events.popleft()
+        newer = itertools.takewhile(lambda other: other.fact.wall_us > event.fact.wall_us, reversed(self.events))
+        self.events.insert(len(self.events) - sum(1 for _ in newer), event)
+        self.total += 1
+        return event
+
+    def _event(self, fact: RecordedFact) -> ClusterEvent:
+        headline = headline_of(fact, self.definition)
+        if fact.kind == PROCESS:
+            level = "Information" if fact.about["state"] == "running" else "Fault"
+            return ClusterEvent([fact], level, headline, "", self.definition)
+        level = level_of(fact.kind, fact.event_id).name.capitalize()
+        return ClusterEvent([fact], level, headline, with_node_names(fact.reason, self.definition), self.definition)

@@ -1,0 +1,76 @@
+"""What a new user types on the example with a guest cluster, without --lab."""
+
+from __future__ import annotations
+
+import json
+import subprocess
+from collections import Counter
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+
+from model.errors import Exit
+from tests.frontends.cli.preloaded import PROGRAM
+from tests.repo.tree import ROOT
+from tests.support.hvc import Hvc
+from tests.support.timing import patient
+from tests.support.waiting import until
+
+pytestmark = pytest.mark.system
+
+
+def ok(hvc: Hvc, line: str) -> str:
+    done = hvc(*line.split())
+    assert done.returncode == Exit.OK, done.stderr
+    return done.stdout
+
+
+@pytest.fixture
+def hvc(tmp_path: Path) -> Iterator[Hvc]:
+    hvc = Hvc(tmp_path)
+    (tmp_path / "lab.toml").write_text(patient((ROOT / "examples/labs/guest-cluster.toml").read_text()))
+    try:
+        ok(hvc, "up")
+        yield hvc
+    finally:
+        hvc("down", "--purge")
+
+
+@pytest.fixture
+def followed(hvc: Hvc) -> Iterator[Callable[[], str]]:
+    """Reads what the command of the service `orchestrator` has printed."""
+    file = hvc.folder / "followed.log"
+    command = [PROGRAM, "log", "--follow", "--brief"]
+    with file.open("w") as output, subprocess.Popen(command, cwd=hvc.folder, env=hvc.environment, stdout=output) as log:
+        try:
+            until(lambda: "Orders is online" in file.read_text())
+            yield file.read_text
+        finally:
+            log.terminate()
+
+
+def test_role_of_a_guest_cluster_is_visible_from_its_hosts(hvc: Hvc, followed: Callable[[], str]) -> None:
+    assert "Orders" in ok(hvc, "ps").partition("Guest cluster APP is healthy")[2]
+    first = json.loads(ok(hvc, "wait APP-1 orders --json"))["owners"]["Orders"]
+    ok(hvc, f"power {first} turn-off")
+    second = json.loads(ok(hvc, "wait Orders --json"))["owners"]["Orders"]
+    failover = f"failed over from {first} to {second}"
+    assert failover in ok(hvc, "describe role Orders")
+    assert f"Orders {failover}" in ok(hvc, "logs --brief Orders")
+    until(lambda: f"in APP: Orders {failover}" in followed())
+    ok(hvc, "offline Orders --lab APP")
+    assert "`hvc online Orders --lab HOSTS/APP`" in hvc("wait", "Orders").stderr
+
+
+def test_log_follows_a_new_vm_and_a_dead_array_does_not_flood_it(hvc: Hvc, followed: Callable[[], str]) -> None:
+    ok(hvc, "add vm Web --node HV-1")
+    ok(hvc, "move Web HV-2")
+    until(lambda: "Web moved from HV-1 to HV-2" in followed())
+    assert hvc("kill", "array", "swtich").returncode == Exit.NOT_FOUND
+    assert len(ok(hvc, "kill array switch").splitlines()) == 2
+    until(lambda: "(10 times" in followed())
+    assert "Web is no longer served" in followed()
+    retries = Counter(line.partition(" ")[2] for line in followed().splitlines() if "did not get the witness" in line)
+    assert max(retries.values()) <= 2
+    assert len(ok(hvc, "start array switch").splitlines()) == 2
