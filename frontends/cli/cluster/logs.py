@@ -307,7 +307,7 @@ async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, form: 
 
     show = show_events if form == "brief" else show_facts
     async with contextlib.AsyncExitStack() as stack:
-        clusters = [await stack.enter_async_context(Observer(each)) for each in (driver, *guest_clusters(driver))]
+        clusters = [await stack.enter_async_context(Observer(level)) for level in (driver, *guest_clusters(driver))]
         wanted = wanted.resolved([cluster.driver.definition for cluster in clusters])
         events = merged_log.MainEvents(clusters)
         if follow:
