@@ -101,3 +101,8 @@ def unexpected(error: BaseException) -> str:
     """Return the message for an action whose outcome is unknown because it raised something other than `Failure`."""
     detail = f": {error}" if str(error) else ""
     return f"ended unexpectedly ({type(error).__name__}{detail}); see the console's log and `hvc status`"
+
+
+def first_failure(error: Failure | ExceptionGroup[Failure]) -> Failure:
+    """Return the first Failure of an exception group, however deeply it is nested."""
+    return error if isinstance(error, Failure) else first_failure(error.exceptions[0])

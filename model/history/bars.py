@@ -22,6 +22,7 @@ class DownPhase(Enum):
     STORAGE = ("Storage outage", "I/O paused", "bad")
     SPACE = ("Full volume", "Paused-Critical, no free space", "bad")
     NETWORK = ("Network outage", "down, no network link", "bad")
+    SWITCH = ("Switch outage", "down, the virtual switch has failed", "bad")
     FAILED = ("Failed", "Failed", "bad")
     OFFLINE = ("Offline", "Offline", "plain")
 

@@ -5,14 +5,16 @@ from __future__ import annotations
 import re
 from typing import Final
 
+from model.cluster.core_groups import WITNESS
 from model.cluster.definition import ClusterDefinition
 from model.cluster.networks import BUS_LETTERS, NETWORK_PREFIX
+from model.cluster.settings import AVAILABLE_STORAGE
 from model.cluster.vocabulary import NodeId
 from model.formats.counts import count
 
 from .event_ids import Level, level_of
 from .facts import FactKind
-from .recorded import PROCESS, RecordedFact
+from .recorded import CONNECTION, PROCESS, RecordedFact
 
 _NUMBERED: Final = re.compile(r"\bnode (\d+)\b")
 _GUEST_SWITCH: Final = "switch-"
@@ -47,7 +49,7 @@ _HEADLINES: Final = {
     "SERVICE_STOPPED": "The cluster service stopped",
     "CLUSTER_FORMED": "The cluster formed",
     "QUORUM_FORCED": "Quorum was forced on {node}",
-    "QUORUM_LOST": "Quorum was lost",
+    "QUORUM_LOST": "{node} lost quorum",
     "NODE_ADDED": "{peer} was added to the cluster",
     "NODE_EVICTED": "{peer} was evicted",
     "NODE_PAUSED": "{peer} was {paused}",
@@ -64,6 +66,25 @@ _HEADLINES: Final = {
     "LINK_DOWN": "The link to {vm_network} is down",
     "INTERFACE_UP": "The interface of {peer} on {network} is up",
     "INTERFACE_FAILED": "The interface of {peer} on {network} has failed",
+    "INTERFACE_UNREACHABLE": "The interface of {peer} on {network} is unreachable",
+    "NODE_RETURNED": "{peer} is no longer isolated",
+    "CORE_GROUP_MOVED": "{core_group} moved to {owner}",
+    "CORE_RESOURCE_CHANGED": "{resource} {resource_state}",
+    "CORE_RESOURCE_FAILED": "{resource} failed",
+    "RESOURCE_CHANGED": "{resource} {resource_state}",
+    "DISK_LOST": "{node} lost the reservation on a disk of {group}",
+    "PATH_SLOW": "The array is slow to answer {node}",
+    "RESOURCE_FAILED": "{resource} failed on {node}",
+    "RESTARTS_SPENT": "{resource} exceeded its restart threshold",
+    "VM_CREATED": "{group} was created",
+    "VM_START_FAILED": "{group} failed to start",
+    "VM_RESOURCE_FAILED": "{group} failed to come online",
+    "GROUP_NOT_ONLINE": "{group} cannot be brought online",
+    "GROUP_MOVED_OFFLINE": "{group} moved to {owner} while offline",
+    "VM_HARMED": "{group} is damaged",
+    "VM_PAUSED_CRITICAL": "{group} is Paused-Critical",
+    "NETWORK_CRITICAL": "{group} has lost its protected network",
+    "APPLICATION_CRITICAL": "An application in {group} is critical",
     "NETWORK_UP": "{network} is up",
     "NETWORK_PARTITIONED": "{network} is partitioned",
     "NETWORK_DOWN": "{network} is down",
@@ -86,8 +107,35 @@ def process_title(name: str) -> str:
 def is_main_event(fact: RecordedFact) -> bool:
     if fact.kind == "CONNECTION_LOST":
         return False  # NODE_UNREACHABLE follows, with the same reason
+    if fact.about.get("core_group") == AVAILABLE_STORAGE:
+        return False  # its disks are in no use
     is_problem = level_of(fact.kind, fact.event_id).number <= Level.WARNING.number
-    return bool(fact.event_id) or is_problem or fact.kind in _HEADLINES or fact.kind == PROCESS
+    return bool(fact.event_id) or is_problem or fact.kind in _HEADLINES or fact.kind in (PROCESS, CONNECTION)
+
+
+def is_observed_fault(fact: RecordedFact) -> bool:
+    """Return True if an observer has seen a process stop or leave a network."""
+    return fact.kind in (PROCESS, CONNECTION) and fact.about["state"] not in ("running", "connected")
+
+
+def _process_headline(fact: RecordedFact) -> str:
+    name, state = fact.about["process"], fact.about["state"]
+    if not fact.number("node"):
+        name = _process_subject(name)
+    if fact.kind == CONNECTION:
+        return f"{name} was {state} {'to' if state == 'connected' else 'from'} the network {fact.about['network']}"
+    if "inferred" in fact.about:
+        return f"{name} {'responds again' if state == 'running' else 'does not respond'}"
+    return f"{name} is {state}"
+
+
+def _process_subject(name: str) -> str:
+    """Return the words for a process that is not a node. They include the name of its compose service."""
+    if name.startswith("bus-"):
+        return f"The broker {name.lower()}"
+    if name.startswith(_GUEST_SWITCH):
+        return f"The virtual switch {name.lower()}"
+    return {"san": "The array", "switch": "The virtual switch"}.get(name, f"The {name} server")
 
 
 def headline_of(fact: RecordedFact, cluster: ClusterDefinition) -> str:
@@ -97,8 +145,8 @@ def headline_of(fact: RecordedFact, cluster: ClusterDefinition) -> str:
     def node_in(attribute: str) -> str:
         return cluster.node_name(NodeId(fact.number(attribute))) if fact.number(attribute) else ""
 
-    if fact.kind == PROCESS:
-        return f"{node_in('node') or process_title(about['process'])} is {about['state']}"
+    if fact.kind in (PROCESS, CONNECTION):
+        return _process_headline(fact)
     if fact.kind not in _HEADLINES:
         kind = FactKind.__members__.get(fact.kind)
         meaning = kind.meaning if kind else fact.kind
@@ -111,13 +159,22 @@ def headline_of(fact: RecordedFact, cluster: ClusterDefinition) -> str:
         peer=node_in("peer"),
         owner=node_in("owner") or "no node",
         target=node_in("target") or "another node",
-        group=about.get("group"),
+        group=about.get("group") or about.get("volume"),
+        core_group=about.get("core_group"),
+        resource=_resource(fact),
+        resource_state="failed" if about.get("state") == "FAILED" else "is online again",
         path=about.get("path"),
         network=next((found.name for found in cluster.cluster_networks if found.bus == network), network),
         vm_network=f"the VM network {network}".rstrip(),
         paused="paused" if fact.number("paused") else "resumed",
         voters=_voters(fact),
     )
+
+
+def _resource(fact: RecordedFact) -> str:
+    """Return the resource that a fact is about, for the start of a sentence. That of a VM has the VM's name."""
+    name = fact.about.get("resource") or fact.about.get("group", "")
+    return name.capitalize() if name == WITNESS else name
 
 
 def _voters(fact: RecordedFact) -> str:

@@ -1,4 +1,4 @@
-"""A cluster's main events, as the console, `hvc log --brief` and the containers' logs show them.
+"""A cluster's main events, as the console, `hvc log` and the containers' logs show them.
 
 The reports of several nodes about one change are one event, and so are the failures of an attempt that a node repeats.
 """
@@ -13,15 +13,17 @@ from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 
-from .brief import headline_of, is_main_event, with_node_names
+from .brief import headline_of, is_main_event, is_observed_fault, with_node_names
 from .event_ids import level_of
 from .outages import GroupStateChange
-from .recorded import PROCESS, RecordedFact
-from .service_changes import ServiceChanges
+from .recorded import CONNECTION, PROCESS, RecordedFact
+from .service_changes import HOST_CHANGED, NOT_SERVED, CheckResults, ServiceChanges
 
 MAX_EVENTS: Final = 5_000
 SAME_EVENT_US: Final = 5_000_000
-"""Different nodes that report the same change within this time report one event."""
+"""Different nodes that report the same change of a peer within this time report one event."""
+SAME_MOMENT_US: Final = 250_000
+"""The same for what each node says about itself, such as that its path to the array is down."""
 SAME_RETRY_US: Final = 120_000_000
 """An attempt that fails again within this time is counted. With Windows Server's timing, retries are seconds apart."""
 _IDENTITY: Final = (
@@ -34,6 +36,11 @@ _RETRIED: Final = frozenset((
 ))  # fmt: skip
 """Failed attempts. A change of state is never counted, because its order among the others matters."""
 _ENDS_RETRIES: Final = frozenset(("WITNESS_HELD", "NODE_UP"))
+_FAULTS: Final = frozenset((
+    "NODE_DOWN", "NODE_ISOLATED", "NETWORK_DOWN", "NETWORK_PARTITIONED", "INTERFACE_FAILED", "PATH_DOWN", "LINK_DOWN",
+    "WITNESS_OFFLINE",
+))  # fmt: skip
+"""After these facts, a reader wants to know whether the VMs are still served."""
 
 
 @dataclass(slots=True, eq=False)
@@ -46,6 +53,7 @@ class ClusterEvent:
     reason: str
     definition: ClusterDefinition
     times: int = 1
+    is_from_client: bool = False
 
     @property
     def fact(self) -> RecordedFact:
@@ -63,16 +71,19 @@ class ClusterEvent:
 
     @property
     def source(self) -> str:
-        """The node that reported the event, or the number of such nodes."""
+        """The node that reported the event, the number of such nodes, "client", or "lab" for a process's state."""
+        if self.is_from_client:
+            return "client"
         if len(self.reports) > 1:
             return f"{len(self.reports)} nodes"
-        return self.definition.node_name(self.fact.node) if self.fact.node else "console"
+        return self.definition.node_name(self.fact.node) if self.fact.node else "lab"
 
     @property
     def name(self) -> str:
         """A name that identifies the event in a URL."""
         fact = self.fact
-        return f"{fact.wall_us}-{fact.node}-{fact.sequence or fact.about.get('process') or fact.about.get('group')}"
+        subject = fact.sequence or "-".join((fact.kind, *fact.about.values()))
+        return f"{fact.wall_us}-{fact.node}-{subject}"
 
 
 class EventList:
@@ -84,28 +95,57 @@ class EventList:
         self.total = 0
         self._limit = limit
         self._services = ServiceChanges()
+        self._failed_resources: set[str] = set()
         self._recent: dict[tuple[str | None, ...], ClusterEvent] = {}
         self._retries: dict[tuple[object, ...], tuple[ClusterEvent, int]] = {}  # with the time of the latest
 
-    def add(self, fact: RecordedFact, changes: Iterable[GroupStateChange] = ()) -> list[ClusterEvent]:
+    def add(
+        self, fact: RecordedFact, changes: Iterable[GroupStateChange] = (), *, listed: bool = True
+    ) -> list[ClusterEvent]:
         """Add a fact, and the `changes` that `Outages` has found in it. Return the events that a log prints now.
 
         These are the new ones, those with a further report, and one that has happened for the 10th or 100th time.
+        Unless the fact is `listed`, only its effects become events.
         """
         if fact.kind in _ENDS_RETRIES:
             self._retries.clear()
+        if fact.kind in _FAULTS or is_observed_fault(fact):
+            self._services.note_fault(fact.wall_us)
+        effects = []
+        for change in changes:
+            effects += self._services.apply(change, fact, self.definition)
+        if fact.kind == "VM_ONLINE" and any(effect.kind == HOST_CHANGED for effect in effects):
+            listed = False  # "failed over" or "moved" says it
         found = []
         if fact.kind in _RETRIED:
             found += self._count(fact)
-        elif is_main_event(fact):
-            found.append(self._merge(fact))
-        for change in changes:
-            if (derived := self._services.apply(change, fact, self.definition)) is not None:
-                level = "Information" if change.state.phase is None else "Warning"
-                found.append(
-                    self._insert(ClusterEvent([derived], level, derived.line, derived.reason, self.definition))
-                )
-        return found
+        elif listed and is_main_event(fact) and not self._is_routine_step(fact):
+            event = self._merge(fact)
+            if len(event.reports) == 1 or "peer" not in fact.about:  # otherwise the report only confirms the first
+                found.append(event)
+        return [*found, *map(self._service_event, effects)]
+
+    def _is_routine_step(self, fact: RecordedFact) -> bool:
+        """Return True if a resource changes state without failing or recovering, as all do with their group."""
+        if fact.kind not in ("RESOURCE_CHANGED", "CORE_RESOURCE_CHANGED", "CORE_RESOURCE_FAILED"):
+            return False
+        resource, state = fact.about["resource"], fact.about.get("state")
+        if state == "FAILED" or fact.kind == "CORE_RESOURCE_FAILED":
+            self._failed_resources.add(resource)
+            return fact.kind == "RESOURCE_CHANGED"  # RESOURCE_FAILED follows
+        if state == "ONLINE" and resource in self._failed_resources:
+            self._failed_resources.remove(resource)
+            return False
+        return True
+
+    def add_checks(self, results: CheckResults) -> list[ClusterEvent]:
+        """Add what a client has found, and return the new events."""
+        return [self._service_event(fact, from_client=True) for fact in self._services.apply_checks(results)]
+
+    def _service_event(self, fact: RecordedFact, *, from_client: bool = False) -> ClusterEvent:
+        level = "Warning" if fact.kind == NOT_SERVED else "Information"
+        event = ClusterEvent([fact], level, fact.line, fact.reason, self.definition, is_from_client=from_client)
+        return self._insert(event)
 
     def _count(self, fact: RecordedFact) -> list[ClusterEvent]:
         key = (fact.node, fact.kind, fact.reason, fact.about.get("peer"), fact.about.get("path"))
@@ -123,9 +163,10 @@ class EventList:
     def _merge(self, fact: RecordedFact) -> ClusterEvent:
         while self._recent and fact.wall_us - next(iter(self._recent.values())).fact.wall_us > SAME_EVENT_US:
             del self._recent[next(iter(self._recent))]
-        key = (str(fact.event_id or fact.kind), *(fact.about.get(name) for name in _IDENTITY))
+        key = (headline_of(fact, self.definition), *(fact.about.get(name) for name in _IDENTITY))
         event = self._recent.pop(key, None)
-        is_recent = event is not None and fact.wall_us - event.fact.wall_us <= SAME_EVENT_US
+        window_us = SAME_EVENT_US if "peer" in fact.about else SAME_MOMENT_US
+        is_recent = event is not None and fact.wall_us - event.fact.wall_us <= window_us
         if event is not None and is_recent and all(report.node != fact.node for report in event.reports):
             event.reports.append(fact)
         else:
@@ -144,8 +185,8 @@ class EventList:
 
     def _event(self, fact: RecordedFact) -> ClusterEvent:
         headline = headline_of(fact, self.definition)
-        if fact.kind == PROCESS:
-            level = "Information" if fact.about["state"] == "running" else "Fault"
+        if fact.kind in (PROCESS, CONNECTION):
+            level = "Fault" if is_observed_fault(fact) else "Information"
             return ClusterEvent([fact], level, headline, "", self.definition)
         level = level_of(fact.kind, fact.event_id).name.capitalize()
         return ClusterEvent([fact], level, headline, with_node_names(fact.reason, self.definition), self.definition)

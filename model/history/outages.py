@@ -62,7 +62,7 @@ class Outages:
     def __init__(self, definition: ClusterDefinition) -> None:
         self.rows: dict[str, TimelineRow] = {}
         self.latest_failover: tuple[str, int] | None = None
-        self._names: dict[int, str] = {node.id: node.name for node in definition.nodes}
+        self._names: dict[int, str] = {}
         self._paths = {f"path {path}" for path in definition.paths}
         self._link_of = definition.link_of
         self._heartbeat_us = definition.timing().delay
@@ -73,13 +73,15 @@ class Outages:
         self._logged_us: dict[str, int] = {}
         self._isolated: set[str] = set()
         self._changes: list[GroupStateChange] = []
-        self.add_groups(definition)
+        self._switch_is_down = False
+        self.redefine(definition)
 
-    def add_groups(self, definition: ClusterDefinition) -> None:
-        """Track the groups that are new in a definition."""
+    def redefine(self, definition: ClusterDefinition) -> None:
+        """Also track the hosts and groups that are new in a definition, and use its disks from now on."""
+        self._names |= {node.id: node.name for node in definition.nodes}
         for group in definition.groups:
             self.rows.setdefault(group.name, TimelineRow("group", group.name))
-            self._groups.setdefault(group.name, _Group(group))
+            self._groups.setdefault(group.name, _Group(group)).definition = group
 
     def assume_serving(self, name: str, host: str, fencing_token: int, at_us: int) -> None:
         """Start from a group that serves on `host`, for a caller that lacks the facts of its start."""
@@ -151,6 +153,8 @@ class Outages:
             return DownPhase.STORAGE
         if f"network {self._link_of(definition.vm.network)}" in lacks:
             return DownPhase.NETWORK
+        if self._switch_is_down and (definition.service or not definition.resources):
+            return DownPhase.SWITCH
         return DownPhase.STORAGE if group.stalled else None
 
     def _apply_to_group(self, group: _Group, fact: RecordedFact) -> None:
@@ -204,6 +208,10 @@ class Outages:
     def _apply_to_host(self, fact: RecordedFact) -> None:
         me, peer, at_us = self._name(fact.node), self._name(fact.number("peer")), fact.wall_us
         match fact.kind:
+            case "PROCESS" if fact.about["process"] == "switch":
+                self._switch_is_down = fact.about["state"] != "running"
+                for group in self._groups.values():
+                    self._enter(group, at_us)
             case "PROCESS" if fact.about["state"] == "running":
                 self._thaw(fact.about["process"], at_us)
             case "PROCESS":

@@ -11,7 +11,12 @@ from model.cluster.vocabulary import NO_NODE, NodeId
 from .facts import Fact
 
 PROCESS: Final = "PROCESS"
-"""The kind of fact that an observer adds when a process changes state. Attributes: `process`, `state`, `node`."""
+"""The kind of fact that an observer adds when a process changes state. Attributes: `process`, `state`, `node`.
+
+With the attribute `inferred`, the observer knows only whether the process accepts connections.
+"""
+CONNECTION: Final = "CONNECTION"
+"""Like PROCESS, for a container whose `state` on a Docker `network` is now connected or disconnected."""
 CLIENT: Final = "CLIENT"
 """The kind of fact that an observer adds when a group replies to a client again. Attribute: `group`."""
 CLIENT_WAITING: Final = "CLIENT_WAITING"
@@ -67,9 +72,21 @@ def observed(kind: str, at_us: int, text: str, about: Mapping[str, str]) -> Reco
     return RecordedFact(NO_NODE, 0, at_us, at_us, kind, text, text, about=about)
 
 
-def process_changed(at_us: int, process: str, state: str, node: int = NO_NODE) -> RecordedFact:
+def process_changed(
+    at_us: int, process: str, state: str, node: int = NO_NODE, *, inferred: bool = False
+) -> RecordedFact:
     """Return the fact that a process is now running, frozen or dead."""
-    return observed(PROCESS, at_us, f"{process} is {state}", {"process": process, "state": state, "node": str(node)})
+    about = {"process": process, "state": state, "node": str(node)}
+    if inferred:
+        about["inferred"] = "1"
+    return observed(PROCESS, at_us, f"{process} is {state}", about)
+
+
+def connection_changed(at_us: int, process: str, network: str, node: int, *, connected: bool) -> RecordedFact:
+    """Return the fact that a process's container has joined or left a Docker network."""
+    state = "connected" if connected else "disconnected"
+    about = {"process": process, "state": state, "network": network, "node": str(node)}
+    return observed(CONNECTION, at_us, f"{process} is {state} on the network {network}", about)
 
 
 def in_time_order(fact: RecordedFact) -> tuple[int, int, int]:

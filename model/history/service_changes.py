@@ -1,18 +1,33 @@
-"""Says when a VM or role stops being served and when it is served again, according to `Outages`."""
+"""Says when a VM or role stops being served, when it is served again, and when a fault has spared it.
+
+There are two witnesses. The nodes' logs, read by `Outages`, have exact times and reasons, but miss what the cluster has
+not noticed. A client's checks miss only short gaps, but exist only while someone follows the lab. So the logs report
+an interruption, a client confirms the recovery, and a client that contradicts the logs twice in a row is believed.
+"""
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
-from typing import Final
+from typing import Final, NamedTuple
 
 from model.cluster.definition import ClusterDefinition
+from model.formats.wording import name_list
+from model.values import replace
 
 from .bars import BarState, DownPhase
 from .outages import GroupStateChange
-from .recorded import RecordedFact
+from .recorded import RecordedFact, observed
 
-SERVICE_CHANGE: Final = "SERVICE_CHANGE"
-"""The kind of the derived facts. `line` is their headline. Attribute: `group`."""
+NOT_SERVED: Final = "NOT_SERVED"
+SERVED_AGAIN: Final = "SERVED_AGAIN"
+STILL_SERVED: Final = "STILL_SERVED"
+HOST_CHANGED: Final = "HOST_CHANGED"
+"""The kinds of the derived facts. `line` is their headline. Attribute: `group`, or `groups` for STILL_SERVED."""
+ROUTING_US: Final = 200_000
+"""A check that is sent this soon after a change says nothing about it: the switch may not have heard of it yet."""
+EFFECT_US: Final = 3_000_000
+"""How long after a fault a check must succeed to show that the fault has spared a group."""
 _REASONS: Final = {
     DownPhase.RESILIENCY: "{host} is isolated",
     DownPhase.STOP: "it is stopping on {host}",
@@ -22,20 +37,54 @@ _REASONS: Final = {
     DownPhase.STORAGE: "{host} cannot reach its disk",
     DownPhase.SPACE: "its volume is full",
     DownPhase.NETWORK: "{host} has no link to its network",
+    DownPhase.SWITCH: "clients reach it only through the virtual switch",
     DownPhase.FAILED: "it has failed",
     DownPhase.OFFLINE: "it is offline",
 }
 _HANDOVER: Final = (DownPhase.STOP, DownPhase.RESERVATION, DownPhase.START)
 
 
+class CheckResults(NamedTuple):
+    """The client checks that were sent at `sent_us` and ended at `wall_us`. An error of "" means success."""
+
+    sent_us: int
+    wall_us: int
+    errors: Mapping[str, str]
+
+
 @dataclass(slots=True)
 class _ServedGroup:
-    """The host that last served a group, and what has happened since."""
+    """A group that has run before.
+
+    Attributes:
+        host: Where it last ran.
+        known_us: Checks that were sent earlier are out of date.
+        runs: Whether it serves according to the nodes' logs.
+        is_down: Whether the latest line about it says that it is not served.
+        is_checked: Whether a client checks it.
+        contradictions: How many checks in a row have disagreed with `runs`.
+        fault_us: The time of the latest fault whose effect on the group has not been said yet.
+    """
 
     host: str
+    known_us: int
+    runs: bool = True
     is_down: bool = False
+    is_checked: bool = False
+    contradictions: int = 0
+    fault_us: int | None = None
     migrates: bool = False
     fails_over: bool = False
+
+
+class _Line(NamedTuple):
+    kind: str
+    text: str
+    reason: str = ""
+
+    def about(self, group: str, at_us: int) -> RecordedFact:
+        fact = observed(self.kind, at_us, f"{group} {self.text}", {"group": group})
+        return replace(fact, reason=self.reason)
 
 
 class ServiceChanges:
@@ -44,46 +93,83 @@ class ServiceChanges:
     def __init__(self) -> None:
         self._groups: dict[str, _ServedGroup] = {}
 
-    def apply(self, change: GroupStateChange, cause: RecordedFact, cluster: ClusterDefinition) -> RecordedFact | None:
-        """Return the fact to show for a change, if any. It has the time and the node of its `cause`."""
-        group = self._groups.get(change.group) if change.had_served else None
-        if change.state.phase is None:
-            self._groups[change.group] = _ServedGroup(change.state.host)
+    def apply(self, change: GroupStateChange, cause: RecordedFact, cluster: ClusterDefinition) -> list[RecordedFact]:
+        """Return the facts to show for a change. They have the time and the node of its `cause`."""
+        state, known_us = change.state, cause.wall_us + ROUTING_US
+        if not change.had_served:
+            self._groups.pop(change.group, None)
+        group = self._groups.get(change.group)
         if group is None:
-            return None
-        if change.state.phase is None:
-            text, reason = _recovery(group, change.state.host, is_real=change.group in cluster.real_vms)
+            if state.phase is None:
+                self._groups[change.group] = _ServedGroup(state.host, known_us)
+            return []
+        if state.phase is None:
+            lines = list(_recovery(group, state.host, is_real=change.group in cluster.real_vms))
         else:
-            text, reason = _interruption(group, change.state, cause)
-        if not text:
-            return None
-        return RecordedFact(
-            node=cause.node,
-            sequence=0,
-            wall_us=cause.wall_us,
-            monotonic_us=cause.monotonic_us,
-            kind=SERVICE_CHANGE,
-            reason=reason,
-            line=f"{change.group} {text}",
-            about={"group": change.group},
-        )
+            lines = list(_interruption(group, state, cause))
+        group.runs = state.phase is None
+        group.known_us, group.contradictions = known_us, 0
+        return [replace(line.about(change.group, cause.wall_us), node=cause.node) for line in lines]
+
+    def note_fault(self, at_us: int) -> None:
+        """Ask for a line about the groups that turn out to be unaffected by a fault."""
+        for group in self._groups.values():
+            if group.is_checked and not group.is_down:
+                group.fault_us = at_us
+
+    def apply_checks(self, results: CheckResults) -> list[RecordedFact]:
+        """Return the facts to show for a client's checks."""
+        facts, spared = [], []
+        for name, error in results.errors.items():
+            group = self._groups.get(name)
+            if group is None or results.sent_us < group.known_us:
+                continue
+            group.known_us, group.is_checked = results.sent_us, True
+            facts += [line.about(name, results.wall_us) for line in _checked(group, error)]
+            if not error and group.fault_us is not None and results.sent_us >= group.fault_us + EFFECT_US:
+                group.fault_us = None
+                spared.append(name)
+        if spared:
+            text = f"{name_list(spared)} {'is' if len(spared) == 1 else 'are'} still served"
+            fact = observed(STILL_SERVED, results.wall_us, text, {"groups": ",".join(spared)})
+            facts.append(replace(fact, reason=""))
+        return facts
 
 
-def _interruption(group: _ServedGroup, state: BarState, cause: RecordedFact) -> tuple[str, str]:
+def _goes_down(group: _ServedGroup, reason: str) -> _Line:
+    group.is_down, group.fault_us = True, None
+    return _Line(NOT_SERVED, "is no longer served", reason)
+
+
+def _checked(group: _ServedGroup, error: str) -> Iterator[_Line]:
+    agrees_with_logs = group.runs == (not error)
+    group.contradictions = 0 if agrees_with_logs else group.contradictions + 1
+    if group.contradictions == 1:
+        return  # the logs may be about to tell, with the reason
+    if error and not group.is_down:
+        yield _goes_down(group, error)
+    elif not error and group.is_down:
+        group.is_down = False
+        yield _Line(SERVED_AGAIN, "is served again")
+
+
+def _interruption(group: _ServedGroup, state: BarState, cause: RecordedFact) -> Iterator[_Line]:
     assert state.phase is not None, "the group is down"
     group.fails_over |= state.failover
     group.migrates |= cause.kind == "MIGRATION_PAUSED"
     is_handed_over = group.migrates and state.phase in _HANDOVER and not group.fails_over
-    if group.is_down or is_handed_over:
-        return "", ""
-    group.is_down = True
-    return "is no longer served", _REASONS.get(state.phase, "it ran on {host}").format(host=state.host)
+    if not group.is_down and not is_handed_over:
+        yield _goes_down(group, _REASONS.get(state.phase, "it ran on {host}").format(host=state.host))
 
 
-def _recovery(group: _ServedGroup, host: str, *, is_real: bool) -> tuple[str, str]:
-    move = f"{'failed over' if group.fails_over else 'moved'} from {group.host} to {host}" if host != group.host else ""
-    if not group.is_down:
-        return move, ""
-    state = "runs again" if is_real else "is served again"
-    reason = "its guest may not be ready yet" if is_real else "reported by its host, not checked by a client"
-    return f"{move}, and {state}" if move else f"{state} on {host}", reason
+def _recovery(group: _ServedGroup, host: str, *, is_real: bool) -> Iterator[_Line]:
+    if host != group.host:
+        yield _Line(HOST_CHANGED, f"{'failed over' if group.fails_over else 'moved'} from {group.host} to {host}")
+    group.host = host
+    group.fails_over = group.migrates = False
+    if group.is_down and not group.is_checked:
+        group.is_down = False
+        if is_real:
+            yield _Line(SERVED_AGAIN, "runs again", "its guest may not be ready yet")
+        else:
+            yield _Line(SERVED_AGAIN, "is served again", "according to the nodes; no client has checked it")

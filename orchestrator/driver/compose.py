@@ -24,7 +24,7 @@ from model.errors import Exit, Failure
 from model.links.table import LinkKind, LinkRule
 from model.values import replace
 from orchestrator.waiting import waiting_for
-from runtime.process.link_store import LinkStore
+from runtime.process.link_store import LinkStore, wall_clock_us
 from runtime.security.access import AccessRole
 from runtime.security.credentials import Credentials
 
@@ -124,6 +124,8 @@ DOWN_TIMEOUT_S: Final = 300.0
 PAUSES: Final = 5
 """How many times to try `docker pause`."""
 START_TIMEOUT_S: Final = 30.0
+EVENT_TIMEOUT_S: Final = 2.0
+RECENT_US: Final = 10_000_000
 
 
 class Compose:
@@ -202,6 +204,23 @@ class Compose:
                 missing = tuple(network for network in needed if network not in found.networks)
                 members.append(LabMember(name, role, found.state, NodeId(node), disconnected=missing))
         return tuple(members)
+
+    async def changed_at(self, name: str, state: str, network: str, *, after_us: int) -> int | None:
+        """Return when a process has just entered a state, as in `ContainerChange`, or None if the engine does not say.
+
+        Times are microseconds since 1970. `after_us` is the time of the previous change.
+        """
+        wanted = (state, network and f"{self.project}_{network}")
+        since_us = max(after_us, wall_clock_us() - RECENT_US)
+        with contextlib.suppress(Failure, TimeoutError):  # the container was removed, or the event is missing
+            async with asyncio.timeout(EVENT_TIMEOUT_S):
+                container = await self._container(name)
+                while True:
+                    for change in await self._engine.changes(container.id, since_us):
+                        if (change.state, change.network) == wanted:
+                            return change.at_us
+                    await asyncio.sleep(0.1)  # the engine lists a change before it records the event
+        return None
 
     async def addresses(self) -> Addresses:
         """Return the address of each container, taken from any network that the container is still connected to."""

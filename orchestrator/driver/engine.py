@@ -9,10 +9,12 @@ import asyncio
 import contextlib
 import json
 import os
+import signal
 import socket
+import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
-from typing import TYPE_CHECKING, Final, Literal, Protocol
+from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
 
 from model.cluster.networks import BUS_LETTERS
 from model.errors import Exit, Failure
@@ -38,6 +40,16 @@ PROXY_SOCKET: Final = "/run/engine-proxy/socket"
 _NO_CONNECTION: Final = 900
 """The status that aiodocker reports when it cannot connect to the engine."""
 _STATES: Final = {"running": ProcessState.RUNNING, "paused": ProcessState.FROZEN}
+_STATES_AFTER: Final = {
+    "kill": "dead",
+    "die": "dead",
+    "pause": "frozen",
+    "start": "running",
+    "unpause": "running",
+    "connect": "connected",
+    "disconnect": "disconnected",
+}
+"""The state after each of the engine's events. `die` follows `kill` only once the engine has cleaned up."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -57,6 +69,14 @@ class Container:
         return next((self.networks[name] for name in LAB_NETWORKS if self.networks.get(name)), None)
 
 
+class ContainerChange(NamedTuple):
+    """A container entered a `ProcessState`, or is now "connected" or "disconnected" on a network (full name)."""
+
+    at_us: int
+    state: str
+    network: str = ""
+
+
 ContainerAction = Literal["kill", "start", "stop", "pause", "unpause"]
 
 
@@ -67,6 +87,7 @@ class ContainerEngine(Protocol):
     async def control(self, container_id: str, action: ContainerAction) -> None: ...
     async def connect(self, network: str, container_id: str, names: Sequence[str]) -> None: ...
     async def wipe(self, project: str, container: Container) -> bool: ...
+    async def changes(self, container_id: str, since_us: int) -> list[ContainerChange]: ...
 
 
 def accepts_connections(path: str) -> bool:
@@ -122,6 +143,22 @@ class Engine:
         """Connect a container to a network (full name) under the aliases `names`."""
         async with self._network(network) as found:
             await found.connect({"Container": container_id, "EndpointConfig": {"Aliases": list(names)}})
+
+    async def changes(self, container_id: str, since_us: int) -> list[ContainerChange]:
+        """Return a container's recent changes, oldest first. The engine keeps only its latest 256 events."""
+        found = []
+        async with self._client() as client:
+            events = client.events.subscribe(create_task=False)  # type: ignore[no-untyped-call]
+            wanted = json.dumps({"event": list(_STATES_AFTER)})
+            await client.events.run(since=f"{since_us / 1e6:.6f}", until=f"{time.time():.6f}", filters=wanted)
+            while (event := await events.get()) is not None:
+                about = event["Actor"]["Attributes"]
+                is_own = container_id in (event["Actor"]["ID"], about.get("container"))
+                may_survive = event["Action"] == "kill" and about.get("signal") != str(signal.SIGKILL.value)
+                if is_own and not may_survive and event["Action"] in _STATES_AFTER:
+                    network = about.get("name", "") if event["Type"] == "network" else ""
+                    found.append(ContainerChange(event["timeNano"] // 1000, _STATES_AFTER[event["Action"]], network))
+        return found
 
     async def wipe(self, project: str, container: Container) -> bool:
         """Empty the data volume of a container, using a temporary container that has no network access."""

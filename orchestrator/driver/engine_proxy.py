@@ -20,7 +20,7 @@ from aiohttp import web
 
 from model.errors import Exit, Failure
 
-from .engine import Container, ContainerAction, ContainerEngine
+from .engine import Container, ContainerAction, ContainerChange, ContainerEngine
 from .state import ProcessState
 
 
@@ -77,6 +77,8 @@ class EngineProxy:
                 network in self._networks
             ):
                 await self._engine.connect(network, own(container_id).id, [str(name) for name in names])
+            case "changes", {"id": str(container_id), "since_us": int(since_us)}:
+                return await self._engine.changes(own(container_id).id, since_us)
             case "wipe", {"id": str(container_id)}:
                 return await self._engine.wipe(self._project, own(container_id))
             case _:
@@ -106,6 +108,10 @@ class ProxiedEngine:
     async def wipe(self, project: str, container: Container) -> bool:
         """Empty the data volume of a container."""
         return bool(await self._call("wipe", id=container.id))
+
+    async def changes(self, container_id: str, since_us: int) -> list[ContainerChange]:
+        """Return a container's recent changes, oldest first."""
+        return [ContainerChange(*row) for row in await self._call("changes", id=container_id, since_us=since_us)]
 
     async def _call(self, operation: str, **arguments: object) -> Any:
         try:

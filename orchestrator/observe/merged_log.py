@@ -1,99 +1,136 @@
-"""The log of a lab and its guest clusters, merged by time, and its main events."""
+"""The log of a lab and its guest clusters, merged by time: every fact, or the main events."""
 
 from __future__ import annotations
 
 import asyncio
-import contextlib
-from collections.abc import Awaitable, Callable, Sequence
-from typing import Final, NamedTuple
+from collections.abc import Callable, Iterable, Sequence
+from typing import Final
 
-from model.cluster.vocabulary import NodeId
-from model.errors import Failure
-from model.history.events import ClusterEvent, EventList
-from model.history.outages import Outages
+from model.cluster.definition import ClusterDefinition
+from model.errors import Exit, Failure, first_failure
+from model.history.events import ClusterEvent
 from model.history.recorded import RecordedFact, in_time_order
+from model.history.settled_events import SettledEvents
+from runtime.process.link_store import wall_clock_us
 
 from . import records
-from .observer import RECONNECT_S, Observer
+from .feed import RETRY_S, FactFeed
+from .observer import Observer
 
-SETTLE_S: Final = 0.3
-"""How long `follow` buffers facts, so that those of different nodes are in time order."""
-
-
-class LoggedFact(NamedTuple):
-    """A fact, and the observer of the cluster that has recorded it."""
-
-    fact: RecordedFact
-    cluster: Observer
+BATCH_S: Final = 0.3
+"""How often a followed log is printed. The facts of one batch are in time order."""
+_REDEFINING: Final = frozenset((
+    "VM_CREATED", "ROLE_CREATED", "GROUP_REMOVED", "GROUP_CHANGED", "NODE_UP", "QUORUM_CHANGED", "STORAGE_MOVED",
+))  # fmt: skip
+"""After these facts, the cluster may have other hosts, groups or disks, or another witness."""
 
 
-async def read(clusters: Sequence[Observer]) -> tuple[list[LoggedFact], list[str]]:
-    """Return the facts so far, and the names of the nodes whose logs cannot be read. Raises Failure."""
-    facts = []
-    unread: list[str] = []
-    for cluster in clusters:
-        found = await records.read(cluster)
-        facts += [LoggedFact(fact, cluster) for fact in found.facts]
-        unread += map(cluster.driver.definition.node_name, found.unread)
-    return _by_time(facts), unread
+class MergedLog:
+    """The log of the hosts, which come first in `clusters`, and of their guest clusters.
 
+    Take what `read` or `follow` has found with `new_events` if `events` is set, and otherwise with `new_facts`.
+    """
 
-async def follow(clusters: Sequence[Observer], show: Callable[[list[LoggedFact]], Awaitable[None]]) -> None:
-    """Pass all facts to `show`, in batches. Raises Failure, in an exception group, once the hosts are stopped."""
-    pending: list[LoggedFact] = []
-    arrived = asyncio.Event()
+    def __init__(self, clusters: Sequence[Observer], *, events: bool) -> None:
+        self._clusters = clusters
+        self._facts: list[tuple[RecordedFact, ClusterDefinition]] = []
+        self._events: dict[Observer, SettledEvents] = {}
+        for cluster in clusters if events else ():
+            self._events[cluster] = SettledEvents(cluster.driver.definition, guest=cluster is not clusters[0])
+        self._redefined = {cluster: asyncio.Event() for cluster in clusters}
+        self._is_following = False
 
-    async def listen(cluster: Observer, node: NodeId) -> None:
-        shown_us = latest_us = 0
+    def new_facts(self) -> list[tuple[RecordedFact, ClusterDefinition]]:
+        """Return the nodes' facts since the last call, each with its cluster."""
+        facts, self._facts = self._facts, []
+        return sorted(facts, key=lambda pair: in_time_order(pair[0]))
+
+    def new_events(self) -> list[ClusterEvent]:
+        """Return the events to print since the last call."""
+        now_us = wall_clock_us() if self._is_following else None
+        found = []
+        for cluster, events in self._events.items():
+            found += events.settle(now_us, cluster.driver.definition)
+        return sorted(found, key=lambda event: event.fact.wall_us)
+
+    def _add(self, cluster: Observer, facts: Iterable[RecordedFact]) -> None:
+        if self._events:
+            self._events[cluster].add(facts)
+        else:
+            self._facts += [(fact, cluster.driver.definition) for fact in facts if fact.node]
+
+    async def read(self) -> list[str]:
+        """Find the facts so far, and return the names of the nodes whose logs cannot be read. Raises Failure."""
+        unread: list[str] = []
+        for cluster in self._clusters:
+            found = await records.read(cluster)
+            self._add(cluster, found.facts)
+            unread += map(cluster.driver.definition.node_name, found.unread)
+        return unread
+
+    async def follow(self, show: Callable[[], None], note: Callable[[Failure], None]) -> None:
+        """Find all facts, and call `show` regularly. Raises Failure, in an exception group, once the lab is stopped.
+
+        While the lab is unreachable, the log pauses, and `note` gets the reason once.
+        """
+        self._is_following = True
+        try:
+            async with asyncio.TaskGroup() as group:
+                for cluster in self._clusters:
+                    group.create_task(self._follow_cluster(cluster, await self._feed_of(cluster), note))
+                while True:
+                    show()
+                    await asyncio.sleep(BATCH_S)
+        finally:
+            self._is_following = False
+            show()
+
+    async def _feed_of(self, cluster: Observer) -> FactFeed:
+        """Find a cluster's facts so far, and return the feed of the later ones."""
+
+        def deliver(fact: RecordedFact) -> None:
+            self._add(cluster, [fact])
+            if fact.kind in _REDEFINING:
+                self._redefined[cluster].set()
+
+        known = (await records.read(cluster)).facts
+        self._add(cluster, known)
+        feed = FactFeed(cluster, deliver)
+        feed.skip(known)
+        return feed
+
+    async def _follow_cluster(self, cluster: Observer, feed: FactFeed, note: Callable[[Failure], None]) -> None:
+        is_hosts = cluster is self._clusters[0]
+        noted_at = None
         while True:
             try:
-                async for fact in cluster.follow(node):
-                    if fact.wall_us > shown_us:
-                        latest_us = fact.wall_us
-                        pending.append(LoggedFact(fact, cluster))
-                        arrived.set()
-            except Failure:
-                if cluster.driver.hosts is None or len(clusters) == 1:
+                await self._follow_feed(cluster, feed)
+            except* Failure as failures:
+                failure = first_failure(failures)
+                if is_hosts and failure.status not in (Exit.UNREACHABLE, Exit.TIMEOUT):
                     raise
-            shown_us = latest_us  # a guest cluster returns with its VMs
-            await asyncio.sleep(RECONNECT_S)
+                if is_hosts and feed.members is not noted_at:  # the lab has been reachable since the last note
+                    noted_at = feed.members
+                    note(failure)
+            else:
+                if is_hosts:
+                    cluster.require_running(list(feed.members.values()), "more of the log")
+            await asyncio.sleep(RETRY_S)
 
-    async with asyncio.TaskGroup() as group:
-        for cluster in clusters:
-            for node in cluster.driver.definition.nodes:
-                group.create_task(listen(cluster, node.id), name=f"facts of {node.name}")
+    async def _follow_feed(self, cluster: Observer, feed: FactFeed) -> None:
+        async with asyncio.TaskGroup() as group:
+            tasks = [group.create_task(self._follow_definition(cluster))]
+            if self._events:
+                tasks.append(group.create_task(feed.check_clients(self._events[cluster].add)))
+            await feed.follow()
+            for task in tasks:
+                task.cancel()
+
+    async def _follow_definition(self, cluster: Observer) -> None:
+        redefined = self._redefined[cluster]
         while True:
-            await arrived.wait()
-            arrived.clear()
-            await asyncio.sleep(SETTLE_S)
-            batch = _by_time(pending)
-            pending.clear()
-            await show(batch)
-
-
-def _by_time(facts: list[LoggedFact]) -> list[LoggedFact]:
-    return sorted(facts, key=lambda logged: in_time_order(logged.fact))
-
-
-class MainEvents:
-    """Turns the batches of a merged log into events."""
-
-    def __init__(self, clusters: Sequence[Observer]) -> None:
-        self._lists = {cluster: EventList(cluster.driver.definition) for cluster in clusters}
-        self._outages = {cluster: Outages(cluster.driver.definition) for cluster in clusters}
-
-    async def of(self, batch: list[LoggedFact]) -> list[ClusterEvent]:
-        """Return the events to print for the next batch."""
-        for cluster in {logged.cluster for logged in batch if self._assigns_unknown_group(logged)}:
-            with contextlib.suppress(Failure):
-                await cluster.poll()  # which updates the definition
-            self._lists[cluster].definition = cluster.driver.definition
-            self._outages[cluster].add_groups(cluster.driver.definition)
-        events = []
-        for fact, cluster in batch:
-            events += self._lists[cluster].add(fact, self._outages[cluster].apply(fact))
-        return list(dict.fromkeys(events))
-
-    def _assigns_unknown_group(self, logged: LoggedFact) -> bool:
-        fact = logged.fact
-        return fact.kind == "GROUP_ASSIGNED" and fact.about["group"] not in self._outages[logged.cluster].rows
+            redefined.clear()
+            snapshot = await cluster.poll()  # which updates the definition
+            cluster.require_running(snapshot.members, "more of the log")
+            await redefined.wait()
+            await asyncio.sleep(BATCH_S)

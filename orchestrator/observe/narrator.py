@@ -50,7 +50,7 @@ FAILOVER_FACTS: Final = frozenset(
         FactKind.LEADER_RESIGNED,
     )
 )
-"""The facts that a demo shows. Route changes and state reports appear only in `hvc log`."""
+"""The facts that a demo shows. Route changes and state reports appear only in `hvc log --verbose`."""
 
 SETTLE_S: Final = 0.1
 """Facts are buffered this long, so that facts from different nodes can be sorted by time."""

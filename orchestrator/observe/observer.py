@@ -65,7 +65,6 @@ MAX_GROUP_ROWS: Final = 500
 REQUEST_S: Final = 60.0
 """The operator request timeout, enough for a move that boots a VM. Windows Server's 180 s is too long for a CLI."""
 READ_S: Final = 10.0
-RECONNECT_S: Final = 0.5
 MAX_PARALLEL_READS: Final = 4
 """How many nodes' facts are read at once. If dozens of nodes were read in parallel, every read would time out."""
 MAX_FACTS: Final = 200_000
@@ -383,19 +382,6 @@ class Observer:
                     )
         except grpc.aio.AioRpcError:
             return
-
-    async def follow(self, node: NodeId) -> AsyncIterator[RecordedFact]:
-        """Yield each of a node's facts once, across restarts and partitions. Raises Failure if the lab is stopped."""
-        last: RecordedFact | None = None
-        while True:
-            if (address := (await self.driver.addresses()).nodes.get(node)) is not None:
-                async for fact in self.facts(node, address, follow=True):
-                    # Sequence numbers start over on a wiped node, and a wall clock can be set back.
-                    if last is None or fact.sequence > last.sequence or fact.wall_us > last.wall_us:
-                        last = fact
-                        yield fact
-            self.require_running(await self.driver.members(), "more of the log")
-            await asyncio.sleep(RECONNECT_S)
 
     async def all_facts(self) -> list[RecordedFact]:
         """Return the facts of all responding nodes, ordered by this machine's monotonic clock."""

@@ -373,7 +373,7 @@ async def test_the_console_freezes_the_owner_and_thaws_it(lab: Lab, console: aio
 
 
 async def test_container_without_docker_socket_shows_status_and_refuses_kill(lab: Lab) -> None:
-    inside = ("exec", "-T", "orchestrator", "hvc")
+    inside = ("run", "--rm", "--no-deps", "-T", "ready", "hvc")
     output = engine.compose(PROJECT, *inside, "status", "--json")
     name, _, _ = await lab.owner()
     assert f'"owner": "{name}"' in output

@@ -10,7 +10,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import time
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from typing import Final
 
 import aiohttp
@@ -22,14 +22,17 @@ from frontends.api.live.runs import RunRegistry
 from frontends.api.live.scene import Scene, from_snapshot
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
-from model.errors import Exit, Failure
-from model.history.recorded import CLIENT, RecordedFact, in_time_order, observed, process_changed
+from model.errors import Exit, Failure, first_failure
+from model.history.events import EventList
+from model.history.recorded import CLIENT, RecordedFact, in_time_order, observed
+from model.history.settled_events import SettledEvents
 from model.status.health import LabState
 from model.status.served import CHECK_TIMEOUT_S, NO_REPLY
 from model.values import replace
 from orchestrator.driver.driver import Address, Driver
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe import json_models, json_views, records
+from orchestrator.observe.feed import RETRY_S, FactFeed
 from orchestrator.observe.observer import STATUS_TIMEOUT_S, Observer
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import OperationResult
@@ -41,8 +44,6 @@ TIMED_FAULTS: Final = ("kill", "freeze")
 """Actions that stop a process immediately, so the time of the action is the exact start of the failover."""
 CATCH_UP_S: Final = 3.0
 """The longest wait for facts that a node has recorded but not yet delivered."""
-RETRY_S: Final = 0.5
-"""The delay before reconnecting to a node, and the interval between process checks."""
 REORDER_S: Final = 0.015
 """Facts are buffered this long, so that facts from different nodes can be sorted by time."""
 SNAPSHOT_INTERVAL_S: Final = 10.0
@@ -78,7 +79,7 @@ class LiveLab:
 
     virtual = False
 
-    def __init__(self, observer: Observer, retarget: Callable[[str], str] = str) -> None:
+    def __init__(self, observer: Observer, retarget: Callable[[str], str] = str, *, guest: bool = False) -> None:
         self.observer = observer
         self.retarget = retarget
         self.driver = observer.driver
@@ -94,14 +95,14 @@ class LiveLab:
         """By node, when a shutdown was scheduled (in microseconds since 1970), and its timer."""
         self._live = Playback(self._definition)
         self._lab_state: LabState | None = None
-        self._process_states: dict[str, ProcessState] = {}
+        self._feed = FactFeed(observer, self._enqueue)
+        self._events = SettledEvents(self._definition, guest=guest)
         self._waiting: list[RecordedFact] = []
         self._arrived = asyncio.Event()
         self._applied: dict[int, int] = {}  # by node, the sequence number of its newest fact in `fact_log`
         self._published = asyncio.Condition()
         self._stale = asyncio.Event()
         self._fact_count = 0
-        self._injecting_us = 0
         self._listeners: set[Callable[[], None]] = set()
         self._probes: set[asyncio.Task[None]] = set()
 
@@ -136,9 +137,8 @@ class LiveLab:
         """
         if self._lab_state is None:
             return None
-        stopped = {
-            name: state.value for name, state in self._process_states.items() if state is not ProcessState.RUNNING
-        }
+        members = self._feed.members.values()
+        stopped = {member.name: member.state.value for member in members if member.state is not ProcessState.RUNNING}
         return replace(self._lab_state, stopped={**stopped, **self._lab_state.stopped})
 
     @contextlib.contextmanager
@@ -157,12 +157,18 @@ class LiveLab:
             self._apply(list(known.facts))
         finally:
             self.loaded.set()
-        newest = {fact.node: fact for fact in known.facts}
+        self._feed.skip(known.facts)
         del known  # otherwise all old facts stay in memory while the lab runs
         self._stale.set()
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(job) for job in (self._follow_hosts(newest), self._publish(), self._refresh())]
-            await self._poll_processes()
+            jobs = (
+                self._publish(),
+                self._publish_events(),
+                self._refresh(),
+                self._feed.check_clients(self._events.add),
+            )
+            tasks = [group.create_task(job) for job in jobs]
+            await self._feed.follow()
             for task in (*tasks, *self._probes):
                 task.cancel()
 
@@ -186,7 +192,7 @@ class LiveLab:
         while True:
             with contextlib.suppress(Failure):  # the guest cluster is not running
                 async with Observer(driver) as observer:
-                    guest = self.guests[name] = LiveLab(observer, retarget)
+                    guest = self.guests[name] = LiveLab(observer, retarget, guest=True)
                     try:
                         with guest.listening(changed):
                             await guest.follow()
@@ -194,34 +200,18 @@ class LiveLab:
                         del self.guests[name]
             await asyncio.sleep(RETRY_S)
 
-    async def _follow_hosts(self, newest: Mapping[NodeId, RecordedFact]) -> None:
-        """Stream the facts of each host after its `newest` one, also of hosts that are added later."""
-        streams: dict[NodeId, asyncio.Task[None]] = {}
-        async with asyncio.TaskGroup() as group:
-            while True:
-                hosts = {host.id for host in self.definition.nodes}
-                for node in sorted(hosts - streams.keys()):
-                    streams[node] = group.create_task(self._stream_facts(node, newest.get(node)))
-                await asyncio.sleep(RETRY_S)
+    def event_list(self) -> EventList:
+        """Return the cluster's events, without those of the last two seconds. `hvc log --follow` prints the same."""
+        self._events.settle(_now_us(), self.driver.definition)
+        return self._events.listed
 
-    async def _stream_facts(self, node: NodeId, newest: RecordedFact | None) -> None:
-        """Stream a node's facts that are newer than `newest`, reconnecting as needed.
-
-        A broken stream is the first sign that the node's process died. After a restart, the node sends only the facts
-        of its new process, and its sequence numbers start over if its disk was wiped.
-        """
-        seen, start = ((newest.wall_us, newest.sequence), newest.sequence + 1) if newest is not None else ((0, 0), 0)
+    async def _publish_events(self) -> None:
+        published = 0
         while True:
-            address = (await self.driver.addresses()).nodes.get(node)
-            if address is not None:
-                async for fact in self.observer.facts(node, address, follow=True, start=start):
-                    when = fact.wall_us, fact.sequence
-                    if when > seen:
-                        seen = when
-                        self._enqueue(fact)
-                start = 0
-                await self._check_processes(_now_us())
-            await asyncio.sleep(RETRY_S)
+            await asyncio.sleep(QUIET_S)
+            if (total := self.event_list().total) != published:
+                published = total
+                self._notify()
 
     def _enqueue(self, fact: RecordedFact) -> None:
         self._waiting.append(fact)
@@ -259,6 +249,7 @@ class LiveLab:
     def _apply(self, facts: list[RecordedFact]) -> None:
         self._fact_count += len(facts)
         self.fact_log.extend(facts)
+        self._events.add(facts)
         oldest_us = _now_us() - MAX_PROBE_LAG_US
         for fact in facts:
             self._applied[fact.node] = fact.sequence
@@ -289,37 +280,13 @@ class LiveLab:
             self.abort_shutdowns()
         if action.name not in TIMED_FAULTS:
             return await reporting_power_cuts(self.observer, lambda: action.run(self.observer, body))
-        self._injecting_us = _now_us()
+        self._feed.injecting_us = _now_us()
         try:
             done = await action.run(self.observer, body)
-            await self._check_processes()
+            await self._feed.check_processes()
         finally:
-            self._injecting_us = 0
+            self._feed.injecting_us = 0
         return done
-
-    async def _poll_processes(self) -> None:
-        """Poll the process states until all processes are dead."""
-        while True:
-            if not await self._check_processes():
-                return
-            await asyncio.sleep(RETRY_S)
-
-    async def _check_processes(self, at_us: int = 0) -> bool:
-        """Record changes of process state. Return True if any process is alive.
-
-        `at_us` is the time of the change, if known. A change that is seen while a fault is being injected is stamped
-        with the time of the injection.
-        """
-        members = await self.driver.members()
-        for removed in self._process_states.keys() - {member.name for member in members}:
-            del self._process_states[removed]
-        for member in members:
-            before = self._process_states.get(member.name)
-            self._process_states[member.name] = member.state
-            if before is not None and before is not member.state:
-                changed_us = self._injecting_us or at_us or _now_us()
-                self._enqueue(process_changed(changed_us, member.name, member.state.value, member.node))
-        return any(member.state is not ProcessState.DEAD for member in members)
 
     async def _refresh(self) -> None:
         """Take a snapshot after new facts, and at least every SNAPSHOT_INTERVAL_S."""
@@ -437,7 +404,7 @@ class LabMonitor:
             try:
                 await self._follow()
             except* Failure as failures:  # no lab is running, or the container engine did not reply in time
-                self.problem = next(exception for exception in failures.exceptions if isinstance(exception, Failure))
+                self.problem = first_failure(failures)
             finally:
                 self.has_tried.set()
             await asyncio.sleep(1.0)

@@ -27,7 +27,6 @@ from orchestrator.driver.state import ProcessRole
 
 if TYPE_CHECKING:
     from model.history.events import ClusterEvent
-    from orchestrator.observe.merged_log import LoggedFact
     from orchestrator.observe.records import Records
 
 _CHANNELS = {"SYSTEM": "System", "OPERATIONAL": "Operational", "VMMS": "VMMS", "HA": "HA"}
@@ -223,7 +222,8 @@ def event(
     help="Show only entries of this kind, such as GROUP_ASSIGNED.",
 )
 @click.option("--json", "as_json", is_flag=True, help="Print one JSON object per line.")
-@click.option("--brief", is_flag=True, help="Show only the main events, in the words of the console.")
+@click.option("--verbose", is_flag=True, help="Show every entry of the nodes' logs, as --kind and --json do.")
+@click.option("--brief", is_flag=True, hidden=True, expose_value=False)  # existing compose files pass it
 @lab_options
 def log(
     names: tuple[str, ...],
@@ -231,27 +231,28 @@ def log(
     nodes: tuple[str, ...],
     kinds: tuple[str, ...],
     as_json: bool,
-    brief: bool,
+    verbose: bool,
     selector: LabSelector,
 ) -> None:
-    """Print the logs of all nodes, merged by time.
+    """Print what has happened in the lab, in the words of the console.
 
-    This includes the nodes of guest clusters. The logs of dead nodes are read from disk. A NAME selects what that node
-    has logged, or the entries about that VM or role.
+    The events come from the logs of all nodes, also those of guest clusters, and their times are UTC. A NAME selects
+    the events about that VM, role or node.
+
+    No node logs that a process was killed, or what a client gets. With --follow, the command watches the processes,
+    sends each of the first 16 VMs and roles a request every second, and prints what it finds two seconds later.
 
     \b
-    hvc log --brief D1
+    hvc log --follow D1
     hvc log -f -k GROUP_ASSIGNED -k VM_ONLINE
-    hvc log --node HyperV-2
+    hvc log --verbose --node HyperV-2
     """
-    if brief and as_json:
-        raise Failure(Exit.USAGE, "--brief cannot be combined with --json", "remove one of them")
     for kind in kinds:
         if kind.upper() not in FactKind.__members__:
             remedy = suggest(kind, FactKind.__members__) or "`hvc log --json` shows the kind of each entry"
             raise Failure(Exit.NOT_FOUND, f"unknown log entry kind {kind!r}", remedy)
     wanted = {kind.upper() for kind in kinds}
-    form = "json" if as_json else "brief" if brief else "text"
+    form = "json" if as_json else "entries" if verbose or kinds else "events"
     asyncio.run(_print_log(selector.driver(), _LogFilter(names, nodes, wanted), follow=follow, form=form))
 
 
@@ -279,42 +280,44 @@ class _LogFilter:
 
     def selects(self, fact: RecordedFact, cluster: ClusterDefinition) -> bool:
         node = cluster.node_name(fact.node)
-        if self.names and node not in self.names and fact.about.get("group") not in self.names:
+        about = fact.about
+        subjects = {node, about.get("process"), about.get("group"), *about.get("groups", "").split(",")}
+        subjects.add(cluster.node_name(NodeId(fact.number("peer"))))
+        if self.names and subjects.isdisjoint(self.names):
             return False
         return (not self.nodes or node in self.nodes) and (not self.kinds or fact.kind in self.kinds)
 
 
 async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, form: str) -> None:
-    from orchestrator.observe import merged_log
+    from orchestrator.observe.merged_log import MergedLog
     from orchestrator.observe.observer import Observer
     from orchestrator.observe.records import as_model
     from orchestrator.operate.lab_health import guest_clusters
 
-    async def show_facts(batch: list[LoggedFact]) -> None:
-        for fact, observer in batch:
-            cluster = observer.driver.definition
+    def show() -> None:
+        for fact, cluster in merged.new_facts():
             if not wanted.selects(fact, cluster):
                 continue
             if form == "json":
                 click.echo(json.dumps(as_model(fact, cluster)))
             else:
                 click.echo(_log_line(fact, cluster.node_name(fact.node)))
-
-    async def show_events(batch: list[LoggedFact]) -> None:
-        for main_event in await events.of(batch):
+        for main_event in merged.new_events():
             if any(wanted.selects(fact, main_event.definition) for fact in main_event.reports):
                 click.echo(_event_line(main_event, driver.definition))
 
-    show = show_events if form == "brief" else show_facts
+    def note_pause(failure: Failure) -> None:
+        click.echo(f"note: the log is paused, because {failure.text}; {failure.remedy or 'it tries again'}", err=True)
+
     async with contextlib.AsyncExitStack() as stack:
         clusters = [await stack.enter_async_context(Observer(level)) for level in (driver, *guest_clusters(driver))]
         wanted = wanted.resolved([cluster.driver.definition for cluster in clusters])
-        events = merged_log.MainEvents(clusters)
+        merged = MergedLog(clusters, events=form == "events")
         if follow:
-            await merged_log.follow(clusters, show)
+            await merged.follow(show, note_pause)
         else:
-            facts, unread = await merged_log.read(clusters)
-            await show(facts)
+            unread = await merged.read()
+            show()
             _note_unread(unread)
 
 

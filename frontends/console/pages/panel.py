@@ -20,7 +20,7 @@ from frontends.console.pages.widgets import button, card
 from frontends.console.state import rows
 from frontends.console.state.commands import Command, commands_for, move_targets
 from frontends.console.state.disks import disk_sections
-from frontends.console.state.events import events_of, newest_events
+from frontends.console.state.events import newest_events
 from frontends.console.state.items import describe, lab_items, level_of, node_state, url_of, whole_scene
 from model.history.brief import with_node_names
 from model.history.events import ClusterEvent
@@ -169,7 +169,7 @@ class Panel:
         node = level.scene["nodes"][self._name]["id"]
         events = (
             event
-            for event in reversed(events_of(level.fact_log, guest=level is not self._lab).events)
+            for event in reversed(level.event_list().events)
             if not {"group", "route"} & event.fact.about.keys()
             and node == (event.fact.number("peer") or event.fact.number("node") or event.fact.node)
         )
@@ -191,7 +191,7 @@ class Panel:
         definition = event.definition
         reports = _properties(
             (
-                definition.node_name(fact.node) if fact.node else "console",
+                definition.node_name(fact.node) if fact.node else event.source,
                 self._clock.message(with_node_names(fact.reason, definition)),
             )
             for fact in event.reports

@@ -101,6 +101,7 @@ def _phase_note(phase: DownPhase, length_us: int, group: Role, definition: Clust
         DownPhase.STORAGE: "its host could not reach the disk",
         DownPhase.SPACE: "until its volume has free space",
         DownPhase.NETWORK: "its host had no link to the VM network",
+        DownPhase.SWITCH: "until the virtual switch runs again",
         DownPhase.FAILED: "until it is retried or brought online",
         DownPhase.OFFLINE: "until it is brought online",
     }[phase]

@@ -59,7 +59,7 @@ def fact_html(fact: RecordedFact, lab: Viewable) -> str:
     emulated = kind is not None and kind.meaning in fact.line  # false for lines of a real cluster's log
     text = with_node_names(f"{kind.meaning}: {fact.reason}" if kind and emulated else fact.reason, lab.definition)
     group = f"{fact.about['group']}: " if "group" in fact.about and emulated else ""
-    source = lab.definition.node_name(fact.node) if fact.node else "console"
+    source = lab.definition.node_name(fact.node) if fact.node else "lab"
     return html.escape(f"{source}: {group}{text}")
 
 

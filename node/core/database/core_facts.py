@@ -23,7 +23,9 @@ def note_core_groups(out: Outbox, before: CoreGroups, after: CoreGroups) -> None
         was = before.resource(resource.key).state
         if resource.state is not was:
             reason = f"{was.name} to {resource.state.name}: {resource.reason}"
-            out.fact(_kind_of(resource), reason, core_group=CORE_GROUP, resource=resource.key)
+            out.fact(
+                _kind_of(resource), reason, core_group=CORE_GROUP, resource=resource.key, state=resource.state.name
+            )
 
 
 def _kind_of(resource: CoreResource) -> FactKind:

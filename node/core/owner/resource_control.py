@@ -387,9 +387,8 @@ class ResourceControl:
     def _set_state(self, held: ControlledResource, state: ResourceState, reason: str) -> None:
         before, held.state = held.state, state
         self.revision += 1
-        self._out.fact(
-            FactKind.RESOURCE_CHANGED, f"{before.name} to {state.name}: {reason}", **self._me, resource=held.name
-        )
+        change = f"{before.name} to {state.name}: {reason}"
+        self._out.fact(FactKind.RESOURCE_CHANGED, change, **self._me, resource=held.name, state=state.name)
 
     def _call(self, now: Instant, held: ControlledResource, entry: EntryPoint) -> None:
         held.call, held.since = entry, now

@@ -256,7 +256,9 @@ def _order_result(wait: OrderEnds, cluster: Cluster) -> Outcome | None:
     if wait.order in virtual.pins(user.name) or (order is not None and order.state is OrderState.COMPLETED):
         return succeeded(wait.text, *wait.notes)
     if order is None:
-        return failed(f"the disks of {name} have changed again since; `hvc log` has the result of this request")
+        return failed(
+            f"the disks of {name} have changed again since; `hvc log --verbose` has the result of this request"
+        )
     if not order.state.active:
         return failed(f"the {order.kind.value} of {name} failed: {order.reason}")
     problem = _stall(cluster, user)

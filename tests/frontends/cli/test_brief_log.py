@@ -38,7 +38,8 @@ def test_failover_has_its_cause_and_effect_in_a_few_lines(fault: Fault, cause: s
     assert len(lines) <= 10, lines
     assert cause in lines[0]
     assert sum(line.startswith("D1 is no longer served") for line in lines) == 1
-    assert lines[-1].startswith("D1 failed over from HyperV-1 to HyperV-2, and is served again")
+    assert lines[-2] == "D1 failed over from HyperV-1 to HyperV-2"
+    assert lines[-1] == "D1 is served again: according to the nodes; no client has checked it"
 
 
 def test_dead_array_stops_the_vm_and_the_retries_for_the_witness_are_counted() -> None:

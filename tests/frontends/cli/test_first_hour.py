@@ -41,7 +41,7 @@ def hvc(tmp_path: Path) -> Iterator[Hvc]:
 def followed(hvc: Hvc) -> Iterator[Callable[[], str]]:
     """Reads what the command of the service `orchestrator` has printed."""
     file = hvc.folder / "followed.log"
-    command = [PROGRAM, "log", "--follow", "--brief"]
+    command = [PROGRAM, "log", "--follow"]
     with file.open("w") as output, subprocess.Popen(command, cwd=hvc.folder, env=hvc.environment, stdout=output) as log:
         try:
             until(lambda: "Orders is online" in file.read_text())
@@ -57,8 +57,9 @@ def test_role_of_a_guest_cluster_is_visible_from_its_hosts(hvc: Hvc, followed: C
     second = json.loads(ok(hvc, "wait Orders --json"))["owners"]["Orders"]
     failover = f"failed over from {first} to {second}"
     assert failover in ok(hvc, "describe role Orders")
-    assert f"Orders {failover}" in ok(hvc, "logs --brief Orders")
+    assert f"Orders {failover}" in ok(hvc, "logs Orders")
     until(lambda: f"in APP: Orders {failover}" in followed())
+    until(lambda: "in APP: Orders is served again" in followed())
     ok(hvc, "offline Orders --lab APP")
     assert "`hvc online Orders --lab HOSTS/APP`" in hvc("wait", "Orders").stderr
 

@@ -17,7 +17,7 @@ from frontends.console.pages.clock import Clock
 from frontends.console.pages.overview import recent_events, tiles
 from frontends.console.state.commands import command, commands_for, repair_all
 from frontends.console.state.disks import disk_sections
-from frontends.console.state.events import event_count, events_of, newest_events
+from frontends.console.state.events import event_count, newest_events
 from frontends.console.state.history import history_of
 from frontends.console.state.items import all_items, describe, group_state, lab_items, title, url_of, votes_present
 from frontends.console.state.notices import notices
@@ -145,14 +145,14 @@ def test_every_command_is_valid_for_the_api_and_the_command_line(lab: LiveLab) -
 
 def test_reports_of_one_event_are_merged_but_a_repetition_is_not(lab: LiveLab) -> None:
     """The leader and its followers log event 1135 for different kinds of facts. The VM of HV-2 stops only once."""
-    before = events_of(lab.fact_log).total
+    before = lab.event_list().total
     follower = next(kind.name for kind in FactKind if kind.event_id == 1135 and kind is not FactKind.NODE_DOWN)
     record(lab, 10, 3, follower, peer=2)
     record(lab, 10.1, 1, "NODE_DOWN", peer=2)
     record(lab, 10.2, 1, "NODE_DOWN", peer=4)
     record(lab, 11, 1, "NODE_DOWN", peer=2)
     record(lab, 30, 3, "NODE_DOWN", peer=2)
-    events = [*events_of(lab.fact_log).events][before:]
+    events = [*lab.event_list().events][before:]
     assert [(event.headline[:4], len(event.reports)) for event in events] == [
         ("HV-2", 2), ("SQL ", 1), ("HV-4", 1), ("HV-2", 1), ("HV-2", 1),
     ]  # fmt: skip
@@ -192,21 +192,21 @@ def test_events_are_in_time_order_when_facts_arrive_late(lab: LiveLab) -> None:
     """Each node's facts arrive on a stream of their own."""
     for at_s, node in ((12, 1), (10, 3), (11, 4)):
         record(lab, at_s, node, "DISK_PREEMPTED", lun=node)
-    assert [event.fact.node for event in events_of(lab.fact_log).events][-3:] == [3, 4, 1]
+    assert [event.fact.node for event in lab.event_list().events][-3:] == [3, 4, 1]
 
 
 def test_events_of_a_guest_cluster_are_listed_with_those_of_its_hosts(lab: LiveLab) -> None:
     """Both clusters have a node 1, so each event names the node of its own cluster. They share the array."""
     inner = replace(DEFINITION, name="APP", nodes=(NodeDefinition(NodeId(1), "APP-1"),))
     guest = lab.guests["APP"] = LiveLab(
-        cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner, hosts=None)))
+        cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner, hosts=None))), guest=True
     )
     before = event_count(lab)
     for at_s, cluster in ((10, lab), (11, guest), (12, lab)):
         record(cluster, at_s, 1, "DISK_PREEMPTED", lun=at_s)
     for cluster in (lab, guest):
         record(cluster, 13, 0, PROCESS, process="san", state="dead", node=0)
-    assert [event.source for event in newest_events(lab)][:4] == ["console", "HV-1", "APP-1", "HV-1"]
+    assert [event.source for event in newest_events(lab)][:4] == ["lab", "HV-1", "APP-1", "HV-1"]
     assert event_count(lab) == before + 4
     assert title("process", "switch-APP") == "Virtual switch of APP"
 
@@ -217,7 +217,7 @@ def guest(lab: LiveLab) -> LiveLab:
     nodes, roles = (NodeDefinition(NodeId(1), "SQL 01"),), (Role("Orders", VirtualDisk(LunId(11))),)
     inner = ClusterDefinition("APP", "app", nodes, roles, witness_lun=LunId(10))
     guest = lab.guests["APP"] = LiveLab(
-        cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner, hosts=None)))
+        cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=inner, hosts=None))), guest=True
     )
     record(guest, 3, 1, "LEADER_ELECTED", term=1)
     record(guest, 3, 1, "NODE_UP", peer=1)
@@ -368,7 +368,7 @@ def test_moving_disk_is_shown_with_its_target_and_progress(lab: LiveLab) -> None
     reply = View(NodeId(2), groups=(GroupView("SQL 01", owner=NodeId(2), storage_move=move),))
     lab.snapshot = Snapshot(DEFINITION, {NodeId(2): reply}, (), (), {})
     assert [row["Disk"] for row in group_rows(lab)] == ["LUN 2 → Volume1 (40 %)"]
-    assert events_of(lab.fact_log).events[-1].headline == "The disk of SQL 01 is moving"
+    assert lab.event_list().events[-1].headline == "The disk of SQL 01 is moving"
 
 
 @pytest.mark.parametrize(("cut", "expected"), [("HV-3", "the links of HV-3 are healed"), ("", "nothing changed")])

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import AsyncIterator
 from types import SimpleNamespace
 from typing import cast
@@ -10,11 +11,10 @@ from unittest.mock import AsyncMock
 import pytest
 
 from model.cluster.vocabulary import NodeId
-from model.errors import Failure
 from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Address, Addresses, Driver, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe import observer
+from orchestrator.observe import feed, observer
 
 NODE = NodeId(1)
 STREAMS = {
@@ -32,14 +32,17 @@ class Reconnecting(observer.Observer):
     def __init__(self) -> None:
         self._streams = [stream for stream in STREAMS.values() if stream]
         addresses = [Addresses({NODE: Address("node", 1)} if stream else {}) for stream in STREAMS.values()]
-        states = [*[ProcessState.RUNNING] * (len(STREAMS) - 1), ProcessState.DEAD]
         driver = SimpleNamespace(
-            definition=SimpleNamespace(name="LAB"),
-            initial_definition=SimpleNamespace(name="LAB"),
-            addresses=AsyncMock(side_effect=addresses),
-            members=AsyncMock(side_effect=[[LabMember("HyperV-1", ProcessRole.NODE, state, NODE)] for state in states]),
+            definition=SimpleNamespace(nodes=[SimpleNamespace(id=NODE, name="HyperV-1")]),
+            hosts=None,
+            addresses=AsyncMock(side_effect=itertools.chain(addresses, itertools.repeat(Addresses()))),
+            members=self._members,
         )
         super().__init__(cast("Driver", driver))
+
+    async def _members(self) -> list[LabMember]:
+        state = ProcessState.RUNNING if self._streams else ProcessState.DEAD
+        return [LabMember("HyperV-1", ProcessRole.NODE, state, NODE)]
 
     async def facts(
         self, node: NodeId, address: Address, follow: bool = False, start: int = 0
@@ -49,8 +52,8 @@ class Reconnecting(observer.Observer):
 
 
 async def test_each_fact_is_followed_once_until_the_lab_stops(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(observer, "RECONNECT_S", 0.0)
-    facts = Reconnecting().follow(NODE)
-    assert [(await anext(facts)).wall_us for _ in range(5)] == [100, 110, 105, 200, 210]
-    with pytest.raises(Failure, match="was stopped"):
-        await anext(facts)
+    monkeypatch.setattr(feed, "RETRY_S", 0.0)
+    facts: list[RecordedFact] = []
+    await feed.FactFeed(Reconnecting(), facts.append).follow()
+    assert [fact.wall_us for fact in facts[:-1]] == [100, 110, 105, 200, 210]
+    assert facts[-1].line == "HyperV-1 is dead"

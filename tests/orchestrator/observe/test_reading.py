@@ -41,7 +41,7 @@ def test_cluster_log_includes_a_dead_node(lab: Lab, tmp_path: Path) -> None:
     dead = files[0].read_text()
     assert "a VM is online" in dead
     assert lab.ok("get", "log", "-n", "HyperV-1") == dead
-    assert "HyperV-1     INFO  [RCM] a VM is online" in lab.ok("log"), "hvc log reads it as well"
+    assert "HyperV-1     INFO  [RCM] a VM is online" in lab.ok("log", "--verbose"), "hvc log reads it as well"
     assert lab.ok("get", "log", "-n", "1", "--since", "6ms") == "", "the dead node has logged nothing since"
 
 

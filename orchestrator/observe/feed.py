@@ -1,0 +1,159 @@
+"""What happens in a running cluster, as it happens: the nodes' facts, the processes' states, and what a client gets.
+
+The console and `hvc log --follow` each have a feed. So that they agree, a container's change has the engine's time, and
+clients are checked on the full second.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import time
+from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
+from typing import Final
+
+from model.cluster.resources import HEALTH_PATH
+from model.cluster.vocabulary import US_PER_S, NodeId
+from model.history.recorded import RecordedFact, connection_changed, process_changed
+from model.history.service_changes import CheckResults
+from model.values import replace
+from orchestrator.driver.compose import Compose
+from orchestrator.driver.driver import Address, LabMember
+from orchestrator.driver.project_record import switch_of
+from orchestrator.driver.state import ProcessState
+from runtime.process.link_store import wall_clock_us
+
+from .client_check import CheckStage, failed_requests
+from .observer import Observer
+
+RETRY_S: Final = 0.5
+"""The delay before reconnecting to a node, and the interval between process checks."""
+MAX_CHECKED: Final = 16
+"""Only the first VMs and roles of a cluster get a client, so that following a large lab does not slow it down."""
+
+
+class FactFeed:
+    """Passes each new fact of a cluster to `deliver` once, roughly in time order.
+
+    Attributes:
+        members: The processes as they were last seen, by name.
+        injecting_us: While the owner of the feed kills or freezes a local process, the time at which it began.
+    """
+
+    def __init__(self, observer: Observer, deliver: Callable[[RecordedFact], None]) -> None:
+        self.members: dict[str, LabMember] = {}
+        self.injecting_us = 0
+        self._observer = observer
+        self._driver = observer.driver
+        self._deliver = deliver
+        self._newest: dict[NodeId, RecordedFact] = {}
+        self._changed_us: dict[tuple[str, str], int] = {}  # by process and network
+        self._checking = asyncio.Lock()
+
+    def skip(self, known: Iterable[RecordedFact]) -> None:
+        """Continue after these facts, which are in time order."""
+        self._newest = {fact.node: fact for fact in known}
+
+    async def follow(self) -> None:
+        """Follow the nodes, also those added later, until every process is dead. Raises Failure, in a group."""
+        streams: dict[NodeId, asyncio.Task[None]] = {}
+        async with asyncio.TaskGroup() as group:
+            while await self.check_processes():
+                for node in self._driver.definition.nodes:
+                    if node.id not in streams:
+                        streams[node.id] = group.create_task(self._stream(node.id), name=f"facts of {node.name}")
+                await asyncio.sleep(RETRY_S)
+            for stream in streams.values():
+                stream.cancel()
+
+    async def _stream(self, node: NodeId) -> None:
+        """Stream a node's facts across its restarts and partitions."""
+        start = self._newest[node].sequence + 1 if node in self._newest else 0
+        while True:
+            address = (await self._driver.addresses()).nodes.get(node)
+            if address is not None:
+                async for fact in self._observer.facts(node, address, follow=True, start=start):
+                    last = self._newest.get(node)
+                    # Sequence numbers start over on a wiped node, and a wall clock can be set back.
+                    if last is None or fact.sequence > last.sequence or fact.wall_us > last.wall_us:
+                        self._newest[node] = fact
+                        self._deliver(fact)
+                await self.check_processes()  # a broken stream is the first sign that the process has died
+            start = 0
+            await asyncio.sleep(RETRY_S)
+
+    async def check_processes(self) -> bool:
+        """Deliver what has changed about the processes, and return True if any is alive. Raises Failure."""
+        async with self._checking:
+            began_us = wall_clock_us()
+            members = await self._driver.members()
+            seen_us = self.injecting_us or began_us
+            before, self.members = self.members, {member.name: member for member in members}
+            for member in members:
+                for fact in _changes(before.get(member.name, member), member, seen_us):
+                    self._deliver(await self._with_engine_time(fact))
+        return any(member.state is not ProcessState.DEAD for member in members)
+
+    async def _with_engine_time(self, fact: RecordedFact) -> RecordedFact:
+        hosts = self._driver.hosts or self._driver
+        if not isinstance(hosts, Compose) or "inferred" in fact.about:
+            return fact
+        process, network = fact.about["process"], fact.about.get("network", "")
+        if process == "switch" and self._driver.hosts is not None:
+            process = switch_of(self._driver.initial_definition.name)
+        earlier_us = max(self._changed_us.get((process, key), 0) for key in (network, ""))
+        at_us = await hosts.changed_at(process, fact.about["state"], network, after_us=earlier_us) or fact.wall_us
+        self._changed_us[process, network] = at_us
+        return replace(fact, wall_us=at_us, monotonic_us=at_us)
+
+    async def check_clients(self, deliver: Callable[[Iterable[CheckResults]], None]) -> None:
+        """Send the client check to the VMs and roles every second, until cancelled. Raises Failure, in a group."""
+
+        async def check(targets: Mapping[str, Address]) -> None:
+            async for results in _check_all(targets):
+                deliver([results])
+
+        async with asyncio.TaskGroup() as group:
+            while True:
+                targets = await self._client_targets()
+                await asyncio.sleep(1 - time.time() % 1)
+                group.create_task(check(targets), name="check the clients")
+                await asyncio.sleep(0.5)  # the addresses are then recent, and still found in time
+
+    async def _client_targets(self) -> dict[str, Address]:
+        """Return the addresses to check. The reply of a real VM would not show whether its guest is ready."""
+        definition, addresses = self._driver.definition, await self._driver.addresses()
+        known = {**addresses.services, **addresses.vms}
+        names = [group.name for group in definition.groups if group.name not in definition.real_vms]
+        return {name: known[name] for name in names[:MAX_CHECKED] if name in known}
+
+
+def _changes(before: LabMember, now: LabMember, at_us: int) -> Iterator[RecordedFact]:
+    """Yield the facts that lead from one state of a process to the next."""
+    if before.state is not now.state:
+        yield process_changed(at_us, now.name, now.state.value, now.node, inferred=now.is_inferred)
+    if now.state is not ProcessState.DEAD:
+        for network in sorted(set(before.disconnected) ^ set(now.disconnected)):
+            yield connection_changed(at_us, now.name, network, now.node, connected=network in before.disconnected)
+
+
+async def _check_all(targets: Mapping[str, Address]) -> AsyncIterator[CheckResults]:
+    """Check the targets at once. Yield the results by the full second that is nearest to their end."""
+    sent_s = ended_s = round(time.time())
+    waiting = {name: asyncio.create_task(_error_of(name, address)) for name, address in targets.items()}
+    try:
+        while waiting:
+            await asyncio.wait(waiting.values(), timeout=0.5 if ended_s == sent_s else 1.0)
+            ended = [name for name, task in waiting.items() if task.done()]
+            errors = {name: waiting.pop(name).result() for name in ended}
+            yield CheckResults(sent_s * US_PER_S, ended_s * US_PER_S, errors)
+            ended_s += 1
+    finally:
+        for task in waiting.values():
+            task.cancel()
+
+
+async def _error_of(name: str, address: Address) -> str:
+    error = (await failed_requests({name: address}, HEALTH_PATH)).get(name)
+    if error is None:
+        return ""
+    return "a client cannot connect to it" if error.stage is CheckStage.NOT_CONNECTED else error.text

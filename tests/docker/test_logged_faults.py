@@ -1,0 +1,136 @@
+"""Each part of compose.yaml is killed or disconnected. The log names the cause and the effect, as the console does."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import re
+import urllib.request
+from collections.abc import Iterator
+from dataclasses import dataclass
+from typing import NamedTuple
+
+import pytest
+from playwright.async_api import async_playwright, expect
+
+from orchestrator.driver.compose import docker, remove
+from tests.docker import engine
+from tests.frontends.console.conftest import QUIET, SOON_MS
+from tests.programs import CHROMIUM
+
+PROJECT = f"{engine.PREFIX}-log"
+MAX_LINES = 12
+WAIT_S = 60
+FAILS_OVER, STOPS, SURVIVES = "D1 failed over from {owner} to", "D1 is no longer served", "D1 is still served"
+_LINE = re.compile(r"(\d\d:\d\d:\d\d)\.\d{3} (\d+ nodes|\S+) +(.*)")
+
+pytestmark = [pytest.mark.system, pytest.mark.needs("docker", "chromium")]
+
+
+@dataclass(frozen=True)
+class ContainerFault:
+    """Kills `service`, or disconnects it from `network`. {owner} is the host of D1, and {other} is another one."""
+
+    service: str
+    network: str
+    cause: str
+    effect: str
+
+
+FAULTS = [
+    ContainerFault("{owner}", "", "{owner} is dead", FAILS_OVER),
+    ContainerFault("{other}", "", "{other} is dead", SURVIVES),
+    ContainerFault("bus-a", "", "The broker bus-a is dead", SURVIVES),
+    ContainerFault("bus-b", "", "The broker bus-b is dead", SURVIVES),
+    ContainerFault("array", "", "The array is dead", STOPS),
+    ContainerFault("switch", "", "The virtual switch is dead", STOPS),
+    ContainerFault("{owner}", "heartbeat-a", "{owner} was disconnected from the network heartbeat-a", SURVIVES),
+    ContainerFault("{owner}", "heartbeat-b", "{owner} was disconnected from the network heartbeat-b", SURVIVES),
+    ContainerFault("{owner}", "storage", "{owner} was disconnected from the network storage", FAILS_OVER),
+    ContainerFault("{owner}", "clients", "{owner} was disconnected from the network clients", STOPS),
+    ContainerFault("array", "storage", "The array was disconnected from the network storage", STOPS),
+    ContainerFault("switch", "clients", "The virtual switch was disconnected from the network clients", STOPS),
+]
+
+
+class LogLine(NamedTuple):
+    time: str
+    source: str
+    text: str
+
+
+@pytest.fixture(scope="module", autouse=True)
+def project(image: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[None]:
+    folder = tmp_path_factory.mktemp("project")
+    lab, override = engine.patient_lab(folder), folder / "override.yaml"
+    override.write_text(json.dumps({"services": {"definition": {"volumes": [f"{lab}:/lab.toml:ro"]}}}))
+    try:
+        engine.compose(PROJECT, "-f", "compose.yaml", "-f", str(override), "up", "-d", "--no-build", "--wait")
+        yield
+    finally:
+        asyncio.run(remove(PROJECT, "-f", str(engine.ROOT / "compose.yaml")))
+
+
+def _container(service: str) -> str:
+    return f"{PROJECT}-{service.lower()}-1"
+
+
+async def _log() -> list[LogLine]:
+    return [LogLine(*parts) for parts in _LINE.findall(await docker("logs", _container("orchestrator")))]
+
+
+async def _lines_between(first: str, last: str, skipped: int) -> list[LogLine]:
+    """Wait for a line that starts with `first` and a later one that starts with `last`, and return that part."""
+    lines: list[LogLine] = []
+    for _ in range(2 * WAIT_S):
+        lines = (await _log())[skipped:]
+        start = next((index for index, line in enumerate(lines) if line.text.startswith(first)), len(lines))
+        for end in range(start, len(lines)):
+            if lines[end].text.startswith(last):
+                return lines[start : end + 1]
+        await asyncio.sleep(0.5)
+    pytest.fail(f"no {first!r} and then {last!r} in:\n" + "\n".join(map(" ".join, lines)))
+
+
+async def _owner_once_healthy() -> str:
+    """Return the host of D1, once the lab is healthy and the console answers."""
+    await docker("exec", _container("console"), "hvc", "wait", f"--timeout={WAIT_S}", limit_s=2 * WAIT_S)
+    status = f"http://127.0.0.1:{engine.CONSOLE_PORT}/api/v1/status"
+    for _ in range(2 * WAIT_S):
+        try:
+            with await asyncio.to_thread(urllib.request.urlopen, status) as reply:
+                return str(json.load(reply)["groups"][0]["owner"])
+        except OSError:
+            await asyncio.sleep(0.5)
+    pytest.fail("the console has not started")
+
+
+async def _assert_console_lists(lines: list[LogLine]) -> None:
+    async with async_playwright() as playwright:
+        browser = await playwright.chromium.launch(executable_path=CHROMIUM, args=QUIET)
+        page = await browser.new_page(viewport={"width": 1600, "height": 2000})
+        await page.goto(f"http://127.0.0.1:{engine.CONSOLE_PORT}/events")
+        for line in lines:
+            headline, _, reason = line.text.partition(": ")  # the console may have counted repetitions since
+            rows = page.get_by_role("row").filter(has_text=headline.partition(" (")[0])
+            if line.source != "client":  # each has its own client
+                rows = rows.filter(has_text=line.time).filter(has_text=reason)
+            await expect(rows.first).to_be_visible(timeout=SOON_MS)
+        await browser.close()
+
+
+@pytest.mark.parametrize("fault", FAULTS, ids=lambda fault: f"{fault.service.strip('{}')}-{fault.network or 'kill'}")
+async def test_log_and_console_name_the_cause_and_its_effect(fault: ContainerFault) -> None:
+    owner = await _owner_once_healthy()
+    hosts = {"owner": owner, "other": "HyperV-2" if owner == "HyperV-3" else "HyperV-3"}
+    container, network = _container(fault.service.format(**hosts)), f"{PROJECT}_{fault.network}"
+    cause, skipped = fault.cause.format(**hosts), len(await _log())
+    await docker(*(("network", "disconnect", network) if fault.network else ("kill",)), container)
+    try:
+        lines = await _lines_between(cause, fault.effect.format(**hosts), skipped)
+        assert len(lines) <= MAX_LINES, lines
+        await _assert_console_lists(lines)
+    finally:
+        await docker(*(("network", "connect", network) if fault.network else ("start",)), container)
+    if fault.effect != SURVIVES:
+        await _lines_between(cause, "D1 is served again", skipped)
