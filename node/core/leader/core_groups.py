@@ -10,6 +10,7 @@ from collections.abc import Container
 from typing import Final
 
 from model.cluster.core_groups import WITNESS, CoreGroups, CoreResource
+from model.cluster.properties import RELOGIN_US
 from model.cluster.settings import CLUSTER_ADDRESS, CLUSTER_NAME
 from model.cluster.vocabulary import NO_NODE, DrainStatus, Instant, NodeId, ResourceState
 from model.values import replace
@@ -195,8 +196,26 @@ class CoreGroupPlanner:
         beat = self._beats.peers[member.id].beat
         return beat is not None and not beat.lacks_client_link
 
+    def _has_lost_witness_disk(self, now: Instant, core: CoreGroups, database: Database) -> bool:
+        """Return True if the disk witness has failed, and this node has had no path to the array for a while."""
+        has_storage, since = self._nodes.storage_of(self._me)
+        if has_storage or not database.uses_witness or database.witness_lun is None:
+            return False
+        return core.resource(WITNESS).state is ResourceState.FAILED and now - since >= self._storage_wait_us()
+
+    def _has_kept_storage(self, now: Instant, member: Member) -> bool:
+        """Return True unless the member may be late to notice a dead array, or merely the first to log in again."""
+        _, lost_at = self._nodes.storage_of(self._me)
+        _, since = self._nodes.storage_of(member.id)
+        return self._nodes.last_reached(member.id) > lost_at and now - since >= self._storage_wait_us()
+
+    def _storage_wait_us(self) -> int:
+        """Return a time in which this node logs in again or else loses its VMs, whose failover an election delays."""
+        timing = self._context.timing
+        return RELOGIN_US + timing.path_grace + 2 * timing.detection
+
     def _with_automatic_move(self, now: Instant, core: CoreGroups, database: Database) -> CoreGroups:
-        """Begin a move if this node has been drained, or has lost the network of the cluster's address."""
+        """Begin a move if this node has been drained, or has lost the witness disk or the network of the address."""
         self._end_move()
         me, detection = database.members[self._me], self._context.timing.detection
         if not (core.resource(CLUSTER_ADDRESS).wanted and self._interfaces.lacks_client_link):
@@ -204,21 +223,29 @@ class CoreGroupPlanner:
         elif self._without_link_since is None:
             self._without_link_since = now
         is_drained = me.paused and me.drain in (DrainStatus.COMPLETED, DrainStatus.FAILED)
-        if not is_drained and self._without_link_since is None:
+        has_lost_witness = self._has_lost_witness_disk(now, core, database)
+        if not (is_drained or has_lost_witness) and self._without_link_since is None:
             self._retry_at = NEVER
             return core
         # The wait tells a lost link from a partition, in which the owner of the witness must keep it.
         has_lost_link = self._without_link_since is not None and now - self._without_link_since >= 2 * detection
-        if not (is_drained or has_lost_link) or (now < self._retry_at and me.drains == self._tried_drain):
+        has_just_tried = now < self._retry_at and me.drains == self._tried_drain
+        if not (is_drained or has_lost_link or has_lost_witness) or has_just_tried:
             return core
         others = (member for member in database.members.values() if member.id != self._me)
         able = [member for member in others if not self._obstacle(member, database)]
         targets = [member for member in able if self._has_client_link(member)] or (able if is_drained else [])
+        if is_drained:
+            reason = f"{me.name} was drained"
+        elif has_lost_link:
+            reason = f"{CLUSTER_ADDRESS} failed on {me.name}"
+        else:
+            reason = f"{me.name} has no path to the witness disk"
+            targets = [member for member in targets if self._has_kept_storage(now, member)]
         if not targets:
             return core
         self._retry_at = Instant(now + RETRY_DETECTIONS * detection)
         self._tried_drain = me.drains
-        reason = f"{me.name} was drained" if is_drained else f"{CLUSTER_ADDRESS} failed on {me.name}"
         return replace(core, moving_to=max(targets, key=self._votes).id, reason=reason)
 
     def _with_storage_owner(self, core: CoreGroups, database: Database, down: Container[NodeId]) -> CoreGroups:

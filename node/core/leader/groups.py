@@ -19,6 +19,7 @@ from model.cluster.policy import Priority
 from model.cluster.properties import supports_priorities, supports_protected_networks
 from model.cluster.vocabulary import (
     NO_NODE,
+    US_PER_S,
     DrainStatus,
     FencingToken,
     GroupState,
@@ -88,6 +89,8 @@ from .storage_loss import StorageLosses
 from .waits import Unplaced, Waits
 
 REPORTED = {state.name: state for state in GroupState if state is not GroupState.PARTIAL_ONLINE}
+FIRST_OWNER_WAIT_US: Final = 30 * US_PER_S
+"""The least wait of a new lab's group for its owner. The time scale does not make hosts and the array start faster."""
 
 
 class _HostTables:
@@ -288,8 +291,8 @@ class GroupPlanner:
         if group.waiting or group.owner in self._candidates.groups:
             if group.owner in self._candidates.groups:
                 return self._assign(group, PlacementCause.START, group.reason, group.code, leave=False)
-            if owner is not None and now - self._leading_since < self._timing.group_wait:
-                until = Instant(self._leading_since + self._timing.group_wait)
+            until = Instant(self._leading_since + self._owner_wait_us(group))
+            if owner is not None and now < until:
                 self.waits.note(
                     group,
                     f"waiting for the last owner, {self._candidates.name(group.owner)} (ClusterGroupWaitDelay)",
@@ -297,6 +300,13 @@ class GroupPlanner:
                 )
                 return None
         return self._assign(group, PlacementCause.NODE_FAILURE, group.reason, group.code, leave=True)
+
+    def _owner_wait_us(self, group: Group) -> int:
+        """Return how long a group waits for its owner after the cluster has formed."""
+        has_never_run = not group.fencing_token
+        if has_never_run and self._timing.group_wait:
+            return max(self._timing.group_wait, FIRST_OWNER_WAIT_US)
+        return self._timing.group_wait
 
     def _unclustered(
         self, now: Instant, database: Database, group: Group, down: dict[NodeId, NodeDown]

@@ -10,7 +10,7 @@ from model.cluster.definition import FileWitnessKind
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import NO_NODE, ResourceState
 from model.history.facts import FactKind
-from model.scenario.faults import CutBuses, KillWitness, PartitionNodes
+from model.scenario.faults import CutBuses, CutLinks, HealLinks, KillWitness, PartitionNodes
 from model.status import redundancy
 from model.status.cluster_view import ClusterView
 from model.values import replace
@@ -192,6 +192,32 @@ def test_group_moves_to_a_node_that_has_the_network_of_its_address(everywhere: b
     wait(world, 60)
     assert (leader(world) is first) == everywhere
     assert states(world) == ([FAILED, OFFLINE, ONLINE] if everywhere else [ONLINE] * 3)
+
+
+@pytest.mark.parametrize("nodes", [2, 3])
+def test_disk_witness_moves_to_a_node_that_reaches_the_array(nodes: int) -> None:
+    world = running(Plan(nodes=nodes, vms=1))
+    first = leader(world)
+    FaultInjector(world).inject(CutLinks(first.name, ("array",)))
+    wait(world, 120)
+    assert leader(world) is not first
+    assert (states(world), votes(world)) == ([ONLINE] * 3, (set(world.machines), nodes == 2))
+    assert not since(world, 0, FactKind.QUORUM_LOST)
+    assert (world.checker.problems(), core_group_problems(world.machines.values())) == ([], [])
+
+
+def test_disk_witness_stays_if_all_nodes_lose_the_array_and_its_owner_is_the_last_to_return() -> None:
+    world = running(Plan(nodes=2, vms=1))
+    first, other = leader(world), follower(world)
+    for machine in (first, other):
+        FaultInjector(world).inject(CutLinks(machine.name, ("array",)))
+    wait(world, 120)
+    assert states(world) == [ONLINE, ONLINE, FAILED]
+    for machine in (other, first):
+        FaultInjector(world).inject(HealLinks(machine.name))
+        wait(world, 10)
+    wait(world, 30)
+    assert (leader(world), states(world)) == (first, [ONLINE] * 3)
 
 
 def test_checker_reports_a_record_that_is_false() -> None:
