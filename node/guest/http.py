@@ -2,8 +2,10 @@
 
 Translates requests into guest events, and replies and errors into JSON. The guest core decides every outcome.
 
-    GET /                          {vm, node, node_name, fencing_token, sequence, boots, most}; the disk is full
+    GET /                          {vm, node, node_name, fencing_token, sequence, boots, most} once the client check
+                                   has passed; errors as for /append, and 503 if the check times out. The disk is full
                                    when `sequence` reaches `most`
+    GET /?check=no                 the same from memory, whatever the state of the disk
     POST /append                   {sequence, fencing_token} once stored on the LUN; 400 empty, 413 over 400 bytes,
                                    503 unavailable or outcome unknown, 507 journal or disk full
     GET /records?from=N&limit=M    [{sequence, fencing_token, node, kind, boots, payload, encoding, previous, checksum,
@@ -22,6 +24,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
+import json
 import logging
 import socket
 from collections.abc import Awaitable, Callable
@@ -32,6 +35,7 @@ from aiohttp.http import HttpProcessingError
 
 from model.cluster.resources import HEALTH_PATH
 from model.links.impairment import SMALL_REQUEST_BYTES
+from model.status.served import CHECK_TIMEOUT_S, NO_REPLY
 from model.storage.journal import FIRST_SEQUENCE, MAX_PAYLOAD_BYTES, Record, RecordKind
 from node.core.guest.fetch import MAX_FETCH
 from node.core.guest.interface import Acknowledge, Checked, Fetched, Refuse
@@ -184,9 +188,7 @@ class GuestService:
             return _closing(error_response(403, "origin", origin.REFUSAL))
         match request.path, request.method:
             case "/", "GET":
-                if self._forwarder is not None:
-                    return await self._forwarder.forward("GET", "/", b"")
-                return web.json_response(self._describe())
+                return await self._handle_describe(request)
             case "/append", "POST":
                 return await self._handle_append(request)
             case "/records", "GET":
@@ -201,6 +203,17 @@ class GuestService:
                 return error_response(405, "method", "/append requires POST", {"Allow": "POST"})
             case path, _:
                 return error_response(404, "path", f"unknown path {path[:80]}; try /, /append or /records")
+
+    async def _handle_describe(self, request: web.BaseRequest) -> web.StreamResponse:
+        reply = None
+        if self._forwarder is None and request.query.get("check") != "no":
+            try:
+                reply = await asyncio.wait_for(self._check(), CHECK_TIMEOUT_S)
+            except TimeoutError:
+                return error_response(503, "timeout", f"{self._describe()['vm']} gave {NO_REPLY}")
+        if self._forwarder is not None:  # the VM may have moved during the check
+            return await self._forwarder.forward("GET", request.path_qs, b"")
+        return self._respond(reply) if isinstance(reply, Refuse) else _json_response(self._describe())
 
     async def _handle_append(self, request: web.BaseRequest) -> web.StreamResponse:
         too_large = f"a record must not exceed {MAX_PAYLOAD_BYTES} bytes"
@@ -241,11 +254,11 @@ class GuestService:
         match reply:
             case Acknowledge(_, sequence):
                 fencing_token = self._describe()["fencing_token"]
-                return web.json_response({"sequence": sequence, "fencing_token": fencing_token})
+                return _json_response({"sequence": sequence, "fencing_token": fencing_token})
             case Checked():
-                return web.json_response({})
+                return _json_response({})
             case Fetched(_, records):
-                return web.json_response([record_json(record) for record in records])
+                return _json_response([record_json(record) for record in records])
             case Refuse(_, code, reason):
                 return error_response(STATUS_OF_REFUSAL[code], code, reason)
 
@@ -272,7 +285,12 @@ def record_json(record: Record) -> dict[str, int | str | bool]:
 
 def error_response(status: int, code: str, reason: str, headers: dict[str, str] | None = None) -> web.Response:
     """Return an error as JSON."""
-    return web.json_response({"error": code, "reason": reason}, status=status, headers=headers)
+    return _json_response({"error": code, "reason": reason}, status=status, headers=headers)
+
+
+def _json_response(value: object, *, status: int = 200, headers: dict[str, str] | None = None) -> web.Response:
+    """Return a whole line, so that a shell's prompt does not follow the output of curl."""
+    return web.json_response(text=json.dumps(value) + "\n", status=status, headers=headers)
 
 
 def _closing(response: web.Response) -> web.Response:

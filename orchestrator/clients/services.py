@@ -15,6 +15,8 @@ from aiohttp import ClientResponse, ClientSession
 from model.cluster.resources import HEALTH_PATH
 from orchestrator.verdict.records import ClientKind, StoredValue
 
+DESCRIPTION: Final = "?check=no"
+"""The request for a built-in VM's description that also works while its disk is full or slow."""
 PAGE: Final = 128
 MAX_ROLE_VALUES: Final = 10_000
 """A role's values are read back in one reply, which must stay small."""
@@ -96,7 +98,7 @@ class JournalReader(ServiceClient):
     """Asks a built-in VM for the length of its journal."""
 
     async def check(self, session: ClientSession) -> int:
-        return int((await self.get_json(session, ""))["sequence"])
+        return int((await self.get_json(session, DESCRIPTION))["sequence"])
 
 
 class WritingClient(ServiceClient, ABC):
@@ -130,7 +132,7 @@ class JournalClient(WritingClient):
         self._oldest: int | None = None
 
     async def room(self, session: ClientSession) -> int:
-        description = await self.get_json(session, "")
+        description = await self.get_json(session, DESCRIPTION)
         room = int(description["most"]) - int(description["sequence"])
         return room if self._max_values is None else min(room, self._max_values)
 
@@ -141,7 +143,7 @@ class JournalClient(WritingClient):
         return sequence
 
     async def read(self, session: ClientSession, prefix: str) -> AsyncIterator[tuple[StoredValue, ...]]:
-        end = int((await self.get_json(session, ""))["sequence"])
+        end = int((await self.get_json(session, DESCRIPTION))["sequence"])
         first = max(1, (self._oldest or end) - self._earlier_records)
         for at in range(first, end + 1, PAGE):
             records = await self.get_json(session, f"records?from={at}&limit={PAGE}")

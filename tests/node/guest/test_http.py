@@ -83,6 +83,28 @@ async def test_vm_serves_appended_records_and_its_status() -> None:
         assert (await get(f"{base}/records?from=99"))[1] == []
 
 
+async def test_description_fails_while_the_disk_is_silent(monkeypatch: pytest.MonkeyPatch) -> None:
+    async with lab(San()) as node:
+        node.host.start(start_of("D1", FIRST, LUN))
+        base = await node.online()
+        node.san.hold()
+        with monkeypatch.context() as patch:
+            patch.setattr("node.guest.http.CHECK_TIMEOUT_S", 0.01)
+            assert (await get(f"{base}/"))[0] == 503
+        assert (await get(f"{base}/?check=no"))[0] == 200
+        node.san.release()
+        reply = await raw(base, b"GET / HTTP/1.0\r\n\r\n")
+        assert (reply.split()[1], reply[-2:]) == (b"200", b"}\n")
+
+
+async def test_description_fails_with_the_application() -> None:
+    async with lab(San()) as node:
+        node.host.start(start_of("D1", FIRST, LUN))
+        base = await node.online()
+        node.host.break_vm("D1", "application")
+        assert (await get(f"{base}/"))[0] == 500
+
+
 @on_both_loops
 async def test_next_owner_has_every_acknowledged_record() -> None:
     san = San()
@@ -161,7 +183,7 @@ async def test_append_is_not_acknowledged_until_the_array_responds() -> None:
         node.san.hold()
         waiting = asyncio.create_task(post(f"{base}/append", b"a"), name="append")
         await asyncio.wait_for(node.san.received.wait(), WAIT_S)
-        assert (await get(f"{base}/"))[0] == 200
+        assert (await get(f"{base}/?check=no"))[0] == 200
         assert not waiting.done()
         node.san.release()
         assert (await waiting)[0] == 200

@@ -76,7 +76,7 @@ def test_full_disk_is_reported_until_it_is_restored(lab: Lab, tmp_path: Path) ->
         reply = client.getresponse()
         reply.read()
         statuses.append(reply.status)
-    client.request("GET", "/")
+    client.request("GET", "/?check=no")
     about = json.load(client.getresponse())
     client.close()
     assert (statuses[-1], about["sequence"]) == (507, about["most"])

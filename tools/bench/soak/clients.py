@@ -43,7 +43,7 @@ async def wrk(port: int, seconds: int, *, keep_alive: bool) -> Counts:
     """Send GET requests as fast as possible; without keep-alive, each on a new connection."""
     options = ["-t1", f"-c{WRK_CONNECTIONS}", f"-d{seconds}s", f"--timeout={TIMEOUT_S}s"]
     options += [] if keep_alive else ["-H", "Connection: close"]
-    output = (await run("wrk", *options, f"http://127.0.0.1:{port}/")).stdout
+    output = (await run("wrk", *options, f"http://127.0.0.1:{port}/?check=no")).stdout
     total = re.search(r"(\d+) requests in", output)
     if total is None:
         return Counts(errors=1)
