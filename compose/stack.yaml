@@ -82,7 +82,7 @@ services:
       - {<<: *secret, source: "array-identity", target: "/credentials/identity.json"}
       - {<<: *secret, source: "array-certificate", target: "/credentials/certificate.pem"}
     command: [hvc, --module, san, --config=/tmp/processes/array.json]
-    networks: {storage: {aliases: [array.storage]}}
+    networks: {storage: {}}
     deploy: *on-array
     volumes:
       - "array-data:/data"

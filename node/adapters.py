@@ -32,6 +32,7 @@ from model.storage.witness_file import ShareReply, ShareRequest
 from model.values import replace
 from node.core.disk.interface import PathAllowed
 from node.core.interface.disk_tasks import DiskNews
+from runtime.process import client_network
 from runtime.process.logs import Logger, OncePerSender
 from runtime.security import credentials, storage
 from runtime.security.consent import Consent
@@ -81,6 +82,7 @@ _ARRAY_CUTS: Final = {
 }
 
 MAX_CALL_DELAYS: Final = 5
+CLIENT_LINK_POLL_S: Final = 0.5
 
 
 def _peer_deadlines_s(timing: Timing, peers: int) -> tuple[float, float]:
@@ -113,6 +115,7 @@ class Adapters:
         self._routes = PeerRoutes(known.addresses)
         self._redirections: dict[PathName, tuple[Hop, ...]] = {}  # the links to each carrier
         self._facts = facts
+        self._client_network = None if addresses.vm_run else client_network.own()  # the cable is the host's
         self.admin_address = ""
         self.membership = KnownNodes(definition.id, node, known)
         self.ignored = OncePerSender(log)
@@ -267,11 +270,20 @@ class Adapters:
             tasks.create_task(self.initiator.run(), name="initiator")
             for bus in self.buses:
                 tasks.create_task(bus.run(), name=f"bus {bus.name}")
+            if self._client_network is not None:
+                tasks.create_task(self._follow_client_link(self._client_network), name="link to the clients")
             try:
                 await asyncio.get_running_loop().create_future()  # until cancelled
             finally:
                 await self.memory.close()
                 await self.contagion.close()
+
+    async def _follow_client_link(self, network: client_network.ClientNetwork) -> None:
+        """Take down the links to all VM networks while Docker has disconnected this host from its clients."""
+        while True:
+            is_connected = await network.is_connected()
+            self.cuts.set_pulled_vm_links(() if is_connected else self._definition.vm_links)
+            await asyncio.sleep(CLIENT_LINK_POLL_S)
 
     # Effects (driver.EffectHandler)
 

@@ -52,9 +52,10 @@ class LinkFaults:
         self.node = node
         self.table = LinkTable()
         self.rules: tuple[LinkRule, ...] = ()
-        """The table's rules, and the faults that follow from them or from a dead broker."""
+        """The table's rules, and the faults that follow from them, from a dead broker or from a pulled cable."""
         self._networks = networks
         self._dead_buses: set[str] = set()
+        self._pulled_vm_links: tuple[str, ...] = ()
         self.shaper = LinkShaper(wall_clock_us, random.random)
         self._cut: dict[tuple[LinkKind, str], Direction] = {}
         self.cut_hops: set[Hop] = set()
@@ -77,6 +78,8 @@ class LinkFaults:
         carried = carried_faults(self._networks, self.node, table.rules, self._dead_buses)
         for other in sorted({rule.node for rule in table.rules} - {self.node}):  # it may carry redirected I/O
             carried += carried_faults(self._networks, other, table.rules, self._dead_buses)
+        if self._pulled_vm_links:
+            carried.append(LinkRule(self.node, LinkKind.NETWORK, self._pulled_vm_links))
         self.rules = (*carried, *table.rules)  # a link's own impairment comes last, and so takes precedence
         self.shaper.set_rules(self.rules)
         before = self._cut
@@ -100,6 +103,12 @@ class LinkFaults:
         dead = self._dead_buses - {bus} if answers else self._dead_buses | {bus}
         if dead != self._dead_buses:
             self._dead_buses = dead
+            self.apply(self.table)
+
+    def set_pulled_vm_links(self, links: tuple[str, ...]) -> None:
+        """Record the links to VM networks that are really down, whatever the table says."""
+        if links != self._pulled_vm_links:
+            self._pulled_vm_links = links
             self.apply(self.table)
 
     def disconnected_buses(self) -> tuple[str, ...]:

@@ -47,6 +47,10 @@ SWITCH_SERVICE: Final = "switch"
 WITNESS_SERVICE: Final = "witness"
 WITNESS_PORT: Final = 7300
 """The port of all file share witnesses. Cloud witnesses use the next port of the same service."""
+WITNESS_VARIABLE: Final = "HVC_WITNESS"
+"""The number of containers of the witness service: 0 or 1."""
+NO_WITNESS_SERVER: Final = "the project runs no witness server"
+ADD_WITNESS_SERVER: Final = f"add one with `echo {WITNESS_VARIABLE}=1 >>.env && docker compose up -d`"
 WINRM_SERVICE: Final = "winrm"
 WINRM_HOST: Final = "winrm.access"
 WINRM_FOLDER: Final = "/data"
@@ -88,6 +92,12 @@ def processes_of(definition: ClusterDefinition, record: ProjectRecord) -> tuple[
     nodes = tuple((node.name, ProcessRole.NODE, int(node.id)) for node in definition.nodes)
     guests = tuple((switch_of(guest.name), ProcessRole.SWITCH, 0) for guest in record.guests)
     return (*buses, ("san", ProcessRole.SAN, 0), *witness, *nodes, ("switch", ProcessRole.SWITCH, 0), *guests)
+
+
+def missing_witness_server() -> LabMember:
+    """Return the server of a file share or cloud witness in a project that has no container for it."""
+    reason = f"{NO_WITNESS_SERVER}; {ADD_WITNESS_SERVER}"
+    return LabMember(WITNESS_SERVICE, ProcessRole.WITNESS, ProcessState.DEAD, NodeId(0), reason=reason)
 
 
 def _needed_networks(definition: ClusterDefinition, name: str, role: ProcessRole) -> tuple[str, ...]:
@@ -190,6 +200,10 @@ class Compose:
         """The owner's credentials."""
         return compose_credentials.inside() or compose_credentials.copy_from(self.project)
 
+    async def lacks_witness_server(self) -> bool:
+        """Return True if the witness service has no container, not even a stopped one."""
+        return WITNESS_SERVICE not in await self._engine.containers(self.project)
+
     async def members(self) -> tuple[LabMember, ...]:
         """Return every process with its current state."""
         processes = processes_of(self.definition, self.record)
@@ -197,7 +211,9 @@ class Compose:
         members = []
         for name, role, node in processes:
             found = known.get(service_of(name, role))
-            if found is None or found.state is ProcessState.DEAD:
+            if found is None and role is ProcessRole.WITNESS:
+                members.append(missing_witness_server())
+            elif found is None or found.state is ProcessState.DEAD:
                 members.append(LabMember(name, role, ProcessState.DEAD, NodeId(node)))
             else:
                 needed = _needed_networks(self.initial_definition, name, role)

@@ -27,9 +27,12 @@ from . import compose_credentials, engine, project_record
 from .compose import (
     NODE_PORT,
     SAN_PORT,
+    SAN_SERVICE,
     SWITCH_SERVICE,
+    WITNESS_VARIABLE,
     Compose,
     accepts,
+    missing_witness_server,
     port_of,
     processes_of,
     service_of,
@@ -37,7 +40,7 @@ from .compose import (
 from .driver import Address, Addresses, Driver, LabMember, StartMode
 from .host_data import HostData
 from .known_layout import KnownLayout
-from .state import ProcessState
+from .state import ProcessRole, ProcessState
 from .switch_ports import SwitchPorts, declared_ports, published_addresses
 
 REMEDY: Final = "use the `console` service (see DOCKER_SOCKET in compose.yaml), or run `docker compose` on the host"
@@ -81,15 +84,23 @@ class InContainer:
         """The owner's credentials."""
         return compose_credentials.inside()
 
+    async def lacks_witness_server(self) -> bool:
+        """Return True if the compose file gives the witness service no container."""
+        return os.environ.get(WITNESS_VARIABLE) == "0"
+
     async def members(self) -> tuple[LabMember, ...]:
         """Return every process with its state, inferred from its port. A frozen process appears to be running."""
         processes = processes_of(self.definition, self.record)
         addresses = [Address(service_of(name, role), port_of(role)) for name, role, _ in processes]
         alive = await asyncio.gather(*map(accepts, addresses))
-        return tuple(
-            LabMember(name, role, ProcessState.RUNNING if ok else ProcessState.DEAD, NodeId(node), is_inferred=True)
-            for (name, role, node), ok in zip(processes, alive, strict=True)
-        )
+        members = []
+        for (name, role, node), is_alive in zip(processes, alive, strict=True):
+            if role is ProcessRole.WITNESS and not is_alive and await self.lacks_witness_server():
+                members.append(missing_witness_server())
+            else:
+                state = ProcessState.RUNNING if is_alive else ProcessState.DEAD
+                members.append(LabMember(name, role, state, NodeId(node), is_inferred=True))
+        return tuple(members)
 
     async def addresses(self) -> Addresses:
         """Return the host names used on the project's networks."""
@@ -97,7 +108,7 @@ class InContainer:
         return replace(
             clients,
             nodes={node.id: node_address(node.name, self.credentials) for node in self.initial_definition.nodes},
-            san=Address("array.storage", SAN_PORT, self.credentials, AccessRole.ARRAY),
+            san=Address(SAN_SERVICE, SAN_PORT, self.credentials, AccessRole.ARRAY),
             published=await self.published(SWITCH_SERVICE),
             switch_name=SWITCH_SERVICE,
         )

@@ -51,7 +51,7 @@ class ComposeOptions:
 
     `trusted_lab` has the digests of what the lab may do outside itself. The containers allow nothing else.
     `ports` are the switches' ports to publish; see `container_ports.published`. With `qemu`, the image has QEMU even if
-    the lab file no longer needs it.
+    the lab file no longer needs it. With `witness`, the same holds for the witness server.
     """
 
     lab_file: Path
@@ -64,6 +64,7 @@ class ComposeOptions:
     temporary: bool = False
     ports: Mapping[PortUser, int] = field(default_factory=dict)
     qemu: bool = False
+    witness: bool = False
 
     @property
     def build(self) -> bool:
@@ -122,6 +123,7 @@ def render(lab: Lab, options: ComposeOptions) -> str:
         project=options.project or lab.name.lower(),
         clusters=[cluster.name for cluster in (lab, *lab.guests)],
         image=container_image.default_tag(qemu=options.qemu or bool(lab.real_vms)),
+        has_witness_server=options.witness or options.temporary or lab.own_witness is not None,
         broker_image=BROKER_IMAGE,
         lab_file=options.relative(options.lab_file),
         watch=options.relative(options.lab_file.with_name("watch")),

@@ -14,6 +14,7 @@ import yaml
 from model.errors import Failure
 from model.lab.lab import Lab
 from orchestrator import trust
+from orchestrator.driver.compose import WITNESS_VARIABLE
 from orchestrator.trust import HostAccess, TrustRequest
 
 from . import container_image, container_ports
@@ -97,6 +98,7 @@ def options_in(file: Path, lab_file: Path) -> ComposeOptions | None:
         port_offset=int(offset),
         ports=container_ports.parse_ports(_variable(file, "HVC_PORTS")),
         qemu=container_image.default_tag(qemu=True).encode() in file.read_bytes(),
+        witness=f"{WITNESS_VARIABLE}:-0".encode() not in file.read_bytes(),  # earlier versions always had the server
     )
 
 

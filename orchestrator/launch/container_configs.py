@@ -27,8 +27,6 @@ from .deployment import Deployment, NodeLocation, first_guests, guest_program, w
 
 FOLDER: Final = "processes"
 """The folder next to the cluster definition that has SERVICE.json for each service."""
-ARRAY_HOST: Final = "array.storage"
-WITNESS_HOST: Final = "witness.storage"
 _ALL_NETWORKS: Final = "0.0.0.0"
 _DATA: Final = Path("/data")
 ARRAY_FOLDER: Final = Path("/array")
@@ -54,14 +52,14 @@ def configs_of(
     witness = None
     if lab.own_witness is not None:
         offset = 1 if lab.file_witness is FileWitnessKind.CLOUD else 0  # blobs are served on the next port
-        witness = HostPort(WITNESS_HOST, compose.WITNESS_PORT + offset)
+        witness = HostPort(compose.WITNESS_SERVICE, compose.WITNESS_PORT + offset)
     paths = range(len(lab.paths))
     deployment = Deployment(
         definition=definition,
         bind=_ALL_NETWORKS,
         buses={name: HostPort(f"bus-{name.lower()}", compose.BUS_PORT) for name in lab.buses},
         nodes={node.id: _location(node, is_added=node.id in record.added_hosts) for node in lab.nodes},
-        array_host=ARRAY_HOST,
+        array_host=compose.SAN_SERVICE,
         array_ports=tuple(compose.SAN_PORT + index for index in paths),
         iscsi_ports=tuple(compose.ISCSI_PORT + index for index in paths) if lab.uses_iscsi else (),
         client_ports={name: port for name, port in ports.items() if ":" not in name},
@@ -69,7 +67,7 @@ def configs_of(
         address_per_network=True,
         power_loss_safe=swarm,
         witness=witness,
-        witness_server=HostPort(WITNESS_HOST, compose.WITNESS_PORT) if has_witness_server else None,
+        witness_server=HostPort(compose.WITNESS_SERVICE, compose.WITNESS_PORT) if has_witness_server else None,
         guest_ports={name: port for name, port in ports.items() if ":" in name},
         first_guests=first_guests(cluster),
         added_ports=_DATA / "added-ports",

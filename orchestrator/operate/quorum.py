@@ -18,6 +18,8 @@ from model.lab.short_form import LARGE_LUN_BYTES
 from model.lab.witness import CLOUD_SINCE
 from model.operations.cluster import require_cluster
 from model.status import health
+from orchestrator.driver.compose import ADD_WITNESS_SERVER, NO_WITNESS_SERVER, Compose
+from orchestrator.driver.in_container import InContainer
 from orchestrator.driver.local import Local
 from orchestrator.launch import witness_servers
 from orchestrator.observe.observer import Observer
@@ -83,6 +85,8 @@ async def _provide_server(observer: Observer, resource: WitnessResource) -> str:
     if driver.hosts is not None:
         text = "a file share or cloud witness cannot be added to a guest cluster"
         raise Failure(Exit.REFUSED, text, "use a disk witness, or change the lab file and create the lab again")
+    if isinstance(driver, Compose | InContainer) and await driver.lacks_witness_server():
+        raise Failure(Exit.REFUSED, NO_WITNESS_SERVER, ADD_WITNESS_SERVER)
     if not isinstance(driver, Local):
         return ""  # in containers, the service `witness` hosts every name
     return f"started {resource.server}" if await witness_servers.start(driver, resource) else ""

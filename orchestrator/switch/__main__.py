@@ -28,7 +28,7 @@ from model.values import replace
 from model.vms.guest_network import FloatingAddress, guest_port_name
 from runtime.broker.client import MqttClient
 from runtime.broker.login import client_options
-from runtime.process import log_rotation, logs, loop, parent, ports, python_child, ready, termination
+from runtime.process import client_network, log_rotation, logs, loop, parent, ports, python_child, ready, termination
 from runtime.process.config import BadConfig, GuestNetworkConfig, SwitchConfig, load
 from runtime.process.config import add_argument as add_config
 from runtime.process.logs import Logger
@@ -385,9 +385,10 @@ class Switch:
         except OSError as error:
             self._log.error("cannot record the floating addresses", error=str(error))
 
-    def _channel_to(self, number: int) -> grpc.aio.Channel:
+    async def _channel_to(self, number: int) -> grpc.aio.Channel:
         node = self._nodes[number]
-        return channels.channel(node.host, node.port, node_server_name(self._cluster_id, number))
+        host = await client_network.address_of(node.host)
+        return channels.channel(host, node.port, node_server_name(self._cluster_id, number))
 
     async def _poll_nodes(self) -> None:
         """Call NodeAdmin.Serving on all nodes periodically, and more often while a bus is down."""

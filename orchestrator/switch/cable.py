@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import contextlib
 from collections import deque
-from collections.abc import AsyncIterator, Callable, Sequence
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from itertools import groupby
 from operator import itemgetter
 from typing import Final
@@ -34,7 +34,7 @@ class GuestCable:
     def __init__(
         self,
         vm: str,
-        channel_to: Callable[[int], grpc.aio.Channel],
+        channel_to: Callable[[int], Awaitable[grpc.aio.Channel]],
         received: Callable[[str, int, str, Sequence[bytes]], None],
     ) -> None:
         """`channel_to` opens a channel to a node. `received` gets the VM, its node, its network and its frames."""
@@ -64,6 +64,8 @@ class GuestCable:
             except grpc.aio.AioRpcError as error:
                 if error.code() is grpc.StatusCode.NOT_FOUND:
                     return
+            except OSError:
+                pass  # the owner has no address while it is down or disconnected
             await asyncio.sleep(RETRY_S)
 
     async def _exchange(self, owner: Backend) -> None:
@@ -72,7 +74,7 @@ class GuestCable:
         self._wake.set()
         self._wake = asyncio.Event()
         async with contextlib.AsyncExitStack() as cleanup:
-            channel = self._channel_to(owner.node)
+            channel = await self._channel_to(owner.node)
             cleanup.push_async_callback(channel.close)
             call = network_pb2_grpc.VmNetworkStub(channel).Connect(self._requests(owner, self._waiting, self._wake))
             cleanup.callback(call.cancel)

@@ -11,7 +11,7 @@ token is connected to the cable, so a stale copy of a VM reaches nothing.
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
 from functools import partial
 from typing import Final
@@ -57,7 +57,7 @@ class RealVmNetwork:
         self,
         config: GuestNetworkConfig,
         added_addresses: dict[str, str],
-        channel_to: Callable[[int], grpc.aio.Channel],
+        channel_to: Callable[[int], Awaitable[grpc.aio.Channel]],
         moved: Callable[[FloatingAddress, str], None],
         log: Logger,
     ) -> None:
@@ -66,7 +66,7 @@ class RealVmNetwork:
         Args:
             config: What the lab file says.
             added_addresses: The addresses of the other VMs. `follow` changes it, and the caller stores it.
-            channel_to: Opens a channel to the node with the given id.
+            channel_to: Opens a channel to the node with the given id, or raises OSError.
             moved: Called with a floating address and the VM that has taken it.
             log: The switch's log.
         """

@@ -13,6 +13,7 @@ import time
 from collections.abc import Callable
 from typing import Final, cast
 
+from runtime.process import client_network
 from runtime.process.connections import ConnectionLimit, enable_keepalive, raise_open_file_limit, reset
 
 from .routes import Backend
@@ -216,7 +217,8 @@ class Port:
     async def open_far_side(self, protocol: asyncio.Protocol, owner: Backend) -> None:
         """Connect `protocol` to the owner. Raises OSError."""
         async with asyncio.timeout(CONNECT_S):
-            await asyncio.get_running_loop().create_connection(lambda: protocol, owner.host, owner.port)
+            host = await client_network.address_of(owner.host)
+            await asyncio.get_running_loop().create_connection(lambda: protocol, host, owner.port)
 
     async def _connect(self, link: _Link, owner: Backend) -> None:
         try:

@@ -59,7 +59,8 @@ def project(image: str, tmp_path_factory: pytest.TempPathFactory) -> Iterator[tu
     """Run the project for all tests in this module. Yield the arguments that start it."""
     folder = tmp_path_factory.mktemp("project")
     lab, override = engine.patient_lab(folder), folder / "override.yaml"
-    override.write_text(json.dumps({"services": {"definition": {"volumes": [f"{lab}:/lab.toml:ro"]}}}))
+    services = {"definition": {"volumes": [f"{lab}:/lab.toml:ro"]}, "witness": {"deploy": {"replicas": 1}}}
+    override.write_text(json.dumps({"services": services}))
     up = ("-f", "compose.yaml", "-f", str(override), "up", "-d", "--no-build")
     try:
         _compose(*up)

@@ -11,7 +11,7 @@ import pytest
 
 from frontends.cli import run as hvc
 from model import operations as op
-from orchestrator.driver.compose import Compose, remove
+from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.observe.observer import Observer
 from orchestrator.operate import faults
 from orchestrator.operate.operations import perform
@@ -85,6 +85,16 @@ async def test_real_vm_keeps_its_connection_in_a_move_and_its_address_after_a_ki
         connection = await asyncio.open_connection("127.0.0.1", published)
         with contextlib.closing(connection[1]):
             assert await echo(connection, b"booted") == b"booted"
+
+            # A cable that is plugged in again loses no TCP connection.
+            vm = (await observer.snapshot()).group("DB")
+            assert vm is not None
+            cable = (f"{PROJECT}_clients", f"{PROJECT}-{driver.definition.node_name(vm.owner).lower()}-1")
+            await docker("network", "disconnect", *cable)
+            with pytest.raises(TimeoutError):
+                await asyncio.wait_for(echo(connection, b"late"), 3)
+            await docker("network", "connect", *cable)
+            assert await asyncio.wait_for(connection[0].readexactly(4), WAIT_S) == b"late"
 
     assert await asyncio.to_thread(hvc, ["down", "--compose", "--project", PROJECT]) == 0
     assert "DB was turned off, not shut down" in capsys.readouterr().err  # the echo guest ignores the power button

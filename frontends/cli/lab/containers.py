@@ -133,9 +133,14 @@ def _options_to_write(lab: Lab, lab_file: Path, file: Path, project: str, *, fre
         return None
     ports = container_ports.published(lab, {} if fresh else options.ports)
     is_current = _takes_answers(file) and compose_folder.trusted_lab_in(file) == trusted_lab
-    if is_current and ports == options.ports and compose_folder.has_parts(file, lab, lab_file):
+    witness = lab.own_witness is not None or (options.witness and not fresh)
+    if (
+        is_current
+        and (ports, witness) == (options.ports, options.witness)
+        and compose_folder.has_parts(file, lab, lab_file)
+    ):
         return None
-    return replace(options, ports=ports, trusted_lab=trusted_lab)
+    return replace(options, ports=ports, trusted_lab=trusted_lab, witness=witness)
 
 
 def _takes_answers(file: Path) -> bool:

@@ -146,6 +146,7 @@ def new_compose(
         port_offset=port_offset,
         swarm=swarm,
         monitoring=monitoring,
+        witness=earlier is not None and earlier.witness,  # an operator may have put a witness there
         trusted_lab=containers.trusted_accesses(lab),
     )
     containers.write_file(lab, options, force=force)

@@ -119,6 +119,23 @@ def test_each_adapter_is_a_docker_network_with_the_brokers_of_its_networks(lab: 
     assert list(services["hv-1"]["networks"]) == ["heartbeat-a", "heartbeat-d", "storage", "clients"]
 
 
+def test_witness_server_runs_if_the_lab_needs_it_or_an_earlier_file_had_it(lab: Path) -> None:
+    file = Path("compose.yaml")
+
+    def servers_for(example: Path) -> str:
+        lab.write_text(example.read_text())
+        assert run(["new", "compose", str(lab), "--force", "--port-offset=300"]) == Exit.OK
+        return str(yaml.safe_load(file.read_text())["services"]["witness"]["deploy"]["replicas"])
+
+    with_disk = ROOT / "compose" / "lab.toml"
+    file.unlink()
+    assert servers_for(with_disk) == servers_for(with_disk) == "${HVC_WITNESS:-0}"
+    file.write_text(re.sub(r".*[&*]witness.*\n", "", file.read_text()))  # as earlier versions wrote it
+    assert servers_for(with_disk) == "${HVC_WITNESS:-1}"
+    file.unlink()
+    assert servers_for(LABS / "two-sites.toml") == "${HVC_WITNESS:-1}"
+
+
 def test_new_vm_needs_no_new_compose_file(lab: Path) -> None:
     lab.write_text(lab.read_text() + VM)
     assert define(lab) == Exit.OK

@@ -30,9 +30,9 @@ class NetworkBench:
         self.faults = LinkFaults(NodeId(1))
         self.server = grpc.aio.server()
         self._tasks = tasks
-        address = f"127.0.0.1:{self.server.add_insecure_port('127.0.0.1:0')}"
+        self._address = f"127.0.0.1:{self.server.add_insecure_port('127.0.0.1:0')}"
         vm_network.add_to_server(self.server, self._find, self.unplugged, VmLinks(self.faults, Plan(1, 1).definition))
-        self.network = RealVmNetwork(guests, {}, lambda _: grpc.aio.insecure_channel(address), self._moved, logs.get())
+        self.network = RealVmNetwork(guests, {}, self._channel_to, self._moved, logs.get())
 
     def announce(self, vm: str, token: int, *, node: int = 1, resumed: bool = False) -> EthernetSocket:
         """Make an instance the VM's owner, with port 7 published, and return its adapter."""
@@ -40,6 +40,9 @@ class NetworkBench:
             self.adapters[token] = EthernetSocket()
         self.network.follow(vm, Backend(token, node, "", 0), (7,), self._tasks, resumed=resumed)
         return self.adapters[token]
+
+    async def _channel_to(self, _node: int) -> grpc.aio.Channel:
+        return grpc.aio.insecure_channel(self._address)
 
     def _find(self, _vm: str, token: FencingToken) -> EthernetSocket | None:
         return self.adapters.get(token)
