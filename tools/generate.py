@@ -54,7 +54,18 @@ def _compose() -> dict[Path, str]:
     file = ROOT / "compose" / "lab.toml"
     project = ComposeOptions(lab_file=file, output=ROOT / "compose.yaml", monitoring=True)
     stack = ComposeOptions(lab_file=file, output=file.with_name("stack.yaml"), swarm=True)
-    return {options.output: render(lab_file.load(file), options) for options in (project, stack)}
+    wanted = [project, stack]
+    for name, port_offset in {"guest-cluster": 100, "single-host": 200}.items():
+        folder = ROOT / "compose" / name
+        wanted.append(
+            ComposeOptions(
+                lab_file=folder / "lab.toml",
+                output=folder / "compose.yaml",
+                project=f"hvcluster-{name}",
+                port_offset=port_offset,
+            )
+        )
+    return {options.output: render(lab_file.load(options.lab_file), options) for options in wanted}
 
 
 def _stored_fields() -> dict[Path, str]:
@@ -112,7 +123,7 @@ def main(name: str | None, arguments: tuple[str, ...], check: bool) -> None:
     client       the Python client and the Chaos Toolkit actions, from the HTTP API
     conformance  docs/reference/conformance.md
     references   the references of the CLI, cmdlets, steps and lab file, its schema, and SECURITY.md's tables
-    compose      compose.yaml and compose/stack.yaml, from compose/lab.toml
+    compose      compose.yaml, compose/stack.yaml and compose/*/compose.yaml, from their lab files
     stored       tests/upgrade/stored-fields.txt, unless a change would break stored labs
 
     The slow ones run only by NAME, and take further ARGUMENTS:

@@ -67,9 +67,12 @@ class ComposeOptions:
     witness: bool = False
 
     @property
-    def build(self) -> bool:
-        """Whether the file is next to the Dockerfile, so that Compose can build the image."""
-        return self.output.resolve().parent == container_image.SOURCES
+    def build(self) -> str:
+        """The build context for one of the repository's own projects, or "": any other folder may be moved."""
+        folder = self.output.resolve().parent
+        if folder == container_image.SOURCES:
+            return "."
+        return "../.." if folder.parent == container_image.SOURCES / "compose" else ""
 
     def relative(self, path: Path) -> str:
         """Return a path as the compose file writes it."""
