@@ -227,19 +227,22 @@ services:
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: {}}
     volumes: ["definition:/definition:ro", "switch-app-data:/data", "switch-app-credentials:/credentials:ro", "guests:/guests"]
 
-  # Prints the cluster log. The cluster does not depend on it. You can also run commands in it:
-  # docker compose exec orchestrator hvc status
+  # Prints what happens to the containers, in the cluster and for a client. The cluster does not depend on it.
   orchestrator:
     <<: *image
+    depends_on:
+      definition: {condition: service_completed_successfully}
+      engine-proxy: {condition: service_healthy}
     environment:
       HVC_INSIDE: /definition/cluster.json
       HVC_CREDENTIALS: /credentials/owner
       HVC_LOG_FORMAT: ${HVC_LOG_FORMAT:-text}
+      HVC_PROJECT: ${COMPOSE_PROJECT_NAME}
       HVC_PUBLISHED: *published
     volumes_from: [definition]
-    command: [sh, -c, "case $$HVC_LOG_FORMAT in text) exec hvc log --follow --brief;; *) exec hvc log --follow --json;; esac"]
+    command: [sh, -c, "case $$HVC_LOG_FORMAT in text) exec hvc log --follow;; *) exec hvc log --follow --json;; esac"]
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: {}}
-    volumes: ["definition:/definition:ro"]
+    volumes: ["definition:/definition:ro", "engine-proxy:/run/engine-proxy:ro"]
 
   # The web console and HTTP API, at http://127.0.0.1:8188. The cluster does not depend on it.
   #
@@ -363,4 +366,4 @@ volumes:
   "hyperv-2-data": {}
   "hyperv-2-genesis": {}
   guests: {}
-# hvc writes this file again only while it has the checksum 6371b5614d43d813.
+# hvc writes this file again only while it has the checksum 1452edfe8129213e.

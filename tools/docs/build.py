@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import sys
+from collections.abc import Callable
+from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Final
 
@@ -19,8 +22,13 @@ from tools.docs import (
 )
 
 ROOT: Final = Path(__file__).resolve().parents[2]
-GENERATED: Final = {
-    ROOT / "docs" / "reference" / "cli.md": cli_reference.render,
+COMMAND_PAGES: Final = {
+    ROOT / "docs" / "reference" / "cli" / f"{command.name}.md": partial(cli_reference.render_command, command)
+    for command in chain(*cli_reference.sections().values())
+}
+GENERATED: Final[dict[Path, Callable[[], str]]] = {
+    ROOT / "docs" / "reference" / "cli.md": cli_reference.render_index,
+    **COMMAND_PAGES,
     ROOT / "docs" / "reference" / "cmdlets.md": cmdlet_reference.render,
     ROOT / "docs" / "reference" / "codes.md": codes_reference.render,
     ROOT / "docs" / "reference" / "differences.md": differences_reference.render,
@@ -52,7 +60,7 @@ def main() -> int:
     output = ROOT / "build" / "site"
     status = build(output)
     if status == 0:
-        print(f"Open {(output / 'docs' / 'index.html').as_uri()}")
+        print(f"Open {(output / 'index.html').as_uri()}")
     return status
 
 

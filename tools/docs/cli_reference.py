@@ -13,25 +13,38 @@ SHARED_OPTIONS = ("--lab", "--state", "--compose", "--project")
 """Options of most commands. They are described once."""
 
 
-def render() -> str:
-    """Return the whole page."""
-    root = click.Context(cli, info_name="hvc")
-    sections = {heading: [*map(load, sources)] for heading, sources in SECTIONS.items()}
+def sections() -> dict[str, list[click.Command]]:
+    """Return the top-level commands by heading. Each has its own page."""
+    listed = {heading: [*map(load, sources)] for heading, sources in SECTIONS.items()}
     other = [command for command in (*map(load, UNLISTED), *cli.commands.values()) if not command.hidden]
+    return {**listed, "Other": other}
+
+
+def render_index() -> str:
+    """Return the page that lists the commands and their shared options."""
     shared = [option for option in command_of(["status"]).params if option.opts[-1] in SHARED_OPTIONS]
-    lines = ["# Command line", "", *_paragraphs(EPILOG), "Commands that act on a lab also take these options:", ""]
-    lines += _options(shared, root)
-    for heading, commands in {**sections, "Other": other}.items():
+    lines = ["# Command line", "", *_paragraphs(EPILOG)]
+    lines += ["## Shared options", "", "Commands that act on a lab also take these options:", ""]
+    lines += _options(shared, click.Context(cli, info_name="hvc"))
+    for heading, commands in sections().items():
         lines += [f"## {heading}", ""]
         for command in commands:
-            lines += _command(click.Context(command, parent=root, info_name=command.name), {})
+            lines.append(f"- [hvc {command.name}](cli/{command.name}.md): {command.get_short_help_str(limit=200)}")
+        lines.append("")
     return "\n".join(lines)
+
+
+def render_command(command: click.Command) -> str:
+    """Return the page of a top-level command, with its subcommands."""
+    context = click.Context(command, parent=click.Context(cli, info_name="hvc"), info_name=command.name)
+    footer = "[Command line](../cli.md) has the exit statuses, and the options that select a lab."
+    return "\n".join([*_command(context, {}), footer])
 
 
 def _command(context: click.Context, described: dict[tuple[str, ...], str]) -> Iterator[str]:
     """Yield the section of a command and its subcommands. `described` maps options to a sibling with them."""
     command, path = context.command, f"hvc {' '.join(_names(context))}"
-    yield from (f"{'#' * (2 + len(_names(context)))} {path}", "")
+    yield from (f"{'#' * len(_names(context))} {path}", "")
     yield from _paragraphs(command.help or "")
     if isinstance(command, click.Group):
         siblings: dict[tuple[str, ...], str] = {}
