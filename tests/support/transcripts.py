@@ -22,3 +22,24 @@ def assert_output(command: str, expected: list[str], output: str) -> None:
     for line in expected:
         pattern = ".*".join(re.escape(part) for part in normalise(line).split("..."))
         assert re.search(pattern, normalise(output)), f"`{command}` did not print {line!r}:\n{output}"
+
+
+def missing_lines(shown: list[str], output: str) -> list[str]:
+    """Return the shown lines that were not printed, as whole lines and in that order.
+
+    Only times and spacing may differ, so HyperV-1 is not HyperV-2. `...` matches anything within a line.
+    """
+
+    def normalise(line: str) -> str:
+        return " ".join(re.sub(r"\d\d:\d\d:\d\d(\.\d+)?|\b[\d.]+ m?s\b", "TIME", line).split())
+
+    remaining = [normalise(line) for line in output.splitlines()]
+    missing = []
+    for line in shown:
+        pattern = ".*".join(re.escape(part) for part in normalise(line).split("..."))
+        matches = [index for index, printed in enumerate(remaining) if re.fullmatch(pattern, printed)]
+        if matches:
+            remaining = remaining[matches[0] + 1 :]
+        else:
+            missing.append(line)
+    return missing

@@ -1,4 +1,4 @@
-"""Install hvcluster as the README says, without a lock file or a compiler, and use it.
+"""Install hvcluster as docs/install.md says, without a lock file or a compiler, and use it.
 
 Each Python is taken from PATH, or else from conda-forge with micromamba. pip needs a package index.
 """

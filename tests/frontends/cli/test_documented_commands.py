@@ -1,4 +1,4 @@
-"""Runs the `console` code blocks of the tutorials and the README, and compares the output with what they show."""
+"""Runs the `console` code blocks of the tutorials and the quick tour, and compares the output with what they show."""
 
 from __future__ import annotations
 
@@ -16,6 +16,7 @@ from tests.support.hvc import Hvc
 from tests.support.transcripts import assert_output, commands
 
 README = (ROOT / "README.md").read_text(encoding="utf-8")
+FEATURES = (ROOT / "docs" / "features-and-limits.md").read_text(encoding="utf-8")
 TUTORIAL = (ROOT / "docs" / "tutorial.md").read_text(encoding="utf-8")
 BUILD_TUTORIAL = (ROOT / "docs" / "tutorial-build-a-cluster.md").read_text(encoding="utf-8")
 WITH_POWERSHELL, WITH_HVC = BUILD_TUTORIAL.split("## The same with hvc")
@@ -30,8 +31,7 @@ SMALL_EXPORT = {
 
 
 @pytest.mark.system
-def test_tutorial_and_readme_commands_work_as_shown(tmp_path: Path) -> None:
-    """The README's lab example is an excerpt of the tutorial, so one lab serves both."""
+def test_tutorial_and_quick_tour_work_as_shown(tmp_path: Path) -> None:
     hvc = Hvc(tmp_path)
     shutil.copy(ROOT / "tests/analysis/explain/logs/owner-dies-disks-taken.log", tmp_path / "HV-11_cluster.log")
     (tmp_path / "cluster.json").write_text(json.dumps(SMALL_EXPORT), encoding="utf-8")
@@ -43,14 +43,9 @@ def test_tutorial_and_readme_commands_work_as_shown(tmp_path: Path) -> None:
         assert done.returncode == 0, f"`{command}` failed:\n{done.stdout}{done.stderr}"
         return done.stdout
 
-    first_output: dict[str, str] = {}
     try:
-        for command, expected in commands(TUTORIAL):
-            output = run(command)
-            assert_output(command, expected, output)
-            first_output.setdefault(command, output)
-        for command, expected in commands(README):
-            assert_output(command, expected, first_output[command] if command in first_output else run(command))
+        for command, expected in (*commands(TUTORIAL), *commands(FEATURES)):
+            assert_output(command, expected, run(command))
     finally:
         hvc("down", "--purge")
 
