@@ -8,14 +8,13 @@ from __future__ import annotations
 import asyncio
 import json
 import time
-from collections.abc import AsyncIterator, Awaitable, Callable
+from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
 from typing import Annotated, Any, Final
 
 from fastapi import APIRouter, Depends, Path, Query
 from fastapi.responses import PlainTextResponse, StreamingResponse
 from fastapi.security import HTTPBearer
 from pydantic import BaseModel
-from typing_extensions import TypedDict
 
 from frontends.api.live.actions import ACTIONS, Action
 from frontends.api.live.monitor import LabMonitor, LiveLab
@@ -28,10 +27,11 @@ from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole
 from orchestrator.observe import array_status, explanation, json_models, json_views, logs, records
+from orchestrator.observe.columns import Row
 from orchestrator.observe.inventory import NOUNS
 from orchestrator.observe.json_models import Doc
 from orchestrator.observe.observer import Observer
-from orchestrator.operate.lab_health import lab_snapshot
+from orchestrator.operate.lab_health import lab_snapshot, lab_status
 
 from . import computers, reference, run_routes, shutdowns, validation
 from .problems import MEDIA_TYPE, ProblemDetails
@@ -52,20 +52,6 @@ class ClusterStatus(json_models.Status):
     """A snapshot of a lab, with the current cluster properties."""
 
     properties: Annotated[dict[str, int | float | bool | str], Doc("The cluster properties, before time scaling.")]
-
-
-class OwnedResource(json_models.Resource):
-    """A resource with its group and owner node."""
-
-    group: Annotated[str, Doc("The group that contains the resource.")]
-    owner: Annotated[str | None, Doc("The node that owns that group, if any.")]
-
-
-class Network(TypedDict):
-    """A cluster network."""
-
-    name: Annotated[str, Doc("Its letter: A, B and so on.")]
-    state: Annotated[str, Doc("Up, Partitioned, Down or Unavailable.")]
 
 
 class ActionResult(BaseModel):
@@ -120,7 +106,7 @@ def router(monitor: LabMonitor) -> APIRouter:
 
 async def _fresh_status(lab: LiveLab) -> json_models.Status:
     """Query the lab now, because the cached snapshot may be seconds old."""
-    return json_views.as_json(await lab_snapshot(lab.observer), await lab.driver.addresses())
+    return await lab_status(lab.driver, await lab_snapshot(lab.observer))
 
 
 def _add_state_routes(api: APIRouter, monitor: LabMonitor) -> None:
@@ -135,7 +121,7 @@ def _add_state_routes(api: APIRouter, monitor: LabMonitor) -> None:
         snapshot = await lab_snapshot(lab.observer)
         properties = snapshot.properties
         values = {name: getattr(properties, name) for name in properties.__slots__}
-        return {**json_views.as_json(snapshot, await lab.driver.addresses()), "properties": values}
+        return {**await lab_status(lab.driver, snapshot), "properties": values}
 
     @api.get("/nodes", tags=["read"])
     async def nodes() -> list[json_models.Node]:
@@ -156,18 +142,13 @@ def _add_state_routes(api: APIRouter, monitor: LabMonitor) -> None:
         return (await _fresh_status(monitor.require_lab()))["groups"]
 
     @api.get("/resources", tags=["read"])
-    async def resources() -> list[OwnedResource]:
+    async def resources() -> list[json_models.OwnedResource]:
         """List the resources of all groups.
 
         Returns:
             The resources, or an empty list if no node responds.
         """
-        found = (await _fresh_status(monitor.require_lab()))["groups"]
-        return [
-            {**resource, "group": group["name"], "owner": group["owner"]}
-            for group in found
-            for resource in group["resources"]
-        ]
+        return json_views.resource_rows(await monitor.require_lab().observer.snapshot())
 
 
 def _add_infrastructure_routes(api: APIRouter, monitor: LabMonitor) -> None:
@@ -202,14 +183,13 @@ def _add_infrastructure_routes(api: APIRouter, monitor: LabMonitor) -> None:
         return found
 
     @api.get("/networks", tags=["read"])
-    async def networks() -> list[Network]:
+    async def networks() -> list[json_models.Network]:
         """List the cluster networks.
 
         Returns:
             The networks, in the order of the lab file.
         """
-        snapshot = await monitor.require_lab().observer.poll()
-        return [{"name": bus, "state": snapshot.network_state(bus).value} for bus in snapshot.definition.buses]
+        return json_views.network_rows(await monitor.require_lab().observer.poll())
 
     @api.get("/why/{group}", tags=["read"])
     async def why(
@@ -233,11 +213,11 @@ def _add_infrastructure_routes(api: APIRouter, monitor: LabMonitor) -> None:
 
 def _add_object_routes(api: APIRouter, monitor: LabMonitor) -> None:
     @api.get("/objects/{noun}", tags=["read"])
-    async def objects(noun: Noun, as_node: AsNode = None) -> list[dict[str, Any]]:
+    async def objects(noun: Noun, as_node: AsNode = None) -> Sequence[Row]:
         """List the rows of `hvc get NOUN --json`.
 
         Returns:
-            One dictionary per object, with the column names of Windows Server's cmdlets.
+            One dictionary per object, with the keys and values that it has in the status.
 
         Raises:
             NOT_FOUND: The noun is unknown.
@@ -259,18 +239,19 @@ def _add_object_routes(api: APIRouter, monitor: LabMonitor) -> None:
         noun: Noun,
         name: Annotated[str, Path(description="The value of the first column (case-insensitive).")],
         as_node: AsNode = None,
-    ) -> dict[str, Any]:
+    ) -> Row:
         """Return the first row of `hvc get NOUN NAME --json`.
 
         Returns:
-            The object's columns.
+            The object, as `objects` lists it.
 
         Raises:
             NOT_FOUND: The noun is unknown, or there is no such object.
             UNREACHABLE: The noun is one of the array's, and the array does not respond.
         """
         listed = await objects(noun, as_node)
-        rows: dict[str, dict[str, Any]] = {str(next(iter(row.values()))): row for row in reversed(listed)}
+        table = NOUNS.get(noun.lower()) or array_status.LISTINGS[noun.lower()]
+        rows = {str(table.columns[0].value(row)): row for row in reversed(listed)}
         return rows[find(noun, name, rows)]
 
 

@@ -172,6 +172,7 @@ KINDS: Final[Mapping[str, ObjectKind]] = {
 GUESSES: Final[Mapping[str, str]] = {
     "add role": "`hvc vm cluster` for a VM, or `hvc add group` for another role",
     "remove role": "`hvc vm uncluster` for a VM, or `hvc remove group` for another role",
+    "exec -it": "`hvc exec VM -- COMMAND`, or `hvc connect VM` for a terminal",
     "lun erase": "`hvc lun format`",
     "vm start": "`hvc power VM start`",
     "vm stop": "`hvc power VM shut-down`",
@@ -192,7 +193,7 @@ GUESSES: Final[Mapping[str, str]] = {
 }
 """What to use in place of the commands of other tools that would change a lab."""
 
-_READING_COMMANDS: Final = {"logs": "log", "ps": "status", "version": "--version"}
+_READING_COMMANDS: Final = {"logs": "log", "ps": "status", "top": "status", "stats": "status", "version": "--version"}
 _VERB_SYNONYMS: Final = {"list": "get", "ls": "get", "show": "get", "create": "add", "delete": "remove", "rm": "remove"}
 _EXPLAINED_KINDS: Final = ("vm", "group", "node")
 

@@ -6,7 +6,7 @@ Volumes Communication" (ff182335).
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from enum import Enum
 from functools import lru_cache
 from typing import Final, Literal, TypeAlias
@@ -138,6 +138,25 @@ def are_default(networks: Iterable[ClusterNetwork]) -> bool:
 def client_network(networks: Iterable[ClusterNetwork]) -> ClusterNetwork:
     """Return the first network that allows clients, or else the first."""
     return min(networks, key=lambda network: not network.allows_clients)
+
+
+def heartbeat_networks(networks: Iterable[ClusterNetwork]) -> dict[str, str]:
+    """Return the Docker network of each bus. It stands for an adapter, so disconnecting it fails all buses on that."""
+    found: dict[str, str] = {}
+    for on_adapter in by_adapter(networks).values():
+        found |= dict.fromkeys(buses_of(on_adapter), f"heartbeat-{on_adapter[0].bus.lower()}")
+    return dict(sorted(found.items()))
+
+
+def networks_named(networks: Sequence[ClusterNetwork], name: str) -> list[ClusterNetwork]:
+    """Return the network with this name, letter or broker (`bus-a`), or all on a Docker network (`heartbeat-a`)."""
+    name = name.lower()
+    in_docker = heartbeat_networks(networks)
+    return (
+        [network for network in networks if network.name.lower() == name]
+        or [network for network in networks if network.bus.lower() == name.removeprefix("bus-")]
+        or [network for network in networks if in_docker[network.bus] == name]
+    )
 
 
 def is_other_letter(name: str, bus: str) -> bool:

@@ -21,7 +21,7 @@ from .guest_network import read_fixed_ports
 from .lab import LabNode, LabVm
 from .readiness import read_probe
 from .schema import GUEST_SETUP_KEYS
-from .storage import NO_LUN, check_lun_exists, check_unique, read_path, vm_noun
+from .storage import NO_LUN, check_lun_exists, check_unique, read_own_lun, read_path, vm_noun
 
 
 def read_vms(top: Table, nodes: Sequence[LabNode]) -> list[LabVm]:
@@ -32,7 +32,8 @@ def read_vms(top: Table, nodes: Sequence[LabNode]) -> list[LabVm]:
     check_unique(tables, "name", f"{vm_noun(top)} name")
     vms: list[LabVm] = []
     for table in tables:
-        name, lun = table.get("name"), table.get("lun", required="volume" not in table)
+        name = table.get("name")
+        lun = read_own_lun(top, table, f"the {vm_noun(top)}")
         if "volume" in table and lun is not None:
             table.error("lun", f"{vm_noun(top)} {name!r} has both a volume and a LUN", "set either volume or lun")
         preferred, possible, owner = _read_owners(table, nodes)

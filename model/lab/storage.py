@@ -36,6 +36,15 @@ def check_unique(tables: Iterable[Table], key: str, what: str) -> None:
             table.error(key, f"{what} {value!r} is already used on line {line}", f"choose a unique {key}")
 
 
+def read_own_lun(top: Table, table: Table, user: str) -> LunId | None:
+    """Return the LUN of a VM or disk, or None. Report a table that has neither `lun` nor `volume`."""
+    if "lun" not in table and "volume" not in table:
+        remedy = f"set lun to the id of a {top.header('lun')}, or volume to the name of a {top.header('volume')}"
+        table.error("lun", f"{user} has no storage", remedy)
+    lun: LunId | None = table.get("lun")
+    return lun
+
+
 def check_lun_exists(
     top: Table, table: Table, user: str, lun: LunId, luns: Collection[LunId], key: str = "lun"
 ) -> None:

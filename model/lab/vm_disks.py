@@ -16,7 +16,7 @@ from model.values import replace
 from model.vms.vm_settings import with_data_disk
 
 from .lab import LabLun, LabVm
-from .storage import NO_LUN, check_lun_exists, read_size, vm_noun
+from .storage import NO_LUN, check_lun_exists, read_own_lun, read_size, vm_noun
 
 MIN_VHD_BYTES: Final = 128 << 10
 MAX_DATA_DISKS: Final = 64
@@ -59,7 +59,7 @@ class VmDiskReader:
         return replace(vm, role=role, unsized_luns=tuple(unsized))
 
     def _data_disk(self, table: Table, vm: str) -> VirtualDisk:
-        lun = table.get("lun", required="volume" not in table)
+        lun = read_own_lun(self._top, table, "the disk")
         if lun is not None and "volume" in table:
             table.error("lun", "the disk has both a volume and a LUN", "set either volume or lun")
         elif lun is not None and lun == self._witness:

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
 from typing import Final
 
 from model.cluster.definition import DEFAULT_LINK, ClusterDefinition
-from model.cluster.networks import buses_of, by_adapter
+from model.cluster.networks import buses_of, by_adapter, networks_named
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure, find, not_emulated
 from model.formats.suggestions import suggest
@@ -34,12 +34,26 @@ def node_named(cluster: ClusterDefinition, name: str) -> NodeId:
     return ids[find("node", name, ids)]
 
 
-def bus_named(cluster: ClusterDefinition, name: str) -> str:
-    """Return the letter of the cluster network with this letter or name (in any case). Raises Failure NOT_FOUND."""
-    if name.upper() in cluster.buses:
-        return name.upper()
-    buses = {bus: bus for bus in cluster.buses} | {network.name: network.bus for network in cluster.cluster_networks}
-    return buses[find("bus", name, buses)]
+def _buses_named(cluster: ClusterDefinition, name: str) -> tuple[str, ...]:
+    """Return the letters of the cluster networks that a name stands for. Raises Failure NOT_FOUND."""
+    networks = cluster.cluster_networks
+    if not networks_named(networks, name):
+        name = find("bus", name, [*cluster.buses, *(network.name for network in networks)])
+    return buses_of(networks_named(networks, name))
+
+
+def without_docker_names(cluster: ClusterDefinition, links: Iterable[str]) -> Iterator[str]:
+    """Yield links as `parse_link` reads them. A Docker network or a service stands for the links that need it."""
+    for link in links:
+        name = link.lower()
+        if name == "storage":
+            yield from ("array",) if cluster.file_witness is None else ("array", "witness")
+        elif name in ("clients", "switch"):
+            yield "network"
+        elif name.startswith(("heartbeat-", "bus-")):
+            yield f"bus:{link}"
+        else:
+            yield link
 
 
 def all_ends(cluster: ClusterDefinition, node: NodeId, kind: LinkKind) -> tuple[str, ...]:
@@ -73,8 +87,8 @@ def parse_link(cluster: ClusterDefinition, node: NodeId, text: str) -> LinkRule:
         adapters = {adapter.name: networks for adapter, networks in by_adapter(cluster.cluster_networks).items()}
         return LinkRule(node, kind, buses_of(adapters[find(_ADAPTER, name, adapters)]))
     if kind is LinkKind.BUS:
-        name = bus_named(cluster, name)
-    elif kind.ends_at_peer:
+        return LinkRule(node, kind, _buses_named(cluster, name))
+    if kind.ends_at_peer:
         name = str(node_named(cluster, name))
     elif kind is LinkKind.NETWORK:
         name = find("network", name, sorted({*cluster.networks, DEFAULT_LINK}))

@@ -36,7 +36,7 @@ LinksField: TypeAlias = Annotated[
     Ref.LINK,
     Cli(metavar="[LINK...]"),
     "A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or witness; "
-    "a site's site:NAME.",
+    "a site's site:NAME. Compose's names work too, such as heartbeat-a, bus-a and storage.",
 ]
 PathField: TypeAlias = Annotated[str, Ref.PATH, "One path to the array. Default: all paths."]
 EffectField: TypeAlias = Annotated[

@@ -9,7 +9,7 @@ from typing import Final, TypeAlias
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NO_NODE, NodeId
 from model.links.impairment import Impairment
-from model.links.names import node_named, parse_link, require_link, separated_guests
+from model.links.names import node_named, parse_link, require_link, separated_guests, without_docker_names
 from model.links.table import NODE_LINKS, Hop, LinkKind, LinkRule, guest_pair, unexpired
 from model.values import replace
 
@@ -104,7 +104,7 @@ def selected_links(cluster: ClusterDefinition, fault: LinkFault) -> list[LinkRul
     direction = "both" if isinstance(fault, HealLinks) else fault.direction
     for node in [node_named(cluster, fault.target)] if fault.target else [node.id for node in cluster.nodes]:
         ends: dict[LinkKind, tuple[str, ...]] = {}
-        for text in fault.links or _ALL_LINKS:
+        for text in without_docker_names(cluster, fault.links or _ALL_LINKS):
             if text == LinkKind.GUESTS.value and isinstance(fault, HealLinks) and not fault.target:
                 continue  # `rules_after` heals these, whichever VMs they name
             link = parse_link(cluster, node, text)

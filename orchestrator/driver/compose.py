@@ -13,12 +13,12 @@ import contextlib
 import functools
 import os
 import signal
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
-from model.cluster.networks import ClusterNetwork, buses_of, by_adapter
+from model.cluster.networks import heartbeat_networks
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.links.table import LinkKind, LinkRule
@@ -56,14 +56,6 @@ WINRM_HOST: Final = "winrm.access"
 WINRM_FOLDER: Final = "/data"
 FIRST_WINRM_PORT: Final = 15985
 """The WinRM service's port for the first node. Further nodes use consecutive ports."""
-
-
-def heartbeat_networks(networks: Iterable[ClusterNetwork]) -> dict[str, str]:
-    """Return the Docker network of each bus. It stands for an adapter, so disconnecting it fails all buses on that."""
-    found: dict[str, str] = {}
-    for on_adapter in by_adapter(networks).values():
-        found |= dict.fromkeys(buses_of(on_adapter), f"heartbeat-{on_adapter[0].bus.lower()}")
-    return dict(sorted(found.items()))
 
 
 def service_of(name: str, role: ProcessRole) -> str:

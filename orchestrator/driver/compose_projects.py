@@ -21,6 +21,8 @@ from .project_record import ProjectRecord
 DEFINITION_SERVICE: Final = "definition"
 """The service that mounts the lab file and issues the credentials."""
 TIMEOUT_S: Final = 60.0
+LOOKUP_TIMEOUT_S: Final = 10.0
+"""For a command that has not asked for Docker."""
 _CLUSTERS_LABEL: Final = "hvcluster.clusters"
 _START: Final = "start one with `hvc up --compose` or `docker compose up -d`"
 
@@ -33,20 +35,30 @@ class ListedProject:
     clusters: tuple[str, ...]
     compose_file: Path
     running: int
+    is_accepted: bool = True
+    """Whether `definition` has accepted the last start. If not, as in a copied folder, another lab may be running."""
+
+    def has_cluster(self, lab: str | None) -> bool:
+        """Return True if `lab` is None, or names one of its clusters as NAME or LAB/NAME."""
+        return not lab or set(lab.lower().split("/")) <= set(map(str.lower, self.clusters))
 
 
-def listed() -> list[ListedProject]:
+def listed(timeout_s: float = TIMEOUT_S) -> list[ListedProject]:
     """Return the labs on the Docker engine, without the temporary ones of scenarios. Raises Failure."""
     labels = [f'{{{{.Label "{label}"}}}}' for label in (PROJECT, _CLUSTERS_LABEL, f"{PROJECT}.config_files")]
-    output = run_docker("ps", "-a", f"--filter=label={PROJECT}", "--format", "\t".join(["{{.State}}", *labels]))
-    rows = [line.split("\t", 3) for line in output.splitlines()]
-    running = Counter(name for state, name, _, _ in rows if state in ("running", "paused"))
+    template = "\t".join(["{{.State}}", "{{.Status}}", *labels])
+    output = run_docker("ps", "-a", f"--filter=label={PROJECT}", "--format", template, timeout_s=timeout_s)
+    rows = [line.split("\t", 4) for line in output.splitlines()]
+    running = Counter(name for state, _, name, _, _ in rows if state in ("running", "paused"))
     found = {}
-    for _, name, clusters, files in rows:
+    for _, status, name, clusters, files in rows:
         if clusters:
-            file = _first_file(files)
             found[name] = ListedProject(
-                name=name, clusters=tuple(clusters.split()), compose_file=file, running=running[name]
+                name=name,
+                clusters=tuple(clusters.split()),
+                compose_file=_first_file(files),
+                running=running[name],
+                is_accepted=status.startswith("Exited (0)"),
             )
     return [found[name] for name in sorted(found)]
 
@@ -62,8 +74,7 @@ def choose(projects: Sequence[ListedProject], lab: str | None, folder: Path) -> 
     Projects whose compose file is in `folder` are preferred, and then running ones. Beside a lab file, the project of
     another folder must be named.
     """
-    wanted = set(lab.lower().split("/")) if lab else set()
-    matching = [project for project in projects if wanted <= set(map(str.lower, project.clusters))]
+    matching = [project for project in projects if project.has_cluster(lab)]
     nearest = folder_labs.lab_folder(folder)
     own = _started_in(folder, matching) or _started_in(nearest or folder, matching)
     if matching and not own and not lab and nearest is not None:
@@ -79,6 +90,18 @@ def choose(projects: Sequence[ListedProject], lab: str | None, folder: Path) -> 
         names = ", ".join(project.name for project in matching)
         raise Failure(Exit.USAGE, f"there are several compose projects: {names}", "choose one with --project NAME")
     return matching[0].name
+
+
+def running_in(folder: Path) -> list[ListedProject]:
+    """Return the running projects of a folder; none without a usable Docker. Raises Failure if the engine hangs."""
+    try:
+        projects = listed(LOOKUP_TIMEOUT_S)
+    except Failure as error:
+        if error.status is not Exit.TIMEOUT:
+            return []
+        text = f"cannot tell whether this folder's compose project runs: {error.text}"
+        raise error.reworded(text, "add --compose to wait longer; or set HVC_COMPOSE=0 for a local lab") from None
+    return [project for project in _started_in(folder, projects) if project.running and project.is_accepted]
 
 
 def _started_in(folder: Path, projects: Sequence[ListedProject]) -> list[ListedProject]:
@@ -125,14 +148,14 @@ def read_record(project: str) -> ProjectRecord:
         return project_record.load(Path(folder))
 
 
-def run_docker(*arguments: str, remedy: str = "check that Docker is running") -> str:
+def run_docker(*arguments: str, remedy: str = "check that Docker is running", timeout_s: float = TIMEOUT_S) -> str:
     """Run a short `docker` command and return its output. Raises Failure."""
     if shutil.which("docker") is None:
         raise Failure(Exit.REFUSED, "docker is not installed", "install it, or use a local lab: `hvc up`")
     try:
-        done = subprocess.run(["docker", *arguments], capture_output=True, text=True, timeout=TIMEOUT_S, check=False)
+        done = subprocess.run(["docker", *arguments], capture_output=True, text=True, timeout=timeout_s, check=False)
     except subprocess.TimeoutExpired:
-        raise Failure(Exit.TIMEOUT, f"docker {arguments[0]} timed out after {TIMEOUT_S:g} s", remedy) from None
+        raise Failure(Exit.TIMEOUT, f"docker {arguments[0]} timed out after {timeout_s:g} s", remedy) from None
     if done.returncode:
         raise Failure(Exit.REFUSED, f"docker {arguments[0]}: {done.stderr.strip()}", remedy)
     return done.stdout

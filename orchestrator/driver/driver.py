@@ -246,14 +246,21 @@ class Driver(Protocol):
         ...
 
 
+def _service_name(driver: Driver, process: LabMember) -> str:
+    """Return the name that a process has in a compose project. Local labs take it too."""
+    if process.role is ProcessRole.SWITCH and driver.hosts is not None:
+        return f"switch-{driver.initial_definition.name}".lower()
+    return "array" if process.role is ProcessRole.SAN else process.name.lower()
+
+
 async def member(driver: Driver, name: str, role: ProcessRole | None = None) -> LabMember:
-    """Find a process by name (case-insensitive) or node id. Raises Failure NOT_FOUND, suggesting similar names."""
+    """Find a process by name or compose service (case-insensitive), or by node id. Raises Failure NOT_FOUND."""
     members = [m for m in await driver.members() if role is None or m.role is role]
     for found in members:
         if found.name.lower() == name.lower() or (found.node and str(found.node) == name):
             return found
     for found in members:
-        if found.role is ProcessRole.SAN and name.lower() == "array":  # the name of its compose service
+        if name.lower() == _service_name(driver, found):
             return found
     names = [m.name for m in members]
     what = "process" if role is None else role.name.lower()

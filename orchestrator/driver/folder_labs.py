@@ -13,6 +13,7 @@ from .ownership import OwningFile, is_same_folder
 from .state import LabDir, Unreadable
 
 _DEFAULT_FILE: Final = "lab.toml"
+_MAX_COMPOSE_BYTES: Final = 1 << 20
 
 
 def owner_of(directory: LabDir) -> OwningFile | None:
@@ -58,16 +59,43 @@ def _is_lab_file(file: Path) -> bool:
         return False
 
 
-def selectable(known: Sequence[LabDir], folder: Path) -> list[LabDir]:
+def compose_files(folder: Path) -> list[Path]:
+    """Return the compose files of labs in a folder. This needs neither Docker nor a YAML parser, which are slow."""
+    return sorted(filter(_names_lab_file, folder.glob("*compose*.y*ml")))
+
+
+def _names_lab_file(file: Path) -> bool:
+    try:
+        return file.is_file() and file.stat().st_size <= _MAX_COMPOSE_BYTES and b"\nx-lab-file:" in file.read_bytes()
+    except OSError:
+        return False
+
+
+def project_folder() -> Path | None:
+    """Return the nearest folder with a lab's compose file, from the working one up, unless a lab file is nearer."""
+    try:
+        folder = Path.cwd()
+    except FileNotFoundError:  # the working folder was deleted
+        return None
+    if compose_files(folder):
+        return folder
+    for above in folder.parents:
+        if _names_lab_file(above / "compose.yaml"):
+            nearest = lab_folder(folder)
+            return None if nearest is not None and above in nearest.parents else above
+    return None
+
+
+def selectable(known: Sequence[LabDir], folder: Path, of_project: Path | None = None) -> list[LabDir]:
     """Return the labs of `folder`. If none of them runs, add those without a file, such as a demo's.
 
-    Where there is no lab file, a command may act on any lab.
+    `of_project` is the `project_folder`. Where there is neither that nor a lab file, a command may act on any lab.
     """
     owners = {lab: owner for lab in known if (owner := owner_of(lab)) is not None}
     own = [lab for lab, owner in owners.items() if is_of_folder(owner, folder)]
     if any(lab.is_started for lab in own):
         return own
-    nearest = lab_folder(folder) if owners else None
+    nearest = (of_project or lab_folder(folder)) if owners else None
     if nearest is None:
         return list(known)
     own = [lab for lab, owner in owners.items() if lab in own or is_of_folder(owner, nearest)]

@@ -317,13 +317,13 @@ def row(file: Path) -> dict[str, Any]:
     known = format_of(file)
     if known.name != "VHD":
         return {
-            "Path": str(file),
-            "VhdFormat": known.name,
-            "VhdType": known.kind,
-            "FileSize": file.stat().st_size,
-            "Size": known.size,
-            "ParentPath": known.parent,
-            "ToUseIt": known.remedy(file),
+            "path": str(file),
+            "vhd_format": known.name,
+            "vhd_type": known.kind,
+            "file_size": file.stat().st_size,
+            "size": known.size,
+            "parent_path": known.parent,
+            "to_use_it": known.remedy(file),
         }
     with _descriptor(file) as descriptor:
         found, errors = _parse(descriptor)
@@ -331,18 +331,18 @@ def row(file: Path) -> dict[str, Any]:
             raise Failure(Exit.REFUSED, f"{file} is not a valid VHD: {errors[0]}", _DAMAGED)
         footer = found.footer
         return {
-            "Path": str(file),
-            "VhdFormat": "VHD",
-            "VhdType": KINDS[footer.kind],
-            "FileSize": found.file_bytes,
-            "Size": footer.size,
-            "BlockSize": found.block_bytes,
-            "DiskIdentifier": str(UUID(bytes=footer.unique_id)).upper(),
-            "Creator": footer.creator.decode("ascii", "replace").strip(" \0"),
-            "Created": (EPOCH + timedelta(seconds=footer.created_s)).isoformat(),
-            "QemuSize": footer.qemu_size,
-            "ParentPath": known.parent,
-            "Problems": [*problems(file, minor=True)],
+            "path": str(file),
+            "vhd_format": "VHD",
+            "vhd_type": KINDS[footer.kind],
+            "file_size": found.file_bytes,
+            "size": footer.size,
+            "block_size": found.block_bytes,
+            "disk_identifier": str(UUID(bytes=footer.unique_id)).upper(),
+            "creator": footer.creator.decode("ascii", "replace").strip(" \0"),
+            "created": (EPOCH + timedelta(seconds=footer.created_s)).isoformat(),
+            "qemu_size": footer.qemu_size,
+            "parent_path": known.parent,
+            "problems": [*problems(file, minor=True)],
         }
 
 

@@ -18,6 +18,7 @@ from urllib.parse import urlsplit
 
 from model.changes.keys import HOSTS
 from model.cluster.addresses import is_loopback
+from model.cluster.networks import heartbeat_networks
 from model.errors import Exit, Failure
 from model.lab import blob_account
 from model.lab.lab import Lab, LabNode
@@ -116,7 +117,7 @@ def render(lab: Lab, options: ComposeOptions) -> str:
     mounts = [] if options.temporary else mounts_of(options.lab_file)
     if not options.swarm:  # a swarm mounts the same absolute path on every machine
         mounts = [replace(mount, source=Path(options.relative(mount.source))) for mount in mounts]
-    of_bus = compose.heartbeat_networks(lab.cluster_networks)
+    of_bus = heartbeat_networks(lab.cluster_networks)
     ports = container_ports.published(lab, options.ports)
     added = _added_ports(ports)
     text = render_template(
@@ -204,7 +205,7 @@ def _broker_machines(lab: Lab) -> list[str]:
 def parts_of(lab: Lab, lab_file: Path, *, swarm: bool) -> list[str]:
     """Return the parts of a lab that need a service, port, network or mount. None of them contains a comma."""
     parts = [FORMAT_PART, *(f"node {node.name}" for node in lab.nodes)]
-    parts += [f"bus {bus} on {network}" for bus, network in compose.heartbeat_networks(lab.cluster_networks).items()]
+    parts += [f"bus {bus} on {network}" for bus, network in heartbeat_networks(lab.cluster_networks).items()]
     for guest in lab.guests:
         parts += [f"guest node {guest.name}/{node.name}" for node in guest.nodes]
     parts += [f"published port {port} of {name}" for (_, name), port in container_ports.fixed_ports(lab).items()]

@@ -19,8 +19,8 @@ from model.storage.scsi import ReservationType
 from orchestrator.driver.local import Local
 from runtime.rpc import channels
 
-from .inventory import Row
-from .json_views import is_shared, lun_for
+from .columns import Column, Row, columns
+from .json_views import lun_row
 from .observer import Observer
 from .snapshot import Snapshot, key_text, port_text
 
@@ -126,11 +126,11 @@ def targets(status: ArrayStatus) -> list[Row]:
     """Return a row for each portal of each target."""
     return [
         {
-            "Target": target.name,
-            "Transport": TRANSPORTS.get(portal.transport, portal.transport),
-            "Portal": portal.address,
-            "Group": portal.group or None,
-            "LUNs": "all" if target.all_luns else ", ".join(map(str, target.luns)),
+            "target": target.name,
+            "transport": TRANSPORTS.get(portal.transport, portal.transport),
+            "portal": portal.address,
+            "group": portal.group or None,
+            "luns": "all" if target.all_luns else list(target.luns),
         }
         for target in status.targets
         for portal in target.portals
@@ -140,15 +140,15 @@ def targets(status: ArrayStatus) -> list[Row]:
 def _statistics(tally: san_pb2.SanTally) -> Row:
     """Return the command, byte and latency statistics of a LUN or session."""
     return {
-        "Reads": tally.reads,
-        "Writes": tally.writes,
-        "Others": tally.others,
-        "ReadBytes": tally.read_bytes,
-        "WrittenBytes": tally.written_bytes,
-        "Conflicts": tally.conflicts,
-        "Median": _percentile(tally, 50),
-        "P99": _percentile(tally, 99),
-        "Latency": {_bucket_label(tally, index): count for index, count in enumerate(tally.took) if count},
+        "reads": tally.reads,
+        "writes": tally.writes,
+        "others": tally.others,
+        "read_bytes": tally.read_bytes,
+        "written_bytes": tally.written_bytes,
+        "conflicts": tally.conflicts,
+        "median": _percentile(tally, 50),
+        "p99": _percentile(tally, 99),
+        "latency": {_bucket_label(tally, index): count for index, count in enumerate(tally.took) if count},
     }
 
 
@@ -172,13 +172,9 @@ def luns(status: ArrayStatus) -> list[Row]:
     """Return a row for each LUN."""
     return [
         {
-            "LUN": row.lun,
-            "Size": format_size(row.blocks * BLOCK_BYTES),
-            "Use": lun_for(status.snapshot, row),
-            "Reservation": _type(row.type),
-            "Registrations": len(row.registrations),
-            "Initiators": ", ".join(row.initiators),
-            "File": None if status.folder is None else str(status.folder / f"lun-{row.lun}.blocks"),
+            **lun_row(status.snapshot, row),
+            "initiators": list(row.initiators),
+            "file": None if status.folder is None else str(status.folder / f"lun-{row.lun}.blocks"),
             **_statistics(status.tallies.get(row.lun, san_pb2.SanTally())),
         }
         for row in status.luns
@@ -189,12 +185,12 @@ def sessions(status: ArrayStatus) -> list[Row]:
     """Return a row for each I_T nexus that is logged in."""
     return [
         {
-            "Session": row.session,
-            "Initiator": row.nexus.initiator,
-            "Port": port_text(row.nexus),
-            "Transport": TRANSPORTS.get(row.transport, row.transport),
-            "Commands": row.commands,
-            "Peer": row.peer,
+            "session": row.session,
+            "initiator": row.nexus.initiator,
+            "path": port_text(row.nexus),
+            "transport": TRANSPORTS.get(row.transport, row.transport),
+            "commands": row.commands,
+            "peer": row.peer,
             **_statistics(row.tally),
         }
         for row in status.sessions
@@ -202,19 +198,12 @@ def sessions(status: ArrayStatus) -> list[Row]:
 
 
 def reservations(status: ArrayStatus) -> list[Row]:
-    """Return a row for each registration. `Holds` shows the reservation type and is set only for the holder."""
-    return [
-        {
-            "LUN": row.lun,
-            "Initiator": registration.nexus.initiator,
-            "Port": port_text(registration.nexus),
-            "Key": f"{registration.key:016x}",
-            "Meaning": key_text(registration.key, is_shared(status.snapshot, row.lun)),
-            "Holds": _type(registration.type) if registration.holder else "",
-        }
-        for row in status.luns
-        for registration in row.registrations
-    ]
+    """Return a row for each registration. Only a holder has a `reservation_type`."""
+    found: list[Row] = []
+    for lun in status.luns:
+        for key, row in zip(lun.registrations, lun_row(status.snapshot, lun)["registrations"], strict=True):
+            found.append({"lun": lun.lun, **row, "reservation_type": key.type if key.holder else None})
+    return found
 
 
 def counters(status: ArrayStatus) -> list[Row]:
@@ -227,12 +216,10 @@ def counters(status: ArrayStatus) -> list[Row]:
         found |= {
             f"{part}: took {_bucket_label(tally, index)}": count for index, count in enumerate(tally.took) if count
         }
-    return [{"Counter": name, "Value": number} for name, number in found.items()]
+    return [{"counter": name, "value": number} for name, number in found.items()]
 
 
 def _type(number: int) -> str:
-    if not number:
-        return ""
     name = ReservationType(number).name.replace("_", " ").title() if number in set(ReservationType) else "unknown"
     return f"{number} ({name})"
 
@@ -242,14 +229,29 @@ class Listing:
     """An `hvc get` table about the array: its row function, default columns, and extra columns for the wide format."""
 
     rows: Callable[[ArrayStatus], list[Row]]
-    columns: tuple[str, ...]
-    wide: tuple[str, ...] = ()
+    columns: tuple[Column, ...]
+    wide: tuple[Column, ...] = ()
 
 
+_PORT: Final = Column("Port", "path")
 LISTINGS: Final = {
-    "lun": Listing(luns, ("LUN", "Size", "Use", "Reservation", "Registrations"), (*STATISTICS, "Initiators", "File")),
-    "target": Listing(targets, ("Target", "Transport", "Portal", "Group", "LUNs")),
-    "session": Listing(sessions, ("Session", "Initiator", "Port", "Transport", "Commands"), (*STATISTICS, "Peer")),
-    "reservation": Listing(reservations, ("LUN", "Initiator", "Port", "Key", "Meaning", "Holds")),
-    "counter": Listing(counters, ("Counter", "Value")),
+    "lun": Listing(
+        luns,
+        columns(
+            "LUN",
+            Column("Size", "blocks", lambda blocks: format_size(blocks * BLOCK_BYTES)),
+            "Use",
+            Column("Reservation", "reservation_type", _type),
+            Column("Registrations", "registrations", len),
+        ),
+        columns(*STATISTICS, "Initiators", "File"),
+    ),
+    "target": Listing(targets, columns("Target", "Transport", "Portal", "Group", Column("LUNs", "luns"))),
+    "session": Listing(
+        sessions, columns("Session", "Initiator", _PORT, "Transport", "Commands"), columns(*STATISTICS, "Peer")
+    ),
+    "reservation": Listing(
+        reservations, columns("LUN", "Initiator", _PORT, "Key", "Meaning", Column("Holds", "reservation_type", _type))
+    ),
+    "counter": Listing(counters, columns("Counter", "Value")),
 }

@@ -24,8 +24,9 @@ def describe(snapshot: Snapshot, group: str) -> str:
     if group != CORE_GROUP:
         return f"{group} is on {owner}: {core.storage_reason}."
     move = f", and is moving to {snapshot.node_name(core.moving_to)}" if core.moving_to else ""
-    not_online = (row for row in core_resources(snapshot) if row["State"] != "Online")
-    clauses = [core.reason, *(f"{row['Name']} is {str(row['State']).lower()} ({row['Reason']})" for row in not_online)]
+    not_online = (row for row in core_resources(snapshot) if row["state"] != "ONLINE")
+    clauses = [core.reason]
+    clauses += [f"{row['name']} is {row['state'].lower().replace('_', ' ')} ({row['reason']})" for row in not_online]
     return f"{group} is on {owner}{move}: {'; '.join(clauses)}."
 
 

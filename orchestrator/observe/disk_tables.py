@@ -1,4 +1,4 @@
-"""The rows of `hvc get vhd` and `hvc get checkpoint`, which the status, the console and PowerShell also show."""
+"""The virtual disks and checkpoints that `hvc get`, the status, the console and PowerShell show."""
 
 from __future__ import annotations
 
@@ -86,40 +86,17 @@ def disk_job(snapshot: Snapshot, group: GroupView) -> str | None:
     return f"{job.stage}, {job.percent} %" if job.stage else job.kind
 
 
-def vhd_rows(snapshot: Snapshot) -> list[dict[str, str | int | None]]:
-    """Return a row for each virtual disk."""
-    unregistered: dict[int, str] = {}
-    for vm in snapshot.definition.unregistered_vms:
-        unregistered |= {disk.id: vm.name for disk in vm.disks}
-    return [
-        {
-            "Path": listed.path,
-            "VMName": None if listed.vm is None else listed.vm.name,
-            "UnregisteredVM": unregistered.get(listed.disk.id),
-            "VhdType": "Dynamic" if listed.is_dynamic else "Fixed",
-            "Size": listed.size,
-            "FileSize": listed.file_size,
-            "Allocated": listed.allocated,
-            "Drive": listed.disk.drive or None,
-            "Lun": listed.disk.lun,
-            "Layers": listed.layers,
-            "CheckpointSize": listed.checkpoint_size,
-        }
-        for listed in listed_vhds(snapshot)
-    ]
-
-
 def checkpoint_rows(snapshot: Snapshot) -> Iterator[dict[str, str | int | None]]:
-    """Yield the checkpoints of each VM, oldest first. The temporary one of an export has the type Recovery."""
+    """Yield the checkpoints of each VM, oldest first. The temporary one of an export has the type `recovery`."""
     for group in snapshot.groups:
         names = {checkpoint.id: checkpoint.name for checkpoint in group.checkpoints}
         for checkpoint in group.checkpoints:
             yield {
-                "VMName": group.name,
-                "Name": checkpoint.name,
-                "SnapshotType": "Recovery" if checkpoint.holder else "Standard",
-                "CreationTime": datetime.fromtimestamp(checkpoint.created_s, UTC).isoformat(),
-                "ParentSnapshotName": names.get(checkpoint.parent),
-                "IsCurrent": checkpoint.id == group.current_checkpoint,
-                "Size": checkpoint.blocks * BLOCK_BYTES,
+                "vm": group.name,
+                "name": checkpoint.name,
+                "type": "recovery" if checkpoint.holder else "standard",
+                "creation_time": datetime.fromtimestamp(checkpoint.created_s, UTC).isoformat(),
+                "parent": names.get(checkpoint.parent),
+                "current": checkpoint.id == group.current_checkpoint,
+                "size": checkpoint.blocks * BLOCK_BYTES,
             }

@@ -1,128 +1,52 @@
-"""Build the tables of `hvc get` from a snapshot: nodes, groups, resources, quorum, networks and so on.
+"""The tables of `hvc get`: nodes, groups, resources, quorum, networks and so on.
 
-Column names, column order and state names follow the FailoverClusters cmdlets.
+An object that the status has too gets its row from `json_views`. All rows have the keys and values of the JSON
+documents. Only the columns in `NOUNS` have Windows' names, in the order of the FailoverClusters cmdlets.
 """
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterable
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import asdict, dataclass
 from typing import Final
 
 from model.cluster import identity, places
 from model.cluster.core_groups import WITNESS, CoreResource
 from model.cluster.definition import ClusterDefinition, Role
-from model.cluster.resources import PHYSICAL_DISK, SERVICES, disk_name
+from model.cluster.resources import PHYSICAL_DISK, disk_name
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import BLOCK_BYTES, LunId, ResourceState
 from model.errors import Exit, Failure
-from model.formats.toml_groups import policy_values
-from model.status.view import GroupView, PathView
 from model.vms import vm_settings
-from orchestrator.driver.driver import Addresses
-from orchestrator.driver.state import ProcessState
+from orchestrator.driver.driver import Addresses, describe_address
 
-from .disk_tables import checkpoint_rows, disk_job, vhd_rows
-from .json_views import Json, group_state, lun_use, members, node_state, resource_state
+from . import json_models, json_views
+from .columns import Column, Row, columns, state_name
+from .disk_tables import checkpoint_rows
+from .json_models import windows_columns
+from .json_views import lun_use, members
 from .logs import WITH_SECTIONS as MODERN
 from .setting_tables import description_rows, device_rows, parameter_rows, switch_rows
 from .snapshot import Snapshot
 
-Row = dict[str, Json]
-
 
 @dataclass(frozen=True, slots=True)
 class Noun:
-    """A table of `hvc get`: its default columns, the extra columns of the wide format, and its row function."""
+    """A table of `hvc get`: its row function, its default columns, and the extra columns of the wide format."""
 
-    columns: tuple[str, ...]
-    wide: tuple[str, ...]
-    rows: Callable[[Snapshot, Addresses], list[Row]]
+    rows: Callable[[Snapshot, Addresses], Sequence[Row]]
+    columns: tuple[Column, ...]
+    wide: tuple[Column, ...] = ()
     needs_cluster: bool = True
 
 
-def state_name(state: str) -> str:
-    """Return a state as Windows Server prints it: `ONLINE_PENDING` becomes `OnlinePending`."""
-    return "".join(part.capitalize() for part in state.split("_"))
-
-
 def _nodes(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    processes = {member.node: member.state for member in snapshot.members}
-    found: list[Row] = []
-    for node in members(snapshot):  # members only, as in Windows Server; `hvc status` also shows evicted nodes
-        row, reply = snapshot.node(node.id), snapshot.replies.get(node.id)
-        found.append(
-            {
-                "Name": node.name,
-                "ID": str(node.id),
-                "State": state_name(node_state(snapshot, row)) if row is not None else "Unknown",
-                "NodeWeight": node.weight if row is None else row.weight,
-                "DynamicWeight": None if row is None else row.dynamic_weight,
-                "DrainStatus": None if row is None else state_name(row.drain.name),
-                "Site": node.site or None,
-                "Incarnation": None if row is None else row.incarnation,
-                "Service": None if reply is None else state_name(reply.service.name),
-                "Process": processes.get(node.id, ProcessState.DEAD).value,
-                "Groups": [] if reply is None else [vm.group for vm in reply.runs],
-                "Transport": [] if reply is None else [*sorted({_transport_name(path) for path in reply.paths})],
-            }
-        )
-    return found
-
-
-def _transport_name(path: PathView) -> str:
-    """Return the name of a path's transport, or the path's own name if its I/O is redirected through another node."""
-    return path.name if path.transport is None else path.transport.title
+    """Return only the members, as Windows Server does. The status also has evicted nodes."""
+    return [json_views.node_row(snapshot, node) for node in members(snapshot)]
 
 
 def _groups(snapshot: Snapshot, addresses: Addresses) -> list[Row]:
-    return [row for row in _groups_and_vms(snapshot, addresses) if row["IsClustered"]]
-
-
-def _groups_and_vms(snapshot: Snapshot, addresses: Addresses) -> list[Row]:
-    addresses = addresses.for_users(snapshot.definition)
-    return [
-        {
-            "Name": row.name,
-            "OwnerNode": snapshot.node_name(row.owner) if row.owner else None,
-            "State": state_name(group_state(snapshot, row)),
-            "GroupType": group_type([resource.type for resource in row.resources])
-            if row.clustered
-            else "VirtualMachine",
-            "IsClustered": row.clustered,
-            "VMState": vm_state(snapshot, row),
-            "Priority": int(row.policy.priority),
-            "FencingToken": row.fencing_token,
-            "PreferredOwners": [snapshot.node_name(node) for node in row.preferred],
-            "PossibleOwners": [snapshot.node_name(node) for node in row.possible],
-            "MovingTo": snapshot.node_name(row.moving_to) if row.moving_to else None,
-            "Address": addresses.of(row.name),
-            "Ports": [f"{address}->{port}" for port, address in addresses.ports_of(row.name).items()],
-            "Lun": row.lun,
-            "StorageMigration": _storage_move(snapshot, row),
-            "DiskJob": disk_job(snapshot, row),
-            "Reason": "the VM is Paused-Critical" if snapshot.is_paused_critical(row) else row.reason,
-            "Policy": policy_values(row.policy),
-        }
-        for row in snapshot.groups
-    ]
-
-
-def vm_state(snapshot: Snapshot, row: GroupView) -> str | None:
-    """Return Running, Paused, Saved or Off for a VM. Return None for another group, or if the state is not settled."""
-    if row.clustered and all(resource.type != "Virtual Machine" for resource in row.resources):
-        return None
-    state, is_paused = group_state(snapshot, row), row.paused or snapshot.is_paused_critical(row)
-    stopped = "Saved" if row.saved else "Off"
-    return {"ONLINE": "Paused" if is_paused else "Running", "OFFLINE": stopped, "FAILED": stopped}.get(state)
-
-
-def _storage_move(snapshot: Snapshot, row: GroupView) -> str | None:
-    """Describe a VM's latest storage migration."""
-    move = snapshot.storage_move(row.name)
-    if move is None:
-        return None
-    return f"to LUN {move.lun}: " + (f"{move.stage}, {move.percent} %" if move.stage else move.state.value)
+    return [row for row in json_views.group_rows(snapshot, addresses) if row["clustered"]]
 
 
 def group_definitions(snapshot: Snapshot) -> dict[str, Role]:
@@ -146,18 +70,23 @@ def core_groups(snapshot: Snapshot) -> list[Row]:
         (CORE_GROUP, _core_state(core_resources(snapshot)), "Cluster"),
     )
     return [
-        {"Name": name, "OwnerNode": core_owner(snapshot, name), "State": state, "GroupType": kind}
+        {"name": name, "owner": core_owner(snapshot, name), **_states(state), "type": kind}
         for name, state, kind in groups
     ]
 
 
+def _states(state: str) -> Row:
+    """Return the states of a core group or resource. Both allow for a loss of quorum."""
+    return {"state": state, "effective_state": state}
+
+
 def _core_state(resources: list[Row]) -> str:
-    states = {row["State"] for row in resources}
-    if "Failed" in states:
-        return "Failed"
-    if states & {"OnlinePending", "OfflinePending"}:
-        return "Pending"
-    return "Online" if states == {"Online"} else "PartialOnline" if "Online" in states else "Offline"
+    states = {row["state"] for row in resources}
+    if "FAILED" in states:
+        return "FAILED"
+    if states & {"ONLINE_PENDING", "OFFLINE_PENDING"}:
+        return "PENDING"
+    return "ONLINE" if states == {"ONLINE"} else "PARTIAL_ONLINE" if "ONLINE" in states else "OFFLINE"
 
 
 def _available_disks(snapshot: Snapshot) -> list[Row]:
@@ -166,9 +95,9 @@ def _available_disks(snapshot: Snapshot) -> list[Row]:
     owner = core_owner(snapshot, AVAILABLE_STORAGE)
     paths = next((view.paths for node, view in snapshot.replies.items() if snapshot.node_name(node) == owner), ())
     connected = any(path.up and path.name in definition.paths for path in paths)
-    state = "Offline" if owner is None else "Online" if connected else "Failed"
-    common: Row = {"State": state, "OwnerGroup": AVAILABLE_STORAGE, "ResourceType": PHYSICAL_DISK, "OwnerNode": owner}
-    return [{"Name": definition.disk(lun).name, **common} for lun in definition.available_disks]
+    state = "OFFLINE" if owner is None else "ONLINE" if connected else "FAILED"
+    common = {**_states(state), "depends": "", "group": AVAILABLE_STORAGE, "type": PHYSICAL_DISK, "owner": owner}
+    return [{"name": definition.disk(lun).name, **common} for lun in definition.available_disks]
 
 
 def core_resource(snapshot: Snapshot, key: str) -> CoreResource:
@@ -198,43 +127,19 @@ def _witness_rows(snapshot: Snapshot) -> list[Row]:
 def _core_row(snapshot: Snapshot, key: str, name: str, kind: str) -> Row:
     resource = core_resource(snapshot, key)
     return {
-        "Name": name,
-        "State": state_name(resource.state.name),
-        "OwnerGroup": CORE_GROUP,
-        "ResourceType": kind,
-        "OwnerNode": core_owner(snapshot),
-        "PersistentState": int(resource.wanted),
-        "Reason": resource.reason,
+        "name": name,
+        **_states(resource.state.name),
+        "depends": f"[{CLUSTER_ADDRESS}]" if key == CLUSTER_NAME else "",
+        "group": CORE_GROUP,
+        "type": kind,
+        "owner": core_owner(snapshot),
+        "desired_online": resource.wanted,
+        "reason": resource.reason,
     }
 
 
-def group_type(types: Collection[str]) -> str:
-    """Return the Windows Server GroupType of a group with the given resource types."""
-    kinds = ("Virtual Machine", *SERVICES, "Generic Service", "Generic Application", "Generic Script")
-    return next((kind.replace(" ", "") for kind in kinds if kind in types), "Unknown")
-
-
-def _dependencies(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    return [
-        {"Resource": resource.name, "DependencyExpression": resource.depends}
-        for row in snapshot.groups
-        for resource in row.resources
-    ]
-
-
 def _resources(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    found: list[Row] = [
-        {
-            "Name": resource.name,
-            "State": state_name(resource_state(snapshot, row, resource)),
-            "OwnerGroup": row.name,
-            "ResourceType": resource.type,
-            "OwnerNode": snapshot.node_name(row.owner) if row.owner else None,
-        }
-        for row in snapshot.groups
-        for resource in row.resources
-    ]
-    return found + _available_disks(snapshot) + _witness_rows(snapshot)
+    return [*json_views.resource_rows(snapshot), *_available_disks(snapshot), *_witness_rows(snapshot)]
 
 
 def witness_name(snapshot: Snapshot) -> str | None:
@@ -249,33 +154,30 @@ def witness_name(snapshot: Snapshot) -> str | None:
 
 def _quorum(snapshot: Snapshot, _: Addresses) -> list[Row]:
     best = snapshot.best
-    if best is None:
+    quorum = json_views.quorum_row(snapshot)
+    if best is None or quorum is None:
         return []
     modern = snapshot.definition.properties.profile in MODERN
     return [
         {
-            "Cluster": snapshot.definition.name,
-            "QuorumResource": witness_name(snapshot),
-            "QuorumType": "Majority" if modern and best.mode.endswith("Majority") else best.mode,
-            "QuorumHeld": snapshot.quorum,
-            "Votes": best.votes,
-            "VotesNeeded": best.needed,
-            "WitnessDynamicWeight": best.witness_dynamic_weight,
-            "WitnessOwner": snapshot.witness_holder,
-            "Leader": snapshot.node_name(best.leader) if best.leader else None,
-            "Term": best.term,
+            "cluster": snapshot.definition.name,
+            **quorum,
+            "witness_resource": witness_name(snapshot),
+            "type": "Majority" if modern and best.mode.endswith("Majority") else best.mode,
+            "leader": snapshot.node_name(best.leader) if best.leader else None,
+            "term": best.term,
         }
     ]
 
 
 def volume_state(snapshot: Snapshot, name: str) -> str:
-    """Return the state of a volume's resource. It is also Offline without a coordinator, and Failed without a path."""
+    """Return the state of a volume's resource. It is also OFFLINE without a coordinator, and FAILED without a path."""
     volumes = snapshot.best.volumes if snapshot.best else ()
     row = next((row for row in volumes if row.name == name), None)
     if row is None or not row.coordinator or row.resource is ResourceState.OFFLINE:
-        return "Offline"
+        return "OFFLINE"
     has_path = any(path.up for reply in snapshot.replies.values() for path in reply.paths)
-    return state_name(row.resource.name) if has_path else "Failed"
+    return row.resource.name if has_path else "FAILED"
 
 
 def _shared_volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
@@ -287,13 +189,13 @@ def _shared_volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
         size, free = disk_space(snapshot, volume.lun) or (None, None)
         found.append(
             {
-                "Name": volume.name,
-                "State": volume_state(snapshot, volume.name),
-                "Node": node,
-                "Lun": volume.lun,
-                "Path": identity.disk_path(snapshot.definition, volume.lun),
-                "Size": size,
-                "FreeSpace": free,
+                "name": volume.name,
+                "state": volume_state(snapshot, volume.name),
+                "owner": node,
+                "lun": volume.lun,
+                "path": identity.disk_path(snapshot.definition, volume.lun),
+                "size": size,
+                "free_space": free,
             }
         )
     return found
@@ -323,7 +225,7 @@ def _disks(snapshot: Snapshot, _: Addresses) -> list[Row]:
     found: list[Row] = []
     for lun, (name, use) in sorted(uses.items()):
         row = snapshot.lun(lun)
-        found.append({"Name": name, "Lun": lun, "Use": use, "Size": None if row is None else row.blocks * BLOCK_BYTES})
+        found.append({"name": name, "lun": lun, "use": use, "size": None if row is None else row.blocks * BLOCK_BYTES})
     return found
 
 
@@ -335,26 +237,18 @@ def _addable_disks(snapshot: Snapshot, _: Addresses) -> list[Row]:
     if snapshot.luns is None:
         raise Failure(Exit.UNREACHABLE, "the array is not responding", "start it with `hvc start san`")
     return [
-        {"Name": disk_name(LunId(row.lun)), "Number": row.lun, "Size": row.blocks * BLOCK_BYTES}
+        {"name": disk_name(LunId(row.lun)), "lun": row.lun, "size": row.blocks * BLOCK_BYTES}
         for row in snapshot.addable_luns()
     ]
-
-
-def _checkpoints(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    return [{**row} for row in checkpoint_rows(snapshot)]
-
-
-def _vhds(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    return [{**row} for row in vhd_rows(snapshot)]
 
 
 def _owners(snapshot: Snapshot, _: Addresses) -> list[Row]:
     """Return the preferred owners of each group and the possible owners of its resources."""
     found: list[Row] = []
     for row in (group for group in snapshot.groups if group.clustered):
-        found.append({"ClusterObject": row.name, "OwnerNodes": [snapshot.node_name(node) for node in row.preferred]})
-        possible: list[Json] = [n.name for n in members(snapshot) if not row.possible or n.id in row.possible]
-        found += [{"ClusterObject": resource.name, "OwnerNodes": possible} for resource in row.resources]
+        found.append({"name": row.name, "owners": [snapshot.node_name(node) for node in row.preferred]})
+        possible = [n.name for n in members(snapshot) if not row.possible or n.id in row.possible]
+        found += [{"name": resource.name, "owners": possible} for resource in row.resources]
     return found
 
 
@@ -368,45 +262,28 @@ def _volumes(snapshot: Snapshot, _: Addresses) -> list[Row]:
             row = next((v for v in reply.volumes if v.name == volume.name), None) if reply is not None else None
             found.append(
                 {
-                    "Name": volume.name,
-                    "Node": node.name,
-                    "State": state_name(row.state.name) if row is not None else "Unknown",
-                    "Lun": int(volume.lun),
-                    "Coordinator": snapshot.node_name(row.coordinator) if row is not None else None,
-                    "Number": row.number if row is not None else None,
-                    "Groups": list(groups),
-                    "Reason": (row.problem or None) if row is not None else None,
+                    "name": volume.name,
+                    "node": node.name,
+                    "state": row.state.name if row is not None else "UNKNOWN",
+                    "lun": int(volume.lun),
+                    "coordinator": snapshot.node_name(row.coordinator) if row is not None else None,
+                    "number": row.number if row is not None else None,
+                    "groups": list(groups),
+                    "reason": (row.problem or None) if row is not None else None,
                 }
             )
     return found
-
-
-def _networks(snapshot: Snapshot, _: Addresses) -> list[Row]:
-    return [
-        {
-            "Name": network.name,
-            "State": snapshot.network_state(network.bus).value,
-            "Role": network.role.windows_name,
-            "Metric": network.effective_metric,
-            "Bus": network.bus,
-            "Adapter": network.adapter.name,
-            "Address": identity.network_address(network.bus),
-            "AddressMask": identity.SUBNET_MASK,
-            "Broker": snapshot.broker(network.bus).value,
-        }
-        for network in snapshot.definition.settings.networks
-    ]
 
 
 def _interfaces(snapshot: Snapshot, _: Addresses) -> list[Row]:
     states = {bus: snapshot.interface_states(bus) for bus in snapshot.definition.buses}
     return [
         {
-            "Name": f"{node.name} - {snapshot.definition.settings.interface_name(bus)}",
-            "Node": node.name,
-            "Network": snapshot.definition.settings.network(bus).name,
-            "State": states[bus][node.id].value,
-            "Address": identity.node_address(bus, node.id),
+            "name": f"{node.name} - {snapshot.definition.settings.interface_name(bus)}",
+            "node": node.name,
+            "network": snapshot.definition.settings.network(bus).name,
+            "state": states[bus][node.id].name,
+            "address": identity.node_address(bus, node.id),
         }
         for node in members(snapshot)
         for bus in states
@@ -417,15 +294,15 @@ def _cluster(snapshot: Snapshot, _: Addresses) -> list[Row]:
     definition = snapshot.definition
     return [
         {
-            "Name": definition.name,
-            "Id": definition.instance_id,
-            "Domain": definition.domain,
-            "Profile": definition.properties.profile,
-            "Nodes": len(members(snapshot)),
-            "Groups": sum(group.clustered for group in definition.groups),
-            "Healthy": not snapshot.unhealthy(),
-            "Properties": asdict(snapshot.properties),
-            "PreferredSite": definition.preferred_site or None,
+            "name": definition.name,
+            "id": definition.instance_id,
+            "domain": definition.domain,
+            "profile": definition.properties.profile,
+            "node_count": len(members(snapshot)),
+            "group_count": sum(group.clustered for group in definition.groups),
+            "healthy": not snapshot.unhealthy(),
+            "properties": asdict(snapshot.properties),
+            "preferred_site": definition.preferred_site or None,
         }
     ]
 
@@ -434,10 +311,10 @@ def _rules(snapshot: Snapshot, _: Addresses) -> list[Row]:
     best = snapshot.best
     return [
         {
-            "Name": rule.name,
-            "RuleType": state_name(rule.kind.name),
-            "Groups": [*rule.groups],
-            "SoftAntiAffinity": rule.soft,
+            "name": rule.name,
+            "kind": rule.kind.value,
+            "groups": [*rule.groups],
+            "soft": rule.soft,
         }
         for rule in (best.rules if best is not None else ())
     ]
@@ -446,11 +323,11 @@ def _rules(snapshot: Snapshot, _: Addresses) -> list[Row]:
 def _sets(snapshot: Snapshot, _: Addresses) -> list[Row]:
     return [
         {
-            "Name": group_set.name,
-            "GroupNames": [*group_set.groups],
-            "ProviderNames": [*group_set.after],
-            "StartupDelayTrigger": "Delay" if group_set.trigger_delay else "Online",
-            "StartupDelay": group_set.startup_delay_ms // 1000,
+            "name": group_set.name,
+            "groups": [*group_set.groups],
+            "after": [*group_set.after],
+            "trigger": "delay" if group_set.trigger_delay else "online",
+            "startup_delay_s": group_set.startup_delay_ms // 1000,
         }
         for group_set in snapshot.definition.sets
     ]
@@ -464,112 +341,168 @@ def _domains(snapshot: Snapshot, _: Addresses) -> list[Row]:
     for domain in domains:
         parent = places.innermost(domain[:-1])
         stored = snapshot.definition.settings.fault_domain(domain)
-        children: list[Json] = [inner[-1] for inner in sorted(domains) if places.innermost(inner[:-1]) == domain]
+        children = [inner[-1] for inner in sorted(domains) if places.innermost(inner[:-1]) == domain]
         children += [name for name, around in nodes.items() if around == domain]
         rows.append(
             {
-                "Name": domain[-1],
-                "Type": places.level_of(domain).value.capitalize(),
-                "ParentName": parent[-1] if parent else None,
-                "ChildrenNames": children,
-                "Description": stored.description,
-                "Location": stored.location,
+                "name": domain[-1],
+                "level": places.level_of(domain).value,
+                "parent": parent[-1] if parent else None,
+                "children": children,
+                "description": stored.description,
+                "location": stored.location,
             }
         )
     for name, parent in nodes.items():
-        row: Row = {"Name": name, "Type": "Node", "ParentName": parent[-1] if parent else None}
-        rows.append({**row, "ChildrenNames": [], "Description": "", "Location": ""})
+        row: Row = {"name": name, "level": "node", "parent": parent[-1] if parent else None}
+        rows.append({**row, "children": [], "description": "", "location": ""})
     return rows
 
 
 def _vms(snapshot: Snapshot, addresses: Addresses) -> list[Row]:
-    roles = {role.name: role for role in snapshot.definition.groups}
-    rows = [row for row in _groups_and_vms(snapshot, addresses) if row["GroupType"] == "VirtualMachine"]
-    for row in rows:
-        role = roles.get(str(row["Name"]))  # a node may report a new VM before its definition has arrived
-        keys = vm_settings.FIELD_OF if role is None else vm_settings.given_keys(role)
-        for key in keys:
-            row[key] = None if role is None else vm_settings.value(role, key)
-    return rows
+    """Return the VMs with their `settings`, under the keys that `hvc set vm` takes."""
+    roles = group_definitions(snapshot)
+    found: list[Row] = []
+    for row in json_views.group_rows(snapshot, addresses):
+        if row["type"] == "VirtualMachine":
+            role = roles.get(row["name"])  # a node may report a new VM before its definition has arrived
+            settings = role and {key: vm_settings.value(role, key) for key in vm_settings.given_keys(role)}
+            found.append({**row, "settings": settings})
+    return found
 
 
-_GROUP_COLUMNS: Final = (
-    ("Name", "OwnerNode", "State"),
-    (
-        "GroupType",
-        "Priority",
-        "FencingToken",
-        "PreferredOwners",
-        "PossibleOwners",
-        "Address",
-        "Ports",
-        "Lun",
-        "StorageMigration",
-        "DiskJob",
-        "Reason",
-    ),
+_STATE: Final = Column("State", "state", state_name)
+_EFFECTIVE_STATE: Final = Column("State", "effective_state", state_name)
+_OWNER: Final = Column("OwnerNode", "owner")
+_VM: Final = Column("VMName", "vm")
+_VHD_TYPE: Final = Column("VhdType", "dynamic", lambda dynamic: "Dynamic" if dynamic else "Fixed")
+_GROUP_TYPE: Final = Column("GroupType", "type")
+_GROUP: Final = columns("Name", _OWNER, _EFFECTIVE_STATE)
+_GROUP_WIDE: Final = columns(
+    Column("VMState", "vm_state", state_name),
+    _GROUP_TYPE,
+    "Priority",
+    "FencingToken",
+    Column("PreferredOwners", "preferred"),
+    Column("PossibleOwners", "possible"),
+    "Address",
+    Column("Ports", "ports", lambda ports: describe_address(None, ports)),
+    "Lun",
+    "StorageMigration",
+    "DiskJob",
+    "Reason",
 )
+_RESOURCE: Final = columns("Name", _EFFECTIVE_STATE, Column("OwnerGroup", "group"), Column("ResourceType", "type"))
 NOUNS: Final[dict[str, Noun]] = {
     "node": Noun(
-        ("Name", "ID", "State"),
-        (
-            "NodeWeight",
-            "DynamicWeight",
-            "DrainStatus",
+        _nodes,
+        columns("Name", Column("ID", "id", str), _EFFECTIVE_STATE),
+        columns(
+            *windows_columns(json_models.Node),
+            Column("DrainStatus", "drain", state_name),
             "Site",
             "Incarnation",
-            "Service",
+            Column("Service", "service", state_name),
             "Process",
-            "Groups",
-            "Transport",
+            Column("Groups", "vms"),
+            Column("Transport", "transports"),
         ),
-        _nodes,
     ),
-    "group": Noun(*_GROUP_COLUMNS, _groups),
-    "vm": Noun(_GROUP_COLUMNS[0], ("IsClustered", "VMState", *_GROUP_COLUMNS[1]), _vms, needs_cluster=False),
-    "resource": Noun(("Name", "State", "OwnerGroup", "ResourceType"), ("OwnerNode",), _resources),
-    "group-core": Noun(("Name", "OwnerNode", "State"), ("GroupType",), lambda snapshot, _: core_groups(snapshot)),
+    "group": Noun(_groups, _GROUP, _GROUP_WIDE),
+    "vm": Noun(_vms, _GROUP, (Column("IsClustered", "clustered"), *_GROUP_WIDE), needs_cluster=False),
+    "resource": Noun(_resources, _RESOURCE, (_OWNER,)),
+    "group-core": Noun(lambda snapshot, _: core_groups(snapshot), _GROUP, (_GROUP_TYPE,)),
     "resource-core": Noun(
-        ("Name", "State", "OwnerGroup", "ResourceType"),
-        ("OwnerNode", "PersistentState", "Reason"),
         lambda snapshot, _: core_resources(snapshot),
+        _RESOURCE,
+        columns(_OWNER, Column("PersistentState", "desired_online", int), "Reason"),
     ),
-    "resourcedependency": Noun(("Resource", "DependencyExpression"), (), _dependencies),
-    "ownernode": Noun(("ClusterObject", "OwnerNodes"), (), _owners),
-    "volume": Noun(("Name", "State", "Node"), ("Lun", "Path", "Size", "FreeSpace"), _shared_volumes),
-    "volume-per-node": Noun(("Name", "Node", "State"), ("Coordinator", "Lun", "Number", "Groups", "Reason"), _volumes),
+    "resourcedependency": Noun(
+        lambda snapshot, _: json_views.resource_rows(snapshot),
+        (Column("Resource", "name"), Column("DependencyExpression", "depends")),
+    ),
+    "ownernode": Noun(_owners, (Column("ClusterObject", "name"), Column("OwnerNodes", "owners"))),
+    "volume": Noun(
+        _shared_volumes, columns("Name", _STATE, Column("Node", "owner")), columns("Lun", "Path", "Size", "FreeSpace")
+    ),
+    "volume-per-node": Noun(
+        _volumes, columns("Name", "Node", _STATE), columns("Coordinator", "Lun", "Number", "Groups", "Reason")
+    ),
     "checkpoint": Noun(
-        ("VMName", "Name", "SnapshotType", "CreationTime", "ParentSnapshotName"),
-        ("IsCurrent", "Size"),
-        _checkpoints,
+        lambda snapshot, _: [*checkpoint_rows(snapshot)],
+        columns(
+            _VM,
+            "Name",
+            Column("SnapshotType", "type", state_name),
+            "CreationTime",
+            Column("ParentSnapshotName", "parent"),
+        ),
+        columns(Column("IsCurrent", "current"), "Size"),
         needs_cluster=False,
     ),
     "vhd": Noun(
-        ("Path", "VMName", "UnregisteredVM", "VhdType", "Size", "FileSize", "Allocated"),
-        ("Drive", "Lun", "Layers", "CheckpointSize"),
-        _vhds,
+        lambda snapshot, _: json_views.vhd_rows(snapshot),
+        columns("Path", _VM, "UnregisteredVM", _VHD_TYPE, "Size", "FileSize", "Allocated"),
+        columns("Drive", "Lun", "Layers", "CheckpointSize"),
         needs_cluster=False,
     ),
-    "disk": Noun(("Name", "Lun", "Use"), ("Size",), _disks),
+    "disk": Noun(_disks, columns("Name", "Lun", "Use"), columns("Size")),
     "device": Noun(
-        ("VMName", "Name", "Path", "SwitchName"), ("Type",), _of_definition(device_rows), needs_cluster=False
+        _of_definition(device_rows),
+        columns(_VM, "Name", "Path", Column("SwitchName", "switch")),
+        columns("Type"),
+        needs_cluster=False,
     ),
-    "switch": Noun(("Name", "Node"), (), _of_definition(switch_rows), needs_cluster=False),
-    "description": Noun(("Name", "Kind", "Description"), (), _of_definition(description_rows)),
-    "parameter": Noun(("Name", "Disk", "Value"), ("NoEffectBecause",), _of_definition(parameter_rows)),
-    "disk-addable": Noun(("Name", "Number", "Size"), (), _addable_disks, needs_cluster=False),
+    "switch": Noun(_of_definition(switch_rows), columns("Name", "Node"), needs_cluster=False),
+    "description": Noun(_of_definition(description_rows), columns("Name", "Kind", "Description")),
+    "parameter": Noun(_of_definition(parameter_rows), columns("Name", "Disk", "Value"), columns("NoEffectBecause")),
+    "disk-addable": Noun(_addable_disks, columns("Name", Column("Number", "lun"), "Size"), needs_cluster=False),
     "quorum": Noun(
-        ("Cluster", "QuorumResource", "QuorumType"),
-        ("QuorumHeld", "Votes", "VotesNeeded", "WitnessDynamicWeight", "WitnessOwner", "Leader", "Term"),
         _quorum,
+        columns("Cluster", Column("QuorumResource", "witness_resource"), Column("QuorumType", "type")),
+        columns(
+            Column("QuorumHeld", "held"),
+            "Votes",
+            "VotesNeeded",
+            *windows_columns(json_models.Quorum),
+            Column("WitnessOwner", "witness_holder"),
+            "Leader",
+            "Term",
+        ),
     ),
     "network": Noun(
-        ("Name", "State"), ("Role", "Metric", "Address", "AddressMask", "Adapter", "Bus", "Broker"), _networks
+        lambda snapshot, _: json_views.network_rows(snapshot),
+        columns("Name", _STATE),
+        columns(Column("Role", "role", state_name), *windows_columns(json_models.Network), "Adapter", "Bus", "Broker"),
     ),
-    "networkinterface": Noun(("Name", "Node", "Network", "State"), ("Address",), _interfaces),
-    "faultdomain": Noun(("Name", "Type", "ParentName", "ChildrenNames"), ("Description", "Location"), _domains),
-    "affinityrule": Noun(("Name", "RuleType", "Groups"), ("SoftAntiAffinity",), _rules),
-    "groupset": Noun(("Name", "GroupNames", "ProviderNames", "StartupDelayTrigger", "StartupDelay"), (), _sets),
-    "cluster": Noun(("Name",), ("Id", "Domain", "Profile", "Nodes", "Groups", "Healthy"), _cluster),
+    "networkinterface": Noun(_interfaces, columns("Name", "Node", "Network", _STATE), columns("Address")),
+    "faultdomain": Noun(
+        _domains,
+        columns(
+            "Name",
+            Column("Type", "level", state_name),
+            Column("ParentName", "parent"),
+            Column("ChildrenNames", "children"),
+        ),
+        columns("Description", "Location"),
+    ),
+    "affinityrule": Noun(
+        _rules, columns("Name", Column("RuleType", "kind", state_name), "Groups"), (Column("SoftAntiAffinity", "soft"),)
+    ),
+    "groupset": Noun(
+        _sets,
+        columns(
+            "Name",
+            Column("GroupNames", "groups"),
+            Column("ProviderNames", "after"),
+            Column("StartupDelayTrigger", "trigger", state_name),
+            Column("StartupDelay", "startup_delay_s"),
+        ),
+    ),
+    "cluster": Noun(
+        _cluster,
+        columns("Name"),
+        columns("Id", "Domain", "Profile", Column("Nodes", "node_count"), Column("Groups", "group_count"), "Healthy"),
+    ),
 }
 """The tables of `hvc get` by kind, or by KIND-FLAG if a flag selects them. Most correspond to a cmdlet."""

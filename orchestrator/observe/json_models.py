@@ -8,9 +8,12 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from dataclasses import dataclass
-from typing import Annotated, Any
+from functools import cache
+from typing import Annotated, Any, get_type_hints
 
 from typing_extensions import TypedDict  # pydantic requires this TypedDict before Python 3.12
+
+from .columns import Column
 
 
 @dataclass(frozen=True, slots=True)
@@ -18,9 +21,18 @@ class Doc:
     """The description of a field, for the API's schema. Unlike pydantic's `Field`, it needs no optional package."""
 
     text: str
+    windows: str = ""
+    """The Windows property with the same value. It becomes a column of `hvc get -o wide`."""
 
     def __get_pydantic_json_schema__(self, schema: Any, handler: Callable[[Any], dict[str, Any]]) -> dict[str, Any]:
-        return {**handler(schema), "description": self.text}
+        return {**handler(schema), "description": f"{self.windows}: {self.text}" if self.windows else self.text}
+
+
+@cache
+def windows_columns(model: type) -> tuple[Column, ...]:
+    """Return a column for each field of a document that names a Windows property."""
+    docs = {key: hint.__metadata__[0] for key, hint in get_type_hints(model, include_extras=True).items()}
+    return tuple(Column(doc.windows, key) for key, doc in docs.items() if doc.windows)
 
 
 class Waiting(TypedDict):
@@ -41,7 +53,7 @@ class Quorum(TypedDict):
     votes_needed: Annotated[int, Doc("How many of them make a quorum, unless it is forced.")]
     witness_lun: Annotated[int | None, Doc("The LUN of a disk witness.")]
     witness: Annotated[str | None, Doc("disk, file-share or cloud; null without a witness.")]
-    witness_vote: Annotated[int, Doc("WitnessDynamicWeight: 1 if the witness has a vote now, otherwise 0.")]
+    witness_vote: Annotated[int, Doc("1 if the witness has a vote now, otherwise 0.", windows="WitnessDynamicWeight")]
     witness_holder: Annotated[str | None, Doc("The node that holds the witness, if any.")]
     forced: Annotated[bool, Doc("Whether quorum was forced, and too few votes have joined since.")]
 
@@ -61,17 +73,22 @@ class Node(TypedDict):
     id: Annotated[int, Doc("The node id, from 1.")]
     name: Annotated[str, Doc("The node's name.")]
     state: Annotated[str | None, Doc("UP, DOWN, PAUSED or JOINING in the database, which is stale without quorum.")]
+    effective_state: Annotated[str, Doc("What tables show: also ISOLATED, QUARANTINED or UNKNOWN.")]
     status: Annotated[str | None, Doc("NORMAL, ISOLATED or QUARANTINED.")]
     evicted: Annotated[bool | None, Doc("Whether the node was evicted or never added.")]
-    vote: Annotated[int | None, Doc("DynamicWeight: 1 if the node has a vote now, otherwise 0.")]
+    weight: Annotated[int, Doc("1 if the node may have a vote, otherwise 0.", windows="NodeWeight")]
+    vote: Annotated[int | None, Doc("1 if the node has a vote now, otherwise 0.", windows="DynamicWeight")]
     needs_prevent_quorum: Annotated[bool | None, Doc("Whether quorum is forced and the node has not joined yet.")]
-    weight: Annotated[int, Doc("NodeWeight: 1 if the node may have a vote, otherwise 0.")]
     incarnation: Annotated[int | None, Doc("A number that rises each time its cluster service starts.")]
     service: Annotated[str | None, Doc("Its own report: JOINING, UP, ISOLATED, STOPPING or STOPPED; null if silent.")]
     routes_down: Annotated[list[str], Doc("Its failed heartbeat routes, such as A:HyperV-2.")]
     paths_down: Annotated[list[str], Doc("Its failed paths to the array.")]
     link_faults: Annotated[list[InjectedLinkFault], Doc("The faults that were injected into its links.")]
     vms: Annotated[list[str], Doc("The groups that the node itself reports as starting, running or stopping.")]
+    drain: Annotated[str | None, Doc("NOT_INITIATED, IN_PROGRESS, COMPLETED or FAILED.")]
+    site: Annotated[str | None, Doc("Its site, if any.")]
+    process: Annotated[str, Doc("The state of its process: running, frozen or dead.")]
+    transports: Annotated[list[str], Doc("How it reaches the array, such as iSCSI, or via-2 through node 2.")]
 
 
 class Resource(TypedDict):
@@ -80,7 +97,15 @@ class Resource(TypedDict):
     name: Annotated[str, Doc("The resource's name.")]
     type: Annotated[str, Doc("The resource type, such as Physical Disk or Virtual Machine.")]
     state: Annotated[str, Doc("ONLINE, OFFLINE, FAILED, ONLINE_PENDING or OFFLINE_PENDING.")]
+    effective_state: Annotated[str, Doc("What tables show: its group's effective state, if ONLINE may be stale.")]
     depends: Annotated[str, Doc("Its dependency expression, or empty.")]
+
+
+class OwnedResource(Resource):
+    """A resource with its group and owner node."""
+
+    group: Annotated[str, Doc("The group that contains the resource.")]
+    owner: Annotated[str | None, Doc("The node that owns that group, if any.")]
 
 
 class Group(TypedDict):
@@ -88,6 +113,7 @@ class Group(TypedDict):
 
     name: Annotated[str, Doc("The group's name.")]
     state: Annotated[str, Doc("ONLINE, OFFLINE, FAILED, PARTIAL_ONLINE or PENDING.")]
+    effective_state: Annotated[str, Doc("What tables show. If `state` may be stale: UNMONITORED, OFFLINE or UNKNOWN.")]
     served: Annotated[bool, Doc("Whether a client's request that needs its disk has just completed.")]
     unmonitored: Annotated[bool, Doc("Whether its owner is isolated, and the cluster is waiting for that node.")]
     owner: Annotated[str | None, Doc("The node that owns the group, if any.")]
@@ -109,6 +135,27 @@ class Group(TypedDict):
     readiness: Annotated[
         str | None, Doc("For a running real VM: `ready`, `not ready`, or without a probe `running, not verified`.")
     ]
+    type: Annotated[str, Doc("The group type, such as VirtualMachine or GenericService.")]
+    vm_state: Annotated[str | None, Doc("RUNNING, PAUSED, PAUSED_CRITICAL, SAVED or OFF, for a VM that has settled.")]
+    priority: Annotated[int, Doc("3000 (high), 2000 (medium), 1000 (low) or 0 (no automatic start).")]
+    preferred: Annotated[list[str], Doc("Its preferred owners, in order.")]
+    possible: Annotated[list[str], Doc("Its possible owners; empty if every node is one.")]
+    storage_migration: Annotated[str | None, Doc("The target and progress of its latest storage migration.")]
+    policy: Annotated[dict[str, Any], Doc("The policies that differ from their defaults, as in a lab file.")]
+
+
+class Network(TypedDict):
+    """A cluster network."""
+
+    name: Annotated[str, Doc("Its name, such as Cluster Network A.")]
+    bus: Annotated[str, Doc("Its letter: A, B and so on.")]
+    state: Annotated[str, Doc("UP, PARTITIONED, DOWN or UNAVAILABLE.")]
+    role: Annotated[str, Doc("none, cluster or cluster-and-client.")]
+    metric: Annotated[int, Doc("cluster traffic prefers the lowest.", windows="Metric")]
+    address: Annotated[str, Doc("the subnet that scripts see.", windows="Address")]
+    address_mask: Annotated[str, Doc("that subnet's mask.", windows="AddressMask")]
+    adapter: Annotated[str, Doc("The hosts' adapter that it lies on.")]
+    broker: Annotated[str, Doc("The state of its broker: running, frozen or dead.")]
 
 
 class Registration(TypedDict):
@@ -154,6 +201,9 @@ class Vhd(TypedDict):
     file_size: Annotated[int | None, Doc("The length of its file, as Get-VHD shows it.")]
     allocated: Annotated[int | None, Doc("The space that it takes without its checkpoints.")]
     checkpoint_size: Annotated[int | None, Doc("The space that its differencing disks take.")]
+    layers: Annotated[int | None, Doc("The number of its layers, including differencing disks.")]
+    drive: Annotated[str | None, Doc("The drive that it is attached to, such as HardDrive0.")]
+    unregistered_vm: Annotated[str | None, Doc("Its VM, if that awaits registration.")]
 
 
 class FloatingAddressStatus(TypedDict):
@@ -182,16 +232,13 @@ class UnregisteredVmStatus(TypedDict):
     command: Annotated[str, Doc("The `hvc` command that registers it.")]
 
 
-class Status(TypedDict):
-    """A snapshot of a lab."""
+class ClusterSummary(TypedDict):
+    """The health, nodes and groups of one cluster."""
 
     cluster: Annotated[str, Doc("The cluster's name, or the lab's if `bare` is set.")]
     cluster_id: Annotated[str, Doc("The cluster's unique id.")]
-    bare: Annotated[bool, Doc("Whether the hosts have no cluster. Their state is then BARE or DOWN.")]
     healthy: Annotated[bool, Doc("Whether `problems` is empty.")]
-    problems: Annotated[list[str], Doc("The reasons why the lab is not healthy.")]
-    warnings: Annotated[list[str], Doc("The VMs that have nowhere to fail over even if every node works.")]
-    unregistered_vms: Annotated[list[UnregisteredVmStatus], Doc("The VMs that await registration.")]
+    problems: Annotated[list[str], Doc("The reasons why it is not healthy.")]
     waiting: Annotated[list[Waiting], Doc("The groups and resources that should be online but are not.")]
     quorum: Annotated[Quorum | None, Doc("The votes and the witness; null without a cluster or if no node replied.")]
     leader: Annotated[str | None, Doc("The Raft leader, if one is known.")]
@@ -199,6 +246,14 @@ class Status(TypedDict):
     paxos_tag: Annotated[str | None, Doc("The version of the cluster database, as force epoch:term:index.")]
     nodes: Annotated[list[Node], Doc("Every node of the lab file.")]
     groups: Annotated[list[Group], Doc("The VMs and other roles; empty if no node replied.")]
+
+
+class Status(ClusterSummary):
+    """A snapshot of a lab."""
+
+    bare: Annotated[bool, Doc("Whether the hosts have no cluster. Their state is then BARE or DOWN.")]
+    warnings: Annotated[list[str], Doc("The VMs that have nowhere to fail over even if every node works.")]
+    unregistered_vms: Annotated[list[UnregisteredVmStatus], Doc("The VMs that await registration.")]
     luns: Annotated[list[Lun] | None, Doc("The array's disks; null if the array did not reply.")]
     processes: Annotated[list[Process], Doc("The lab's processes.")]
     front_ends: Annotated[dict[str, int], Doc("The pids of the lab's `api`, `console` and `winrm`, if they run.")]
@@ -206,6 +261,7 @@ class Status(TypedDict):
     floating_addresses: Annotated[list[FloatingAddressStatus], Doc("The floating addresses of the lab file.")]
     separated_guests: Annotated[list[list[str]], Doc("The pairs of VMs that `hvc guests split` has separated.")]
     attack: Annotated[AttackStatus | None, Doc("The run that has claimed the lab, if any.")]
+    guest_clusters: Annotated[list[ClusterSummary], Doc("The clusters that run in its VMs.")]
 
 
 class Fact(TypedDict):

@@ -2,19 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Collection, Mapping, Sequence
 from typing import TYPE_CHECKING, Final, TypeAlias
 
+from model.cluster import identity
 from model.cluster.definition import ClusterDefinition, NodeDefinition, initiator_name
 from model.cluster.force_epochs import format_tag
+from model.cluster.networks import ROLE_NAMES
+from model.cluster.resources import SERVICES
 from model.cluster.vocabulary import US_PER_S, GroupState, NodeId, NodeState, NodeStatus, ResourceState, ServiceState
+from model.formats.toml_groups import policy_values
 from model.links.names import describe_effect, link_names, separated_guests
 from model.status import redundancy
 from model.status.unregistered import unregistered_vms
-from model.status.view import GroupView, NodeView, ResourceView
+from model.status.view import GroupView, NodeView, PathView, ResourceView
 from model.vms.guest_network import INITIATOR_PREFIX, guest_initiator
 from orchestrator.driver import attack_owner
 from orchestrator.driver.driver import Addresses
+from orchestrator.driver.state import ProcessState
 from runtime.process.link_store import wall_clock_us
 
 from . import json_models as models
@@ -50,31 +55,38 @@ _NODE_ATTRIBUTES: Final = frozenset(
 """Fact attributes that hold a node id, or several separated by commas."""
 
 
-def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
-    """Return the document of `hvc status --json`."""
+def cluster_summary(snapshot: Snapshot, addresses: Addresses) -> models.ClusterSummary:
+    """Return the part of the status that a guest cluster has too."""
     best = None if snapshot.definition.bare else snapshot.best
     problems = snapshot.unhealthy()
     return {
         "cluster": snapshot.definition.name,
         "cluster_id": snapshot.definition.instance_id,
-        "bare": snapshot.definition.bare,
         "healthy": not problems,
         "problems": problems,
-        "warnings": redundancy.warnings(snapshot),
-        "unregistered_vms": [
-            {"name": vm.name, "path": vm.path, "command": vm.command} for vm in unregistered_vms(snapshot.definition)
-        ],
         "waiting": [
             {"name": problem.name, "reason": problem.reason, "retry_in_s": problem.retry_s, "remedy": problem.remedy}
             for problem in snapshot.problems()
         ],
-        "quorum": _quorum(snapshot),
+        "quorum": quorum_row(snapshot),
         "leader": None if best is None or not best.leader else snapshot.node_name(best.leader),
         "term": None if best is None else best.term,
         "paxos_tag": None if best is None else format_tag(best.term, best.commit),
-        "nodes": _nodes(snapshot),
-        "groups": _groups(snapshot, addresses),
-        "luns": None if snapshot.luns is None else [_lun(snapshot, row) for row in snapshot.luns],
+        "nodes": [node_row(snapshot, node) for node in snapshot.definition.nodes],
+        "groups": group_rows(snapshot, addresses),
+    }
+
+
+def as_json(snapshot: Snapshot, addresses: Addresses, guests: Sequence[models.ClusterSummary] = ()) -> models.Status:
+    """Return the document of `hvc status --json`."""
+    return {
+        **cluster_summary(snapshot, addresses),
+        "bare": snapshot.definition.bare,
+        "warnings": redundancy.warnings(snapshot),
+        "unregistered_vms": [
+            {"name": vm.name, "path": vm.path, "command": vm.command} for vm in unregistered_vms(snapshot.definition)
+        ],
+        "luns": None if snapshot.luns is None else [lun_row(snapshot, row) for row in snapshot.luns],
         "processes": [
             {
                 "name": m.name,
@@ -86,7 +98,7 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
             for m in snapshot.members
         ],
         "front_ends": dict(addresses.front_ends),
-        "vhds": [_vhd(listed) for listed in listed_vhds(snapshot)],
+        "vhds": vhd_rows(snapshot),
         "floating_addresses": [
             {
                 "name": floating.name,
@@ -99,6 +111,7 @@ def as_json(snapshot: Snapshot, addresses: Addresses) -> models.Status:
         ],
         "separated_guests": [list(pair) for pair in separated_guests(snapshot.link_faults)],
         "attack": attack_status(snapshot),
+        "guest_clusters": list(guests),
     }
 
 
@@ -113,7 +126,14 @@ def attack_status(snapshot: Snapshot) -> models.AttackStatus | None:
     return {"command": record.command, "running": running, "changes": [str(change) for change in record.changes]}
 
 
-def _vhd(listed: ListedVhd) -> models.Vhd:
+def vhd_rows(snapshot: Snapshot) -> list[models.Vhd]:
+    unregistered: dict[int, str] = {}
+    for vm in snapshot.definition.unregistered_vms:
+        unregistered |= {disk.id: vm.name for disk in vm.disks}
+    return [_vhd(listed, unregistered.get(listed.disk.id)) for listed in listed_vhds(snapshot)]
+
+
+def _vhd(listed: ListedVhd, unregistered_vm: str | None) -> models.Vhd:
     return {
         "path": listed.path,
         "vm": None if listed.vm is None else listed.vm.name,
@@ -123,6 +143,9 @@ def _vhd(listed: ListedVhd) -> models.Vhd:
         "file_size": listed.file_size,
         "allocated": listed.allocated,
         "checkpoint_size": listed.checkpoint_size,
+        "layers": listed.layers,
+        "drive": listed.disk.drive or None,
+        "unregistered_vm": unregistered_vm,
     }
 
 
@@ -135,7 +158,7 @@ def fact_attributes(attributes: Mapping[str, str], definition: ClusterDefinition
     }
 
 
-def _quorum(snapshot: Snapshot) -> models.Quorum | None:
+def quorum_row(snapshot: Snapshot) -> models.Quorum | None:
     row = snapshot.best
     if row is None or snapshot.definition.bare:
         return None
@@ -185,43 +208,73 @@ def resource_state(snapshot: Snapshot, row: GroupView, resource: ResourceView) -
     return state if resource.state is ResourceState.ONLINE and state != row.state.name else resource.state.name
 
 
-def _nodes(snapshot: Snapshot) -> list[models.Node]:
-    found: list[models.Node] = []
-    for node in snapshot.definition.nodes:
-        row = snapshot.node(node.id)
-        answer = snapshot.replies.get(node.id)
-        found.append(
-            {
-                "id": node.id,
-                "name": node.name,
-                "state": None if row is None else row.state.name,
-                "status": None if row is None else row.status.name,
-                "evicted": None if row is None else row.outside,
-                "vote": None if row is None else row.dynamic_weight,
-                "needs_prevent_quorum": None if row is None else row.needs_prevent_quorum,
-                "weight": node.weight if row is None else row.weight,
-                "incarnation": None if row is None else row.incarnation,
-                "service": None if answer is None else answer.service.name,
-                "routes_down": [
-                    f"{bus}:{snapshot.node_name(peer)}" for bus, peer, up in snapshot.routes(node.id) if not up
-                ],
-                "paths_down": [] if answer is None else [p.name for p in answer.paths if not p.up],
-                "link_faults": link_faults(snapshot, node.id),
-                "vms": [] if answer is None else [vm.group for vm in answer.runs],
-            }
-        )
-        if snapshot.definition.bare and row is not None:
-            service = None if answer is None else ServiceState.STOPPED.name
-            found[-1].update({"state": node_state(snapshot, row), "status": "NORMAL", "vote": 0, "service": service})
+def node_row(snapshot: Snapshot, node: NodeDefinition) -> models.Node:
+    row = snapshot.node(node.id)
+    answer = snapshot.replies.get(node.id)
+    process = next((member.state for member in snapshot.members if member.node == node.id), ProcessState.DEAD)
+    found: models.Node = {
+        "id": node.id,
+        "name": node.name,
+        "state": None if row is None else row.state.name,
+        "effective_state": "UNKNOWN" if row is None else node_state(snapshot, row),
+        "status": None if row is None else row.status.name,
+        "evicted": None if row is None else row.outside,
+        "vote": None if row is None else row.dynamic_weight,
+        "needs_prevent_quorum": None if row is None else row.needs_prevent_quorum,
+        "weight": node.weight if row is None else row.weight,
+        "incarnation": None if row is None else row.incarnation,
+        "service": None if answer is None else answer.service.name,
+        "routes_down": [f"{bus}:{snapshot.node_name(peer)}" for bus, peer, up in snapshot.routes(node.id) if not up],
+        "paths_down": [] if answer is None else [p.name for p in answer.paths if not p.up],
+        "link_faults": link_faults(snapshot, node.id),
+        "vms": [] if answer is None else [vm.group for vm in answer.runs],
+        "drain": None if row is None else row.drain.name,
+        "site": node.site or None,
+        "process": process.value,
+        "transports": [] if answer is None else sorted({_transport_name(path) for path in answer.paths}),
+    }
+    if snapshot.definition.bare and row is not None:
+        service = None if answer is None else ServiceState.STOPPED.name
+        found.update({"state": node_state(snapshot, row), "status": "NORMAL", "vote": 0, "service": service})
     return found
 
 
-def _groups(snapshot: Snapshot, addresses: Addresses) -> list[models.Group]:
+def _transport_name(path: PathView) -> str:
+    """Return the name of a path's transport, or the path's own name if its I/O is redirected through another node."""
+    return path.name if path.transport is None else path.transport.title
+
+
+def _storage_move(snapshot: Snapshot, row: GroupView) -> str | None:
+    """Describe a VM's latest storage migration."""
+    move = snapshot.storage_move(row.name)
+    if move is None:
+        return None
+    return f"to LUN {move.lun}: " + (f"{move.stage}, {move.percent} %" if move.stage else move.state.value)
+
+
+def group_type(types: Collection[str]) -> str:
+    """Return the Windows Server GroupType of a group with the given resource types."""
+    kinds = ("Virtual Machine", *SERVICES, "Generic Service", "Generic Application", "Generic Script")
+    return next((kind.replace(" ", "") for kind in kinds if kind in types), "Unknown")
+
+
+def _vm_state(snapshot: Snapshot, row: GroupView) -> str | None:
+    if row.clustered and all(resource.type != "Virtual Machine" for resource in row.resources):
+        return None
+    if snapshot.is_paused_critical(row):
+        return "PAUSED_CRITICAL"
+    started = "PAUSED" if row.paused else "RUNNING"
+    stopped = "SAVED" if row.saved else "OFF"
+    return {"ONLINE": started, "OFFLINE": stopped, "FAILED": stopped}.get(group_state(snapshot, row))
+
+
+def group_rows(snapshot: Snapshot, addresses: Addresses) -> list[models.Group]:
     addresses = addresses.for_users(snapshot.definition)
     return [
         {
             "name": row.name,
             "state": row.state.name,
+            "effective_state": group_state(snapshot, row),
             "served": not snapshot.why_unserved(row.name),
             "unmonitored": row.unmonitored,
             "owner": snapshot.node_name(row.owner) if row.owner else None,
@@ -235,20 +288,60 @@ def _groups(snapshot: Snapshot, addresses: Addresses) -> list[models.Group]:
             "address": addresses.of(row.name),
             "ports": addresses.ports_of(row.name),
             "reason": row.reason,
-            "resources": [
-                {"name": r.name, "type": r.type, "state": r.state.name, "depends": r.depends} for r in row.resources
-            ],
+            "resources": [_resource(snapshot, row, resource) for resource in row.resources],
             "clustered": row.clustered,
             "paused": row.paused,
             "saved": row.saved,
             "readiness": snapshot.readiness(row.name),
             "disk_job": disk_job(snapshot, row),
+            "type": group_type([resource.type for resource in row.resources]) if row.clustered else "VirtualMachine",
+            "vm_state": _vm_state(snapshot, row),
+            "priority": int(row.policy.priority),
+            "preferred": [snapshot.node_name(node) for node in row.preferred],
+            "possible": [snapshot.node_name(node) for node in row.possible],
+            "storage_migration": _storage_move(snapshot, row),
+            "policy": policy_values(row.policy),
         }
         for row in snapshot.groups
     ]
 
 
-def _lun(snapshot: Snapshot, row: san_pb2.LunRow) -> models.Lun:
+def _resource(snapshot: Snapshot, group: GroupView, resource: ResourceView) -> models.Resource:
+    return {
+        "name": resource.name,
+        "type": resource.type,
+        "state": resource.state.name,
+        "effective_state": resource_state(snapshot, group, resource),
+        "depends": resource.depends,
+    }
+
+
+def resource_rows(snapshot: Snapshot) -> list[models.OwnedResource]:
+    found: list[models.OwnedResource] = []
+    for group in snapshot.groups:
+        owner = snapshot.node_name(group.owner) if group.owner else None
+        found += [{**_resource(snapshot, group, row), "group": group.name, "owner": owner} for row in group.resources]
+    return found
+
+
+def network_rows(snapshot: Snapshot) -> list[models.Network]:
+    return [
+        {
+            "name": network.name,
+            "bus": network.bus,
+            "state": snapshot.network_state(network.bus).name,
+            "role": ROLE_NAMES[network.role],
+            "metric": network.effective_metric,
+            "address": identity.network_address(network.bus),
+            "address_mask": identity.SUBNET_MASK,
+            "adapter": network.adapter.name,
+            "broker": snapshot.broker(network.bus).value,
+        }
+        for network in snapshot.definition.settings.networks
+    ]
+
+
+def lun_row(snapshot: Snapshot, row: san_pb2.LunRow) -> models.Lun:
     holder = next((r for r in row.registrations if r.holder), None)
     return {
         "lun": row.lun,

@@ -8,11 +8,11 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.parameters import PARAMETERS
 from model.vms import vm_settings
 
-from .json_views import Json
+from .columns import Row
 
 
-def device_rows(cluster: ClusterDefinition) -> Iterator[dict[str, Json]]:
-    """Yield the devices of each VM. `Name` is the id that `hvc remove device` and `hvc set vm` take."""
+def device_rows(cluster: ClusterDefinition) -> Iterator[Row]:
+    """Yield the devices of each VM. `name` is the id that `hvc remove device` and `hvc set vm` take."""
     for vm in cluster.groups:
         if vm.resources:
             continue
@@ -20,28 +20,28 @@ def device_rows(cluster: ClusterDefinition) -> Iterator[dict[str, Json]]:
         for device in vm_settings.devices(vm):
             settings = values[device]
             yield {
-                "VMName": vm.name,
-                "Name": device,
-                "Type": vm_settings.kind_of(device),
-                "Path": settings.get("Path") or None,
-                "SwitchName": settings.get("SwitchName") or None,
-                "Settings": {key: [*value] if isinstance(value, tuple) else value for key, value in settings.items()},
+                "vm": vm.name,
+                "name": device,
+                "type": vm_settings.kind_of(device),
+                "path": settings.get("Path") or None,
+                "switch": settings.get("SwitchName") or None,
+                "settings": {key: [*value] if isinstance(value, tuple) else value for key, value in settings.items()},
             }
 
 
-def switch_rows(cluster: ClusterDefinition) -> Iterator[dict[str, Json]]:
+def switch_rows(cluster: ClusterDefinition) -> Iterator[Row]:
     """Yield a row for each virtual switch of each host."""
     for name in cluster.networks:
         for node in cluster.nodes:
             if name not in node.missing_switches:
-                yield {"Name": name, "Node": node.name}
+                yield {"name": name, "node": node.name}
 
 
-def description_rows(cluster: ClusterDefinition) -> Iterator[dict[str, Json]]:
+def description_rows(cluster: ClusterDefinition) -> Iterator[Row]:
     """Yield a row for each object that has a description."""
     for kind, name, text in _descriptions(cluster):
         if text:
-            yield {"Name": name, "Kind": kind, "Description": text}
+            yield {"name": name, "kind": kind, "description": text}
 
 
 def _descriptions(cluster: ClusterDefinition) -> Iterator[tuple[str, str, str]]:
@@ -66,7 +66,7 @@ def _descriptions(cluster: ClusterDefinition) -> Iterator[tuple[str, str, str]]:
         yield "resource", cluster.file_witness.resource_name, settings.witness_description
 
 
-def parameter_rows(cluster: ClusterDefinition) -> Iterator[dict[str, Json]]:
+def parameter_rows(cluster: ClusterDefinition) -> Iterator[Row]:
     """Yield the stored parameters, except those of disks that have left the cluster."""
     names = {(disk.lun, disk.id): disk.name for disk in cluster.all_disks()}
     names |= {(volume.lun, volume.id): volume.name for volume in cluster.volumes}
@@ -74,4 +74,4 @@ def parameter_rows(cluster: ClusterDefinition) -> Iterator[dict[str, Json]]:
         disk = next((name for key, name in names.items() if key == (stored.lun, stored.disk_id)), None)
         if stored.lun is None or disk is not None:
             why = PARAMETERS[stored.name].why_unused
-            yield {"Name": stored.name, "Disk": disk, "Value": stored.value, "NoEffectBecause": why}
+            yield {"name": stored.name, "disk": disk, "value": stored.value, "no_effect_because": why}

@@ -54,8 +54,8 @@ async def _set_online(operation: op.Online | op.Offline, caller: Caller) -> Oper
     online = isinstance(operation, op.Online)
     if _names_core_group(observer.driver.definition, operation.name, AVAILABLE_STORAGE):
         # Its state follows from the paths of its owner, which the database does not have.
-        storage = next(row for row in core_groups(await observer.poll()) if row["Name"] == AVAILABLE_STORAGE)
-        if storage["State"] == ("Online" if online else "Offline"):
+        storage = next(row for row in core_groups(await observer.poll()) if row["name"] == AVAILABLE_STORAGE)
+        if storage["state"] == ("ONLINE" if online else "OFFLINE"):
             state = "online" if online else "offline"
             return OperationResult(f"{AVAILABLE_STORAGE} is {state} already", notes=(ReplyNote.UNCHANGED,))
     request = OutgoingRequest(observer, operation)

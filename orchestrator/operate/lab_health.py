@@ -16,6 +16,7 @@ from model.status import health
 from model.values import replace
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.local import Local
+from orchestrator.observe import json_models, json_views
 from orchestrator.observe.observer import Observer, refresh_layout
 from orchestrator.observe.obstacles import to_health
 from orchestrator.observe.snapshot import Snapshot
@@ -28,6 +29,15 @@ async def lab_snapshot(observer: Observer) -> Snapshot:
     drivers = guest_clusters(observer.driver)
     hosts, *guests = await asyncio.gather(observer.snapshot(), *map(_snapshot_of, drivers))
     return with_guests(hosts, list(zip(drivers, guests, strict=True)))
+
+
+async def lab_status(driver: Driver, snapshot: Snapshot) -> json_models.Status:
+    """Return the document of `hvc status --json` for a snapshot that has the guest clusters. Raises Failure."""
+    summaries = []
+    for guests, seen in zip(guest_clusters(driver), snapshot.guests, strict=False):
+        await refresh_layout(guests)  # a role that was added has an address too
+        summaries.append(json_views.cluster_summary(seen, await guests.addresses()))
+    return json_views.as_json(snapshot, await driver.addresses(), summaries)
 
 
 def with_guests(hosts: Snapshot, guests: Sequence[tuple[Driver, Snapshot]]) -> Snapshot:
@@ -50,10 +60,11 @@ async def until_lab_healthy(observer: Observer, timeout_s: float) -> Snapshot:
     """Wait until the hosts and then the guest clusters are healthy. Raises Failure as `Observer.until` does."""
     end = time.monotonic() + timeout_s
     snapshot = await observer.until_healthy(timeout_s)
+    healthy = []
     for driver in guest_clusters(observer.driver):
         async with observing_guests(driver) as guests:
-            await guests.until_healthy(max(0.0, round(end - time.monotonic(), 1)))
-    return snapshot
+            healthy.append(await guests.until_healthy(max(0.0, round(end - time.monotonic(), 1))))
+    return replace(snapshot, guests=tuple(healthy))
 
 
 @contextlib.asynccontextmanager

@@ -8,7 +8,7 @@ from typing import Final
 
 from model import operations as op
 from model.cluster.definition import ClusterDefinition
-from model.cluster.networks import BUS_LETTERS
+from model.cluster.networks import BUS_LETTERS, heartbeat_networks
 from model.links.impairment import Impairment
 from model.links.names import describe_effect, describe_links, link_names
 from model.links.table import LinkKind, LinkRule
@@ -16,7 +16,6 @@ from model.scenario import faults
 from model.scenario.actions import Action, Submit
 from model.scenario.link_changes import HEAL_GUESTS, cuts_of, selected_links
 from model.status.view import GroupView
-from orchestrator.driver import compose
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.verdict.records import FaultImpact
@@ -85,7 +84,7 @@ def _links_on(cluster: ClusterDefinition, docker_network: str) -> tuple[str, ...
     """Return the links that a node loses with a Docker network, if a step can cut them."""
     if docker_network == "storage":
         return ("array",)
-    networks = compose.heartbeat_networks(cluster.cluster_networks)
+    networks = heartbeat_networks(cluster.cluster_networks)
     return tuple(f"bus:{bus}" for bus, network in networks.items() if network == docker_network)
 
 

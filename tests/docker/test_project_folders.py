@@ -64,6 +64,8 @@ def test_copied_folder_neither_edits_nor_deletes_the_project(first: Hvc, tmp_pat
             done = second(*command.split(), "--compose")
             assert done.returncode != Exit.OK, command
             assert str(first.folder) in done.stderr, command
+        for command in ("kill HV1", "down", "down --purge"):
+            assert second(*command.split()).returncode == Exit.NOT_FOUND, command
 
     assert_refused("up --trust", "down", "down --purge", "remove vm Thesis")
     ok(first, "down --compose")
@@ -90,3 +92,36 @@ def test_printed_remedies_follow_a_moved_folder(first: Hvc, tmp_path: Path) -> N
     done = shell(first, remedy)
     assert done.returncode == 0, done.stderr
     assert "Draft" in ok(first, "get checkpoint --compose")
+
+
+def test_running_project_is_implied_unless_a_local_lab_may_be_meant(first: Hvc) -> None:
+    assert "Draft" in ok(first, "get checkpoint")
+    assert "Try: hvc status" in ok(first, "up")
+    assert ok(first, "labs --local") == ""
+    for command in ("up --fresh", "down --purge"):
+        assert first(*command.split()).returncode == Exit.USAGE, command
+
+    local = Hvc(first.folder)
+    local.environment = first.environment | {"HVC_COMPOSE": "0"}
+    try:
+        ok(local, "up")
+        assert "Draft" not in ok(first, "get checkpoint")
+        assert "SAME is down" in ok(first, "down")
+        for command in ("up", "down --purge"):
+            assert first(*command.split()).returncode == Exit.USAGE, command
+    finally:
+        ok(first, "down --purge --lab SAME")
+    assert first("down", "--purge", "--lab", "SAME").returncode == Exit.NOT_FOUND
+
+    assert "Draft" in ok(first, "get checkpoint")
+    ok(first, "kill hv1")
+    assert "hv1" in shell(first, "docker compose ps --status=exited --services").stdout.split()
+    assert f"{PROJECT} is down" in ok(first, "down")
+
+
+def test_refused_start_in_a_copy_does_not_imply_what_still_runs(first: Hvc, tmp_path: Path) -> None:
+    second = Hvc(shutil.copytree(first.folder, tmp_path / "second"))
+    second.environment = first.environment
+    assert shell(second, "docker compose up --no-deps --exit-code-from definition definition").returncode != 0
+    assert "hv1" in shell(second, "docker compose ps --status=running --services").stdout.split()
+    assert second("kill", "HV1").returncode == Exit.NOT_FOUND

@@ -97,7 +97,7 @@ def test_real_vm_has_the_same_checksums_after_each_edit_and_its_revert(hvc: Hvc)
 def test_guest_cluster_has_the_same_records_after_an_edit_and_its_revert(hvc: Hvc) -> None:
     def request(path: str, body: bytes | None = None) -> list[object]:
         (role,) = json.loads(run(hvc, "get", "group", "Orders", "--lab", "APP", "--json"))
-        with urlopen(f"http://{role['Address']}/{path}", body, timeout=TIMEOUT_S) as response:
+        with urlopen(f"http://{role['address']}/{path}", body, timeout=TIMEOUT_S) as response:
             return list(json.load(response))
 
     up(hvc, GUESTS + ROLE)

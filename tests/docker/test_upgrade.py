@@ -115,9 +115,9 @@ def test_compose_upgrades_a_running_project_with_its_old_file(old: OldProject, i
     assert in_volume("definition", "cat *.format; find . -name 'before-upgrade*'") == str(FORMAT)
     old.check_data()
     (web,) = json.loads(old.inside("get", "vm", "Web", "--json"))
-    old.compose("kill", web["OwnerNode"].lower())
+    old.compose("kill", web["owner"].lower())
     for group in ("Web", "Orders"):
-        assert web["OwnerNode"] not in old.inside("wait", group)
+        assert web["owner"] not in old.inside("wait", group)
     old.check_data()
     old.inside("checkpoint", "restore", "Web", "--name", "Monday")
     old.inside("wait", "Web")

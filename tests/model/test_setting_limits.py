@@ -114,7 +114,7 @@ def test_cluster_stores_shows_and_restores_only_valid_values(field: str, value: 
         assert send_request(world, request, seconds=1).ok is valid
     if not valid:
         return
-    rows = {row["Name"]: row for row in NOUNS["vm"].rows(snapshot(world), Addresses())}
+    rows = {row["name"]: row["settings"] for row in NOUNS["vm"].rows(snapshot(world), Addresses())}
     for request in requests:
         role = group_of(world, request.name).definition
         assert getattr(role.vm, field) == value
@@ -145,4 +145,4 @@ def test_get_vm_shows_a_setting_without_a_field_once_it_is_set() -> None:
     wait(world, 20)
     assert send_request(world, op.SetVm("D1", {"AutomaticStartDelay": 30}), seconds=1).ok
     (row,) = NOUNS["vm"].rows(snapshot(world), Addresses())
-    assert row["AutomaticStartDelay"] == 30
+    assert row["settings"]["AutomaticStartDelay"] == 30

@@ -87,7 +87,7 @@ class EchoLab(Lab):
     def roles(self) -> tuple[str, str, str]:
         """Move the VM off the leader, and return the leader, the VM's owner and the third node."""
         self.healthy()
-        leader = json.loads(self.ok("get", "quorum", "--json"))[0]["Leader"]
+        leader = json.loads(self.ok("get", "quorum", "--json"))[0]["leader"]
         if self.owner() == leader:
             self.ok("move", "Echo", "--to", next(node for node in NODES if node != leader))
         source = self.owner()

@@ -26,6 +26,8 @@ from model.status.view import GroupView, NodeView, RouteView, RunView, View
 from model.values import replace
 from orchestrator.driver.driver import Address, Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
+from orchestrator.observe.columns import Row, by_heading
+from orchestrator.observe.inventory import NOUNS
 from orchestrator.observe.snapshot import Snapshot
 
 REASON = "no heartbeats from node 1 are reaching node 2; fewest groups (0), lowest id among HyperV-2 and HyperV-3"
@@ -85,3 +87,9 @@ def format_status(lab: Snapshot, width: int, *, guest: bool = False) -> str:
     file = console.file
     assert isinstance(file, io.StringIO)
     return file.getvalue()
+
+
+def table_rows(noun: str, seen: Snapshot) -> list[Row]:
+    """Return the rows of `hvc get NOUN -o wide`, by heading."""
+    table = NOUNS[noun]
+    return [by_heading(row, table.columns + table.wide) for row in table.rows(seen, Addresses())]

@@ -18,7 +18,7 @@ export HVC_STATE=$work/labs
 trap 'for lab in SHOP NEST; do hvc down --lab $lab >/dev/null 2>&1 || true; done; rm -rf "$work"' EXIT
 cd "$work"
 
-address() { hvc get vm "$@" --json | python -c 'import json, sys; print(json.load(sys.stdin)[0]["Address"])'; }
+address() { hvc get vm "$@" --json | python -c 'import json, sys; print(json.load(sys.stdin)[0]["address"])'; }
 append() { curl -fsS -d "$1" "$(address "${@:2}")/append" >/dev/null; }
 database() { python -c 'import json, sys; print("{host}:{port}".format(**json.load(sys.stdin)["services"][0]))' <labs/SHOP/runtime.json; }
 sql() { curl -fsS -d "{\"sql\": \"$1\"}" "$(database)" >/dev/null; }

@@ -47,7 +47,7 @@ class Operator:
 
     def records(self, vm: str, *options: str) -> list[str]:
         """Return the payloads that `freeze.sh` has written. Those of its chaos run have no space in them."""
-        address = self.group(vm, *options)["Address"]
+        address = self.group(vm, *options)["address"]
         records: list[Any] = []
         while page := _request(f"http://{address}/records?from={len(records) + 1}"):
             records += page
@@ -55,7 +55,7 @@ class Operator:
 
     def orders(self, role: str = "Orders") -> Any:
         query = json.dumps({"sql": "select item from orders"}).encode()
-        return _request(f"http://{self.group(role)['Address']}/", query)["rows"]
+        return _request(f"http://{self.group(role)['address']}/", query)["rows"]
 
     def check_shop(self) -> None:
         assert self.records("Web") == WEB_NOW
@@ -91,9 +91,9 @@ def test_lab_keeps_its_data_and_fails_over(operator: Operator) -> None:
     operator.run("set", "cluster", "MaximumParallelMigrations=1")
     assert "maximum_parallel_migrations = 3" in operator.run("settings", "restore", "settings.json")
 
-    owner = operator.group("Web")["OwnerNode"]
+    owner = operator.group("Web")["owner"]
     operator.run("kill", owner)
-    assert operator.group("Web")["OwnerNode"] != owner
+    assert operator.group("Web")["owner"] != owner
     operator.check_shop()
     operator.check_earlier_checkpoint_and_data_disk()
 
@@ -105,7 +105,7 @@ def test_new_node_state_comes_from_an_upgraded_leader(operator: Operator) -> Non
     operator.run("wipe", "HV2")
     operator.run("start", "HV2")
     operator.run("wait")
-    operator.run("move", "Web", "--to", "HV1" if operator.group("Web")["OwnerNode"] == "HV2" else "HV2")
+    operator.run("move", "Web", "--to", "HV1" if operator.group("Web")["owner"] == "HV2" else "HV2")
     operator.check_shop()
 
 
@@ -115,8 +115,8 @@ def test_guest_cluster_keeps_its_data_and_fails_over(operator: Operator) -> None
     assert operator.records("Ledger", *guests) == ["ledger record"]
     operator.run("checkpoint", "restore", "APP2", "--name", "Joined", *hosts)  # the old bytes return
     operator.run("wait", *guests)
-    owner = operator.group("Ledger", *guests)["OwnerNode"]
-    operator.run("kill", operator.group(owner, *hosts)["OwnerNode"], *hosts)
+    owner = operator.group("Ledger", *guests)["owner"]
+    operator.run("kill", operator.group(owner, *hosts)["owner"], *hosts)
     assert operator.records("Ledger", *guests) == ["ledger record"]
 
 

@@ -427,7 +427,7 @@ def cut(
     Args:
         name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
         links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
-            witness; a site's site:NAME.
+            witness; a site's site:NAME. Compose's names work too, such as heartbeat-a, bus-a and storage.
         direction: `out` drops what a node sends, and `in` drops what it receives.
 
     Returns:
@@ -464,7 +464,7 @@ def degrade(
     Args:
         name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
         links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
-            witness; a site's site:NAME.
+            witness; a site's site:NAME. Compose's names work too, such as heartbeat-a, bus-a and storage.
         direction: `out` affects what a node sends, and `in` what it receives.
         delay: The added latency, such as 200ms.
         jitter: The most by which the delay varies up or down.
@@ -509,7 +509,7 @@ def heal(name: str, *, links: Sequence[str] = (), configuration: Configuration =
     Args:
         name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
         links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
-            witness; a site's site:NAME.
+            witness; a site's site:NAME. Compose's names work too, such as heartbeat-a, bus-a and storage.
 
     Returns:
         The fields of `ActionResult`.

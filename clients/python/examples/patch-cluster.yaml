@@ -11,11 +11,11 @@
       ansible.builtin.command: hvc get node -o json
       register: found
       changed_when: false
-      failed_when: found.stdout | from_json | rejectattr('State', 'equalto', 'Up') | list | length > 0
+      failed_when: found.stdout | from_json | rejectattr('effective_state', 'equalto', 'UP') | list | length > 0
 
     - name: Add the nodes to the inventory
       ansible.builtin.add_host:
-        name: "{{ item.Name }}"
+        name: "{{ item.name }}"
         groups: [cluster]
         ansible_connection: local
         ansible_python_interpreter: "{{ ansible_playbook_python }}"
@@ -44,7 +44,7 @@
       ansible.builtin.command: hvc get node {{ inventory_hostname }} -o json
       register: node
       changed_when: false
-      until: node.rc == 0 and (node.stdout | from_json)[0].State == 'Paused'
+      until: node.rc == 0 and (node.stdout | from_json)[0].effective_state == 'PAUSED'
       retries: 30
       delay: 1
 

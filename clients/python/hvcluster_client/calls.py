@@ -147,8 +147,8 @@ class Calls(ABC):
             UnreachableError: The API, or a process that it needs, does not respond.
 
         Example:
-            >>> {network.name: network.state for network in cluster.networks()}
-            {'A': 'Up', 'B': 'Up'}
+            >>> {network.bus: network.state for network in cluster.networks()}
+            {'A': 'UP', 'B': 'UP'}
         """
         return self._send(list[Network], "GET", "/networks")
 
@@ -257,7 +257,7 @@ class Calls(ABC):
                 reservation, counter.
 
         Returns:
-            One dictionary per object, with the column names of Windows Server's cmdlets.
+            One dictionary per object, with the keys and values that it has in the status.
 
         Raises:
             NotFoundError: The noun is unknown.
@@ -265,7 +265,7 @@ class Calls(ABC):
             UnreachableError: The noun is one of the array's, and the array does not respond.
 
         Example:
-            >>> [row["Name"] for row in cluster.objects("vm")]
+            >>> [row["name"] for row in cluster.objects("vm")]
             ['D1', 'Web']
         """
         return self._send(list[dict[str, Any]], "GET", f"/objects/{quote(noun, safe='')}")
@@ -281,7 +281,7 @@ class Calls(ABC):
             name: The value of the first column (case-insensitive).
 
         Returns:
-            The object's columns.
+            The object, as `objects` lists it.
 
         Raises:
             NotFoundError: The noun is unknown, or there is no such object.
@@ -289,8 +289,8 @@ class Calls(ABC):
             UnreachableError: The noun is one of the array's, and the array does not respond.
 
         Example:
-            >>> cluster.get_object("volume", name="Volume1")["State"]
-            'Online'
+            >>> cluster.get_object("volume", name="Volume1")["state"]
+            'ONLINE'
         """
         return self._send(dict[str, Any], "GET", f"/objects/{quote(noun, safe='')}/{quote(name, safe='')}")
 
@@ -981,7 +981,7 @@ class Calls(ABC):
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
             links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
-                witness; a site's site:NAME.
+                witness; a site's site:NAME. Compose's names work too, such as heartbeat-a, bus-a and storage.
             direction: `out` drops what a node sends, and `in` drops what it receives.
 
         Returns:
@@ -1027,7 +1027,7 @@ class Calls(ABC):
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
             links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
-                witness; a site's site:NAME.
+                witness; a site's site:NAME. Compose's names work too, such as heartbeat-a, bus-a and storage.
             direction: `out` affects what a node sends, and `in` what it receives.
             delay: The added latency, such as 200ms.
             jitter: The most by which the delay varies up or down.
@@ -1084,7 +1084,7 @@ class Calls(ABC):
         Args:
             name: A node's name or id, site:NAME or rack:NAME (case-insensitive).
             links: A node's bus[:NETWORK], adapter:NAME, route[:NODE], peers[:NODE], array[:PATH], network[:NAME] or
-                witness; a site's site:NAME.
+                witness; a site's site:NAME. Compose's names work too, such as heartbeat-a, bus-a and storage.
 
         Returns:
             What happened, and a suggested next step.
@@ -1449,7 +1449,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.add_volume("LUN8", size="64 MiB", name="Volume2")
-            >>> [row["Name"] for row in cluster.objects("volume")]
+            >>> [row["name"] for row in cluster.objects("volume")]
             ['Volume1', 'Volume2']
             >>> cluster.remove_volume("Volume2").message
             'Volume2 is no longer a shared volume, and is in Available Storage'
@@ -1506,7 +1506,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.add_volume("LUN8", size="64 MiB", name="Volume2")
-            >>> [row["Name"] for row in cluster.objects("volume")]
+            >>> [row["name"] for row in cluster.objects("volume")]
             ['Volume1', 'Volume2']
             >>> cluster.remove_volume("Volume2").message
             'Volume2 is no longer a shared volume, and is in Available Storage'
@@ -1661,7 +1661,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.fill_volume("Volume1")
-            >>> cluster.get_object("volume", name="Volume1")["FreeSpace"]
+            >>> cluster.get_object("volume", name="Volume1")["free_space"]
             0
             >>> result = cluster.clean_volume("Volume1")
         """
@@ -1684,7 +1684,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.fill_volume("Volume1")
-            >>> cluster.get_object("volume", name="Volume1")["FreeSpace"]
+            >>> cluster.get_object("volume", name="Volume1")["free_space"]
             0
             >>> result = cluster.clean_volume("Volume1")
         """
@@ -1709,7 +1709,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.grow_volume("Volume1", size="128 MiB")
-            >>> cluster.get_object("volume", name="Volume1")["Size"] // 2**20
+            >>> cluster.get_object("volume", name="Volume1")["size"] // 2**20
             128
         """
         return self._send(ActionResult, "POST", "/grow-volume", body={"volume": volume, "size": size})
@@ -2064,7 +2064,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.move_csv("Volume1", to="HyperV-2")
-            >>> cluster.get_object("volume", name="Volume1")["Node"]
+            >>> cluster.get_object("volume", name="Volume1")["owner"]
             'HyperV-2'
         """
         return self._send(ActionResult, "POST", "/move-csv", body={"volume": volume, "to": to})
@@ -2195,7 +2195,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.set_group("D1", settings={"priority": "high"})
-            >>> cluster.get_object("vm", name="D1")["Priority"]
+            >>> cluster.get_object("vm", name="D1")["priority"]
             3000
             >>> result = cluster.set_group("D1", settings={"priority": "default"})
         """
@@ -2866,7 +2866,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.set_affinity_rule("together", kind="same-node", add=["D1", "Web"])
-            >>> cluster.get_object("affinityrule", name="together")["Groups"]
+            >>> cluster.get_object("affinityrule", name="together")["groups"]
             ['D1', 'Web']
             >>> result = cluster.remove_affinity_rule("together")
         """
@@ -2894,7 +2894,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.set_affinity_rule("together", kind="same-node", add=["D1", "Web"])
-            >>> cluster.get_object("affinityrule", name="together")["Groups"]
+            >>> cluster.get_object("affinityrule", name="together")["groups"]
             ['D1', 'Web']
             >>> result = cluster.remove_affinity_rule("together")
         """
@@ -2940,7 +2940,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.set_group_set("first", add=["D1"], startup_delay_s=5)
-            >>> cluster.get_object("groupset", name="first")["StartupDelay"]
+            >>> cluster.get_object("groupset", name="first")["startup_delay_s"]
             5
             >>> result = cluster.remove_group_set("first")
         """
@@ -2977,7 +2977,7 @@ class Calls(ABC):
 
         Example:
             >>> result = cluster.set_group_set("first", add=["D1"], startup_delay_s=5)
-            >>> cluster.get_object("groupset", name="first")["StartupDelay"]
+            >>> cluster.get_object("groupset", name="first")["startup_delay_s"]
             5
             >>> result = cluster.remove_group_set("first")
         """
@@ -3337,8 +3337,8 @@ class Calls(ABC):
         Example:
             >>> result = cluster.add_volume("LUN12", size="64 MiB", name="Archive")
             >>> result = cluster.offline_volume("Archive")
-            >>> cluster.get_object("volume", name="Archive")["State"]
-            'Offline'
+            >>> cluster.get_object("volume", name="Archive")["state"]
+            'OFFLINE'
             >>> result = cluster.online_volume("Archive")
             >>> result = cluster.fail_volume("Archive")
             >>> result = cluster.remove_disk("Archive")
@@ -3365,8 +3365,8 @@ class Calls(ABC):
         Example:
             >>> result = cluster.add_volume("LUN12", size="64 MiB", name="Archive")
             >>> result = cluster.offline_volume("Archive")
-            >>> cluster.get_object("volume", name="Archive")["State"]
-            'Offline'
+            >>> cluster.get_object("volume", name="Archive")["state"]
+            'OFFLINE'
             >>> result = cluster.online_volume("Archive")
             >>> result = cluster.fail_volume("Archive")
             >>> result = cluster.remove_disk("Archive")
@@ -3394,8 +3394,8 @@ class Calls(ABC):
         Example:
             >>> result = cluster.add_volume("LUN12", size="64 MiB", name="Archive")
             >>> result = cluster.offline_volume("Archive")
-            >>> cluster.get_object("volume", name="Archive")["State"]
-            'Offline'
+            >>> cluster.get_object("volume", name="Archive")["state"]
+            'OFFLINE'
             >>> result = cluster.online_volume("Archive")
             >>> result = cluster.fail_volume("Archive")
             >>> result = cluster.remove_disk("Archive")

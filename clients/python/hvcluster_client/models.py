@@ -4,21 +4,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-
-
-@dataclass(frozen=True, slots=True)
-class UnregisteredVmStatus:
-    """A VM that is on a LUN, but not in the cluster.
-
-    Attributes:
-        name: The VM's name, which another VM may have too.
-        path: The path of its first disk.
-        command: The `hvc` command that registers it.
-    """
-
-    name: str
-    path: str
-    command: str
+from typing import Any
 
 
 @dataclass(frozen=True, slots=True)
@@ -90,33 +76,43 @@ class Node:
         id: The node id, from 1.
         name: The node's name.
         state: UP, DOWN, PAUSED or JOINING in the database, which is stale without quorum.
+        effective_state: What tables show: also ISOLATED, QUARANTINED or UNKNOWN.
         status: NORMAL, ISOLATED or QUARANTINED.
         evicted: Whether the node was evicted or never added.
+        weight: NodeWeight: 1 if the node may have a vote, otherwise 0.
         vote: DynamicWeight: 1 if the node has a vote now, otherwise 0.
         needs_prevent_quorum: Whether quorum is forced and the node has not joined yet.
-        weight: NodeWeight: 1 if the node may have a vote, otherwise 0.
         incarnation: A number that rises each time its cluster service starts.
         service: Its own report: JOINING, UP, ISOLATED, STOPPING or STOPPED; None if silent.
         routes_down: Its failed heartbeat routes, such as A:HyperV-2.
         paths_down: Its failed paths to the array.
         link_faults: The faults that were injected into its links.
         vms: The groups that the node itself reports as starting, running or stopping.
+        drain: NOT_INITIATED, IN_PROGRESS, COMPLETED or FAILED.
+        site: Its site, if any.
+        process: The state of its process: running, frozen or dead.
+        transports: How it reaches the array, such as iSCSI, or via-2 through node 2.
     """
 
     id: int
     name: str
     state: str | None
+    effective_state: str
     status: str | None
     evicted: bool | None
+    weight: int
     vote: int | None
     needs_prevent_quorum: bool | None
-    weight: int
     incarnation: int | None
     service: str | None
     routes_down: list[str]
     paths_down: list[str]
     link_faults: list[InjectedLinkFault]
     vms: list[str]
+    drain: str | None
+    site: str | None
+    process: str
+    transports: list[str]
 
 
 @dataclass(frozen=True, slots=True)
@@ -127,12 +123,14 @@ class Resource:
         name: The resource's name.
         type: The resource type, such as Physical Disk or Virtual Machine.
         state: ONLINE, OFFLINE, FAILED, ONLINE_PENDING or OFFLINE_PENDING.
+        effective_state: What tables show: its group's effective state, if ONLINE may be stale.
         depends: Its dependency expression, or empty.
     """
 
     name: str
     type: str
     state: str
+    effective_state: str
     depends: str
 
 
@@ -143,6 +141,7 @@ class Group:
     Attributes:
         name: The group's name.
         state: ONLINE, OFFLINE, FAILED, PARTIAL_ONLINE or PENDING.
+        effective_state: What tables show. If `state` may be stale: UNMONITORED, OFFLINE or UNKNOWN.
         served: Whether a client's request that needs its disk has just completed.
         unmonitored: Whether its owner is isolated, and the cluster is waiting for that node.
         owner: The node that owns the group, if any.
@@ -162,10 +161,18 @@ class Group:
         saved: Whether the VM is stopped with its memory on its disk.
         disk_job: The work in progress on its disks, such as a merge, with its percentage.
         readiness: For a running real VM: `ready`, `not ready`, or without a probe `running, not verified`.
+        type: The group type, such as VirtualMachine or GenericService.
+        vm_state: RUNNING, PAUSED, PAUSED_CRITICAL, SAVED or OFF, for a VM that has settled.
+        priority: 3000 (high), 2000 (medium), 1000 (low) or 0 (no automatic start).
+        preferred: Its preferred owners, in order.
+        possible: Its possible owners; empty if every node is one.
+        storage_migration: The target and progress of its latest storage migration.
+        policy: The policies that differ from their defaults, as in a lab file.
     """
 
     name: str
     state: str
+    effective_state: str
     served: bool
     unmonitored: bool
     owner: str | None
@@ -185,6 +192,28 @@ class Group:
     saved: bool
     disk_job: str | None
     readiness: str | None
+    type: str
+    vm_state: str | None
+    priority: int
+    preferred: list[str]
+    possible: list[str]
+    storage_migration: str | None
+    policy: dict[str, Any]
+
+
+@dataclass(frozen=True, slots=True)
+class UnregisteredVmStatus:
+    """A VM that is on a LUN, but not in the cluster.
+
+    Attributes:
+        name: The VM's name, which another VM may have too.
+        path: The path of its first disk.
+        command: The `hvc` command that registers it.
+    """
+
+    name: str
+    path: str
+    command: str
 
 
 @dataclass(frozen=True, slots=True)
@@ -261,6 +290,9 @@ class Vhd:
         file_size: The length of its file, as Get-VHD shows it.
         allocated: The space that it takes without its checkpoints.
         checkpoint_size: The space that its differencing disks take.
+        layers: The number of its layers, including differencing disks.
+        drive: The drive that it is attached to, such as HardDrive0.
+        unregistered_vm: Its VM, if that awaits registration.
     """
 
     path: str
@@ -271,6 +303,9 @@ class Vhd:
     file_size: int | None
     allocated: int | None
     checkpoint_size: int | None
+    layers: int | None
+    drive: str | None
+    unregistered_vm: str | None
 
 
 @dataclass(frozen=True, slots=True)
@@ -308,17 +343,14 @@ class AttackStatus:
 
 
 @dataclass(frozen=True, slots=True)
-class ClusterStatus:
-    """A snapshot of a lab, with the current cluster properties.
+class ClusterSummary:
+    """The health, nodes and groups of one cluster.
 
     Attributes:
         cluster: The cluster's name, or the lab's if `bare` is set.
         cluster_id: The cluster's unique id.
-        bare: Whether the hosts have no cluster. Their state is then BARE or DOWN.
         healthy: Whether `problems` is empty.
-        problems: The reasons why the lab is not healthy.
-        warnings: The VMs that have nowhere to fail over even if every node works.
-        unregistered_vms: The VMs that await registration.
+        problems: The reasons why it is not healthy.
         waiting: The groups and resources that should be online but are not.
         quorum: The votes and the witness; None without a cluster or if no node replied.
         leader: The Raft leader, if one is known.
@@ -326,23 +358,12 @@ class ClusterStatus:
         paxos_tag: The version of the cluster database, as force epoch:term:index.
         nodes: Every node of the lab file.
         groups: The VMs and other roles; empty if no node replied.
-        luns: The array's disks; None if the array did not reply.
-        processes: The lab's processes.
-        front_ends: The pids of the lab's `api`, `console` and `winrm`, if they run.
-        vhds: The virtual disks of the VMs, followed by the detached ones.
-        floating_addresses: The floating addresses of the lab file.
-        separated_guests: The pairs of VMs that `hvc guests split` has separated.
-        attack: The run that has claimed the lab, if any.
-        properties: The cluster properties, before time scaling.
     """
 
     cluster: str
     cluster_id: str
-    bare: bool
     healthy: bool
     problems: list[str]
-    warnings: list[str]
-    unregistered_vms: list[UnregisteredVmStatus]
     waiting: list[Waiting]
     quorum: Quorum | None
     leader: str | None
@@ -350,6 +371,52 @@ class ClusterStatus:
     paxos_tag: str | None
     nodes: list[Node]
     groups: list[Group]
+
+
+@dataclass(frozen=True, slots=True)
+class ClusterStatus:
+    """A snapshot of a lab, with the current cluster properties.
+
+    Attributes:
+        cluster: The cluster's name, or the lab's if `bare` is set.
+        cluster_id: The cluster's unique id.
+        healthy: Whether `problems` is empty.
+        problems: The reasons why it is not healthy.
+        waiting: The groups and resources that should be online but are not.
+        quorum: The votes and the witness; None without a cluster or if no node replied.
+        leader: The Raft leader, if one is known.
+        term: The Raft term.
+        paxos_tag: The version of the cluster database, as force epoch:term:index.
+        nodes: Every node of the lab file.
+        groups: The VMs and other roles; empty if no node replied.
+        bare: Whether the hosts have no cluster. Their state is then BARE or DOWN.
+        warnings: The VMs that have nowhere to fail over even if every node works.
+        unregistered_vms: The VMs that await registration.
+        luns: The array's disks; None if the array did not reply.
+        processes: The lab's processes.
+        front_ends: The pids of the lab's `api`, `console` and `winrm`, if they run.
+        vhds: The virtual disks of the VMs, followed by the detached ones.
+        floating_addresses: The floating addresses of the lab file.
+        separated_guests: The pairs of VMs that `hvc guests split` has separated.
+        attack: The run that has claimed the lab, if any.
+        guest_clusters: The clusters that run in its VMs.
+        properties: The cluster properties, before time scaling.
+    """
+
+    cluster: str
+    cluster_id: str
+    healthy: bool
+    problems: list[str]
+    waiting: list[Waiting]
+    quorum: Quorum | None
+    leader: str | None
+    term: int | None
+    paxos_tag: str | None
+    nodes: list[Node]
+    groups: list[Group]
+    bare: bool
+    warnings: list[str]
+    unregistered_vms: list[UnregisteredVmStatus]
     luns: list[Lun] | None
     processes: list[Process]
     front_ends: dict[str, int]
@@ -357,6 +424,7 @@ class ClusterStatus:
     floating_addresses: list[FloatingAddressStatus]
     separated_guests: list[list[str]]
     attack: AttackStatus | None
+    guest_clusters: list[ClusterSummary]
     properties: dict[str, int | float | bool | str]
 
 
@@ -368,6 +436,7 @@ class OwnedResource:
         name: The resource's name.
         type: The resource type, such as Physical Disk or Virtual Machine.
         state: ONLINE, OFFLINE, FAILED, ONLINE_PENDING or OFFLINE_PENDING.
+        effective_state: What tables show: its group's effective state, if ONLINE may be stale.
         depends: Its dependency expression, or empty.
         group: The group that contains the resource.
         owner: The node that owns that group, if any.
@@ -376,6 +445,7 @@ class OwnedResource:
     name: str
     type: str
     state: str
+    effective_state: str
     depends: str
     group: str
     owner: str | None
@@ -386,12 +456,26 @@ class Network:
     """A cluster network.
 
     Attributes:
-        name: Its letter: A, B and so on.
-        state: Up, Partitioned, Down or Unavailable.
+        name: Its name, such as Cluster Network A.
+        bus: Its letter: A, B and so on.
+        state: UP, PARTITIONED, DOWN or UNAVAILABLE.
+        role: none, cluster or cluster-and-client.
+        metric: Metric: cluster traffic prefers the lowest.
+        address: Address: the subnet that scripts see.
+        address_mask: AddressMask: that subnet's mask.
+        adapter: The hosts' adapter that it lies on.
+        broker: The state of its broker: running, frozen or dead.
     """
 
     name: str
+    bus: str
     state: str
+    role: str
+    metric: int
+    address: str
+    address_mask: str
+    adapter: str
+    broker: str
 
 
 @dataclass(frozen=True, slots=True)

@@ -170,7 +170,7 @@ def _settings(lab: Lab) -> tuple[object, ...]:
         status.quorum and (status.quorum.mode, status.quorum.forced, status.quorum.witness_lun),
         sorted((disk.lun, disk.blocks, disk.use) for disk in status.luns or ()),
         sorted((disk.path, disk.vm, disk.size) for disk in status.vhds),
-        [(row["Policy"], row["PreferredOwners"], row["PossibleOwners"]) for row in lab.objects("group")],
+        [(group.policy, group.preferred, group.possible) for group in status.groups],
         *(lab.objects(noun) for noun in ("affinityrule", "groupset", "checkpoint")),
     )
 

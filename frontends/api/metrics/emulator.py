@@ -128,7 +128,7 @@ def _volume_states(snapshot: Snapshot) -> Iterator[Metric]:
         reports = (snapshot.volume_access(node, volume.lun) for node in snapshot.replies)
         nodes = Counter(report.state for report in reports if report is not None)
         labels = (volume.name,)
-        online.add_metric(labels, int(volume_state(snapshot, volume.name) == "Online"))
+        online.add_metric(labels, int(volume_state(snapshot, volume.name) == "ONLINE"))
         inaccessible.add_metric(labels, nodes[VolumeState.PAUSED] + nodes[VolumeState.UNAVAILABLE])
         redirected.add_metric(labels, nodes[VolumeState.BLOCK_REDIRECTED] + nodes[VolumeState.FILE_SYSTEM_REDIRECTED])
     yield from (online, inaccessible, redirected)

@@ -19,10 +19,9 @@ from model.cluster.settings import CORE_GROUP
 from model.cluster.vocabulary import GroupState, NodeState, ResourceState
 from orchestrator.observe.inventory import (
     core_resource,
-    group_type,
     witness_name,
 )
-from orchestrator.observe.json_views import group_state, members, node_state, resource_state
+from orchestrator.observe.json_views import group_state, group_type, members, node_state, resource_state
 from orchestrator.observe.snapshot import Snapshot
 
 Labels: TypeAlias = Mapping[str, str]

@@ -15,7 +15,8 @@ from model.cluster.policy import Policy
 from model.cluster.resources import PHYSICAL_DISK, SERVICES, VIRTUAL_MACHINE
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.cluster.vocabulary import BLOCK_BYTES
-from orchestrator.observe import inventory
+from orchestrator.observe import inventory, json_models
+from orchestrator.observe.columns import Row
 from orchestrator.observe.json_views import members
 
 from . import enums, file_servers, parameters
@@ -80,6 +81,11 @@ def _cluster(view: WindowsView) -> list[Object]:
     return [{**cluster, **values, "parameters": [], "in_later_versions": later}]
 
 
+def _declared(model: type, row: Row) -> Object:
+    """Return the properties that the fields of a JSON document name."""
+    return {column.heading: row[column.heading] for column in json_models.windows_columns(model)}
+
+
 def _nodes(view: WindowsView) -> list[Object]:
     major, minor, build = VERSIONS[view.properties.profile]
     version = service_version(view.properties.profile)
@@ -99,8 +105,7 @@ def _nodes(view: WindowsView) -> list[Object]:
                 "StatusInformation": enums.NODE_STATUSES.get(state, 0) | enums.DRAIN_FLAGS.get(drain, 0),
                 "DrainStatus": enums.DRAIN_STATUSES.get(drain, 0),
                 "DrainTarget": NONE,
-                "NodeWeight": row["NodeWeight"],
-                "DynamicWeight": row["DynamicWeight"],
+                **_declared(json_models.Node, row),
                 "NeedsPreventQuorum": int(name in rows and rows[name].needs_prevent_quorum),
                 "Type": 0,
                 "FaultDomain": [
@@ -126,9 +131,9 @@ def _nodes(view: WindowsView) -> list[Object]:
 def _groups(view: WindowsView) -> list[Object]:
     properties = view.properties
     found: list[Object] = []
-    is_wanted = any(row["PersistentState"] for row in inventory.core_resources(view.snapshot))
+    is_wanted = any(row["PersistentState"] for row in view.rows("resource-core"))
     core_online = {CORE_GROUP: is_wanted, AVAILABLE_STORAGE: bool(view.definition.available_disks)}
-    for group in (*inventory.core_groups(view.snapshot), *view.rows("group")):
+    for group in (*view.rows("group-core"), *view.rows("group")):
         name = str(group["Name"])
         row, definition = view.snapshot.group(name), view.groups.get(name)
         policy = Policy() if row is None else row.policy
@@ -209,8 +214,8 @@ def _resources(view: WindowsView) -> list[Object]:
     depends[CLUSTER_NAME] = f"[{CLUSTER_ADDRESS}]"
     everyone = [node.name for node in members(view.snapshot)]
     found: list[Object] = []
-    listed: list[Object] = [*map(dict, inventory.core_resources(view.snapshot))]
-    listed += [dict(row) for row in view.rows("resource") if row["Name"] != inventory.witness_name(view.snapshot)]
+    listed = view.rows("resource-core")
+    listed += [row for row in view.rows("resource") if row["Name"] != inventory.witness_name(view.snapshot)]
     for row in listed:
         name, kind, group = str(row["Name"]), str(row["ResourceType"]), str(row["OwnerGroup"])
         definition: Role | None = view.groups.get(group)
@@ -363,13 +368,11 @@ def _networks(view: WindowsView) -> list[Object]:
             "Cluster": view.definition.name,
             "State": enums.NETWORK_STATES[str(row["State"])],
             "Role": enums.NETWORK_ROLES[str(row["Role"])],
-            "Address": row["Address"],
-            "AddressMask": row["AddressMask"],
+            **_declared(json_models.Network, row),
             "Ipv4Addresses": [row["Address"]],
             "Ipv4PrefixLengths": ["24"],
             "Ipv6Addresses": [],
             "Ipv6PrefixLengths": [],
-            "Metric": network.effective_metric,
             "AutoMetric": network.metric is None,
             "Description": network.description,
             "parameters": [],
@@ -383,13 +386,10 @@ def _interfaces(view: WindowsView) -> list[Object]:
     described = {identity.node_address(bus, n.node): text for n in nodes for bus, text in n.interface_descriptions}
     return [
         {
-            "Name": row["Name"],
+            **row,
             "Id": view.guid("interface", row["Address"]),
             "Cluster": view.definition.name,
             "State": enums.INTERFACE_STATES[str(row["State"])],
-            "Node": row["Node"],
-            "Network": row["Network"],
-            "Address": row["Address"],
             "Ipv4Addresses": [row["Address"]],
             "Ipv6Addresses": [],
             "Adapter": f"hvcluster Network Adapter ({str(row['Name']).rpartition(' - ')[2]})",

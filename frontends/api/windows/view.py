@@ -24,7 +24,7 @@ from model.lab.windows import Windows
 from orchestrator.driver.driver import Addresses
 from orchestrator.observe import inventory, records
 from orchestrator.observe.client_check import CheckStage
-from orchestrator.observe.inventory import Row
+from orchestrator.observe.columns import Row, by_heading
 from orchestrator.observe.observer import POLL_RETRIES, RETRY_S
 from orchestrator.observe.snapshot import Snapshot
 
@@ -109,8 +109,9 @@ class WindowsView:
         return self.lab.driver.host_data.changes()
 
     def rows(self, noun: str) -> list[Row]:
-        """Return the rows that `hvc get NOUN` shows."""
-        return inventory.NOUNS[noun].rows(self.snapshot, Addresses())
+        """Return the rows that `hvc get NOUN -o wide` shows, under its headings."""
+        table = inventory.NOUNS[noun]
+        return [by_heading(row, table.columns + table.wide) for row in table.rows(self.snapshot, Addresses())]
 
     def settings_of(self, group: str) -> GroupSettings:
         """Return the settings of a group. One that is newer than the definition has the defaults."""

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import ntpath
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import TYPE_CHECKING
 
 import click
@@ -16,6 +16,7 @@ from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.options import LabSelector, lab_options
 from frontends.cli.terminal.output import FORMS, render
 from model.cluster.creation import ALL_WIPED, HOSTS_DISAGREE, REBUILD_REMEDY
+from model.cluster.networks import networks_named
 from model.errors import Exit, Failure, find
 from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import Addresses, Driver
@@ -23,7 +24,7 @@ from orchestrator.driver.driver import Addresses, Driver
 from . import logs
 
 if TYPE_CHECKING:
-    from orchestrator.observe.inventory import Row
+    from orchestrator.observe.columns import Column, Row
     from orchestrator.observe.snapshot import Snapshot
 
 
@@ -98,24 +99,12 @@ def _show(
         require_cluster(snapshot.definition)
     rows = kind.rows(snapshot, addresses)
     if names and (core := NOUNS.get(f"{noun}-core")):
-        rows = rows + _core_rows(core.rows(snapshot, addresses), rows, (*kind.columns, *kind.wide))
+        listed = {row["name"] for row in rows}
+        rows = [*rows, *(row for row in core.rows(snapshot, addresses) if row["name"] not in listed)]
     if names:
-        known: dict[str, list[Row]] = {}
-        if noun in _BY_VM:
-            known = {group.name: [] for group in snapshot.definition.groups if not group.resources}
-        for row in rows:
-            known.setdefault(str(row[kind.columns[0]]), []).append(row)
-            if noun == "vhd":
-                path = str(row["Path"])
-                for alias in filter(None, (path.replace("\\", "/"), ntpath.basename(path), row["VMName"])):
-                    known.setdefault(str(alias), []).append(row)
-        if not known and snapshot.best is None:
-            raise Failure(Exit.UNREACHABLE, "no node is responding", "start one with `hvc start NODE`")
-        what = "VM" if noun in ("vm", *_BY_VM) else noun.partition("-")[0]
-        rows = [row for name in dict.fromkeys(find(what, name, known) for name in names) for row in known[name]]
+        rows = _named(noun, names, rows, kind.columns[0].key, snapshot)
     for condition in filters:
-        column, values = _filter(condition, (*kind.columns, *kind.wide))
-        rows = [row for row in rows if str(row[column]).lower() in values]
+        rows = _filtered(rows, condition, kind.columns + kind.wide)
     text = render(rows, kind.columns, kind.wide, form)
     if text:
         click.echo(text)
@@ -127,19 +116,35 @@ def _show(
     return Exit.OK if snapshot.replies else Exit.UNREACHABLE
 
 
-def _core_rows(core: list[Row], listed: list[Row], columns: tuple[str, ...]) -> list[Row]:
-    """Return the core groups or resources that are not listed yet, with the columns of the ordinary table."""
-    names = {row["Name"] for row in listed}
-    empty: Row = dict.fromkeys(columns)
-    return [{**empty, **row} for row in core if row["Name"] not in names]
+def _named(noun: str, names: Sequence[str], rows: Sequence[Row], key: str, snapshot: Snapshot) -> list[Row]:
+    """Return the rows that have one of these names under `key`. Raises Failure for an unknown name."""
+    known: dict[str, list[Row]] = {}
+    if noun in _BY_VM:
+        known = {group.name: [] for group in snapshot.definition.groups if not group.resources}
+    for row in rows:
+        known.setdefault(row[key], []).append(row)
+        if noun == "vhd":
+            for alias in filter(None, (row["path"].replace("\\", "/"), ntpath.basename(row["path"]), row["vm"])):
+                known.setdefault(alias, []).append(row)
+    if not known and snapshot.best is None:
+        raise Failure(Exit.UNREACHABLE, "no node is responding", "start one with `hvc start NODE`")
+    what = "VM" if noun in ("vm", *_BY_VM) else noun.partition("-")[0]
+    exact = []
+    for name in names:
+        networks = networks_named(snapshot.definition.settings.networks, name) if noun == "network" else []
+        exact += [network.name for network in networks] or [find(what, name, known)]
+    return [row for name in dict.fromkeys(exact) for row in known[name]]
 
 
-def _filter(text: str, columns: tuple[str, ...]) -> tuple[str, list[str]]:
-    """Parse COLUMN=VALUE,... into the column and its lowercase values. Raises Failure if it is invalid."""
-    name, equals, values = text.partition("=")
+def _filtered(rows: Sequence[Row], condition: str, columns: Sequence[Column]) -> list[Row]:
+    """Return the rows that match COLUMN=VALUE,... A column's JSON key and values work too. Raises Failure."""
+    name, equals, values = condition.partition("=")
     if not equals:
-        raise Failure(Exit.USAGE, f"invalid filter {text!r}", "write COLUMN=VALUE, such as State=Up")
-    return find("column", name, columns), values.lower().split(",")
+        raise Failure(Exit.USAGE, f"invalid filter {condition!r}", "write COLUMN=VALUE, such as State=Up")
+    known = {column.heading: column for column in columns} | {column.key: column for column in columns}
+    column = known[find("column", name, known)]
+    wanted = set(values.lower().split(","))
+    return [row for row in rows if wanted & {str(column.value(row)).lower(), str(row.get(column.key)).lower()}]
 
 
 def _array_command(noun: str, summary: str) -> click.Command:
@@ -177,6 +182,8 @@ def _commands() -> Iterator[click.Command]:
 get = SuggestingGroup(
     "get",
     help="""List VMs, nodes, events, LUNs or other objects.
+
+    Tables have Windows' headings. JSON and YAML have the keys and values of `hvc status --json` and the API.
 
     \b
     hvc get vm

@@ -53,7 +53,7 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
     async def work(driver: Driver) -> int:
         from orchestrator.observe.observer import Observer
         from orchestrator.observe.snapshot import unverified_note
-        from orchestrator.operate.lab_health import lab_snapshot, until_lab_healthy
+        from orchestrator.operate.lab_health import lab_snapshot, lab_status, until_lab_healthy
         from orchestrator.operate.unused_data import with_unused_data
 
         if watch:
@@ -62,11 +62,8 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
             snapshot = await lab_snapshot(observer) if wait is None else await until_lab_healthy(observer, wait)
             if not (as_json or check):
                 snapshot = await with_unused_data(observer, snapshot)
-            addresses = await driver.addresses()
         if as_json:
-            from orchestrator.observe import json_views
-
-            click.echo(json.dumps(json_views.as_json(snapshot, addresses), indent=2))
+            click.echo(json.dumps(await lab_status(driver, snapshot), indent=2))
         elif check:
             problems = selector.qualify(summarize(snapshot.unhealthy()))
             line = f"{driver.definition.name} is {snapshot.verdict().value}{problems and f': {problems}'}"
@@ -76,6 +73,7 @@ def status(show_all: bool, watch: bool, check: bool, wait: float | None, as_json
             warning = warning_line(snapshot)
             click.echo(f"{line}; {warning}" if warning else line)
         else:
+            addresses = await driver.addresses()
             safe_output.rich_console().print(_screen(selector, driver, snapshot, addresses, show_all=show_all))
         if check:
             return [*Health].index(snapshot.verdict())

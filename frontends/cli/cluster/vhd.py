@@ -20,6 +20,7 @@ from model.errors import Exit, Failure
 from model.formats.sizes import parse_size
 from model.formats.wording import describe_size
 from orchestrator import safe_output
+from orchestrator.observe.columns import columns
 from runtime.process import loop
 
 if TYPE_CHECKING:
@@ -223,7 +224,7 @@ def inspect(file: Path, form: str) -> None:
     from orchestrator.images import vhd_file
 
     found = vhd_file.row(file)
-    click.echo(render([found], ("Path", "VhdType", "Size"), ("FileSize", "Creator", "QemuSize"), form))
+    click.echo(render([found], columns("Path", "VhdType", "Size"), columns("FileSize", "Creator", "QemuSize"), form))
 
 
 @vhd.command("check")

@@ -148,7 +148,7 @@ def chaos(
     """
     from orchestrator.chaos.run import MAX_SECONDS, ChaosOptions
 
-    criteria = Criteria(containers=selector.compose, **demands)
+    criteria = Criteria(containers=selector.uses_compose, **demands)
     if criteria.watch and (kinds or targets or risky or hold_s or seed is not None):
         raise click.UsageError("--watch injects nothing, so it takes no --kind, --target, --risky, --hold or --seed")
     if overlap > 1 and not risky:

@@ -170,12 +170,12 @@ def _links(record: ServerRecord) -> str:
 
 def _running(port: int | None, selector: LabSelector) -> ServerRecord:
     """Return the console on `port`, or else the only running one if no port was given. Raises Failure."""
-    if selector.compose:
+    servers = tokens.running()
+    if selector.compose or (not servers and selector.uses_compose):
         remedy = "run this command in its container, with `docker compose exec console`"
         raise Failure(Exit.USAGE, "the compose project's console has its own records", remedy)
     if selector.lab is not None:
         raise Failure(Exit.USAGE, "--link and --token select a console, not a lab", "use --port instead of --lab")
-    servers = tokens.running()
     wanted = DEFAULT_PORT if port is None else port
     if wanted in servers or port is not None:
         servers = {wanted: servers[wanted]} if wanted in servers else {}
@@ -208,7 +208,7 @@ def _access(selector: LabSelector, addresses: Sequence[str], names: Sequence[str
             text = f"cannot listen on {address} without a secure lab"
             raise Failure(Exit.REFUSED, text, "start the lab with `hvc up --secure` first")
     access = ServerAccess.of(credentials)
-    if access.tls is not None and names and not selector.compose:
+    if access.tls is not None and names and not selector.uses_compose:
         with owner.reporting():
             Authority(access.tls.folder.parent).add_hosts(names)
     return access

@@ -13,8 +13,8 @@ import click
 
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.operations import add_commands, command
-from frontends.cli.terminal.options import LabSelector, operate, print_result
-from model.errors import Exit, Failure
+from frontends.cli.terminal.options import LabSelector, current_driver, operate, print_result
+from model.errors import Exit, Failure, find
 from model.operations import Ref
 from model.scenario.faults import (
     BreakVm,
@@ -26,10 +26,12 @@ from model.scenario.faults import (
     StartProcess,
     TargetedFault,
     ThawProcess,
+    WipeNode,
     interactive_faults,
 )
 from model.values import replace
 from orchestrator.driver.driver import Driver, member
+from orchestrator.driver.state import ProcessRole
 from orchestrator.operate import faults
 
 _EXPLAINED: Final = {
@@ -40,7 +42,7 @@ _EXPLAINED: Final = {
     Ref.GUESTS: "VM",
 }
 """The arguments whose forms the help lists."""
-_WITH_SEVERAL_TARGETS: Final = (KillProcess, StartProcess, FreezeProcess, ThawProcess)
+_WITH_SEVERAL_TARGETS: Final = (KillProcess, StartProcess, FreezeProcess, ThawProcess, WipeNode, BreakVm)
 
 
 def inject(selector: LabSelector, fault: Fault, _wait_s: float | None = None) -> None:
@@ -48,10 +50,18 @@ def inject(selector: LabSelector, fault: Fault, _wait_s: float | None = None) ->
     print_result(selector, asyncio.run(faults.inject(fault, selector.driver())))
 
 
+def _inject_observed(selector: LabSelector, fault: Fault) -> None:
+    operate(selector, lambda observer: faults.inject(fault, observer.driver, observer))
+
+
 async def _require_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> None:
-    """Raise Failure for a misspelt process among several, before the first is touched."""
+    """Raise Failure for a misspelt target among several, before the first is touched."""
     for fault in chosen[1:]:
-        if ":" not in fault.target:  # as in site:Paris
+        if isinstance(fault, BreakVm):
+            find("VM", fault.target, [group.name for group in driver.definition.groups])
+        elif isinstance(fault, WipeNode):
+            await member(driver, fault.target, ProcessRole.NODE)
+        elif ":" not in fault.target:  # as in site:Paris
             await member(driver, fault.target)
 
 
@@ -105,7 +115,7 @@ def _start_one(selector: LabSelector, fault: StartProcess, *, clear_quarantine: 
     if clear_quarantine:
         operate(selector, lambda observer: faults.clear_quarantine(observer, fault.target, fault.mode))
     else:
-        operate(selector, lambda observer: faults.inject(fault, observer.driver, observer))
+        _inject_observed(selector, fault)
 
 
 start = _command(
@@ -135,9 +145,11 @@ heal = _command(
 )
 
 
-def _break_vm(selector: LabSelector, fault: BreakVm, _wait_s: None, *, how: str, service: str | None) -> None:
-    fault = replace(fault, fault=how if service is None else f"service:{service}")
-    operate(selector, lambda observer: faults.inject(fault, observer.driver, observer))
+def _break_vm(selector: LabSelector, chosen: list[BreakVm], _wait_s: None, *, how: str, service: str | None) -> None:
+    if len(chosen) > 1:
+        asyncio.run(_require_targets(current_driver(selector), chosen))
+    for fault in chosen:
+        _inject_observed(selector, replace(fault, fault=how if service is None else f"service:{service}"))
 
 
 break_vm = _command(

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import difflib
 import json
 import os
 import shutil
@@ -414,7 +415,11 @@ def read_lab(file: Path, *, edit: Callable[[dict[str, Any]], None] | None = None
     try:
         return lab_file.load(file, edit)
     except FileNotFoundError:
-        raise Failure(Exit.NOT_FOUND, f"there is no lab file {file}", f"write one with `hvc new lab {file}`") from None
+        # Without their endings, which would make all lab files look alike.
+        others = {other.stem: other for other in file.parent.glob("*.toml") if other != file}
+        similar = difflib.get_close_matches(file.stem, others, n=1)
+        remedy = f"did you mean {others[similar[0]]}?" if similar else f"write one with `hvc new lab {file}`"
+        raise Failure(Exit.NOT_FOUND, f"there is no lab file {file}", remedy) from None
     except lab_file.LabInvalid as error:
         head = f"{file} has {count(len(error.problems), 'problem')}; nothing was started"
         raise Failure(Exit.LAB_INVALID, "\n".join([head, *map(str, error.problems)])) from error

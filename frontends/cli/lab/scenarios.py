@@ -13,7 +13,14 @@ import click
 
 from frontends.cli.terminal import complete
 from frontends.cli.terminal.examples import FileOrExample
-from frontends.cli.terminal.options import LabSelector, progress, secure_option, state_option, trust_option
+from frontends.cli.terminal.options import (
+    LabSelector,
+    names_project,
+    progress,
+    secure_option,
+    state_option,
+    trust_option,
+)
 from frontends.cli.terminal.reports import junit_option, junit_report
 from model.cluster.properties import LIMITS
 from model.errors import Exit
@@ -109,7 +116,7 @@ def run(
     if (lab or project) and not running:
         raise click.UsageError("--lab and --project name a running lab; add --running, or use --lab-file for a file")
     if running and not compose:  # the variable selects a running lab, and must not move new labs into containers
-        compose = click.BOOL(os.environ.get("HVC_COMPOSE") or "0")
+        compose = names_project() or click.BOOL(os.environ.get("HVC_COMPOSE") or "0")
     files = scenario_files(paths)
     selector = LabSelector(
         lab or os.environ.get("HVC_LAB"), state, compose, project or os.environ.get("HVC_PROJECT", "")
@@ -119,6 +126,7 @@ def run(
         scenarios = _read_for_new_labs(files, lab_file, trust=trust, secure=secure)
     else:
         scenarios = _read_for_running_lab(files, driver, trust=trust)
+        compose = selector.uses_compose
 
     def print_step(text: str) -> None:
         if verbose:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from pathlib import Path
 
 import click
@@ -35,7 +34,7 @@ def show(as_json: bool, selector: LabSelector) -> None:
     tls = None if credentials is None else credentials.tls
     mode = "none" if credentials is None else "token" if tls is None else "tls"
     facts = {
-        "credentials": credentials and not selector.compose and str(credentials.folder),
+        "credentials": credentials and not selector.uses_compose and str(credentials.folder),
         "expires": tls and tls.not_after.isoformat(),
         "access": tls and credentials and [member.name for member in credentials.identity.members],
     }
@@ -58,7 +57,7 @@ def renew(selector: LabSelector) -> None:
     from orchestrator.driver import stored
     from orchestrator.operate import access
 
-    if not selector.compose and not os.environ.get("HVC_INSIDE"):  # repair the files that a driver would need
+    if selector.is_local:  # repair the files that a driver would need
         stored.require_own_processes(selector.directory())
         access.apply(selector.directory().authority.root, access.AccessChange.RENEW_DUE)
     operate(selector, access.renew)

@@ -6,6 +6,7 @@ import asyncio
 import contextlib
 import dataclasses
 import json
+import os
 import sys
 from collections.abc import Iterator, Sequence
 from pathlib import Path
@@ -19,6 +20,7 @@ from frontends.cli.terminal.options import (
     LabSelector,
     json_option,
     lab_options,
+    names_project,
     project_option,
     state_option,
     timeout_option,
@@ -31,7 +33,7 @@ from model.formats.counts import count
 from model.lab.lab import Lab
 from orchestrator.driver import folder_labs, ownership, stored
 from orchestrator.driver.ownership import LabClaim, OwningFile
-from orchestrator.driver.state import LabDir, Unreadable, marked
+from orchestrator.driver.state import LabDir, Unreadable, labs, marked
 from orchestrator.waiting import reporting
 from runtime.process import loop
 
@@ -113,7 +115,8 @@ def up(
     A guest cluster needs all its VMs. The lab keeps running.
 
     --compose writes the lab's compose file to this folder unless one fits, and builds the image if needed. A
-    compose file that hvc did not write, an override file and .env need --trust.
+    compose file that hvc did not write, an override file and .env need --trust. The option is implied while
+    this folder's project runs FILE, except with --fresh or --erase.
 
     \b
     hvc up
@@ -127,7 +130,12 @@ def up(
         raise Failure(
             Exit.USAGE, "--fresh erases everything, and has no plan", "omit --dry-run, --erase and --disk, or --fresh"
         )
-    if compose and (foreground or winrm or winrm_https or chaos is False):
+    is_for_local = foreground or winrm or winrm_https or chaos is False
+    compose = compose or names_project()
+    if not (compose or is_for_local):
+        project = _running_project(file, LabSelector(None, state, False, project), erases=fresh or bool(erase))
+        compose = bool(project)
+    if compose and is_for_local:
         raise Failure(Exit.USAGE, "--foreground, --no-chaos and --winrm are for local labs", "omit them or --compose")
     if foreground and as_json:
         raise Failure(Exit.USAGE, "--foreground has no result to print", "omit it or --json")
@@ -148,6 +156,32 @@ def up(
     if as_json and status == Exit.OK:
         click.echo(json.dumps(dataclasses.asdict(request.report) | {"dry_run": dry_run}))
     return status
+
+
+def _running_project(file: Path, selector: LabSelector, *, erases: bool) -> str:
+    """Return the project of this folder that runs a lab file, or "". Raises Failure if it may not be what is meant."""
+    compose_files = folder_labs.compose_files(Path())
+    if not compose_files:
+        return ""
+    from orchestrator.launch.compose_folder import lab_file_of
+
+    mounted = Path(file.name) if file.is_relative_to(EXAMPLES) else file  # a project runs a copy of an example
+    fitting = [found.resolve() for found in compose_files if lab_file_of(found) == mounted.resolve()]
+    if not fitting:
+        return ""
+    names = [project.name for project in selector.implied_projects if project.compose_file.resolve() in fitting]
+    if not names:
+        print_progress(
+            f"using local processes; for the lab of {fitting[0].name}, which has its own data, add --compose"
+        )
+        return ""
+    owners = map(folder_labs.owner_of, labs(selector.home()))
+    has_local_lab = any(owner is not None and owner.is_file(file) for owner in owners)
+    if erases or has_local_lab or len(names) > 1:
+        text = f"{mounted} runs in containers, but the command may mean another lab; nothing was changed"
+        choices = " or ".join(f"--project {name}" for name in names)
+        raise Failure(Exit.USAGE, text, f"for the containers, add {choices}; for a local lab, set HVC_COMPOSE=0")
+    return names[0]
 
 
 def _claim(file: Path, state: Path | None, *, adopts: bool, erases: bool) -> LabClaim:
@@ -268,13 +302,22 @@ def _up_in_containers(
     snapshot, addresses, lines = asyncio.run(containers.observe(project))
     request.report.name = lab.name
     if snapshot.replies:
-        _print_summary(lab, snapshot, addresses, f" --compose --project {project}", lines)
+        _print_summary(lab, snapshot, addresses, _options_for(project), lines)
         request.report.describe(snapshot, addresses)
     else:  # as with Docker Desktop and rootless engines
         click.echo(f"{lab.name} is up, but its nodes do not reply to this machine, which --compose needs.")
         click.echo(f"Try: docker compose -p {project} exec console hvc status")
         click.echo("\n".join(lines))
     return Exit.OK
+
+
+def _options_for(project: str) -> str:
+    """Return the options that the next command in this folder needs to act on a running project."""
+    selector = LabSelector(None, None, False, os.environ.get("HVC_PROJECT", ""))
+    with contextlib.suppress(Failure):
+        if "HVC_STATE" not in os.environ and [found.name for found in selector.implied_projects] == [project]:
+            return ""
+    return f" --compose --project {project}"
 
 
 async def until_served(driver: Driver, timeout_s: float | None) -> Snapshot:
@@ -547,15 +590,20 @@ def down(purge: bool, turn_off: bool, selector: LabSelector) -> None:
 
     The lab's data is kept for the next `hvc up` unless you pass --purge. To purge a stopped lab, name it with --lab, or
     run the command in the directory that contains its lab.toml. To purge the lab of another folder, name it too.
+    To purge a lab in containers, always add --compose.
 
     \b
     hvc down
     hvc down --purge --lab TWO
-    hvc down --compose
+    hvc down --purge --compose
     """
     from orchestrator.launch import launcher
 
-    if selector.compose:
+    # If --purge implied the project, repeating the command for a local lab would delete a second lab.
+    if purge and selector.lab is None and selector.implied_projects:
+        remedy = "to delete the project's data, add --compose; for a local lab, add --lab NAME"
+        raise Failure(Exit.USAGE, "this folder's lab runs in containers; nothing was deleted", remedy)
+    if selector.compose or (not purge and selector.uses_compose):
         from . import containers
 
         containers.stop(selector, purge=purge, turn_off=turn_off)

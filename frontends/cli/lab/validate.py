@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import json
-import os
 import time
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -75,7 +74,7 @@ def test(
 
 def _default_report_path(selector: LabSelector) -> Path | None:
     """Return a report path in the lab's directory, with a Windows-style file name, or None for a Compose lab."""
-    if selector.compose or os.environ.get("HVC_INSIDE"):
+    if not selector.is_local:
         return None
     stamp = time.strftime("%Y.%m.%d At %H.%M.%S", time.gmtime())
     return selector.directory().path / "reports" / f"Validation Report {stamp}.html"

@@ -69,7 +69,7 @@ def inventory(connection: str, form: str, as_json: bool, selector: LabSelector) 
     """
     from frontends.winrm import inventory as inventories
 
-    if selector.compose:
+    if selector.uses_compose:
         document = asyncio.run(inventories.of_project(selector.project_name(), connection))
     else:
         document = inventories.of_lab(selector.directory(), connection)

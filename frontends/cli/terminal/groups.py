@@ -7,7 +7,7 @@ from typing import Any
 
 import click
 
-from frontends.cli.grammar import KINDS, VERBS, remedy_for_command
+from frontends.cli.grammar import GUESSES, KINDS, VERBS, remedy_for_command
 from model.formats.suggestions import suggest
 
 
@@ -35,6 +35,9 @@ class SuggestingGroup(click.Group):
         name = args[0]
         if not ctx.resilient_parsing and not name.startswith("-") and self.get_command(ctx, name) is None:
             raise click.UsageError(self._explain_unknown(ctx, args), ctx)
+        guess = " ".join([*_words_of(ctx), *args][:2])
+        if not ctx.resilient_parsing and guess in GUESSES:  # such as a command with another tool's option
+            raise click.UsageError(f"there is no command {guess!r}; use {GUESSES[guess]}", ctx)
         return super().resolve_command(ctx, args)
 
     def _explain_unknown(self, ctx: click.Context, args: list[str]) -> str:

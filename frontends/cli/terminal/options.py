@@ -9,10 +9,12 @@ import re
 import shlex
 from collections.abc import Awaitable, Callable
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 import click
+from click.core import ParameterSource
 
 from model.cluster.vocabulary import US_PER_S
 from model.errors import Exit, Failure
@@ -23,6 +25,7 @@ from orchestrator.driver.state_home import state_home
 from . import complete
 
 if TYPE_CHECKING:
+    from orchestrator.driver.compose_projects import ListedProject
     from orchestrator.driver.driver import Driver
     from orchestrator.driver.state import LabDir
     from orchestrator.observe.observer import Observer
@@ -81,7 +84,7 @@ WAIT: Final = click.option(
 )
 
 
-@dataclass(frozen=True, slots=True)
+@dataclass(frozen=True)
 class LabSelector:
     """The options that select a lab: `--lab`, `--state`, `--compose` and `--project`."""
 
@@ -90,10 +93,37 @@ class LabSelector:
     compose: bool
     project: str
 
+    @cached_property
+    def implied_projects(self) -> list[ListedProject]:
+        """The running projects of this folder that the command means without `--compose`. Raises Failure.
+
+        A local lab goes first if it runs for this folder, or if an option names it. Docker is then not asked.
+        """
+        from orchestrator.driver.folder_labs import owner_of, project_folder, selectable
+        from orchestrator.driver.state import labs
+
+        is_decided = self.compose or self.state or os.environ.get("HVC_COMPOSE") or os.environ.get("HVC_INSIDE")
+        if is_decided or (folder := project_folder()) is None:
+            return []
+        known = labs(self.home())
+        if self.lab is not None and self.lab.lower().partition("/")[0] in (lab.name.lower() for lab in known):
+            return []
+        if any(lab.is_started and owner_of(lab) and _alive(lab) for lab in selectable(known, Path(), folder)):
+            return []
+        from orchestrator.driver.compose_projects import running_in
+
+        running = running_in(folder)
+        return [project for project in running if project.has_cluster(self.lab) and self.project in ("", project.name)]
+
+    @property
+    def uses_compose(self) -> bool:
+        """Whether the lab is a compose project that this process sees from outside. Raises Failure."""
+        return self.compose or bool(self.implied_projects)
+
     @property
     def is_local(self) -> bool:
         """Whether the lab consists of local processes, and so has a `directory`."""
-        return not self.compose and not os.environ.get("HVC_INSIDE")
+        return not self.uses_compose and not os.environ.get("HVC_INSIDE")
 
     def home(self) -> Path:
         """Return the directory in which labs store their state."""
@@ -104,13 +134,13 @@ class LabSelector:
 
         Raises Failure if no lab or several labs match.
         """
-        from orchestrator.driver.folder_labs import owner_of, selectable
+        from orchestrator.driver.folder_labs import owner_of, project_folder, selectable
         from orchestrator.driver.state import labs
 
         known = labs(self.home())
         if self.lab is not None:
             return _named(self.lab, [*known, *(guest for hosts in known for guest in hosts.guests())], stopped)
-        here = selectable(known, Path())
+        here = selectable(known, Path(), None if self.state else project_folder())
         running = [directory for directory in here if directory.is_started]
         candidates = [directory for directory in running if _alive(directory)] or running or (here if stopped else [])
         elsewhere = [directory for directory in known if directory not in here and (stopped or directory.is_started)]
@@ -141,7 +171,7 @@ class LabSelector:
 
     def variables(self) -> dict[str, str]:
         """Return the environment variables that select this lab in another command, in any folder. Raises Failure."""
-        variables = {"HVC_COMPOSE": "1", "HVC_PROJECT": self.project_name()} if self.compose else {}
+        variables = {"HVC_COMPOSE": "1", "HVC_PROJECT": self.project_name()} if self.uses_compose else {}
         if self.lab is not None:
             variables["HVC_LAB"] = self.lab
         elif self.is_local:
@@ -181,7 +211,11 @@ class LabSelector:
         """Return the selected compose project. Raises Failure if no project or several match."""
         from orchestrator.driver import compose_projects
 
-        return self.project or compose_projects.choose(compose_projects.listed(), self.lab, Path.cwd())
+        if self.project:
+            return self.project
+        if implied := self.implied_projects:
+            return compose_projects.choose(implied, self.lab, implied[0].compose_file.parent.resolve())
+        return compose_projects.choose(compose_projects.listed(), self.lab, Path.cwd())
 
     def _in_containers(self) -> Driver:
         from orchestrator.driver import in_container
@@ -189,7 +223,7 @@ class LabSelector:
         from orchestrator.operate.guest_lab import guest_labs
 
         hosts: Driver
-        if self.compose:
+        if self.uses_compose:
             hosts = Compose(self.project_name())
         else:
             hosts = in_container.driver(Path(os.environ["HVC_INSIDE"]), self.project)
@@ -243,6 +277,12 @@ def _alive(directory: LabDir) -> bool:
     )
 
 
+def names_project() -> bool:
+    """Return True if the command line has `--project`, outside a container. It then cannot mean a local lab."""
+    source = click.get_current_context().get_parameter_source("project")
+    return source is ParameterSource.COMMANDLINE and not os.environ.get("HVC_INSIDE")
+
+
 def lab_options(command: F) -> F:
     """Add `--lab`, `--state`, `--compose` and `--project` to a command, and pass them to it as `selector`.
 
@@ -252,7 +292,7 @@ def lab_options(command: F) -> F:
     def wrapper(*args: Any, lab: str | None, state: Path | None, compose: bool, project: str, **kwargs: Any) -> Any:
         from orchestrator.waiting import reporting
 
-        selector = LabSelector(lab, state, compose, project)
+        selector = LabSelector(lab, state, compose or names_project(), project)
         try:
             with reporting(progress):
                 return command(*args, selector=selector, **kwargs)
@@ -263,10 +303,13 @@ def lab_options(command: F) -> F:
     wrapper.__doc__ = command.__doc__
     wrapper.__click_params__ = list(getattr(command, "__click_params__", []))  # type: ignore[attr-defined]
     for option in (
+        click.option("--project", default="", envvar="HVC_PROJECT", help="The compose project, if there are several."),
         click.option(
-            "--project", default="", envvar="HVC_PROJECT", help="The project for --compose, if there are several."
+            "--compose",
+            is_flag=True,
+            envvar="HVC_COMPOSE",
+            help="Act on a lab in containers. Implied if this folder runs only that.",
         ),
-        click.option("--compose", is_flag=True, envvar="HVC_COMPOSE", help="Act on a Docker Compose lab."),
         state_option,
         click.option(
             "-L",

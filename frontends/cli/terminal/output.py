@@ -4,17 +4,14 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
-from typing import TYPE_CHECKING, Final
+from typing import Final
 
-if TYPE_CHECKING:
-    from orchestrator.observe.inventory import Row
-    from orchestrator.observe.json_views import Json
-
+from orchestrator.observe.columns import Column, Row, by_heading
 
 FORMS: Final = ("table", "wide", "json", "yaml", "name")
 
 
-def render(rows: Sequence[Row], columns: Sequence[str], wide: Sequence[str], form: str) -> str:
+def render(rows: Sequence[Row], columns: Sequence[Column], wide: Sequence[Column], form: str) -> str:
     """Format rows in one of FORMS, without a trailing newline. The first column is the name."""
     match form:
         case "json":
@@ -22,11 +19,12 @@ def render(rows: Sequence[Row], columns: Sequence[str], wide: Sequence[str], for
         case "yaml":
             from model.formats.yaml_writer import to_yaml
 
-            return to_yaml([*rows])
+            return to_yaml([dict(row) for row in rows])
         case "name":
-            return "\n".join(_cell(row[columns[0]]) for row in rows)
+            return "\n".join(_cell(columns[0].value(row)) for row in rows)
         case _:
-            return table(rows, [*columns, *wide] if form == "wide" else columns)
+            shown = [*columns, *wide] if form == "wide" else columns
+            return table([by_heading(row, shown) for row in rows], [column.heading for column in shown])
 
 
 def table(rows: Sequence[Row], columns: Sequence[str]) -> str:
@@ -42,7 +40,7 @@ def table(rows: Sequence[Row], columns: Sequence[str]) -> str:
     )
 
 
-def _cell(value: Json) -> str:
+def _cell(value: object) -> str:
     match value:
         case None:
             return ""

@@ -16,6 +16,7 @@ from model.formats.counts import count
 from model.formats.wording import describe_size, format_gib, format_size
 from orchestrator.driver.driver import describe_address
 from orchestrator.observe import inventory
+from orchestrator.observe.columns import state_name
 from orchestrator.observe.json_models import Status
 
 Row: TypeAlias = dict[str, str | int]
@@ -114,7 +115,7 @@ def lun_rows(lab: LiveLab) -> list[Row]:
         known = reported.get(number)
         state = "Unknown" if known is None else "Reserved" if known["holder"] else "Not reserved"
         if lun["kind"] == "volume":  # every registered node may write to it, whichever holds the reservation
-            state = "Unknown" if lab.snapshot is None else inventory.volume_state(lab.snapshot, lun["use"])
+            state = "Unknown" if lab.snapshot is None else state_name(inventory.volume_state(lab.snapshot, lun["use"]))
         elif known is not None and known["holder"] in stopped:
             state = "Holder stopped"
         if lun["full"]:

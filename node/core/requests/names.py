@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Collection
 from typing import Any, Final, TypeVar
 
+from model.cluster.networks import networks_named
 from model.cluster.resources import disk_name
 from model.cluster.settings import AVAILABLE_STORAGE, CLUSTER_ADDRESS, CLUSTER_NAME, CORE_GROUP
 from model.errors import Exit, Failure, find
@@ -68,6 +69,10 @@ def resolve(ref: Ref, name: str, database: Database) -> str:
         return find(noun, name, names)
     except Failure as error:
         remedy = error.remedy
+    if ref is Ref.CLUSTER_NETWORK and (networks := networks_named(database.settings.networks, name)):
+        if len(networks) == 1:
+            return networks[0].name
+        remedy = f"that adapter has several; choose from: {', '.join(network.name for network in networks)}"
     if ref is Ref.NODE:
         for member in database.members.values():
             if str(member.id) == name:

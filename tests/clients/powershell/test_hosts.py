@@ -136,8 +136,8 @@ def test_api_has_the_rows_of_hvc_get(lab: Lab, capsys: pytest.CaptureFixture[str
     for noun in ("vm", "resource-core", "network"):
         assert run(["get", *noun.replace("-", " --").split(), "--json", "--state", str(lab.state_dir)]) == 0
         assert json.loads(capsys.readouterr().out) == lab.objects(noun)
-    assert lab.get_object("volume", name="csv1")["Path"] == "C:\\ClusterStorage\\Volume1"
-    assert lab.get_object("cluster", name="hosts")["Domain"] == "contoso.com"
+    assert lab.get_object("volume", name="csv1")["path"] == "C:\\ClusterStorage\\Volume1"
+    assert lab.get_object("cluster", name="hosts")["domain"] == "contoso.com"
 
 
 def test_host_reports_the_limit_on_storage_migrations_that_nodes_enforce(lab: Lab) -> None:

@@ -45,7 +45,7 @@ def lab(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Lab]:
 @pytest.mark.smoke
 def test_move_clustergroup_moves_a_vm_and_prints_it(lab: Lab) -> None:
     def owner() -> str:
-        return str(json.loads(lab.ok("get", "group", "Web shop", "-o", "json"))[0]["OwnerNode"])
+        return str(json.loads(lab.ok("get", "group", "Web shop", "-o", "json"))[0]["owner"])
 
     target = "HV2" if owner() == "HV1" else "HV1"
     table = lab.ok("Move-ClusterGroup", "Web shop", "-Node", target)

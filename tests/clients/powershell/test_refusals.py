@@ -37,7 +37,7 @@ def test_offline_cluster_group_is_shown_by_name_and_next_to_healthy(
             assert "is healthy" in verdict
             assert note in verdict
     for kind, name in (("group", "Cluster Group"), ("resource", "Cluster Name")):
-        assert [row["State"] for row in json.loads(hvc("get", kind, name, "--json"))] == ["Offline"]
+        assert [row["effective_state"] for row in json.loads(hvc("get", kind, name, "--json"))] == ["OFFLINE"]
         assert name in hvc("get", kind, name, "-o", "wide")
     hvc("online", "Cluster Group")
     assert "offline" not in hvc("wait")

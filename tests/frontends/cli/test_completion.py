@@ -23,7 +23,7 @@ from orchestrator.driver.state_home import state_home
         ("move ", ["D1"]),
         ("move D1 --to ", ["HyperV-1", "HyperV-2", "HyperV-3"]),
         ("why d", ["D1"]),
-        ("wipe HyperV-1 ", []),
+        ("drain HyperV-1 ", []),
         ("kill HyperV-1 sw", ["switch"]),
         ("get vm ", ["D1"]),
         ("cut HyperV-1 p", ["peers"]),

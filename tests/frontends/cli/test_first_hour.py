@@ -53,6 +53,13 @@ def followed(hvc: Hvc) -> Iterator[Callable[[], str]]:
 def test_role_of_a_guest_cluster_is_visible_from_its_hosts(hvc: Hvc, followed: Callable[[], str]) -> None:
     assert "Orders" in ok(hvc, "ps").partition("Guest cluster APP is healthy")[2]
     first = json.loads(ok(hvc, "wait APP-1 orders --json"))["owners"]["Orders"]
+    (role,) = json.loads(ok(hvc, "get group Orders --lab APP --json"))
+    for line in ("status --json", "status --json --wait 1m"):
+        (guests,) = json.loads(ok(hvc, line))["guest_clusters"]
+        assert (guests["cluster"], guests["healthy"]) == ("APP", True)
+        assert (first, role["address"]) in [(group["owner"], group["address"]) for group in guests["groups"]]
+    ok(hvc, "freeze switch-app --lab APP")
+    ok(hvc, "thaw switch-app")
     ok(hvc, f"power {first} turn-off")
     second = json.loads(ok(hvc, "wait Orders --json"))["owners"]["Orders"]
     failover = f"failed over from {first} to {second}"

@@ -171,6 +171,19 @@ def test_check_prints_counts_and_quorum(tmp_path: Path) -> None:
     assert (count(0, "VM"), count(1, "process", "processes")) == ("0 VMs", "1 process")
 
 
+@pytest.mark.parametrize(("name", "remedy"), [("lab.tmol", "lab.toml?"), ("shop.toml", "`hvc new lab")])
+def test_missing_lab_file_suggests_a_similar_one_or_a_new_one(name: str, remedy: str, tmp_path: Path) -> None:
+    (tmp_path / "lab.toml").write_text(GOOD)
+    with pytest.raises(Failure) as raised:
+        lab_commands.read_lab(tmp_path / name)
+    assert remedy in raised.value.remedy
+
+
+def test_vm_without_storage_is_told_both_kinds() -> None:
+    with pytest.raises(lab_file.LabInvalid, match=r"no storage.*\[\[lun]].*\[\[volume]]"):
+        lab_file.parse(GOOD + '[[vm]]\nname = "New"\n')
+
+
 class Fake:
     """A fake driver with one node, on which every operation succeeds."""
 
@@ -189,6 +202,7 @@ class Fake:
         ((), "hvc start HyperV-1"),
         (("--compose",), "hvc start HyperV-1 --compose"),
         (("--compose", "--project", "mine"), "hvc start HyperV-1 --compose --project mine"),
+        (("--project", "mine"), "hvc start HyperV-1 --compose --project mine"),
         (("--lab", "TWO"), "hvc start HyperV-1 --lab TWO"),
     ],
 )

@@ -38,10 +38,10 @@ def test_drain_returns_when_the_node_is_empty_unless_wait_is_0(lab: Lab) -> None
     owner = lab.healthy()["owner"]
     lab.ok("drain", owner, "--wait", "0")
     begun = node(lab, owner)
-    assert (begun["State"], begun["DrainStatus"], begun["Groups"]) == ("Paused", "InProgress", ["D1"])
+    assert (begun["effective_state"], begun["drain"], begun["vms"]) == ("PAUSED", "IN_PROGRESS", ["D1"])
     lab.ok("drain", owner)
     drained = node(lab, owner)
-    assert (drained["DrainStatus"], drained["Groups"]) == ("Completed", [])
+    assert (drained["drain"], drained["vms"]) == ("COMPLETED", [])
     assert lab.d1()["owner"] != owner
     lab.ok("resume", owner, "--failback", "immediate", "--wait", "0")
     lab.until(lambda d1: d1["owner"] == owner and d1["state"] == "ONLINE")
@@ -54,12 +54,12 @@ def test_wait_0_returns_before_a_move_or_stop_completes(lab: Lab) -> None:
 
     owner = lab.healthy()["owner"]
     moving = after("move", "D1", "--type", "offline-action", "--wait", "0")
-    assert (moving["OwnerNode"], moving["MovingTo"]) == (owner, next(n for n in ("HyperV-1", "HyperV-2") if n != owner))
+    assert (moving["owner"], moving["moving_to"]) == (owner, next(n for n in ("HyperV-1", "HyperV-2") if n != owner))
     d1 = lab.until(lambda d1: d1["owner"] != owner and d1["state"] == "ONLINE")
-    assert d1["owner"] == moving["MovingTo"]
-    assert after("offline", "D1", "--wait", "0")["State"] != "Offline"
-    assert after("offline", "D1")["State"] == "Offline"
-    assert after("online", "D1")["State"] == "Online"
+    assert d1["owner"] == moving["moving_to"]
+    assert after("offline", "D1", "--wait", "0")["effective_state"] != "OFFLINE"
+    assert after("offline", "D1")["effective_state"] == "OFFLINE"
+    assert after("online", "D1")["effective_state"] == "ONLINE"
 
 
 def test_drain_honours_its_target_and_resume_does_not_fail_back(lab: Lab) -> None:

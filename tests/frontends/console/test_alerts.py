@@ -113,7 +113,7 @@ class Watched:
     def array(self) -> Address:
         """Return the array's gRPC address, with the owner's credentials."""
         portals = json.loads(self.done("get", "target", "-o", "json"))
-        host, _, port = next(row["Portal"] for row in portals if row["Transport"] == "gRPC").rpartition(":")
+        host, _, port = next(row["portal"] for row in portals if row["transport"] == "gRPC").rpartition(":")
         folder = Path(json.loads(self.done("security", "show", "--json"))["credentials"])
         return Address(host, int(port), Credentials(folder), AccessRole.ARRAY)
 
@@ -189,7 +189,7 @@ def test_unbootable_vm_fires_group_not_online_until_restored(watched: Watched) -
 def test_foreign_preempt_fires_disk_lost(watched: Watched) -> None:
     """The foreign initiator leaves immediately, so the VM recovers before another alert fires."""
     rows = json.loads(watched.done("get", "reservation", "-o", "json"))
-    holder = int(next(row["Key"] for row in rows if row["LUN"] == 1 and row["Holds"]), 16)
+    holder = int(next(row["key"] for row in rows if row["lun"] == 1 and row["reservation_type"]), 16)
     with watched.fires_only("ClusterDiskLost", "D1"):
         asyncio.run(preempt_and_unregister(watched.array(), LunId(1), holder))
 

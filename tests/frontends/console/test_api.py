@@ -53,7 +53,7 @@ def test_get_returns_the_same_documents_as_hvc_json(console: Console) -> None:
     assert call_api(console, "disks")[1][0]["use"] == "witness"
     assert call_api(console, "quorum")[1]["held"]
     until(
-        lambda: [network["state"] for network in call_api(console, "networks")[1]] == ["Up", "Up"], SOON_S, "both buses"
+        lambda: [network["state"] for network in call_api(console, "networks")[1]] == ["UP", "UP"], SOON_S, "both buses"
     )
     assert {row["group"] for row in call_api(console, "resources")[1]} == {"D1"}
 

@@ -53,7 +53,7 @@ def owner(console: Console, group: str) -> str:
     """Return a group's owner according to the lesson's own cluster."""
     level = ("--lab", "GUESTS") if group == "Orders" else ()
     done = console.hvc("get", "group", group, "-o", "json", "--state", str(labs(console)), *level)
-    return str(json.loads(done.stdout)[0]["OwnerNode"])
+    return str(json.loads(done.stdout)[0]["owner"])
 
 
 def check_claims(console: Console, lab: Path, text: str) -> int:

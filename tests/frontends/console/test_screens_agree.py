@@ -31,13 +31,12 @@ from model.scenario.faults import HealLinks, KillArray, KillProcess
 from model.status.health import verdict
 from orchestrator.driver.driver import Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.inventory import NOUNS
 from orchestrator.observe.json_views import as_json
 from orchestrator.observe.snapshot import Snapshot
 from sim.checkers.lab_state import cluster_view
 from sim.faults.schedule import ScheduledAction
 from sim.scenario.cluster import simulated_lab
-from tests.support.snapshots import format_status
+from tests.support.snapshots import format_status, table_rows
 
 LAB = """cluster = { name = "SCREENS", profile = "ws2022" }
 node = [{ name = "A" }, { name = "B" }, { name = "C" }]
@@ -92,7 +91,7 @@ def test_screens_show_the_same_state(case: str) -> None:
     lab, snapshot = monitored(*CASES[case])
     status = as_json(snapshot, Addresses())
     lab._show(snapshot, status)
-    got = {noun: states_of(NOUNS[noun].rows(snapshot, Addresses())) for noun in ("node", "group", "volume")}
+    got = {noun: states_of(table_rows(noun, snapshot)) for noun in ("node", "group", "volume")}
     samples = (sample for family in emulator.from_snapshot(snapshot) for sample in family.samples)
     paused = {
         sample.labels["name"] for sample in samples if sample.name == "hvcluster_vm_paused_critical" and sample.value

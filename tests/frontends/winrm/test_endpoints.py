@@ -299,7 +299,7 @@ def test_example_play_drains_restarts_and_resumes_each_node(lab: WinrmLab, conne
     assert done.stdout.count("changed=3") == 2
     assert lab.password not in done.stdout + done.stderr
     assert not before & pids()
-    assert [node["State"] for node in json.loads(lab.run("get", "node", "--json"))] == ["Up", "Up"]
+    assert [node["effective_state"] for node in json.loads(lab.run("get", "node", "--json"))] == ["UP", "UP"]
 
 
 def test_https_lab_keeps_its_password_and_ports_and_leaves_no_process(tmp_path: Path) -> None:

@@ -239,7 +239,7 @@ class MarkedProcesses(MarkedLab):
 
     def append(self, vm: str, mark: int) -> None:
         self.run("wait", vm)
-        address = json.loads(self.run("get", "vm", vm, "--json"))[0]["Address"]
+        address = json.loads(self.run("get", "vm", vm, "--json"))[0]["address"]
         urlopen(f"http://{address}/append", _mark_bytes(mark), timeout=TIMEOUT_S).close()
 
     def write(self, vm: str, disk: VirtualDisk, mark: int) -> None:

@@ -65,7 +65,7 @@ class Shop:
 
     def groups(self) -> dict[str, dict[str, str]]:
         """Return the rows of `hvc get group` by name."""
-        return {row["Name"]: row for row in json.loads(self.ok("get", "group", "-o", "json"))}
+        return {row["name"]: row for row in json.loads(self.ok("get", "group", "-o", "json"))}
 
     def until(self, holds: Callable[[], bool]) -> None:
         """Poll until `holds` returns True."""
@@ -76,7 +76,7 @@ class Shop:
 
     def away_from(self, node: str) -> bool:
         """Return True if all roles are online on nodes other than `node`."""
-        return all(row["State"] == "Online" and row["OwnerNode"] != node for row in self.groups().values())
+        return all(row["effective_state"] == "ONLINE" and row["owner"] != node for row in self.groups().values())
 
 
 @pytest.fixture
@@ -91,12 +91,12 @@ def shop(tmp_path: Path) -> Iterator[Shop]:
 
 
 async def test_role_loses_no_write_when_owners_are_frozen_and_killed(shop: Shop) -> None:
-    address = shop.groups()["Orders"]["Address"]
+    address = shop.groups()["Orders"]["address"]
     async with Probe({}) as probe:
         probe.add("Orders", ROLE_CLIENTS["Database"](address))
         assert await probe.until_written("Orders", 10, TIMEOUT_S)
         for break_it, node in (("freeze", NODES[0]), ("kill", "")):
-            owner = node or shop.groups()["Orders"]["OwnerNode"]
+            owner = node or shop.groups()["Orders"]["owner"]
             await asyncio.to_thread(shop.ok, break_it, owner)
             await asyncio.to_thread(shop.until, partial(shop.away_from, owner))
             assert await probe.until_written("Orders", 10, TIMEOUT_S)

@@ -46,7 +46,10 @@ def test_changes_survive_a_restart_and_expose_no_old_data(tmp_path: Path) -> Non
         assert "2 nodes, 1 VM online, 1 offline." in lab.hvc("up", "GROWS.toml").stdout
         lab.ok("online", "D1")
         vms = json.loads(lab.ok("get", "vm", "-o", "json"))
-        assert [(vm["Name"], vm["State"], vm["Lun"]) for vm in vms] == [("D1", "Online", 3), ("Web", "Online", 2)]
+        assert [(vm["name"], vm["effective_state"], vm["lun"]) for vm in vms] == [
+            ("D1", "ONLINE", 3),
+            ("Web", "ONLINE", 2),
+        ]
         assert len(json.loads(lab.ok("get", "lun", "-o", "json"))) == 4, "the refused VM left no LUN behind"
         lab.ok("probe", "D1", "Web", "--seconds", "0.2")
     finally:
@@ -62,7 +65,7 @@ def test_vms_added_in_parallel_get_different_luns_and_a_refusal_deletes_only_its
         with ThreadPoolExecutor(len(storage)) as pool:
             ends = pool.map(lambda vm: lab.run("add", "vm", vm, "--storage", storage[vm], "--no-start"), storage)
             assert sorted(end.returncode for end in ends) == [0, 0, 0, 0, 0, Exit.REFUSED]
-        assert sorted(vm["Lun"] for vm in json.loads(lab.ok("get", "vm", "-o", "json"))) == [2, 3, 4, 5, 6, 20]
+        assert sorted(vm["lun"] for vm in json.loads(lab.ok("get", "vm", "-o", "json"))) == [2, 3, 4, 5, 6, 20]
         assert len(json.loads(lab.ok("get", "lun", "-o", "json"))) == 7
     finally:
         lab.run("down", "--purge")
@@ -115,7 +118,7 @@ def test_dynamic_disk_that_is_larger_than_its_volume_works_like_any_other(tmp_pa
         lab.ok("volume", "grow", "Volume3", "16MiB")
         lab.ok("vm", "restore", "Web", saved)
         lab.ok("probe", "Web", "--seconds", "0.2")
-        sizes = [volume["Size"] for volume in json.loads(lab.ok("get", "volume", "-o", "json"))]
+        sizes = [volume["size"] for volume in json.loads(lab.ok("get", "volume", "-o", "json"))]
         assert sizes == [2 << 30, 16 << 20, 16 << 20]
     finally:
         lab.run("down", "--purge")

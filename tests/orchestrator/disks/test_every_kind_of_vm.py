@@ -44,13 +44,13 @@ def remove_data_disk(lab: DiskLab) -> None:
 
 
 def free_space(lab: DiskLab, volume: str) -> int:
-    return int(lab.rows("volume", volume)[0]["FreeSpace"])
+    return int(lab.rows("volume", volume)[0]["free_space"])
 
 
 def second_disk(lab: DiskLab) -> None:
     free = free_space(lab, "Volume2")
     attach_data_disk(lab)
-    assert [(row["Drive"], row["Lun"]) for row in lab.rows("vhd", "X")] == [("HardDrive0", 2), ("HardDrive1", 3)]
+    assert [(row["drive"], row["lun"]) for row in lab.rows("vhd", "X")] == [("HardDrive0", 2), ("HardDrive1", 3)]
     assert free - MIB < free_space(lab, "Volume2") < free
     assert lab.run("remove", "volume", "Volume2").returncode == Exit.REFUSED
     assert lab.run("remove", "vhd", DATA).returncode == Exit.REFUSED
@@ -79,7 +79,7 @@ def checkpoint_tree(lab: DiskLab) -> None:
     lab.ok("online", "X")
     lab.write()
     lab.ok("add", "checkpoint", "X", "--name", "right")
-    parents = {row["Name"]: row["ParentSnapshotName"] for row in lab.rows("checkpoint", "X")}
+    parents = {row["name"]: row["parent"] for row in lab.rows("checkpoint", "X")}
     assert parents == {"root": None, "left": "root", "right": "root"}
     lab.ok("remove", "checkpoint", "X", "--name", "root")
     lab.ok("checkpoint", "restore", "X", "--name", "left", "--no-start")
@@ -89,7 +89,7 @@ def checkpoint_tree(lab: DiskLab) -> None:
     last = lab.write()
     boots = lab.starts(FactCode.BOOTED)
     lab.ok("remove", "checkpoint", "X", "--all")
-    assert (lab.rows("vhd", "X")[0]["Layers"], free_space(lab, "Volume1")) == (1, free)
+    assert (lab.rows("vhd", "X")[0]["layers"], free_space(lab, "Volume1")) == (1, free)
     assert last(lab.contents())
     assert lab.starts(FactCode.BOOTED) == boots > 0
 
@@ -102,7 +102,7 @@ def storage_migration(lab: DiskLab) -> None:
     for volume, lun in (("Volume2", 3), ("Volume1", 2)):
         written = lab.write()
         lab.ok("vm", "move-storage", "X", volume)
-        assert [row["Lun"] for row in lab.rows("vhd", "X")] == [lun, lun]
+        assert [row["lun"] for row in lab.rows("vhd", "X")] == [lun, lun]
         assert written(lab.contents())
     assert lab.contents(checkpoint="before") == before
     assert lab.contents("data.vhdx") == PATTERN
@@ -116,7 +116,7 @@ def saved_state(lab: DiskLab) -> None:
     restores = lab.starts(FactCode.RESTORED)
     saved = lab.run("power", "X", "save")
     assert (saved.returncode, "turned off" in saved.stdout + saved.stderr) == (Exit.OK, False)
-    assert lab.rows("vm", "X")[0]["VMState"] == "Saved"
+    assert lab.rows("vm", "X")[0]["vm_state"] == "SAVED"
     assert written(lab.contents())
     lab.ok("power", "X", "start")
     assert lab.starts(FactCode.RESTORED) == restores + 1
@@ -124,10 +124,10 @@ def saved_state(lab: DiskLab) -> None:
 
 def quick_migration(lab: DiskLab) -> None:
     written = lab.write()
-    owner = lab.rows("vm", "X")[0]["OwnerNode"]
+    owner = lab.rows("vm", "X")[0]["owner"]
     restores = lab.starts(FactCode.RESTORED)
     lab.ok("move", "X", "--type", "quick")
-    assert lab.rows("vm", "X")[0]["OwnerNode"] != owner
+    assert lab.rows("vm", "X")[0]["owner"] != owner
     assert lab.starts(FactCode.RESTORED) == restores + 1
     assert written(lab.contents())
 
@@ -153,9 +153,9 @@ def full_volume(lab: DiskLab) -> None:
     lab.ok("add", "checkpoint", "X")
     written = lab.write()
     lab.ok("volume", "fill", "Volume1")
-    until(lambda: lab.rows("vm", "X")[0]["VMState"] == "Paused")
+    until(lambda: lab.rows("vm", "X")[0]["vm_state"] == "PAUSED_CRITICAL")
     lab.ok("remove", "checkpoint", "X")
-    until(lambda: lab.rows("vm", "X")[0]["VMState"] == "Running")
+    until(lambda: lab.rows("vm", "X")[0]["vm_state"] == "RUNNING")
     lab.ok("volume", "clean", "Volume1")
     assert written(lab.contents())
 

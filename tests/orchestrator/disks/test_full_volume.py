@@ -42,7 +42,7 @@ def test_exported_checkpoint_has_its_records_for_qemu_and_libvhdi(lab: Lab, tmp_
     second = lab.probe(0.2)["records"]
     lab.ok("add", "checkpoint", "D1")
     monday, later = json.loads(lab.ok("get", "checkpoint", "D1", "-o", "json"))
-    assert (monday["Name"], later["ParentSnapshotName"]) == ("monday", "monday")
+    assert (monday["name"], later["parent"]) == ("monday", "monday")
     records = json.loads(lab.ok("checkpoint", "export", "D1", str(tmp_path), "--name", "monday", "--json"))["records"]
     assert first <= records < second
     assert lab.d1()["fencing_token"] == fencing_token
@@ -81,12 +81,12 @@ def test_full_volume_pauses_vm_on_every_node_until_it_grows(lab: Lab) -> None:
     lab.ok("volume", "resume", "D1")
     lab.probe(0.2)
     (volume,) = json.loads(lab.ok("get", "volume", "-o", "json"))
-    assert 27 << 20 < volume["FreeSpace"] <= 28 << 20
+    assert 27 << 20 < volume["free_space"] <= 28 << 20
 
 
 def test_growth_that_is_refused_for_lack_of_quorum_leaves_the_lun_alone(lab: Lab) -> None:
     def sizes() -> list[int]:
-        return [row["Size"] for row in json.loads(lab.ok("get", "lun", "-o", "json"))]
+        return [row["blocks"] for row in json.loads(lab.ok("get", "lun", "-o", "json"))]
 
     before = sizes()
     for command in ("kill HyperV-1", "kill HyperV-2", "kill HyperV-3", "start HyperV-1"):
@@ -108,7 +108,7 @@ def test_up_names_a_full_volume_instead_of_waiting_for_it(lab: Lab) -> None:
 def test_replaced_witness_disk_is_not_listed_as_free(lab: Lab) -> None:
     lab.ok("set", "quorum", "--disk-witness", "LUN7")
     lab.ok("set", "quorum", "--disk-witness", "LUN8")
-    uses = {row["LUN"]: row["Use"] for row in json.loads(lab.ok("get", "lun", "-o", "json"))}
+    uses = {row["lun"]: row["use"] for row in json.loads(lab.ok("get", "lun", "-o", "json"))}
     assert uses == {2: "Volume1", 7: "former witness", 8: "witness"}
 
 
@@ -116,7 +116,7 @@ def test_group_sets_are_changed_from_the_command_line(lab: Lab) -> None:
     lab.ok("set", "groupset", "first", "--add", "D1", "--startup-delay-s", "5")
     lab.ok("set", "groupset", "second", "--after", "first")
     first, second = json.loads(lab.ok("get", "groupset", "-o", "json"))
-    assert (first["GroupNames"], first["StartupDelay"], second["ProviderNames"]) == (["D1"], 5, ["first"])
+    assert (first["groups"], first["startup_delay_s"], second["after"]) == (["D1"], 5, ["first"])
     assert lab.run("remove", "groupset", "first").returncode == Exit.REFUSED
     lab.ok("set", "groupset", "second", "--not-after", "first")
     lab.ok("remove", "groupset", "first")

@@ -88,7 +88,7 @@ def test_dynamic_vhdx_of_127_gib_takes_only_the_space_of_its_data(tmp_path: Path
 
     def used_mib() -> int:
         volume = json.loads(lab.ok("get", "volume", "--json"))[0]
-        return int(volume["Size"] - volume["FreeSpace"]) // MIB
+        return int(volume["size"] - volume["free_space"]) // MIB
 
     add = ("add", "vm", "OS", "--image", "disk.vhdx", "--memory", "32MiB", "--no-start")
     try:

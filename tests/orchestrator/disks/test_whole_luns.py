@@ -46,7 +46,7 @@ def exported(lab: Lab, disk: str) -> bytes:
 
 
 def lun_file(lab: Lab, lun: int) -> Path:
-    return next(Path(row["File"]) for row in json.loads(lab.ok("get", "lun", "-o", "json")) if row["LUN"] == lun)
+    return next(Path(row["file"]) for row in json.loads(lab.ok("get", "lun", "-o", "json")) if row["lun"] == lun)
 
 
 @pytest.fixture(scope="module")
@@ -96,9 +96,9 @@ def test_luns_move_to_a_lab_with_the_same_file_under_other_numbers(copies: Path,
             assert f"hvc add {noun} {lun}" in lab.ok("lun", "import", str(copies / f"{vm}.lun"), "--lun", str(lun))
             assert f"does not use LUN {lun}," in lab.ok("status")
             assert f"{vm} awaits registration" in lab.ok("add", noun, str(lun))
-            (row,) = [row for row in json.loads(lab.ok("get", "vhd", "-o", "json")) if row["Lun"] == lun]
-            assert row["UnregisteredVM"] == vm
-            path = row["Path"]
+            (row,) = [row for row in json.loads(lab.ok("get", "vhd", "-o", "json")) if row["lun"] == lun]
+            assert row["unregistered_vm"] == vm
+            path = row["path"]
             assert exported(lab, path) == (copies / f"{vm}.raw").read_bytes()
             lab.ok("add", "vm", f"Moved{vm}", "--storage", path)
         lab.ok("probe", "Web", "D1", "MovedWeb", "MovedD1", "--seconds", "0.2")

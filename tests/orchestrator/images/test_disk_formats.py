@@ -41,7 +41,7 @@ def test_other_format_is_detected_and_read(tmp_path: Path, driver: str) -> None:
     found = vhd_file.format_of(file)
     assert ((found.name, found.kind), found.size, found.parent) == (FORMATS[driver], SIZE, "")
     assert contents(file) == data
-    assert vhd_file.row(file)["VhdFormat"] == found.name
+    assert vhd_file.row(file)["vhd_format"] == found.name
     command = found.remedy(file).partition(": ")[2]
     subprocess.run(["/bin/sh", "-c", command], check=True, timeout=60)
     assert contents(tmp_path / "a disk-whole.vhd") == data
@@ -151,8 +151,8 @@ def test_a_differencing_vhd_names_its_parent_and_how_to_merge(tmp_path: Path) ->
     with pytest.raises(Failure) as refused:
         contents(file)
     assert f"Convert-VHD {file} {tmp_path / 'child-whole.vhd'} -VHDType Fixed" in refused.value.remedy
-    assert vhd_file.row(file)["ParentPath"] == "parent.vhd"
-    assert vhd_file.row(file)["Problems"] == []
+    assert vhd_file.row(file)["parent_path"] == "parent.vhd"
+    assert vhd_file.row(file)["problems"] == []
     checked = CliRunner().invoke(check, [str(file)])
     assert checked.exit_code == 0
     assert "an intact differencing VHD; its parent parent.vhd was not checked" in checked.output
@@ -193,7 +193,7 @@ def test_nested_vhd_footer_is_excluded_from_disk(tmp_path: Path) -> None:
     for options in ((), ("-o", "subformat=fixed,force_size=on"), ("-o", "subformat=fixed")):
         qemu_img("convert", "-O", "vpc", *options, first, second)
         assert contents(second) == data
-        assert vhd_file.row(second)["Problems"] == [vhd_file.COPIED]
+        assert vhd_file.row(second)["problems"] == [vhd_file.COPIED]
         second.unlink()
 
 

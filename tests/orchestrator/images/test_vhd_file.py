@@ -73,8 +73,8 @@ def test_qemu_size_is_predicted_for_each_creator(tmp_path: Path, creator: bytes)
     vhd_file.create(file, 20_481 * BLOCK_BYTES)
     changed(file, -BLOCK_BYTES, 28, creator)
     found = vhd_file.row(file)
-    assert found["Size"] == 20_481 * BLOCK_BYTES
-    assert found["QemuSize"] == size_in_qemu(file)
+    assert found["size"] == 20_481 * BLOCK_BYTES
+    assert found["qemu_size"] == size_in_qemu(file)
 
 
 def test_a_sector_that_was_never_written_reads_as_zeros(tmp_path: Path) -> None:

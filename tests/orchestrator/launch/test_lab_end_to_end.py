@@ -239,7 +239,7 @@ def test_restore_settings_reverts_changes_without_restarting_vm(fresh: Lab, tmp_
     fresh.ok("set", "group", "D1", "priority=high", "preferred=HyperV-2")
     fresh.ok("set", "node", "HyperV-3", "--weight", "0")
     assert "lower_quorum_priority_node_id is 2" in fresh.ok("set", "cluster", "LowerQuorumPriorityNodeID=2")
-    properties = json.loads(fresh.ok("get", "cluster", "-o", "json"))[0]["Properties"]
+    properties = json.loads(fresh.ok("get", "cluster", "-o", "json"))[0]["properties"]
     assert properties["lower_quorum_priority_node_id"] == 2
     assert fresh.run("set", "cluster", "time_scale=0.5").returncode == Exit.USAGE
     assert fresh.run("set", "cluster", "LowerQuorumPriorityNodeID=9").returncode == Exit.NOT_FOUND
@@ -295,19 +295,19 @@ def test_vm_boots_from_imported_disk(fresh: Lab, tmp_path: Path) -> None:
     assert again.read_bytes() == file.read_bytes()
     fresh.ok("online", "D1")  # until then, the import's key holds the reservation
     registered = json.loads(fresh.ok("get", "reservation", "-o", "json"))
-    assert [row for row in registered if "export" in row["Initiator"]] == []
+    assert [row for row in registered if "export" in row["initiator"]] == []
     assert fresh.healthy()["state"] == "ONLINE"
 
 
 def test_get_lists_array_luns_sessions_and_reservations(fresh: Lab) -> None:
     luns = json.loads(fresh.ok("get", "lun", "-o", "json"))
-    assert {row["LUN"]: row["Size"] for row in luns} == {1: "16 MiB", 2: "16 MiB"}
+    assert {row["lun"]: row["blocks"] * 512 for row in luns} == {1: 16 << 20, 2: 16 << 20}
     sessions = json.loads(fresh.ok("get", "session", "-o", "json"))
-    assert len({row["Initiator"] for row in sessions}) == len(sessions) == 3
-    (disk,) = [row for row in json.loads(fresh.ok("get", "reservation", "-o", "json")) if row["LUN"] == 2]
-    assert disk["Initiator"].endswith(fresh.d1()["owner"].lower())
-    assert disk["Holds"].startswith("5 ")
-    counted = {row["Counter"]: row["Value"] for row in json.loads(fresh.ok("get", "counter", "-o", "json"))}
+    assert len({row["initiator"] for row in sessions}) == len(sessions) == 3
+    (disk,) = [row for row in json.loads(fresh.ok("get", "reservation", "-o", "json")) if row["lun"] == 2]
+    assert disk["initiator"].endswith(fresh.d1()["owner"].lower())
+    assert disk["reservation_type"] == 5
+    counted = {row["counter"]: row["value"] for row in json.loads(fresh.ok("get", "counter", "-o", "json"))}
     assert sum(counted.values()) > 0
     fresh.ok("kill", "san")
     assert fresh.run("get", "lun").returncode == Exit.UNREACHABLE
@@ -322,9 +322,9 @@ def test_foreign_initiator_can_read_but_not_write_vm_disk(tmp_path: Path) -> Non
         file.write("[iscsi]\nluns = [2]\n")
     lab.up()
     try:
-        (portal,) = [row for row in json.loads(lab.ok("get", "target", "-o", "json")) if row["Transport"] == "iSCSI"]
-        unit = f"iscsi://{portal['Portal']}/{portal['Target']}/2"
-        address = {"portal": portal["Portal"], "target": portal["Target"], "lun": 2}
+        (portal,) = [row for row in json.loads(lab.ok("get", "target", "-o", "json")) if row["transport"] == "iSCSI"]
+        unit = f"iscsi://{portal['portal']}/{portal['target']}/2"
+        address = {"portal": portal["portal"], "target": portal["target"], "lun": 2}
         base = {
             "driver": "raw",
             "offset": 65536,
@@ -355,9 +355,9 @@ def test_foreign_initiator_can_read_but_not_write_vm_disk(tmp_path: Path) -> Non
                     assert time.monotonic() < end, sessions
             finally:
                 foreign.kill()
-        (lun,) = [row for row in json.loads(lab.ok("get", "lun", "-o", "json")) if row["LUN"] == 2]
-        assert lun["Conflicts"] > 0
-        assert lun["ReadBytes"] >= 128 << 10
+        (lun,) = [row for row in json.loads(lab.ok("get", "lun", "-o", "json")) if row["lun"] == 2]
+        assert lun["conflicts"] > 0
+        assert lun["read_bytes"] >= 128 << 10
         assert lab.healthy()["state"] == "ONLINE"
     finally:
         lab.run("down", "--purge")
@@ -373,7 +373,7 @@ def test_node_is_evicted_cleared_and_added_without_affecting_vm(fresh: Lab) -> N
     assert "is no longer in the cluster" in fresh.ok("remove", "node", "HyperV-3", "--force")
 
     def listed() -> list[str]:
-        return [row["Name"] for row in json.loads(fresh.ok("get", "node", "-o", "json"))]
+        return [row["name"] for row in json.loads(fresh.ok("get", "node", "-o", "json"))]
 
     assert listed() == ["HyperV-1", "HyperV-2"]
     assert fresh.healthy() == before

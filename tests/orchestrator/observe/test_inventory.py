@@ -33,16 +33,18 @@ from model.values import replace
 from model.vms import vm_settings
 from orchestrator.driver.driver import Address, Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
-from orchestrator.observe.inventory import NOUNS, Row, core_resources, state_name
+from orchestrator.observe.columns import Column, Row, state_name
+from orchestrator.observe.inventory import NOUNS
+from orchestrator.observe.json_views import as_json
 from orchestrator.observe.snapshot import Snapshot
 from tests.orchestrator.observe.routed_snapshots import HEALTHY, routes, with_routes
-from tests.support.snapshots import answer, snapshot, with_group, with_node
+from tests.support.snapshots import answer, snapshot, table_rows, with_group, with_node
 
 WHERE = Addresses(vms={"D1": Address("127.0.0.1", 32243)})
 
 
 def rows(noun: str, seen: Snapshot = HEALTHY) -> list[Row]:
-    return NOUNS[noun].rows(seen, WHERE)
+    return table_rows(noun, seen)
 
 
 @pytest.mark.parametrize(
@@ -60,11 +62,11 @@ def rows(noun: str, seen: Snapshot = HEALTHY) -> list[Row]:
 )
 def test_default_columns_match_the_cmdlets(noun: str, columns: tuple[str, ...]) -> None:
     kind = NOUNS[noun]
-    assert kind.columns == columns
-    found = rows(noun)
+    assert tuple(column.heading for column in kind.columns) == columns
+    found = kind.rows(HEALTHY, WHERE)
     assert found
     for row in found:
-        assert set(kind.columns) | set(kind.wide) <= set(row)
+        assert {column.key for column in kind.columns + kind.wide} <= set(row)
     for form in FORMS:
         assert "…" not in render(found, kind.columns, kind.wide, form)
     assert render(found, kind.columns, kind.wide, "table").splitlines()[0].split() == list(columns)
@@ -87,8 +89,8 @@ def test_node_rows_list_transports_and_redirected_paths() -> None:
 def test_core_rows_show_the_stored_states(state: ResourceState, shown: str, group: str) -> None:
     reply = answer(2, [])
     seen = snapshot(replace(reply, core=reply.core.with_resource(CoreResource(WITNESS, state=state))))
-    assert [row["State"] for row in core_resources(seen)] == ["Online", "Online", shown]
-    assert rows("resource", seen)[-1] == core_resources(seen)[-1]
+    assert [row["State"] for row in rows("resource-core", seen)] == ["Online", "Online", shown]
+    assert NOUNS["resource"].rows(seen, WHERE)[-1] == NOUNS["resource-core"].rows(seen, WHERE)[-1]
     assert (rows("group-core", seen)[-1]["State"], rows("group-core", seen)[-1]["OwnerNode"]) == (group, "HyperV-2")
 
 
@@ -228,12 +230,13 @@ def test_rows_render_as_table_json_yaml_and_names() -> None:
             "Map": {"x": 1.5, "y": True},
         }
     ]
-    assert render(some, ("Name", "State"), (), "table") == "Name State\n---- -----\nD1   yes"
-    assert render(some, ("Name",), ("List", "Empty"), "wide").splitlines()[2] == "D1   {a: b}"
-    assert json.loads(render(some, ("Name",), (), "json")) == some
-    assert render(some, ("Name",), (), "name") == "D1"
-    assert render([], ("Name",), (), "yaml") == "[]"
-    assert render(some, ("Name",), (), "yaml").splitlines() == [
+    name, state, listed, empty = (Column(key, key) for key in ("Name", "State", "List", "Empty"))
+    assert render(some, (name, state), (), "table") == "Name State\n---- -----\nD1   yes"
+    assert render(some, (name,), (listed, empty), "wide").splitlines()[2] == "D1   {a: b}"
+    assert json.loads(render(some, (name,), (), "json")) == some
+    assert render(some, (name,), (), "name") == "D1"
+    assert render([], (name,), (), "yaml") == "[]"
+    assert render(some, (name,), (), "yaml").splitlines() == [
         "- Name: D1",
         "  State: 'yes'",
         "  Key: '0008'",
@@ -263,9 +266,9 @@ def test_disks_are_listed_with_their_use() -> None:
 
 def test_devices_are_listed_by_the_ids_that_commands_take() -> None:
     vm = vm_settings.with_device(HEALTHY.definition.groups[0], "NetworkAdapter1")
-    found = rows("device", with_definition(groups=(vm,)))
-    assert [row["Name"] for row in found] == ["HardDrive0", "DvdDrive0", "NetworkAdapter0", "NetworkAdapter1"]
-    assert str(found[0]["Path"]).endswith(".vhd")
+    found = NOUNS["device"].rows(with_definition(groups=(vm,)), WHERE)
+    assert [row["name"] for row in found] == ["HardDrive0", "DvdDrive0", "NetworkAdapter0", "NetworkAdapter1"]
+    assert str(found[0]["path"]).endswith(".vhd")
     assert json.loads(render(found, (), (), "json")) == found
 
 
@@ -287,3 +290,10 @@ def test_only_descriptions_and_parameters_that_are_set_are_listed() -> None:
     seen = with_definition(settings=settings)
     assert rows("description", seen) == [{"Name": "HyperV-2", "Kind": "node", "Description": "spare"}]
     assert [(row["Disk"], row["Value"]) for row in rows("parameter", seen)] == [(None, 512), ("Cluster Disk 1", 0)]
+
+
+@pytest.mark.parametrize("seen", [HEALTHY, snapshot(replace(answer(1, []), quorum=False))], ids=["quorum", "none"])
+@pytest.mark.parametrize("noun", ["node", "group", "vhd"])
+def test_json_rows_are_those_of_the_status(noun: str, seen: Snapshot) -> None:
+    status: Row = as_json(seen, WHERE)
+    assert NOUNS[noun].rows(seen, WHERE) == status[f"{noun}s"] != []

@@ -87,7 +87,7 @@ def test_why_explains_a_failover_from_detection_to_vm_start(lab: Lab) -> None:
 def test_get_shows_a_dead_node_as_down(lab: Lab) -> None:
     assert lab.ok("get", "node").splitlines()[2].split() == ["HyperV-1", "1", "Down"]
     assert lab.ok("get", "node", "hyperv-2", "-o", "name") == "HyperV-2\n"
-    assert json.loads(lab.ok("get", "group", "-o", "json"))[0]["OwnerNode"] == lab.d1()["owner"]
+    assert json.loads(lab.ok("get", "group", "-o", "json"))[0]["owner"] == lab.d1()["owner"]
     assert lab.ok("get", "quorum").splitlines()[2].split() == [
         "READ",
         "Cluster",
@@ -97,7 +97,7 @@ def test_get_shows_a_dead_node_as_down(lab: Lab) -> None:
     ]
     assert lab.ok("get", "network").splitlines()[2:] == ["Cluster Network A Up", "Cluster Network B Up"]
     interfaces = json.loads(lab.ok("get", "networkinterface", "-o", "json"))
-    assert [row["State"] for row in interfaces] == ["Unavailable"] * 2 + ["Up"] * 4
+    assert [row["state"] for row in interfaces] == ["UNAVAILABLE"] * 2 + ["UP"] * 4
     resources = lab.ok("get", "resource", "-o", "name").splitlines()
     assert resources == ["Cluster Disk 2", "Virtual Machine Configuration D1", "Virtual Machine D1", "Cluster Disk 1"]
     assert "time_scale: 0.1" in lab.ok("get", "cluster", "-o", "yaml")
@@ -113,9 +113,9 @@ def test_commands_pause_move_stop_and_start(lab: Lab) -> None:
     lab.ok("move", "D1", "--to", "HyperV-2")
     assert lab.d1()["owner"] == "HyperV-2"
     lab.ok("offline", "D1")
-    assert json.loads(lab.ok("get", "group", "-o", "json"))[0]["State"] == "Offline"
+    assert json.loads(lab.ok("get", "group", "-o", "json"))[0]["effective_state"] == "OFFLINE"
     lab.ok("online", "D1", "--kind", "group")
-    witness = json.loads(lab.ok("get", "quorum", "-o", "json"))[0]["QuorumResource"]
+    witness = json.loads(lab.ok("get", "quorum", "-o", "json"))[0]["witness_resource"]
     lab.ok("set", "quorum", "--disk-witness", witness)
     assert lab.run("set", "quorum", "--disk-witness", "Cluster Disk 2").returncode == Exit.REFUSED
     assert lab.d1()["state"] == "ONLINE"

@@ -43,11 +43,11 @@ class DrillLab(Lab):
         return json.loads(self.ok("get", *words, "--json"))
 
     def vms(self) -> list[str]:
-        return [row["Name"] for row in self.rows("vm")]
+        return [row["name"] for row in self.rows("vm")]
 
     def request(self, vm: str, path: str, body: bytes | None = None) -> Any:
         (row,) = self.rows("vm", vm)
-        with _HTTP.open(f"http://{row['Address']}/{path}", body, TIMEOUT_S) as reply:
+        with _HTTP.open(f"http://{row['address']}/{path}", body, TIMEOUT_S) as reply:
             return json.load(reply)
 
     def append(self, vm: str, text: str) -> None:
@@ -57,7 +57,7 @@ class DrillLab(Lab):
     def check(self) -> None:
         status = json.loads(self.ok("status", "--json", "--wait", str(TIMEOUT_S)))
         assert (status["problems"], status["unregistered_vms"]) == ([], [])
-        assert {row["Name"] for row in self.rows("checkpoint")} == self.checkpoints
+        assert {row["name"] for row in self.rows("checkpoint")} == self.checkpoints
         for vm, expected in self.records.items():
             assert [record["payload"] for record in self.request(vm, "records") if record["payload"]] == expected
 

@@ -115,9 +115,9 @@ def test_probe_refuses_guest_node_with_remedy(nest: NestedLab) -> None:
 
 
 def test_guest_lun_is_unmasked_only_for_guest_initiators(nest: NestedLab) -> None:
-    rows = {row["LUN"]: row["Initiators"] for row in json.loads(nest.ok("GUESTS", "get", "lun", "-o", "json"))}
-    assert [name.rpartition(":")[2] for name in rows[11].split(", ")] == ["g1", "g2"]
-    assert [name.rpartition(":")[2] for name in rows[2].split(", ")] == ["hyperv-1", "hyperv-2"]
+    rows = {row["lun"]: row["initiators"] for row in json.loads(nest.ok("GUESTS", "get", "lun", "-o", "json"))}
+    assert [name.rpartition(":")[2] for name in rows[11]] == ["g1", "g2"]
+    assert [name.rpartition(":")[2] for name in rows[2]] == ["hyperv-1", "hyperv-2"]
     sessions = json.loads(nest.ok("GUESTS", "get", "session", "-o", "json"))
-    carried = {row["Initiator"].rpartition(":")[2]: row["Transport"] for row in sessions}
+    carried = {row["initiator"].rpartition(":")[2]: row["transport"] for row in sessions}
     assert (carried["g1"], carried["g2"]) == ("iSCSI", "iSCSI")

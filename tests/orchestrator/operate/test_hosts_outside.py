@@ -43,8 +43,8 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 @contextmanager
 def host(lab: Lab, lun: int) -> Iterator[Initiator]:
     """Open a session as a host outside the cluster."""
-    (portal,) = [row for row in json.loads(lab.ok("get", "target", "-o", "json")) if row["Transport"] == "iSCSI"]
-    with initiator(int(portal["Portal"].rpartition(":")[2]), NAME, lun=lun) as session:
+    (portal,) = [row for row in json.loads(lab.ok("get", "target", "-o", "json")) if row["transport"] == "iSCSI"]
+    with initiator(int(portal["portal"].rpartition(":")[2]), NAME, lun=lun) as session:
         yield session
 
 

@@ -37,13 +37,13 @@ def get(lab: Lab, *noun: str) -> Any:
 
 
 def test_vms_added_in_parallel_each_have_their_own_lun(lab: Lab) -> None:
-    assert sorted(vm["Lun"] for vm in get(lab, "vm", *VMS)) == [3, 4, 5, 6, 7, 8]
+    assert sorted(vm["lun"] for vm in get(lab, "vm", *VMS)) == [3, 4, 5, 6, 7, 8]
 
 
 def test_parallel_additions_to_one_rule_are_all_kept(lab: Lab) -> None:
     lab.ok("set", "affinityrule", "apart", "--kind", "different-node", "--soft")
     together(lab, [("set", "affinityrule", "apart", "--add", vm) for vm in VMS])
-    assert [rule["Groups"] for rule in get(lab, "affinityrule")] == [list(VMS)]
+    assert [rule["groups"] for rule in get(lab, "affinityrule")] == [list(VMS)]
 
 
 def test_restored_settings_bring_back_the_replaced_witness(lab: Lab) -> None:

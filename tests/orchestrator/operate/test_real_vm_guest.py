@@ -115,7 +115,7 @@ def test_second_disk_is_in_the_guest(lab: GuestLab) -> None:
 
 def test_guest_is_paused_while_the_array_is_down_and_then_continues(lab: GuestLab) -> None:
     def is_paused() -> bool:
-        return "Paused-Critical" in json.loads(lab.ok("get", "vm", "Writer", "--json"))[0]["Reason"]
+        return bool(json.loads(lab.ok("get", "vm", "Writer", "--json"))[0]["vm_state"] == "PAUSED_CRITICAL")
 
     (lab.hvc.folder / "writer.raw").write_bytes(boot_image("count"))
     lab.ok("add", "vm", "Writer", "--image", "writer.raw", "--memory", "32MiB")

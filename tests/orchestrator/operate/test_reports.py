@@ -53,7 +53,7 @@ def lab(tmp_path: Path) -> Iterator[Lab]:
 
 def group(lab: Lab, name: str) -> Any:
     """Return the row of a group in `hvc get group`."""
-    return next(row for row in json.loads(lab.ok("get", "group", "-o", "json")) if row["Name"] == name)
+    return next(row for row in json.loads(lab.ok("get", "group", "-o", "json")) if row["name"] == name)
 
 
 @pytest.mark.parametrize("file", ["", "compose/lab.toml", "examples/labs/two-nodes.toml"])
@@ -69,7 +69,7 @@ def test_full_disk_is_reported_until_it_is_restored(lab: Lab, tmp_path: Path) ->
     file = str(tmp_path / "Small.vhd")
     lab.ok("vhd", "export", "Small", file)
     lab.ok("status", "--wait", "30")
-    client = http.client.HTTPConnection(group(lab, "Small")["Address"].removeprefix("http://"), timeout=10)
+    client = http.client.HTTPConnection(group(lab, "Small")["address"].removeprefix("http://"), timeout=10)
     statuses = []
     for _ in range(256):
         client.request("POST", "/append", b"x")
@@ -118,10 +118,10 @@ async def test_running_vms_do_not_fence_a_long_restore_on_their_volume(lab: Lab,
 def test_shared_volume_is_not_a_resource_of_its_vms(lab: Lab) -> None:
     """As on Windows Server, it is listed once, by Get-ClusterSharedVolume, with its coordinator."""
     rows = json.loads(lab.ok("get", "resource", "-o", "json"))
-    disks = [row["Name"] for row in rows if row["ResourceType"] == "Physical Disk"]
+    disks = [row["name"] for row in rows if row["type"] == "Physical Disk"]
     assert disks == ["Cluster Disk 2", "Cluster Disk 1"]
     assert "Cluster Disk 3" not in lab.ok("get", "resourcedependency") + lab.ok("get", "ownernode")
-    assert [row["Lun"] for row in json.loads(lab.ok("get", "volume", "-o", "json"))] == [3]
+    assert [row["lun"] for row in json.loads(lab.ok("get", "volume", "-o", "json"))] == [3]
 
 
 async def test_update_returns_when_the_vms_are_back(lab: Lab) -> None:
@@ -136,9 +136,9 @@ async def test_update_returns_when_the_vms_are_back(lab: Lab) -> None:
 
 def test_resume_fails_when_a_vm_cannot_fail_back(lab: Lab) -> None:
     """The node is resumed, and the error names the VM that stayed away."""
-    owner = group(lab, "D1")["OwnerNode"]
+    owner = group(lab, "D1")["owner"]
     lab.ok("drain", owner)
-    other = group(lab, "D1")["OwnerNode"]
+    other = group(lab, "D1")["owner"]
     lab.ok("set", "group", "D1", f"possible={other}")
     resumed = lab.run("resume", owner, "--failback", "immediate")
     lab.ok("set", "group", "D1", "possible=HyperV-1,HyperV-2")

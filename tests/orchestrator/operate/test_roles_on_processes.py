@@ -94,12 +94,12 @@ class Shop:
     def states(self) -> dict[str, str]:
         """Return the state of each of the role's resources."""
         rows = json.loads(self.ok("get", "resource", "-o", "json"))
-        return {row["Name"]: row["State"] for row in rows if row["OwnerGroup"] == "Shop"}
+        return {row["name"]: row["effective_state"] for row in rows if row["group"] == "Shop"}
 
     def group(self) -> tuple[str, str, int]:
         """Return the role's owner, state and fencing token."""
         row = json.loads(self.ok("get", "group", "Shop", "-o", "json"))[0]
-        return row["OwnerNode"], row["State"], row["FencingToken"]
+        return row["owner"], row["effective_state"], row["fencing_token"]
 
     def until(self, holds: Callable[[], bool]) -> None:
         """Poll until `holds` returns True."""
@@ -111,7 +111,7 @@ class Shop:
     def online(self, *nodes: str) -> Callable[[], bool]:
         """Return a predicate that is true when the whole role is online on one of `nodes`."""
         return lambda: (
-            self.group()[:2] in [(node, "Online") for node in nodes] and set(self.states().values()) == {"Online"}
+            self.group()[:2] in [(node, "ONLINE") for node in nodes] and set(self.states().values()) == {"ONLINE"}
         )
 
     def running(self, text: str) -> list[int]:
@@ -142,7 +142,7 @@ def test_role_restarts_fails_over_and_survives_kills(shop: Shop) -> None:
     others = [node for node in NODES if node != home]
     assert shop.online(home)()
     rows = json.loads(shop.ok("get", "resourcedependency", "-o", "json"))
-    assert {"Resource": "Shop service", "DependencyExpression": "[Shop script] AND [Shop name]"} in rows
+    assert {row["name"]: row["depends"] for row in rows}["Shop service"] == "[Shop script] AND [Shop name]"
     before = shop.journal()
     shop.ok("break", "resource", "shop name")
     shop.until(lambda: shop.journal() == [*before, "offline", "online"])
@@ -165,9 +165,9 @@ def test_role_restarts_fails_over_and_survives_kills(shop: Shop) -> None:
     assert shop.run("offline", "Cluster Disk 2").returncode != Exit.OK
     shop.ok("offline", "Shop script")
     assert shop.states() == {
-        "Cluster Disk 2": "Online", "Shop name": "Online", "Shop script": "Offline", "Shop service": "Offline",
+        "Cluster Disk 2": "ONLINE", "Shop name": "ONLINE", "Shop script": "OFFLINE", "Shop service": "OFFLINE",
     }  # fmt: skip
-    assert shop.group()[1] == "PartialOnline"
+    assert shop.group()[1] == "PARTIAL_ONLINE"
     shop.ok("online", "Shop service")
     shop.until(shop.online(*NODES))
 

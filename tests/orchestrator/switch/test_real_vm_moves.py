@@ -122,7 +122,7 @@ def test_address_stays_after_a_restart_of_the_switch(lab: EchoLab) -> None:
     lab.settle()
     assert lab.address() == address
     assert f"{address}->7" in lab.ok("status")
-    assert json.loads(lab.ok("get", "vm", "Echo", "--json"))[0]["Ports"] == [f"{address}->7"]
+    assert json.loads(lab.ok("get", "vm", "Echo", "--json"))[0]["ports"] == {"7": str(address)}
 
 
 @pytest.mark.parametrize("fault", ["kill", "cut", "cancel"])
