@@ -74,7 +74,7 @@ def application(
         version="1",
         description=DESCRIPTION,
         lifespan=lifespan,
-        swagger_ui_parameters={"persistAuthorization": True},
+        swagger_ui_parameters={"persistAuthorization": True, "docExpansion": "none"},
     )
     app.add_exception_handler(Failure, problems.on_failure)
     app.add_exception_handler(RequestValidationError, problems.on_invalid_request)

@@ -16,7 +16,8 @@ from starlette.types import ASGIApp, Receive, Scope, Send
 from frontends.api import guard, service
 from frontends.api.live.monitor import LabMonitor
 from frontends.api.tokens import ServerAccess
-from frontends.console.pages import assess, lessons, overview, quorum, tables, timeline, what_if
+from frontends.console.pages import assess, chaos, lessons, overview, quorum, tables, timeline, what_if
+from frontends.console.state.clients import LiveClients
 from frontends.console.state.lessons import LessonRunner
 from frontends.console.state.recordings import Recording, RecordingSource
 from frontends.console.state.simulations import Simulations
@@ -58,9 +59,11 @@ def application(
     """
     monitor = LabMonitor(choose, retarget)
     runner = LessonRunner(home, lessons.has_visitors)
-    app = service.application(monitor, access, runner, hosts=hosts)
-    overview.add(monitor)
+    clients = LiveClients(monitor)
+    app = service.application(monitor, access, runner, clients, hosts=hosts)
+    overview.add(monitor, clients)
     tables.add(monitor)
+    chaos.add(monitor, clients, app)
     lessons.add(monitor, runner)
     return with_pages(app, monitor)
 

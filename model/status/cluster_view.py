@@ -244,6 +244,20 @@ class ClusterView:
         peers = [row.id for row in self.nodes if row.id != node and row.active]
         return [(bus, peer, (bus, peer) in up) for bus in self.definition.enabled_buses for peer in peers]
 
+    def is_cut_off(self, node: NodeId) -> bool:
+        """Return True if a node replies, but lacks heartbeats to or from the nodes that it would have to join.
+
+        Those are the nodes with quorum, or if there are none, all others that reply.
+        """
+        if node not in self.replies:
+            return False
+        others = self.replies.keys() - self.outside() - {node}
+        with_quorum = {peer for peer in others if self.replies[peer].quorum}
+        return not all(self._hears(node, peer) and self._hears(peer, node) for peer in with_quorum or others)
+
+    def _hears(self, node: NodeId, peer: NodeId) -> bool:
+        return any(route.up and route.peer == peer for route in self.replies[node].routes)
+
     def interface_states(self, bus: str, among: Collection[NodeId] | None = None) -> dict[NodeId, InterfaceState]:
         """Return the state of every host's interface to a network, from the routes that the nodes report.
 

@@ -144,6 +144,8 @@ def _node_problems(lab: LabState, evicted: set[str]) -> Iterator[HealthProblem]:
         elif lab.cluster.definition.bare:
             if report.service is not ServiceState.UP or (record is not None and not record.active):
                 yield _is(name, "not in contact with the other hosts")
+        elif report.service is ServiceState.JOINING and lab.cluster.is_cut_off(report.node):
+            yield _is(name, "cut off from other nodes")
         elif report.service is not ServiceState.UP:
             yield _is(name, report.service.name.lower())
         elif record is not None and record.state is not NodeState.UP:

@@ -81,6 +81,7 @@ def render(verdict: RunVerdict, history: Iterable[HistoryRecord]) -> str:
     colours = dict(zip(KINDS, _COLOURS, strict=False))
     environment = report_templates(__file__)
     environment.filters["seconds"] = format_seconds
+    environment.filters["time"] = timeline.time_of_day
     environment.filters["x"] = lambda at_s: _x(timeline, at_s)
     environment.filters["y"] = _y
     environment.filters["colour"] = lambda kind: colours.get(kind, _OTHER_COLOUR)

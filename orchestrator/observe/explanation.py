@@ -107,13 +107,14 @@ def format_lines(account: AssignmentHistory, definition: ClusterDefinition, unkn
     lines = [
         summary(account, definition),
         f"Decided by the leader, {definition.node_name(account.leader)}. Candidates: {candidates}. Rule: {rule}.",
-        f"Timeline, from the first recorded cause at {stamp(account.zero_us)} GMT:",
+        f"Timeline, from the first recorded cause at {stamp(account.zero_us, form='%Y-%m-%d %H:%M:%S')} UTC:",
     ]
     width = max(len(definition.node_name(step.fact.node)) for step in account.steps)
     for step in account.steps:
         seconds = (step.fact.wall_us - account.zero_us) / 1e6
+        at = stamp(step.fact.wall_us, form="%H:%M:%S")
         name = definition.node_name(step.fact.node)
-        lines.append(f"  {seconds:+9.3f} s  {name:<{width}}  {step.phase.value:<9}  {_text(step, definition)}")
+        lines.append(f"  {at} {seconds:+9.3f} s  {name:<{width}}  {step.phase.value:<9}  {_text(step, definition)}")
     if account.online_us is not None:
         lines.append(
             f"It came online {(account.online_us - account.zero_us) / 1e6:.3f} s after the first recorded cause."

@@ -188,6 +188,8 @@ def node_state(snapshot: Snapshot, row: NodeView) -> str:
     if row.status is not NodeStatus.NORMAL:  # more specific than the state
         return row.status.name
     service = view.service if (view := snapshot.replies.get(row.id)) is not None else None
+    if service is ServiceState.JOINING and snapshot.is_cut_off(row.id):
+        service = None  # it keeps trying, but no join is under way
     if snapshot.quorum and (row.state is not NodeState.DOWN or service is not ServiceState.JOINING):
         return row.state.name
     return service.name if service is ServiceState.ISOLATED or service is ServiceState.JOINING else "DOWN"

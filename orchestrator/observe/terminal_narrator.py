@@ -6,6 +6,7 @@ import shutil
 import textwrap
 import time
 from collections.abc import Iterable, Mapping
+from datetime import UTC, datetime
 from typing import TYPE_CHECKING, Final
 
 import click
@@ -72,8 +73,8 @@ class TerminalNarrator(Narrator):
         self._timed(fact.monotonic_us, cluster.node_name(fact.node), with_node_names(fact.line, cluster), fact.kind)
 
     def action(self, text: str) -> None:
-        """Print an action in the timeline of facts."""
-        self._timed(self.now_us(), "hvc", text)
+        """Print an action in the timeline of facts, with the time of day."""
+        self._timed(self.now_us(), "hvc", f"{text} (at {datetime.now(UTC):%H:%M:%S} UTC)")
 
     def _timed(self, at_us: int, source: str, text: str, kind: str = "") -> None:
         self._wrapped(f"{self.elapsed_s(at_us):+8.3f} s  {source:<9} ", text, colour=_COLOURS.get(kind))

@@ -203,9 +203,9 @@ class RunRecorder:
     # What the run itself does
 
     def say(self, text: str) -> None:
-        """Show a line of progress, with the time since the run began."""
+        """Show a line of progress, with the time of day."""
         if self._progress is not None:
-            self._progress(f"{time.monotonic() - self.timeline.begin_s:6.1f} s  {text}")
+            self._progress(f"{self.timeline.time_of_day(time.monotonic())} UTC  {text}")
 
     def note(self, text: str) -> None:
         """Record, once, something that the run assumes or leaves out."""

@@ -133,7 +133,7 @@ def _context(history: Iterable[HistoryRecord], timeline: RunTimeline, check: Che
     period = Gap(period.begin_s - availability.NOTICE_S, period.end_s + availability.NOTICE_S)
 
     def timed(at_s: float, text: str) -> str:
-        return f"{at_s - timeline.begin_s:6.1f} s  {text}"
+        return f"{timeline.time_of_day(at_s)} UTC  {text}"
 
     events: dict[str, tuple[float, str]] = {}  # by the fact's text, because several nodes log the same one
     for record in history:

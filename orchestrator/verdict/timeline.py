@@ -7,6 +7,7 @@ import statistics
 from collections import defaultdict
 from collections.abc import Iterable
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Final
 
 from model.history.fact_codes import FactCode
@@ -228,6 +229,11 @@ class RunTimeline:
             if stats.kind is not rec.ClientKind.STATE and name not in members:
                 found += [(name, gap) for gap in stats.all_gaps]
         return found
+
+    def time_of_day(self, at_s: float) -> str:
+        """Format an instant of the history in UTC, as `hvc log` does: "14:03:27"."""
+        unix_time = self.began.unix_time + at_s - self.began.at_s
+        return datetime.fromtimestamp(unix_time, UTC).strftime("%H:%M:%S")
 
     def faults_during(self, gap: Gap) -> list[FaultPeriod]:
         """Return the faults that were in force during a gap, or from which the lab was still recovering."""

@@ -40,6 +40,7 @@ HTTP_RULES: Final = (
         "",
         """/ /assess /events /events/{name:path} /lessons /lessons/{name} /networks /networks/{name:path} /nodes
         /nodes/{name:path} /quorum /storage /storage/{name:path} /timeline /vms /vms/{name:path} /what-if
+        /chaos /chaos/{run_id}/report
         /docs /docs/oauth2-redirect /redoc /openapi.json /favicon.ico
         /static-offline-docs/{file:path} /_nicegui/{file:path}""",
         READERS,

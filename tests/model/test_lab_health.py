@@ -8,7 +8,7 @@ from model.cluster.vocabulary import FencingToken, LunId, NodeId, NodeState, Nod
 from model.lab.scenario_file import parse
 from model.status.cluster_view import ClusterView
 from model.status.health import Health, LabState, problems, verdict
-from model.status.view import GroupView, NodeView, RunView, View
+from model.status.view import GroupView, NodeView, RouteView, RunView, View
 from model.values import replace
 
 ONE, TWO, THREE = NodeId(1), NodeId(2), NodeId(3)
@@ -79,7 +79,10 @@ def test_each_process_is_reported_once() -> None:
     lab = lab_with((1, 1, 1))
     first, *others = lab.cluster.nodes
     view = replace(lab.cluster.replies[ONE], nodes=(first, *(replace(node, state=NodeState.DOWN) for node in others)))
-    lab = replace(with_views(lab, view, View(TWO, ServiceState.JOINING, quorum=False)), array_replies=False)
+    joining = View(TWO, ServiceState.JOINING, quorum=False, routes=(RouteView("A", ONE, up=True),))
+    assert texts(with_views(lab, replace(view, routes=()), joining))[0] == "HyperV-2 is cut off from other nodes"
+    view = replace(view, routes=(RouteView("A", TWO, up=True),))
+    lab = replace(with_views(lab, view, joining), array_replies=False)
     assert texts(lab) == ["HyperV-2 is joining", "HyperV-3 is not responding", "the array is not responding"]
     dead = replace(lab, stopped={"san": "dead", "HyperV-3": "dead"})
     assert texts(dead) == ["san is dead", "HyperV-3 is dead", "HyperV-2 is joining"]

@@ -78,7 +78,7 @@ def isolated_host(path: Path) -> None:
         page.goto(address := log_in(page, link))
         page.locator(".heading").get_by_text("Healthy").wait_for()
         kill(page, address, busiest_host(page, address))
-        page.locator(".banner", has_text="is isolated").get_by_text(" left (").wait_for()
+        page.locator(".banner", has_text="is isolated").locator(".countdown", has_text="left").wait_for()
         page.screenshot(path=path)
 
 

@@ -5,6 +5,8 @@ from __future__ import annotations
 import asyncio
 import secrets
 import tempfile
+import time
+from collections import deque
 from pathlib import Path
 from typing import TYPE_CHECKING, Final, Literal
 
@@ -20,20 +22,28 @@ KEPT_RUNS: Final = 5
 """With MAX_RUN_S, this bounds the histories, which a console in a container keeps in memory."""
 REPAIR_S: Final = 20.0
 """How long a cancelled attack may take to repair the lab. The client kills a server that needs 30 s to stop."""
+KEPT_LINES: Final = 12
 RunPhase = Literal["starting", "running", "stopping", "ended"]
 
 
 class BackgroundRun:
-    """A run that starts when it is created. `history` is its file, which exists until `delete`."""
+    """A run that starts when it is created. `history` is its file, which exists until `delete`.
+
+    `progress` has the latest lines that `hvc chaos` would print. `created_us` is in microseconds since 1970.
+    """
 
     def __init__(self, driver: Driver, options: ChaosOptions) -> None:
         from orchestrator.chaos.run import ChaosRun  # slow to load, and most servers never need it
 
         self.id = secrets.token_hex(4)
         self.options = options
+        self.driver = driver
+        self.created_us = time.time_ns() // 1000
+        self.progress: deque[str] = deque(maxlen=KEPT_LINES)
+        self._report: asyncio.Task[str] | None = None
         self._folder = tempfile.TemporaryDirectory(prefix="hvcluster-run-", ignore_cleanup_errors=True)
         self.history = Path(self._folder.name, "history.jsonl")
-        self._run = ChaosRun(driver, replace(options, history=self.history), progress=lambda _: None)
+        self._run = ChaosRun(driver, replace(options, history=self.history), progress=self.progress.append)
         self._cancel_reason = ""
         self._task = asyncio.create_task(self._result_or_failure(), name=f"run {self.id}")
 
@@ -61,6 +71,16 @@ class BackgroundRun:
         if isinstance(result, Failure):
             raise result.with_traceback(None)
         return result
+
+    async def report(self) -> str:
+        """Return the page of `hvc chaos --html`. It is rendered only once. Raises Failure as `result` does."""
+        from orchestrator.chaos.html_report import render
+        from orchestrator.verdict.history import read_history
+
+        verdict = self.result().verdict
+        if self._report is None:
+            self._report = asyncio.create_task(asyncio.to_thread(render, verdict, read_history(self.history)))
+        return await asyncio.shield(self._report)
 
     def stop(self) -> None:
         """Ask for the verdict. Raises Failure the second time: that caller's last faults may not have been judged."""
@@ -101,6 +121,9 @@ class RunRegistry:
             self._runs.pop(0).delete()
         self._runs.append(BackgroundRun(driver, options))
         return self._runs[-1]
+
+    def newest_first(self) -> list[BackgroundRun]:
+        return self._runs[::-1]
 
     def find(self, run_id: str) -> BackgroundRun:
         """Return a run. Raises Failure NOT_FOUND."""

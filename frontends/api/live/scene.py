@@ -10,6 +10,7 @@ from typing_extensions import TypedDict
 
 from model.cluster.definition import ClusterDefinition, Role
 from model.cluster.network_states import InterfaceState
+from model.cluster.networks import ClusterNetwork
 from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.cluster.votes import majority
 from model.storage.space import initial_space
@@ -158,7 +159,7 @@ def empty(definition: ClusterDefinition) -> Scene:
                 {
                     "bus": network.bus,
                     "title": network.title,
-                    "use": "heartbeats" if network.is_enabled else "no cluster traffic",
+                    "use": network_use(network),
                 }
                 for network in definition.cluster_networks
             ],
@@ -198,6 +199,14 @@ def empty(definition: ClusterDefinition) -> Scene:
         "luns": _luns(definition),
         "processes": dict.fromkeys(("san", *(f"bus-{bus}" for bus in definition.buses)), UNKNOWN),
     }
+
+
+def network_use(network: ClusterNetwork) -> str:
+    """Return what a cluster network may carry."""
+    if not network.is_enabled:
+        return "no cluster traffic"
+    uses = {"heartbeats": True, "clients": network.allows_clients, "live migration": network.live_migration}
+    return ", ".join(use for use, applies in uses.items() if applies)
 
 
 def _kind(group: Role) -> str:

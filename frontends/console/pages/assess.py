@@ -14,12 +14,13 @@ from analysis.assess.headroom import Headroom
 from analysis.assess.result import Assessment, CaseResult
 from analysis.assess.rows import rows_of, sentences_of
 from frontends.console.pages import permission, simulated
-from frontends.console.pages.clock import Clock, clock_of
 from frontends.console.pages.frame import frame
 from frontends.console.pages.widgets import button, card
+from frontends.console.state.clock import SIMULATED_NOTE
 from frontends.console.state.simulations import SimulationJob, Simulations
 from frontends.console.state.viewable import Viewable, ViewSource
 from model.formats.counts import count
+from model.formats.wording import format_duration
 
 _ROW: Final = """
 <q-tr v-if="props.row.group" class="group" no-hover><q-td colspan="100%">{{ props.row.group }}</q-td></q-tr>
@@ -49,8 +50,8 @@ _NO_ADVICE: Final = (
 class FailureTable:
     """The table of an assessment. It is updated in place, so that expanded rows stay open while results arrive."""
 
-    def __init__(self, simulations: Simulations, run: SimulationJob, clock: Clock) -> None:
-        self._simulations, self._run, self._clock = simulations, run, clock
+    def __init__(self, simulations: Simulations, run: SimulationJob) -> None:
+        self._simulations, self._run = simulations, run
         self._worst: dict[str, CaseResult] = {}
         with ui.element("section").classes("panel").props('aria-label="Failures"') as self._panel:
             self._table = ui.table(rows=[], columns=[], row_key="Failure").props("flat dense wrap-cells")
@@ -61,11 +62,11 @@ class FailureTable:
 
     def show(self, assessment: Assessment) -> None:
         """Show the final or interim results."""
-        rows, duration = rows_of(assessment, complete=assessment is self._run.assessment), self._clock.simulated
+        rows = rows_of(assessment, complete=assessment is self._run.assessment)
         self._worst = {row.label: row.result for row in rows.shown}
         first_unavoidable = next((row for row in rows.shown if row.unavoidable), None)
-        cells = [html_report.cells_of(row, rows, assessment, duration) for row in rows.shown]
-        labels = {"Longest downtime": f"Longest downtime ({self._clock.name})"}
+        cells = [html_report.cells_of(row, rows, assessment, format_duration) for row in rows.shown]
+        labels = {"Longest downtime": "Longest downtime on Windows"}
         self._table.columns = [
             {"name": name, "label": labels.get(name, name), "field": name, "align": "left"}
             for name in ("Failure", *cells[0], "Timeline")
@@ -76,7 +77,7 @@ class FailureTable:
                 **columns,
                 "group": html_report.UNAVOIDABLE * (row is first_unavoidable),
                 "refusal": permission.REASON if permission.is_read_only() else "",
-                "details": html_report.bullets(sentences_of(row, html_report.MAX_NAMES, duration)),
+                "details": html_report.bullets(sentences_of(row, html_report.MAX_NAMES, format_duration)),
             }
             for row, columns in zip(rows.shown, cells, strict=True)
         ]
@@ -98,7 +99,6 @@ class AssessPage:
         self._source, self._simulations = source, simulations
         self._drawn: dict[ui.element, object] = {}
         self._shown: Assessment | None = None
-        self._clock = Clock()
         with ui.element("section").classes("panel").props('aria-label="Summary"'):
             with ui.element("div").classes("lead"):
                 self._summary = ui.html(sanitize=False)
@@ -148,15 +148,13 @@ class AssessPage:
         self._again.set_visibility(not running)
         self._stop.set_visibility(running)
         self._save.set_visibility(assessment is not None)
-        if cluster is not None:
-            self._clock = clock_of(cluster)
         if self._changed(self._failures, run):
-            self._summary.set_content(_summary(run, self._clock))
+            self._summary.set_content(_summary(run))
             with self._failures:
-                self._table = FailureTable(self._simulations, run, self._clock)
+                self._table = FailureTable(self._simulations, run)
         if (latest := assessment or run.interim) is not None and latest is not self._shown:
             self._shown = latest
-            self._summary.set_content(_summary(run, self._clock))
+            self._summary.set_content(_summary(run))
             self._table.show(latest)
         if self._changed(self._figures, (run, assessment is None, run.headroom is None)) and assessment is not None:
             with self._figures:
@@ -174,7 +172,7 @@ class AssessPage:
         return True
 
 
-def _summary(run: SimulationJob, clock: Clock) -> str:
+def _summary(run: SimulationJob) -> str:
     """Return the headline, and the state from which the assessment started, as HTML."""
     headline = '<h2 class="big">Which failures does this cluster survive?</h2>'
     if run.assessment is not None:
@@ -183,14 +181,14 @@ def _summary(run: SimulationJob, clock: Clock) -> str:
         done = count(len(run.interim.results), "failure")
         headline += f'<p class="note wait">The table is incomplete. It has {done} so far.</p>'
     start = "" if run.origin is None else html.escape(simulated.describe_start(run.origin[1]))
-    return f'{headline}<p class="dim">The lab is not affected. {clock.simulated_note} {start}</p>'
+    return f'{headline}<p class="dim">The lab is not affected. {SIMULATED_NOTE} {start}</p>'
 
 
 def _show_figures(assessment: Assessment, headroom: Headroom | None) -> None:
     if headroom is not None and headroom.margins:
         with card(headroom_text.TITLE):
             ui.html(html_report.format_headroom(headroom), sanitize=False)
-    with card(availability_text.TITLE, "at the default rates, in Windows time"):
+    with card(availability_text.TITLE, "at the default rates, on Windows Server"):
         ui.html(html_report.format_availability(availability_of(assessment)), sanitize=False)
     with ui.element("div").classes("panel"), ui.expansion("General assumptions").props("dense"):
         ui.html(html_report.bullets(assessment.assumptions), sanitize=False).classes("bullets")

@@ -134,9 +134,9 @@ class ClusterPage(ABC):
                 with ui.menu_item(on_click=partial(self.results.run, [fault_command])).props(
                     "dense role=menuitem"
                 ) as entry:
-                    note = html.escape(fault_command.refusal) or f"<code>{html.escape(fault_command.text)}</code>"
+                    note = f"<code>{html.escape(fault_command.text)}</code>"
                     ui.html(f'<span class="bad">{html.escape(label)}</span> <span>{note}</span>', sanitize=False)
-                permission.enable(entry, not fault_command.refusal)
+                permission.enable(entry)
             if more := len(self._lab.definition.nodes[MAX_MENU_NODES:]):
                 ui.menu_item(f"{count(more, 'more node')} ...", lambda: ui.navigate.to("/nodes")).props(
                     "dense role=menuitem"
@@ -153,10 +153,10 @@ def _tool(label: str, icon: str) -> ui.button:
 
 
 def _faults(lab: LiveLab) -> Iterator[tuple[str, Command]]:
-    """Yield the entries of the fault menu, each with its label."""
+    """Yield the faults that are possible now, each with its label."""
     hidden = {node.name for node in lab.definition.nodes[MAX_MENU_NODES:]}
     for kind, name in all_items(lab.scene):
         if kind in ("node", "site", "rack", "process", "witness") and not (kind == "node" and name in hidden):
             for label in ("Kill", "Cut off"):
-                if (found := command(lab, kind, name, label)) is not None:
+                if (found := command(lab, kind, name, label)) is not None and not found.refusal:
                     yield f"{label} {title(kind, name)}", found

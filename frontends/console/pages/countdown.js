@@ -1,9 +1,9 @@
-// Counts down from `seconds`, by `speed` seconds per second. It runs in the browser, so that the server sends no ticks.
+// Counts down from `seconds`. It runs in the browser, so that the server sends no ticks.
 
 const TICK_MS = 250;
 
 export default {
-  props: { seconds: Number, speed: Number, clock: String },
+  props: { seconds: Number },
   template: `<span class="countdown" role="timer">{{ text }}</span>`,
   data: () => ({ text: "" }),
   watch: { seconds: { handler: "start", immediate: true } },
@@ -14,11 +14,11 @@ export default {
     start() {
       const began = performance.now();
       const tick = () => {
-        const left = Math.ceil(this.seconds - ((performance.now() - began) / 1000) * this.speed);
+        const left = Math.ceil(this.seconds - (performance.now() - began) / 1000);
         const minutes = Math.floor(left / 60);
         const parts = minutes >= 60 ? [Math.floor(minutes / 60), minutes % 60, left % 60] : [minutes, left % 60];
         const time = parts.map((part, at) => String(part).padStart(at ? 2 : 1, "0")).join(":");
-        this.text = left > 0 ? `${time} left (${this.clock})` : "";
+        this.text = left > 0 ? `${time} left` : "";
         if (left <= 0) clearInterval(this.timer);
       };
       clearInterval(this.timer);

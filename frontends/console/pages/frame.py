@@ -1,4 +1,4 @@
-"""The layout that all pages share: navigation, health, the clock and theme switches, and live updates."""
+"""The layout that all pages share: navigation, health, the theme switch, and live updates."""
 
 from __future__ import annotations
 
@@ -13,7 +13,7 @@ from typing import Final
 from nicegui import background_tasks, ui
 
 from frontends.api.live.monitor import LiveLab
-from frontends.console.pages import clock, permission
+from frontends.console.pages import permission
 from frontends.console.pages.widgets import VERSIONS, health_pill, pill, replayed_health_pill
 from frontends.console.state.recordings import SimulatorRun
 from frontends.console.state.scene_health import lab_state_of
@@ -30,10 +30,11 @@ NAVIGATION: Final = {
         "/networks": "Networks",
         "/events": "Events",
     },
+    "Test": {"/chaos": "Clients and chaos"},
     "Analyse": {"/timeline": "Timeline", "/assess": "Assess", "/what-if": "What if", "/quorum": "Quorum calculator"},
     "Learn": {"/lessons": "Lessons", "/docs": "HTTP API"},
 }
-LIVE_ONLY: Final = frozenset({*NAVIGATION["Cluster"], *NAVIGATION["Learn"]})
+LIVE_ONLY: Final = frozenset({*NAVIGATION["Cluster"], *NAVIGATION["Test"], *NAVIGATION["Learn"]})
 """Pages that need running processes. They are hidden when the console shows a recording."""
 SWITCH: Final = "dense no-caps unelevated toggle-color=chosen toggle-text-color=chosen"
 """The props of a `ui.toggle` with the class `switch`."""
@@ -53,7 +54,6 @@ class OtherLab:
     """A lab other than the monitored one, such as a lesson's. `get` returns it, or None while it is not running."""
 
     get: Callable[[], Viewable | None]
-    time_scale: float = 1.0
 
 
 @contextlib.contextmanager
@@ -79,16 +79,10 @@ def frame(source: ViewSource[Viewable], path: str, other: OtherLab | None = None
         menu = ui.button(icon="menu", on_click=lambda: drawer.run_method("toggle"))
         menu.props('flat dense aria-label="Pages"').classes("menu")
         heading = ui.html(sanitize=False).classes("heading").props('role="status"')
-        switch = ui.element("div").classes("clock-switch")
         toolbar = ui.element("div").classes("buttons toolbar")
 
         def show(lab: Viewable | None) -> None:
             heading.set_content(_heading(lab))
-            scale = 1.0 if lab is None else lab.definition.properties.time_scale
-            if switch.props.get("data-scale", 1.0) != scale:
-                switch.props["data-scale"] = scale
-                with switch.clear():
-                    _clock_switch(scale)
 
         if other is None:
             show(source.lab)
@@ -97,8 +91,6 @@ def frame(source: ViewSource[Viewable], path: str, other: OtherLab | None = None
             heading.set_content(_heading(first := other.get()))
             if first is None or not first.virtual:
                 ui.timer(POLL_S, lambda: heading.set_content(_heading(other.get())))
-            with switch:
-                _clock_switch(other.time_scale)
     with ui.element("div").classes("page"):
         permission.notice()
         yield toolbar
@@ -117,12 +109,18 @@ def _navigation(path: str, *, recording: bool) -> str:
     parts = ["<b>hvcluster</b>"]
     for section, pages in NAVIGATION.items():
         links = [
-            f'<a href="{address}"{" aria-current=page" if address == path else ""}>{title}</a>'
+            _link(address, title, is_current=address == path)
             for address, title in pages.items()
             if not (recording and address in LIVE_ONLY)
         ]
         parts += [f"<small>{section}</small>", *links] if links else []
     return "".join(parts)
+
+
+def _link(address: str, title: str, *, is_current: bool) -> str:
+    if address == "/docs":  # it lacks the navigation, so it must not replace the console
+        return f'<a href="{address}" target="_blank" title="Opens in a new tab">{title} ↗</a>'
+    return f'<a href="{address}"{" aria-current=page" if is_current else ""}>{title}</a>'
 
 
 def _remember(cookie: str, value: str) -> str:
@@ -144,19 +142,6 @@ def _theme_switch() -> None:
     # The browser stores the choice itself, so that a reload cannot overtake a message from the server.
     toggle.on("update:model-value", js_handler=f"(at) => {{ {_remember(THEME_COOKIE, f'{[*THEMES]}[at]')} }}")
     toggle.props(SWITCH).props('spread role=group aria-label="Theme"').classes("switch theme")
-
-
-def _clock_switch(scale: float) -> None:
-    """Offer both clocks, unless the lab runs in real time."""
-    if scale == 1:
-        return
-    toggle = ui.toggle(
-        {"windows": "Windows time", "lab": f"Lab time ({1 / scale:.3g}\N{MULTIPLICATION SIGN} speed)"},
-        value="windows" if clock.shows_windows_time() else "lab",
-        on_change=lambda event: ui.run_javascript(_remember(clock.COOKIE, repr(event.value)) + "location.reload();"),
-    )
-    toggle.props(SWITCH).props('role=group aria-label="Clock"').classes("switch")
-    toggle.tooltip(f"The lab multiplies every delay by {scale:g}. Windows time shows what a real cluster would take.")
 
 
 def _heading(lab: Viewable | None) -> str:

@@ -11,14 +11,12 @@ from nicegui import Client, ui
 
 from frontends.api.live.monitor import LabMonitor
 from frontends.console.pages import permission
-from frontends.console.pages.clock import Clock, shows_windows_time
 from frontends.console.pages.frame import OtherLab, frame
 from frontends.console.pages.permission import owner_only
 from frontends.console.pages.widgets import Topology, button
 from frontends.console.state.items import describe, title
 from frontends.console.state.lessons import Lesson, LessonRunner, LessonState, OutagePhases, StepLine, StepReport
-from orchestrator.demos import lab_files
-from orchestrator.demos.catalogue import LESSONS, lab_text
+from orchestrator.demos.catalogue import LESSONS
 from orchestrator.demos.outcomes import NO_CLUSTER, FaultOutcome
 
 REFRESH_S: Final = 0.15
@@ -82,8 +80,8 @@ def start_label(lessons: LessonRunner, name: str) -> str:
 class LessonPage:
     """One visitor's view of a lesson. `_shown` is the displayed step, which may precede the current step."""
 
-    def __init__(self, lessons: LessonRunner, name: str, clock: Clock) -> None:
-        self._lessons, self._name, self._clock = lessons, name, clock
+    def __init__(self, lessons: LessonRunner, name: str) -> None:
+        self._lessons, self._name = lessons, name
         self._lesson: Lesson | None = None
         self._shown = self._played = 0
         self._picked: tuple[str, str] | None = None
@@ -99,7 +97,6 @@ class LessonPage:
         with ui.element("section").classes("panel").props('aria-label="Lesson"'):
             ui.html(f"<h2>{html.escape(title)}</h2>", sanitize=False)
             self._state = ui.html(sanitize=False).props('role="status"')
-            ui.label(self._clock.note).classes("dim")
             self._start = button("", owner_only("start a lesson", self._begin), kind="primary")
             self._steps = ui.element("ol").classes("steps").props('aria-label="Steps"')
             self._plan = ui.html(sanitize=False).props("tabindex=-1")
@@ -159,7 +156,7 @@ class LessonPage:
         self._draw(lesson)
         outcomes = () if lesson is None else lesson.outcomes
         self._losses.set_visibility(bool(outcomes))
-        self._table.set_content(losses(outcomes, self._clock))
+        self._table.set_content(losses(outcomes))
 
     def _make_steps(self) -> None:
         self._steps.clear()
@@ -186,16 +183,16 @@ class LessonPage:
             step.props(f'aria-current="{"step" if number == self._shown else "false"}"')
         part = lesson.parts[self._shown]
         waits = lesson.state is LessonState.WAITING and self._shown == lesson.at
-        self._plan.set_content(self._clock.message(plan_html(part)))
+        self._plan.set_content(plan_html(part))
         self._do.set_visibility(part.plan is not None and lesson.state is not LessonState.ENDED)
         self._do.set_text("" if part.plan is None else part.plan.button)
         permission.enable(self._do, waits)
         running = lesson.state is LessonState.RUNNING and self._shown == lesson.at
-        self._report.set_content(self._clock.message(report_html(part, running=running)))
+        self._report.set_content(report_html(part, running=running))
         more = part.played and self._shown + 1 < len(lesson.parts) and self._shown < lesson.at
         self._next.set_visibility(more)
         self._next.set_text(f"Next: {lesson.parts[self._shown + 1].title}" if more else "")
-        self._events.set_content(events(part, self._clock))
+        self._events.set_content(events(part))
 
     def _draw(self, lesson: Lesson | None) -> None:
         scene = None if lesson is None else lesson.scene
@@ -272,11 +269,11 @@ def _downtime(downtime: OutagePhases) -> str:
     )
 
 
-def events(part: StepReport, clock: Clock) -> str:
+def events(part: StepReport) -> str:
     """Return a step's events as HTML, collapsed once the step has finished."""
     rows = "".join(
-        f"<li><time>+{event.at_s * clock.factor:.3f} s</time> <span>{html.escape(event.source)}</span> "
-        f"<span>{html.escape(clock.message(event.text))}</span></li>"
+        f"<li><time>+{event.at_s:.3f} s</time> <span>{html.escape(event.source)}</span> "
+        f"<span>{html.escape(event.text)}</span></li>"
         for event in part.events
     )
     if not rows:
@@ -285,13 +282,13 @@ def events(part: StepReport, clock: Clock) -> str:
     return f"<details><summary>All events ({len(part.events)})</summary>{listing}</details>" if part.played else listing
 
 
-def losses(outcomes: tuple[FaultOutcome, ...], clock: Clock) -> str:
+def losses(outcomes: tuple[FaultOutcome, ...]) -> str:
     """Return the table of downtime and data loss, as measured by a client."""
-    heads = ("Fault", f"Downtime ({clock.name})", "Data lost", "Host cluster", "Guest cluster")
+    heads = ("Fault", "Downtime", "Data lost", "Host cluster", "Guest cluster")
     rows = ""
     for row in outcomes:
         guests = "none" if row.guests == NO_CLUSTER else row.guests
-        cells = (clock.message(row.downtime), row.lost or "not known yet", row.hosts, guests)
+        cells = (row.downtime, row.lost or "not known yet", row.hosts, guests)
         rest = "".join(
             f"<td data-head='{head}'>{html.escape(cell)}</td>" for head, cell in zip(heads[1:], cells, strict=True)
         )
@@ -312,9 +309,8 @@ def add(monitor: LabMonitor, lessons: LessonRunner) -> None:
     def serve(name: str) -> None:
         @ui.page(f"/lessons/{name}", title=LESSONS[name].title)
         def lesson() -> None:
-            scale = lab_files.read(lab_text(name)).properties.time_scale
-            with frame(monitor, "/lessons", OtherLab(partial(lessons.lab_of, name), scale)):
-                LessonPage(lessons, name, Clock(scale, shows_windows_time()))
+            with frame(monitor, "/lessons", OtherLab(partial(lessons.lab_of, name))):
+                LessonPage(lessons, name)
 
     for name in LESSONS:
         serve(name)

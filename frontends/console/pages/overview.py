@@ -1,4 +1,4 @@
-"""The overview: notices about what is wrong, key figures, the topology and recent events."""
+"""The overview: notices about what is wrong, key figures, the clients' requests, the topology and recent events."""
 
 from __future__ import annotations
 
@@ -11,40 +11,60 @@ from urllib.parse import urlencode
 from nicegui import ui
 
 from frontends.api.live.monitor import LabMonitor, LiveLab
+from frontends.api.live.scene import Scene
 from frontends.console.pages import permission
-from frontends.console.pages.clock import Clock, clock_of
+from frontends.console.pages.chaos import WriteCheck
 from frontends.console.pages.cluster_page import ClusterPage
 from frontends.console.pages.frame import frame, preview
+from frontends.console.pages.strips import ClientStrips
 from frontends.console.pages.widgets import Topology, button, card, pill
+from frontends.console.state.clients import LiveClients
+from frontends.console.state.clock import ZONE, on_windows, time_of_day
 from frontends.console.state.events import event_count, newest_events
-from frontends.console.state.items import ACTIVE, group_state, node_state, tone_of, url_of, votes_present, whole_scene
+from frontends.console.state.items import (
+    ACTIVE,
+    compose_services,
+    group_state,
+    last_moves,
+    level_of,
+    node_state,
+    tone_of,
+    url_of,
+    votes_present,
+    whole_scene,
+)
 from frontends.console.state.notices import Notice, notices
 from model.formats.counts import count
+from model.formats.wording import format_seconds
 from model.history.events import SAME_EVENT_US, ClusterEvent
 
 MAX_NOTICES: Final = 3
 MAX_EVENTS: Final = 8
+MAX_STRIPS: Final = 4
+JUST_MOVED_US: Final = 300_000_000
 
 
 class Countdown(ui.element, component="countdown.js"):
     """The time that is left of a wait. It is empty if there is no wait."""
 
-    def __init__(self, clock: Clock) -> None:
+    def __init__(self) -> None:
         super().__init__()
-        self._factor, self._until_us = clock.factor, 0
-        self._props.update(seconds=0, speed=clock.factor, clock=clock.name)
+        self._until_us = 0
+        self._props.update(seconds=0)
 
     def end_at(self, until_us: int) -> None:
         """Set the end of the wait, in microseconds since 1970. 0 means no wait."""
         if until_us != self._until_us:
             self._until_us = until_us
-            self._props["seconds"] = (until_us / 1e6 - time.time()) * self._factor
+            self._props["seconds"] = until_us / 1e6 - time.time()
 
 
 class Overview(ClusterPage):
     """The overview in one browser. `item` is the item to select first, as "kind name"."""
 
-    def __init__(self, monitor: LabMonitor, toolbar: ui.element, item: str) -> None:
+    def __init__(self, monitor: LabMonitor, clients: LiveClients, toolbar: ui.element, item: str) -> None:
+        self._monitor = monitor
+        self._clients = clients
         self._wanted = item
         super().__init__(monitor, toolbar)
         if monitor.lab is not None:
@@ -55,25 +75,27 @@ class Overview(ClusterPage):
             preview(monitor.lab, "/", f'{banners}<div class="tiles">{self._tiles.content}</div>')
 
     def build(self, lab: LiveLab) -> None:
-        self._clock = clock_of(lab)
         self._notices: list[Notice] = []
         self._countdowns: list[Countdown] = []
         self._banners = ui.element("section").classes("stack notices").props('aria-label="Notices"')
         self._tiles = ui.html(sanitize=False).classes("tiles")
+        with ClientStrips(self._clients, limit=MAX_STRIPS).card:
+            WriteCheck(self._monitor)
         with card("Topology", "Select an item to see its path to the disk and its actions."):
-            self._topology = Topology(whole_scene(lab), self.select)
-        with card("Recent events", f"in {self._clock.name}"):
+            self._topology = Topology(whole_scene(lab), self.select, compose_services(lab))
+        with card("Recent events", f"Times in {ZONE}"):
             self._events = ui.html(sanitize=False)
         kind, _, name = self._wanted.partition(" ")
         self._wanted = ""  # a later build must keep the visitor's own selection
         self.select(kind, name)
 
     def update(self, lab: LiveLab) -> None:
-        self._clock = clock_of(lab)
         self._topology.show(whole_scene(lab))
+        since_us = time.time_ns() // 1000 - JUST_MOVED_US
+        self._topology.mark_moved({vm: move.source for vm, move in last_moves(lab).items() if move.at_us > since_us})
         self._show_notices(notices(lab))
-        self._tiles.set_content(tiles(lab, self._clock))
-        self._events.set_content(recent_events(lab, self._clock))
+        self._tiles.set_content(tiles(lab))
+        self._events.set_content(recent_events(lab))
 
     def selected(self, item: tuple[str, str] | None) -> None:
         self._topology.choose(" ".join(item or ()))
@@ -92,14 +114,14 @@ class Overview(ClusterPage):
             countdown.end_at(notice.until_us)
 
     def _notice_html(self, notice: Notice) -> str:
-        return f"<b>{html.escape(notice.headline)}</b> {html.escape(self._clock.message(notice.text))} "
+        return f"<b>{html.escape(notice.headline)}</b> {html.escape(notice.text)} "
 
     def _banner(self, notice: Notice) -> Countdown:
         """Draw a notice, and return its countdown."""
         with ui.element("div").classes(f"banner {notice.tone}"):
             with ui.element("div"):
                 ui.html(self._notice_html(notice), sanitize=False, tag="span").props("role=status")
-                countdown = Countdown(self._clock)
+                countdown = Countdown()
             with ui.element("div").classes("buttons"):
                 if notice.item is not None:
                     button("Why?", partial(self.select, *notice.item))
@@ -110,7 +132,7 @@ class Overview(ClusterPage):
         return countdown
 
 
-def tiles(lab: LiveLab, clock: Clock) -> str:
+def tiles(lab: LiveLab) -> str:
     """Return the key figures as HTML."""
     scene = lab.scene
     cluster = scene["cluster"]
@@ -124,8 +146,11 @@ def tiles(lab: LiveLab, clock: Clock) -> str:
         "Nodes up": ("/nodes", f"{sum(state in ACTIVE for state in nodes)} of {len(nodes)}"),
         f"{noun} online": ("/vms", f"{groups.count('Online'):,} of {len(groups):,}"),
         quorum: ("/quorum", votes if cluster["quorum"] else _without_quorum(lab)),
-        f"Failover of {vm}" if vm else "Latest failover": ("/timeline", clock.duration(took_s) if vm else "None"),
+        f"Failover of {vm}" if vm else "Latest failover": ("/timeline", format_seconds(took_s) if vm else "None"),
     }
+    notes = {"/quorum": _voters(scene) if cluster["quorum"] else ""}
+    if vm:
+        notes["/timeline"] = on_windows(took_s, level_of(lab, "group", vm).definition.properties.time_scale)
     if cluster["bare"]:
         figures = {
             "Hosts up": ("/nodes", f"{nodes.count('Bare')} of {len(nodes)}"),
@@ -134,9 +159,20 @@ def tiles(lab: LiveLab, clock: Clock) -> str:
         }
     return "".join(
         f'<a class="panel tile" href="{link}"><span class="dim">{html.escape(name)}</span> '
-        f'<span class="big">{value}</span></a>'
+        f'<span class="big">{value}</span> <small class="dim">{notes.get(link, "")}</small></a>'
         for name, (link, value) in figures.items()
     )
+
+
+def _voters(scene: Scene) -> str:
+    """Say who has the votes, because dynamic quorum can leave all votes present while a node is down."""
+    members = [node for node in scene["nodes"].values() if node["state"] != "Evicted"]
+    text = count(sum(node["vote"] for node in members), "node")
+    if scene["cluster"]["witness_vote"]:
+        text += " and the witness"
+    if absent := sum(not node["vote"] and node_state(node) not in ACTIVE for node in members):
+        text += f"; no vote for {count(absent, 'absent node')}"
+    return text
 
 
 def _without_quorum(lab: LiveLab) -> str:
@@ -155,7 +191,7 @@ def latest_failover(lab: LiveLab) -> tuple[str, float]:
     return name, took_us / 1e6
 
 
-def recent_events(lab: LiveLab, clock: Clock) -> str:
+def recent_events(lab: LiveLab) -> str:
     """Return the latest events as an HTML table. Of a burst of similar events, only the last is listed."""
     bursts: list[list[ClusterEvent]] = []
     for event in newest_events(lab):
@@ -167,7 +203,7 @@ def recent_events(lab: LiveLab, clock: Clock) -> str:
             bursts.append([event])
         else:
             break
-    rows = "".join(_event_row(clock, event, len(others)) for event, *others in bursts)
+    rows = "".join(_event_row(event, len(others)) for event, *others in bursts)
     earlier = event_count(lab) - sum(map(len, bursts))
     link = f'<a href="/events">{count(earlier, "earlier event") if earlier else "All events"}</a>'
     return f'<table class="plain recent">{rows}</table>{link}'
@@ -178,22 +214,23 @@ def _burst_key(event: ClusterEvent) -> tuple[str, str, str]:
     return event.definition.name, event.fact.kind, event.level
 
 
-def _event_row(clock: Clock, event: ClusterEvent, similar: int) -> str:
+def _event_row(event: ClusterEvent, similar: int) -> str:
     more = f" (and {similar} more like it)" if similar else ""
-    reason = html.escape(event.reason and f": {clock.message(event.reason)}")
+    reason = html.escape(event.reason and f": {event.reason}")
     cells = (
-        f'<a href="{url_of("event", event.name)}">{clock.time(event.fact.wall_us)}</a>',
-        pill(str(event.fact.event_id or event.level.replace("Information", "Info")), tone_of(event.level)),
+        f'<a href="{url_of("event", event.name)}">{time_of_day(event.fact.wall_us)}</a>',
+        pill(event.level.replace("Information", "Info"), tone_of(event.level)),
         f'{html.escape(event.counted_headline)}{more}<span class="dim">{reason}</span>',
+        f"event {event.fact.event_id}" if event.fact.event_id else "",
         html.escape(event.source),
     )
     return f"<tr><td>{'</td><td>'.join(cells)}</td></tr>"
 
 
-def add(monitor: LabMonitor) -> None:
+def add(monitor: LabMonitor, clients: LiveClients) -> None:
     """Register the page."""
 
     @ui.page("/", title="hvcluster")
     def overview(item: str = "") -> None:
         with frame(monitor, "/") as toolbar:
-            Overview(monitor, toolbar, item)
+            Overview(monitor, clients, toolbar, item)

@@ -13,15 +13,24 @@ from nicegui import ui
 
 from analysis.assess.result import FailureKind
 from frontends.api.live.monitor import LiveLab
-from frontends.console.pages import permission
-from frontends.console.pages.clock import clock_of
+from frontends.console.pages import permission, vm_forms
 from frontends.console.pages.results import ResultBox
 from frontends.console.pages.widgets import button, card
 from frontends.console.state import rows
+from frontends.console.state.clock import ZONE, time_of_day
 from frontends.console.state.commands import Command, commands_for, move_targets
 from frontends.console.state.disks import disk_sections
 from frontends.console.state.events import newest_events
-from frontends.console.state.items import describe, lab_items, level_of, node_state, url_of, whole_scene
+from frontends.console.state.items import (
+    compose_services,
+    describe,
+    lab_items,
+    level_of,
+    node_state,
+    url_of,
+    whole_scene,
+)
+from model.formats.wording import format_seconds
 from model.history.brief import with_node_names
 from model.history.events import ClusterEvent
 from orchestrator.observe import causes, explanation
@@ -41,11 +50,11 @@ _HIDDEN: Final = frozenset({"key", "kind", "name", "tone", "Name"})
 
 
 class CommandRow:
-    """A button, followed by its `hvc` command, or by the reason why it is disabled."""
+    """A button, followed by its `hvc` command. It is hidden while the command is not possible."""
 
     def __init__(self, command: Command, results: ResultBox, targets: list[str]) -> None:
         self._command = command
-        with ui.element("div").classes("command"):
+        with ui.element("div").classes("command") as self._row:
             self._target = None
             if command.label == "Move":
                 self._target = ui.select([BEST_NODE], label="Move to", value=BEST_NODE, on_change=self._show)
@@ -74,8 +83,9 @@ class CommandRow:
 
     def _show(self) -> None:
         command = self._chosen()
+        self._row.set_visibility(not command.refusal)
         permission.enable(self._button, not command.refusal)
-        reason = html.escape(permission.REASON if permission.is_read_only() else command.refusal)
+        reason = permission.REASON if permission.is_read_only() else ""
         text = " ".join(f"<span>{html.escape(argument)}</span>" for argument in command.text.split())
         self._note.set_content(f'<span class="dim">{reason}</span>' if reason else f"<code>{text}</code>")
 
@@ -99,14 +109,21 @@ class Panel:
     def __init__(self, lab: LiveLab, kind: str, name: str) -> None:
         self._lab, self._kind, self._name = lab, kind, name
         self.item = (kind, name)
-        self._clock = clock_of(lab)
         self._explained: object = None
         self._facts = ui.html(sanitize=False)
         level = level_of(lab, kind, name)
         if (failure := _FAILURES.get(kind)) and level is lab:
             ui.link("What if it fails?", f"/what-if?{urlencode({'failure': f'{failure} {name}'})}")
+        if kind == "group":
+            self._edit = button(
+                "Set priority and owners", lambda: vm_forms.set_policy(level_of(lab, kind, name), name, self._results)
+            )
+            permission.enable(self._edit.classes("q-mt-sm"))
         self._why = ui.html(sanitize=False)
         self._actions = ui.element("div")
+        with ui.element("details").classes("impossible dim"):
+            ui.html("Not possible now", sanitize=False, tag="summary")
+            self._impossible = ui.html(sanitize=False)
         if kind == "node" and node_state(level.scene["nodes"][name]) == "Up":
             self._why.move()  # to the end, so that the events of a fault do not push the buttons away
         self._rows: dict[str, CommandRow] = {}
@@ -124,9 +141,16 @@ class Panel:
         level = level_of(lab, kind, name)
         scene = level.scene if kind == "node" else whole_scene(lab)
         row = next((row for row in _ROWS[kind](lab) if row["key"] == f"{kind} {name}"), {}) if kind in _ROWS else {}
+        if kind == "group":
+            row |= rows.policy_values(level, name)
+        elif kind in ("process", "witness"):
+            row["Compose service"] = compose_services(lab).get(name, "")
         values = ((key, value) for key, value in row.items() if key not in _HIDDEN and not key.endswith(rows.ORDER))
         facts = f"<p>{html.escape(describe(kind, name, scene))}</p>{_properties(values)}"
-        for heading, lines in disk_sections(level, kind, name).items():
+        sections = dict(disk_sections(level, kind, name))
+        if kind == "group":
+            sections["Resources"] = rows.resource_lines(level, name)
+        for heading, lines in sections.items():
             items = "".join(f"<li>{html.escape(line)}</li>" for line in lines)
             facts += items and f'<h3>{heading}</h3><ul style="overflow-wrap: anywhere">{items}</ul>'
         self._facts.set_content(facts)
@@ -134,6 +158,7 @@ class Panel:
         if kind == "group":
             group = scene["groups"][name]
             owner = group["owner"]
+            self._edit.set_visibility(level.scene["cluster"]["quorum"] and group["clustered"])
             if group != self._explained:  # an explanation reads the whole log
                 self._explained = dict(group)
                 self._why.set_content(f"<h3>Why</h3>{self._explain_group()}")
@@ -147,6 +172,7 @@ class Panel:
     def _show_commands(self, targets: list[str]) -> None:
         sections = commands_for(self._lab, self._kind, self._name)
         commands = [*itertools.chain(*sections.values())]
+        self._impossible.set_content(_properties((command.label, command.refusal) for command in commands))
         if [*self._rows] == [command.label for command in commands]:
             for command in commands:
                 self._rows[command.label].update(command, targets)
@@ -154,15 +180,16 @@ class Panel:
         self._rows = {}
         with self._actions.clear():
             for heading, section in sections.items():
-                ui.html(heading, sanitize=False, tag="h3")
-                self._rows |= {command.label: CommandRow(command, self._results, targets) for command in section}
+                with ui.element("div").classes("actions"):
+                    ui.html(heading, sanitize=False, tag="h3")
+                    self._rows |= {command.label: CommandRow(command, self._results, targets) for command in section}
 
     def _message(self, text: str) -> str:
-        """Return a recorded text as HTML, with node names and with durations on the page's clock."""
-        return html.escape(self._clock.message(with_node_names(text, self._lab.definition)))
+        """Return a recorded text as HTML, with node names."""
+        return html.escape(with_node_names(text, self._lab.definition))
 
     def _line(self, event: ClusterEvent) -> str:
-        link = f'<a href="{url_of("event", event.name)}">{self._clock.time(event.fact.wall_us)}</a>'
+        link = f'<a href="{url_of("event", event.name)}">{time_of_day(event.fact.wall_us)}</a>'
         return f"<li>{link} {self._message(event.text)}</li>"
 
     def _node_events(self, level: LiveLab) -> str:
@@ -174,7 +201,7 @@ class Panel:
             and node == (event.fact.number("peer") or event.fact.number("node") or event.fact.node)
         )
         lines = "".join(map(self._line, itertools.islice(events, MAX_NODE_EVENTS)))
-        return lines and f"<h3>Latest events</h3><ul>{lines}</ul>"
+        return lines and f"<h3>Latest events ({ZONE})</h3><ul>{lines}</ul>"
 
     def _registrations(self) -> str:
         luns = (self._lab.status or {"luns": None})["luns"]
@@ -192,11 +219,11 @@ class Panel:
         reports = _properties(
             (
                 definition.node_name(fact.node) if fact.node else event.source,
-                self._clock.message(with_node_names(fact.reason, definition)),
+                with_node_names(fact.reason, definition),
             )
             for fact in event.reports
         )
-        time = (self._clock.name, self._clock.time(event.fact.wall_us))
+        time = ("Time", f"{time_of_day(event.fact.wall_us)} {ZONE}")
         values = _properties([time, ("Level", event.level), ("Event ID", event.fact.event_id or "none")])
         return f"<p>{html.escape(event.counted_headline)}.</p>{values}<h3>Reported by</h3>{reports}"
 
@@ -208,15 +235,15 @@ class Panel:
                 return "<p>It was placed before the oldest fact that the console keeps.</p>"
             return "<p>No placement has been recorded yet.</p>"
         steps = "".join(
-            f"<li><b>+{self._clock.duration(max(0, step.fact.wall_us - account.zero_us) / 1e6)}</b> "
+            f"<li><b>+{format_seconds(max(0, step.fact.wall_us - account.zero_us) / 1e6)}</b> "
             f"{html.escape(lab.definition.node_name(step.fact.node))}: "
             f"{self._message(step.fact.reason)}</li>"
             for step in account.steps[:MAX_STEPS]
         )
         if more := len(account.steps[MAX_STEPS:]):
             steps += f"<li>{more} more: see <code>hvc why</code></li>"
-        sentence = html.escape(self._clock.message(explanation.summary(account, lab.definition)))
-        summary = f"<summary>Step by step, in {self._clock.name}</summary>"
+        sentence = html.escape(explanation.summary(account, lab.definition))
+        summary = f"<summary>Step by step, from {time_of_day(account.zero_us)} {ZONE}</summary>"
         return f"<p>{sentence}</p><details>{summary}<ul>{steps}</ul></details>"
 
 

@@ -1,5 +1,5 @@
 // State bars on a time axis. ECharts draws the bars and the axis; the row names are buttons next to it.
-// Times are milliseconds on the displayed clock, formatted as UTC. `view.stretched` selects the form "T+0:04:41".
+// Times are milliseconds since 1970, formatted as UTC.
 
 import { echarts } from "nicegui-echart";
 
@@ -11,10 +11,8 @@ const FONT_PX = 11.5;
 const STEPS_S = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 21_600, 43_200, 86_400];
 const STEPS_MS = [1, 2, 5, 10, 20, 50, 100, 200, 500, ...STEPS_S.map((seconds) => 1000 * seconds)];
 
-function clockText(ms, stretched, precise) {
-  const text = new Date(Math.abs(ms)).toISOString();
-  const hours = stretched ? `T${ms < 0 ? "-" : "+"}${Math.floor(Math.abs(ms) / 3_600_000)}` : text.slice(11, 13);
-  return hours + text.slice(13, precise ? 23 : 19);
+function clockText(ms, precise) {
+  return new Date(Math.max(0, ms)).toISOString().slice(11, precise ? 23 : 19);
 }
 
 export default {
@@ -142,7 +140,7 @@ export default {
       const [from, to] = this.range;
       const font = `${FONT_PX}px ${getComputedStyle(this.$el).fontFamily}`;
       const msPerPixel = (to - from) / Math.max(1, this.$refs.plot.clientWidth);
-      const text = (ms, step) => clockText(ms, this.view.stretched, step < 1000);
+      const text = (ms, step) => clockText(ms, step < 1000);
       const labelMs = (step) => (echarts.format.getTextRect(text(to, step), font).width + 8) * msPerPixel;
       const day = STEPS_MS.at(-1);
       const step = STEPS_MS.find((each) => each >= 1.3 * labelMs(each)) ?? Math.ceil((1.3 * labelMs(day)) / day) * day;
@@ -222,7 +220,7 @@ export default {
     },
     tooltip({ start, label, length, row }) {
       const text = echarts.format.encodeHTML;
-      const since = clockText(start, this.view.stretched, true);
+      const since = clockText(start, true);
       return `<b>${text(row.name)}</b>: ${text(label)}<br>from ${since}, for ${text(length)}`;
     },
   },

@@ -13,12 +13,12 @@ from urllib.parse import unquote
 from nicegui import ui
 
 from frontends.api.live.monitor import LabMonitor, LiveLab
-from frontends.console.pages import permission
-from frontends.console.pages.clock import clock_of
+from frontends.console.pages import permission, vm_forms
 from frontends.console.pages.cluster_page import ClusterPage
 from frontends.console.pages.frame import NAVIGATION, frame
 from frontends.console.pages.widgets import button, card
 from frontends.console.state import rows
+from frontends.console.state.clock import ZONE, time_of_day
 from frontends.console.state.commands import Command, command
 from frontends.console.state.events import event_count, newest_events
 from frontends.console.state.items import lab_items, title, url_of
@@ -27,8 +27,8 @@ from frontends.console.state.rows import ORDER, Row
 MAX_ROWS: Final = 1_000
 """The number of matching rows that are sent to the browser. The others are counted."""
 ALL_STATES: Final = "All"
-HIDDEN_IF_EMPTY: Final = ("Cluster", "Location", "Coordinator")
-"""The columns that mean nothing in a lab without guest clusters, sites, racks or shared volumes."""
+HIDDEN_IF_EMPTY: Final = ("Cluster", "Location", "Coordinator", "Compose service", "Last move")
+"""The columns that mean nothing in a lab without guest clusters, sites, racks, shared volumes, containers or moves."""
 NATURAL_ORDER: Final = "(a, b) => String(a).localeCompare(String(b), 'en', { numeric: true })"
 CELL: Final = """
 <q-td :props="props">
@@ -40,14 +40,13 @@ CELL: Final = """
 
 def event_rows(lab: LiveLab) -> list[Row]:
     """Return a row for each event, newest first."""
-    clock = clock_of(lab)
     found = []
     for event in newest_events(lab):
         values: Row = {
-            "Time": clock.time(event.fact.wall_us),
+            "Time": time_of_day(event.fact.wall_us),
             "Time" + ORDER: event.fact.wall_us,
             "ID": event.fact.event_id or "",
-            "Message": clock.message(event.text),
+            "Message": event.text,
             "Reported by": event.source,
             "Cluster": event.definition.name if lab.guests else "",
         }
@@ -72,13 +71,13 @@ class TableSpec:
 TABLES: Final = {
     "/vms": TableSpec(
         rows.group_rows,
-        ("Name", "State", "Owner", "Type", "Memory", "Disk", "Address"),
+        ("Name", "State", "Owner", "Last move", "Priority", "Type", "Memory", "Disk", "Address"),
         ("Name", "State", "Owner"),
         ("Move", "Bring online", "Take offline", "Crash VM"),
     ),
     "/nodes": TableSpec(
         rows.node_rows,
-        ("Name", "State", "Cluster", "Location", "Vote", "Roles", "Memory", "Process", "Links down"),
+        ("Name", "State", "Cluster", "Location", "Vote", "Roles", "Memory", "Process", "Compose service", "Links down"),
         ("Name", "State", "Cluster", "Roles"),
         ("Drain", "Resume", "Start", "Heal all links", "Kill", "Cut from all nodes"),
     ),
@@ -91,7 +90,7 @@ TABLES: Final = {
     ),
     "/networks": TableSpec(
         rows.network_rows,
-        ("Name", "State", "Use", "Connected", "Not connected"),
+        ("Name", "State", "Use", "Role", "Metric", "Connected", "Not connected", "Compose service"),
         ("Name", "State", "Connected"),
         ("Start", "Kill"),
         "States",
@@ -112,7 +111,7 @@ class TablePage(ClusterPage):
 
     def build(self, lab: LiveLab) -> None:
         refresh = partial(self.update, lab)
-        with card(NAVIGATION["Cluster"][self._path], f"in {clock_of(lab).name}" if self._is_events else ""):
+        with card(NAVIGATION["Cluster"][self._path], f"Times in {ZONE}" if self._is_events else ""):
             self._missing = ui.label().classes("bad")
             with ui.element("div").classes("buttons filters"):
                 self._text = ui.input("Search", on_change=refresh).props("dense outlined debounce=150 type=search")
@@ -121,6 +120,8 @@ class TablePage(ClusterPage):
                 self._state.props("dense outlined options-dense")
                 self._count = ui.label().classes("dim count")
                 self._related = ui.element("div").classes("buttons related")
+                if self._path == "/vms" and lab.driver.hosts is None:
+                    permission.enable(button("New VM", partial(vm_forms.new_vm, lab, self.results), kind="primary"))
             self._bar = ui.element("div").classes("selection")
             self._table = self._build_table(refresh)
             self._table.classes(self._path.strip("/") + "-table")
@@ -137,7 +138,7 @@ class TablePage(ClusterPage):
                 {
                     "name": name,
                     "label": "Level" if name == "State" and self._is_events else name,
-                    "field": name + ORDER if name in ("Memory", "Size", "Time") else name,
+                    "field": name + ORDER if name in ("Memory", "Size", "Time", "Priority", "Last move") else name,
                     "link": not columns,
                     "align": "left",
                     "sortable": True,
@@ -179,8 +180,7 @@ class TablePage(ClusterPage):
         rest = "; search to see the others" if len(matches) > MAX_ROWS else ""
         self._count.set_text(f"Showing {len(shown):,} of {total:,}{rest}")
         if self._spec.polled and lab.snapshot_us:
-            clock = clock_of(lab)
-            self._polled.set_text(f"{self._spec.polled} were read at {clock.time(lab.snapshot_us)} ({clock.name}).")
+            self._polled.set_text(f"{self._spec.polled} were read at {time_of_day(lab.snapshot_us)} {ZONE}.")
         self._show_related(lab, everything)
         self._show_commands(lab, shown)
         self._select_wanted(lab)

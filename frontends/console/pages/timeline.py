@@ -14,17 +14,17 @@ from urllib.parse import urlencode
 
 from nicegui import ui
 
-from analysis.explain.timeline import capital
 from frontends.api.live.monitor import LiveLab
 from frontends.console.pages import timeline_details as details
-from frontends.console.pages.clock import clock_of
 from frontends.console.pages.frame import OtherLab, follow, frame
 from frontends.console.pages.state_chart import StateChart
 from frontends.console.pages.widgets import Topology, button, card, fact_html, is_notable, replayed_health_pill
+from frontends.console.state.clock import ZONE, time_of_day
 from frontends.console.state.history import TimelineIncident, history_of
 from frontends.console.state.recordings import PUBLISHED, IncidentRecording, Recording
 from frontends.console.state.scene_health import lab_state_of
 from frontends.console.state.viewable import Viewable, ViewSource
+from model.formats.wording import format_seconds
 from model.history.bars import Outage, TimelineRow
 from model.status.health import verdict
 
@@ -50,13 +50,10 @@ def _html_with_buttons(on_click: Callable[[int], None]) -> ui.html:
 
 
 class Timeline:
-    """One visitor's timeline of a lab or recording. `vm` selects a VM and its latest incident.
+    """One visitor's timeline of a lab or recording. `vm` selects a VM and its latest incident."""
 
-    A guest cluster uses the clock of its `hosts`, so that an instant has the same time on both timelines.
-    """
-
-    def __init__(self, lab: Viewable, vm: str = "", *, can_branch: bool = True, hosts: Viewable | None = None) -> None:
-        self._lab, self._clock, self._history = lab, clock_of(hosts or lab), history_of(lab.fact_log)
+    def __init__(self, lab: Viewable, vm: str = "", *, can_branch: bool = True) -> None:
+        self._lab, self._history = lab, history_of(lab.fact_log)
         self._groups = {group.name: group for group in lab.definition.groups}
         self._selected = f"group {vm}" if vm in self._groups else ""
         self._incident = next(
@@ -92,7 +89,7 @@ class Timeline:
                 self._heading = ui.html(sanitize=False).classes("panel-head")
                 self._search = ui.input(placeholder="Find a row", on_change=self._first_page)
                 self._search.props('dense outlined debounce=200 aria-label="Find a row"')
-            self._chart = StateChart(self._clock, self._pick, self._point)
+            self._chart = StateChart(self._pick, self._point)
             with ui.element("div").classes("chart-foot"):
                 self._counts = ui.label().classes("dim").props('role="status"')
                 self._all = ui.checkbox("Show unaffected", on_change=self._first_page).props("dense size=sm")
@@ -169,13 +166,13 @@ class Timeline:
             self._show_vm(self._history.rows[selected], outages.get(selected, []))
 
     def _show_incidents(self) -> None:
-        incidents, clock = self._history.incidents, self._clock
+        incidents = self._history.incidents
         entries = [
             details.choice_html(
                 incident.number,
                 incident.title,
-                f"<time>{clock.time(incident.start_us)}</time>"
-                + details.impact_html(list(self._outages(incident, incident.rows).values()), clock),
+                f"<time>{time_of_day(incident.start_us)}</time>"
+                + details.impact_html(list(self._outages(incident, incident.rows).values())),
                 chosen=incident is self._incident,
             )
             for incident in reversed(incidents[-MAX_INCIDENTS:])
@@ -186,8 +183,10 @@ class Timeline:
         self._list.set_content(f"<ul>{whole}{''.join(entries)}</ul>")
         title = "Whole history"
         if self._incident is not None:
-            title = f"{self._incident.title} at {clock.time(self._incident.start_us)}"
-        name = "The log's clock" if isinstance(self._lab, IncidentRecording) else capital(clock.name)
+            title = f"{self._incident.title} at {time_of_day(self._incident.start_us)}"
+        name = "Simulated time" if self._lab.virtual else f"Times in {ZONE}"
+        if isinstance(self._lab, IncidentRecording):
+            name = "The log's clock"
         self._heading.set_content(f'<h2>{escape(title)}</h2><span class="dim">{name} · drag to zoom</span>')
 
     def _show_rows(self, affected: set[str], downtime_us: dict[str, int]) -> list[str]:
@@ -204,7 +203,7 @@ class Timeline:
         self._pages.max = pages
         self._pages.set_visibility(pages > 1)
         self._all.set_visibility(bool(self._history.incidents) and not wanted)
-        notes = {key: self._clock.duration(us / 1e6) for key, us in downtime_us.items() if us}
+        notes = {key: format_seconds(us / 1e6) for key, us in downtime_us.items() if us}
         shown = [(row, notes.get(row.key, "")) for row in rows[first : first + PAGE_ROWS]]
         view = str(WHOLE if self._incident is None else self._incident.number)
         self._chart.show(view, shown, *self._window(), self._now_us)
@@ -219,7 +218,7 @@ class Timeline:
     def _show_vm(self, row: TimelineRow, outages: list[Outage]) -> None:
         """Show a VM's downtime, and explain the placement that ended its longest outage."""
         group, fact_log = self._groups[row.name], self._lab.fact_log
-        self._downtime.set_content(details.downtime_html(group, outages, self._lab.definition, self._clock))
+        self._downtime.set_content(details.downtime_html(group, outages, self._lab.definition))
         longest = max(outages, key=lambda outage: outage.length_us, default=None)
         start_us, end_us = self._period(self._incident)
         before = row.state_at(start_us - 1 if longest is None else longest.start_us - 1)
@@ -228,7 +227,7 @@ class Timeline:
         if self._explained == (row.key, after, stayed):  # an explanation reads every fact
             return
         self._explained = row.key, after, stayed
-        self._why.set_content(details.placement_html(fact_log, group, after, self._clock, stayed=stayed))
+        self._why.set_content(details.placement_html(fact_log, group, after, stayed=stayed))
 
     def _first_page(self) -> None:
         self._pages.set_value(1)
@@ -276,12 +275,12 @@ class Timeline:
         latest = ""
         if position:
             fact = fact_log.facts[position - 1]
-            text = self._clock.message(fact_html(fact, self._lab))
-            latest = f"Latest fact, at {self._clock.time(fact.wall_us)}, from {text}"
+            text = fact_html(fact, self._lab)
+            latest = f"Latest fact, at {time_of_day(fact.wall_us)}, from {text}"
         scene = fact_log.after(position)
         partial = isinstance(self._lab, IncidentRecording)  # a log does not have the state of every object
         health = "" if partial else replayed_health_pill(verdict(lab_state_of(self._lab.definition, scene)))
-        self._fact.set_content(f"<p><b>{self._clock.time(at_us)}</b> {health} {latest}</p>")
+        self._fact.set_content(f"<p><b>{time_of_day(at_us)}</b> {health} {latest}</p>")
         if self._topology is None:
             with self._diagram:
                 self._topology = Topology(
@@ -320,7 +319,7 @@ def _follow_lab(source: ViewSource[Viewable], cluster: str, vm: str) -> None:
             current[1].update()
         elif lab.fact_log.facts:
             with area.clear():
-                current = lab.fact_log, Timeline(lab, vm, can_branch=lab is source.lab, hosts=source.lab)
+                current = lab.fact_log, Timeline(lab, vm, can_branch=lab is source.lab)
 
     def gone() -> None:
         with area.clear(), card("No lab is running"):

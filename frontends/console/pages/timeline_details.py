@@ -12,10 +12,11 @@ from typing import Final
 
 from analysis.explain.timeline import capital
 from frontends.api.live.playback import FactHistory
-from frontends.console.pages.clock import Clock
 from frontends.console.pages.widgets import pill
+from frontends.console.state.clock import on_windows
 from frontends.console.state.recordings import IncidentRecording
 from model.cluster.definition import ClusterDefinition, Role
+from model.formats.wording import format_seconds
 from model.history.bars import BarState, DownPhase, Outage
 from model.history.brief import with_node_names
 from orchestrator.observe import causes, explanation
@@ -37,7 +38,7 @@ def choice_html(value: int, title: str, lines: str, *, chosen: bool) -> str:
     return f'<li><button data-value="{value}" aria-pressed="{pressed}"><b>{escape(title)}</b>{lines}</button></li>'
 
 
-def impact_html(outages: Sequence[Sequence[Outage]], clock: Clock) -> str:
+def impact_html(outages: Sequence[Sequence[Outage]]) -> str:
     """Summarise the outages of each VM in an incident."""
     totals = []
     down = 0
@@ -49,10 +50,10 @@ def impact_html(outages: Sequence[Sequence[Outage]], clock: Clock) -> str:
         return pill(f"{down:,} still down", "bad")
     if not totals:
         return pill("No downtime", "good")
-    return pill(f"{len(totals):,} down, up to {clock.duration(max(totals) / 1e6)}", "wait")
+    return pill(f"{len(totals):,} down, up to {format_seconds(max(totals) / 1e6)}", "wait")
 
 
-def downtime_html(group: Role, outages: Sequence[Outage], definition: ClusterDefinition, clock: Clock) -> str:
+def downtime_html(group: Role, outages: Sequence[Outage], definition: ClusterDefinition) -> str:
     """Return a VM's total downtime as a heading, a bar that is to scale, and a table of the phases."""
     name = escape(group.name)
     phases = Counter[DownPhase]()
@@ -69,25 +70,35 @@ def downtime_html(group: Role, outages: Sequence[Outage], definition: ClusterDef
         if not length_us:
             continue
         style = phase.name.lower()
-        note = _phase_note(phase, length_us, group, definition, clock)
+        note = _phase_note(phase, length_us, group, definition)
         bar += f'<i class="{style}" style="flex-grow: {length_us}"></i>'
         rows += f'<tr><th scope="row"><i class="{style}"></i>{phase.heading}</th>'
-        rows += f'<td>{clock.duration(length_us / 1e6)}</td><td class="dim">{note}</td></tr>'
+        rows += f'<td>{format_seconds(length_us / 1e6)}</td><td class="dim">{note}</td></tr>'
     return (
-        f"<h2>{name} {verb} down for {clock.duration(phases.total() / 1e6)}{count}</h2>"
+        f"<h2>{name} {verb} down for {format_seconds(phases.total() / 1e6)}{count}</h2>"
         f'<div class="phase-bar" aria-hidden="true">{bar}</div><table class="plain phases">{rows}</table>'
-        f'<p class="dim footnote">{clock.note}</p>'
+        f'<p class="dim footnote">{_footnote(phases.total() / 1e6, definition.properties.time_scale)}</p>'
     )
 
 
-def _phase_note(phase: DownPhase, length_us: int, group: Role, definition: ClusterDefinition, clock: Clock) -> str:
+def _footnote(down_s: float, time_scale: float) -> str:
+    note = "Calculated from the cluster's events."
+    if estimate := on_windows(down_s, time_scale):
+        note += (
+            f" The lab multiplies its timers by {time_scale:g}, so this is {estimate}."
+            " That estimate also scales disk I/O and messages, which the lab does not."
+        )
+    return note
+
+
+def _phase_note(phase: DownPhase, length_us: int, group: Role, definition: ClusterDefinition) -> str:
     """Return what a phase waits for, or the setting that determines its length."""
     timing = definition.timing()
     boot_us = timing.of_ms(group.vm.boot_delay_ms)
-    silence = f"{clock.duration(timing.detection / 1e6)} without a heartbeat"
+    silence = f"{format_seconds(timing.detection / 1e6)} without a heartbeat"
     boots = not group.resources and length_us >= boot_us > 0
     if phase is DownPhase.START and boots:
-        return f"includes the boot delay of {clock.duration(boot_us / 1e6)}"
+        return f"includes the boot delay of {format_seconds(boot_us / 1e6)}"
     if phase is DownPhase.DETECTION and definition.properties.connection_loss_detection:
         return f"a lost connection, or {silence}"
     return {
@@ -107,7 +118,7 @@ def _phase_note(phase: DownPhase, length_us: int, group: Role, definition: Clust
     }[phase]
 
 
-def placement_html(fact_log: FactHistory, group: Role, state: BarState, clock: Clock, *, stayed: bool) -> str:
+def placement_html(fact_log: FactHistory, group: Role, state: BarState, *, stayed: bool) -> str:
     """Explain the assignment that led to a VM's `state`, with a button for each recorded step.
 
     `stayed` means that the assignment precedes the period on display.
@@ -125,8 +136,8 @@ def placement_html(fact_log: FactHistory, group: Role, state: BarState, clock: C
         return f"{placed} before the oldest fact that the console has.</p>"
     steps = ""
     for step in account.steps[:MAX_STEPS]:
-        elapsed = clock.duration((step.fact.wall_us - account.zero_us) / 1e6)
-        reason = clock.message(with_node_names(step.fact.reason, definition))
+        elapsed = format_seconds((step.fact.wall_us - account.zero_us) / 1e6)
+        reason = with_node_names(step.fact.reason, definition)
         text = f"{definition.node_name(step.fact.node)}, {step.phase.value}: {reason}"
         steps += _step_html(fact_log.number(step.fact), f"+{elapsed}", text)
     shown = str(len(account.steps))
@@ -138,7 +149,7 @@ def placement_html(fact_log: FactHistory, group: Role, state: BarState, clock: C
         choice = f"<p><b>Rule:</b> {rule}.</p>{_hosts_html(fact_log, account, group)}"
     return (
         f"<h2>Why {escape(definition.node_name(account.owner))}?</h2>"
-        f"<p>{escape(clock.message(explanation.summary(account, definition)))}</p>{choice}"
+        f"<p>{escape(explanation.summary(account, definition))}</p>{choice}"
         f"<details><summary>Recorded steps ({shown})</summary><ol class='jumps'>{steps}</ol></details>"
     )
 

@@ -37,6 +37,7 @@ const Host = {
           <span class="label">{{ name }}</span> <span class="pill" :class="tone">{{ host.state === "Evicted" ? "Not joined" : host.state }}</span>
         </button>
         <div class="dim facts">{{ facts }}</div>
+        <div v-if="diagram.service(name)" class="dim facts">{{ diagram.service(name) }}</div>
         <span v-if="host.memory_mb" class="meter"><i :style="{ width: (100 * usedMb) / host.memory_mb + '%' }"></i></span>
         <div class="vms" role="group" :aria-label="'Runs on ' + name">
           <template v-for="vm in vms" :key="vm">
@@ -54,7 +55,7 @@ const Host = {
       </div>
       <div class="stubs">
         <span v-for="link in links" :key="link.label" class="stub" :class="{ cut: link.cut, slow: link.slow && !link.cut, off: link.off, lit: link.lit }"
-              :title="link.title + (link.cut ? ' is cut' : link.off ? ' is not in use' : link.slow ? ' is degraded' : ' is up')">{{ link.label }}</span>
+              :title="link.title + (link.cut ? ' is cut' : link.off ? ' is down' : link.slow ? ' is degraded' : ' is up')">{{ link.label }}</span>
       </div>
     </div>`,
   computed: {
@@ -97,7 +98,7 @@ const Host = {
 
 export default {
   components: { Host },
-  props: { scene: Object },
+  props: { scene: Object, services: Object, moved: Object },
   emits: ["pick"],
   provide() {
     return { diagram: this };
@@ -151,6 +152,7 @@ export default {
         </button>
       </div>
       <div v-if="path" class="path">{{ path }}</div>
+      <div v-if="Object.keys(moved).length" class="dim legend"><span><i class="key moved"></i> Moved in the last 5 minutes</span></div>
       <div v-if="dense" class="dim legend">
         <span>Each square is a VM. Point to one to see its name.</span>
         <span v-for="state in ['Online', 'Pending', 'Unmonitored', 'Offline', 'Failed']" :key="state">
@@ -189,7 +191,8 @@ export default {
     rails() {
       const { processes, cluster } = this.now;
       const rail = (kind, name, title, stub, links, note) => ({
-        kind, name, title, stub, links, note, item: `${kind} ${name}`, process: kind === "process" && processes[name],
+        note: [note, kind === "process" && this.service(name)].filter(Boolean).join(" · "),
+        kind, name, title, stub, links, item: `${kind} ${name}`, process: kind === "process" && processes[name],
       });
       return [
         ...cluster.cluster_networks.map(({ bus, title, use }) => rail("process", `bus-${bus}`, title, bus, [`bus:${bus}`], use)),
@@ -211,6 +214,7 @@ export default {
       const place = cluster.witness === "disk" ? `LUN ${cluster.witness_lun}` : cluster.witness_site && `Site ${cluster.witness_site}`;
       const [state, tone] = stopped(process) ? ["Unreachable", "bad"] : cluster.witness_holder ? ["Online", "good"] : ["Offline", "wait"];
       const facts = [place, cluster.witness_vote ? "1 vote" : "no vote", cluster.witness_holder && `held by ${cluster.witness_holder}`];
+      if (cluster.witness !== "disk") facts.push(this.service("witness"));
       return { title: WITNESSES[cluster.witness], state, tone, facts: facts.filter(Boolean).join(" · ") };
     },
     // The selected item and those connected to it.
@@ -247,6 +251,9 @@ export default {
     capital,
     count,
     isStopped: stopped,
+    service(process) {
+      return Object.hasOwn(this.services, process) ? `service ${this.services[process]}` : "";
+    },
     groupBy(field, hosts) {
       const found = Object.create(null);
       for (const name of hosts) (found[this.now.nodes[name][field]] ??= []).push(name);
@@ -296,10 +303,11 @@ export default {
     },
     chip(vm) {
       const { state, to, kind } = this.now.groups[vm];
-      const label = `${vm} ${state}${to && ", moving to " + to}`;
+      const moved = Object.hasOwn(this.moved, vm);
+      const label = `${vm} ${state}${to && ", moving to " + to}${moved ? ", just moved" : ""}`;
       return {
-        class: ["vm", CHIPS[state] || state.toLowerCase(), { moving: to, role: kind === "role", lit: this.lit.has("group " + vm) }],
-        title: label, "aria-label": label, "aria-pressed": this.chosen === "group " + vm, "data-vm": vm,
+        class: ["vm", CHIPS[state] || state.toLowerCase(), { moved, moving: to, role: kind === "role", lit: this.lit.has("group " + vm) }],
+        title: moved ? `${label} from ${this.moved[vm]}` : label, "aria-label": label, "aria-pressed": this.chosen === "group " + vm, "data-vm": vm,
       };
     },
     caption(vm) {

@@ -22,14 +22,15 @@ from analysis.assess.result import (
 from analysis.assess.rows import MEANINGS, CaseRow, already_down, problems_of, times_of
 from analysis.quorum.situation import WITNESSES
 from frontends.console.pages import permission, simulated
-from frontends.console.pages.clock import Clock, clock_of
 from frontends.console.pages.frame import frame
 from frontends.console.pages.simulated import capital
 from frontends.console.pages.widgets import VERSIONS, button, card
+from frontends.console.state.clock import SIMULATED_NOTE
 from frontends.console.state.items import group_state
 from frontends.console.state.simulations import SimulationJob, Simulations
 from frontends.console.state.viewable import Viewable, ViewSource
 from model.formats.counts import count
+from model.formats.wording import format_duration
 from model.lab.lab_document import lab_of
 
 ROWS_PER_PAGE: Final = 8
@@ -47,8 +48,8 @@ _HOST_CELL: Final = """<q-td :props="props">
 class PredictionCard:
     """The card of one prediction."""
 
-    def __init__(self, simulations: Simulations, run: SimulationJob, clock: Clock) -> None:
-        self._simulations, self._run, self._clock = simulations, run, clock
+    def __init__(self, simulations: Simulations, run: SimulationJob) -> None:
+        self._simulations, self._run = simulations, run
         with ui.element("section").classes("panel") as self.element:
             self.element.props["aria-label"] = run.title
             with ui.element("div").classes("lead"):
@@ -89,13 +90,13 @@ class PredictionCard:
         ui.html("<h3>What this lab does</h3>", sanitize=False)
         ui.label(simulated.describe_start(self._run.origin[1])).classes("dim")
         sentences = [f"Quorum is kept, and {outcome.leader} leads." if outcome.quorum else "Quorum is lost."]
-        sentences += times_of(CaseRow.of([result]), self._clock.simulated)
+        sentences += times_of(CaseRow.of([result]), format_duration)
         if len({tuple(vm.host for vm in outcome.vms) for outcome in (*result.outcomes, *result.variants)}) > 1:
             sentences.append("VMs may end on other hosts, depending on which host's loss is detected first.")
         sentences += filter(None, [already_down(assessment), "" if outcome.vms else "No VM is affected."])
         ui.html(html_report.bullets(sentences), sanitize=False).classes("bullets")
         if outcome.vms:
-            rows = [_row(vm, self._clock) for vm in sorted(outcome.vms, key=lambda vm: [*VmFate].index(vm.fate))]
+            rows = [_row(vm) for vm in sorted(outcome.vms, key=lambda vm: [*VmFate].index(vm.fate))]
             columns = [{"name": name, "label": name, "field": name, "align": "left"} for name in rows[0]]
             pages = ROWS_PER_PAGE if len(rows) > ROWS_PER_PAGE else None
             table = ui.table(rows=rows, columns=columns, row_key="VM", pagination=pages).classes("outcomes")
@@ -110,15 +111,15 @@ def _name(part: SingleFailure) -> str:
     return part.target if f" {part.kind}" in part.target.lower() else capital(str(part))
 
 
-def _row(vm: VmResult, clock: Clock) -> dict[str, str]:
+def _row(vm: VmResult) -> dict[str, str]:
     downtime = "until repaired" if vm.fate is VmFate.DOWN else "none"
     if vm.downtime:
-        downtime = clock.simulated(vm.downtime.total).replace(" ", "\N{NO-BREAK SPACE}")
+        downtime = format_duration(vm.downtime.total).replace(" ", "\N{NO-BREAK SPACE}")
     return {
         "VM": vm.name,
         "Result": capital(vm.fate.value) + (f" ({vm.reason.value})" if vm.reason else ""),
         "Host": vm.source if vm.host in ("", vm.source) else f"{vm.source} → {vm.host}",
-        f"Downtime ({clock.name})": downtime,
+        "Downtime on Windows": downtime,
     }
 
 
@@ -130,7 +131,6 @@ class WhatIfPage:
 
     def __init__(self, source: ViewSource[Viewable], simulations: Simulations, at: int, failure: str) -> None:
         self._source, self._simulations, self._at, self._wanted = source, simulations, at, failure
-        self._clock = Clock()
         self._cluster: Viewable | None = None
         self._dropped = 0
         self._failures: dict[str, SingleFailure] = {}
@@ -164,7 +164,7 @@ class WhatIfPage:
         for run in reversed(runs):
             if run not in self._cards:
                 with self._predictions:
-                    self._cards[run] = PredictionCard(self._simulations, run, self._clock)
+                    self._cards[run] = PredictionCard(self._simulations, run)
                 self._cards[run].element.move(target_index=0)
             self._cards[run].refresh(cluster)
 
@@ -174,7 +174,6 @@ class WhatIfPage:
         self._at = self._at if self._cluster is None and (cluster.virtual or self._at < facts) else 0
         self._cluster, self._dropped = cluster, cluster.fact_log.dropped
         self._simulations.use(cluster)
-        self._clock = clock_of(cluster)
         self._failures = {_name(part): part for part in catalogue_of(lab_of(cluster.definition))}
         scene = cluster.fact_log.after(min(self._at, facts)) if self._at else cluster.scene
         owners = {view["owner"] for view in scene["groups"].values() if group_state(view, scene) == "Online"}
@@ -187,7 +186,7 @@ class WhatIfPage:
         self._second.set_options(["None", *seconds], value="None")
         origin = "the recording, before its first fault" if cluster.virtual else "the lab's current state"
         origin = "the selected point of the timeline" if self._at else origin
-        self._origin.set_text(f"Each simulation starts from {origin}. {self._clock.simulated_note}")
+        self._origin.set_text(f"Each simulation starts from {origin}. {SIMULATED_NOTE}")
         if wanted:
             self._wanted = ""
             ui.navigate.history.replace("/what-if")  # so that a reload does not repeat the prediction

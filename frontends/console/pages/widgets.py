@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import html
-from collections.abc import Callable
+from collections.abc import Callable, Mapping
 from typing import Final
 
 from nicegui import events, ui
@@ -68,10 +68,14 @@ class Topology(ui.element, component="topology.js"):
 
     The kinds are node, group, lun, site, rack, witness, network (a VM network) and process (san, bus-A, ...). The
     diagram adapts to the width of its parent. With many hosts or VMs, it draws each VM as a square.
+    `services` has the compose service of each process.
     """
 
-    def __init__(self, scene: Scene, on_pick: Callable[[str, str], None]) -> None:
+    def __init__(
+        self, scene: Scene, on_pick: Callable[[str, str], None], services: Mapping[str, str] | None = None
+    ) -> None:
         super().__init__()
+        self._props.update(services=dict(services or {}), moved={})
         self._before = as_shown(scene)
         self._props["scene"] = self._before
 
@@ -85,6 +89,11 @@ class Topology(ui.element, component="topology.js"):
         before, self._before = self._before, as_shown(scene)
         if parts := changes(before, self._before):
             self.run_method("change", parts)
+
+    def mark_moved(self, sources: dict[str, str]) -> None:
+        """Mark the VMs that have just moved. `sources` has the previous host of each."""
+        if sources != self._props["moved"]:
+            self._props["moved"] = sources
 
     def choose(self, item: str) -> None:
         """Highlight an item, given as "kind name"."""

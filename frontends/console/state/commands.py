@@ -1,4 +1,4 @@
-"""The actions that the console offers for each item, with their `hvc` commands and why they are disabled."""
+"""The actions that the console offers for each item, with their `hvc` commands and why they are not possible."""
 
 from __future__ import annotations
 
@@ -77,7 +77,7 @@ def commands_for(lab: LiveLab, kind: str, name: str) -> dict[str, list[Command]]
 def _on_bare_hosts(offered: Command) -> Command:
     """Refuse a command if it needs a cluster. The others need no quorum."""
     kind = op.OPERATIONS.get(offered.action)
-    needs_cluster = kind is not None and (kind is op.AddVm or not kind.SPEC.on_bare_hosts)  # a new VM is clustered
+    needs_cluster = kind is not None and not kind.SPEC.on_bare_hosts
     if needs_cluster or offered.body.get("mode") == "force-quorum":
         return replace(offered, refusal=NOT_IN_CLUSTER)
     return replace(offered, refusal="") if offered.refusal == NO_QUORUM else offered
@@ -86,6 +86,11 @@ def _on_bare_hosts(offered: Command) -> Command:
 def new_cluster(lab: LiveLab) -> Command:
     """Return the command that creates a cluster from all bare hosts."""
     return _operation(lab, "Create a cluster", op.NewCluster("Cluster1"))
+
+
+def from_form(lab: LiveLab, operation: op.Operation) -> Command:
+    """Return the command for an operation whose values the visitor has entered."""
+    return _operation(lab, operation.NAME, operation)
 
 
 def _commands_of(lab: LiveLab, kind: str, name: str) -> dict[str, list[Command]]:
@@ -227,11 +232,10 @@ def _node(lab: LiveLab, name: str) -> dict[str, list[Command]]:
         "Power": _power(lab, name, node["process"]),
         "Links": [
             *(_cut(lab, label, name, links, stopped) for label, links in cuts.items()),
-            _named(lab, "Heal all links", "heal", name),
+            _named(lab, "Heal all links", "heal", name, "" if node["injected"] else stopped),
         ],
         "Operate": operate,
         **_switches(lab, name, _first((not cluster["quorum"], NO_QUORUM))),
-        **_new_vm(lab, not_up, node=name),
     }
 
 
@@ -267,14 +271,6 @@ def _hardware(lab: LiveLab, name: str, refusal: str) -> dict[str, list[Command]]
     return {"Hardware": commands} if commands else {}
 
 
-def _new_vm(lab: LiveLab, refusal: str, storage: str = "", node: str | None = None) -> dict[str, list[Command]]:
-    """Return the command that creates a VM with the next free name. A guest cluster cannot change its VMs and disks."""
-    taken = {name.lower() for name in lab.scene["groups"]}
-    name = next(f"VM{number}" for number in range(1, len(taken) + 2) if f"vm{number}" not in taken)
-    create = _operation(lab, "New VM", op.AddVm(name, storage, node=node), refusal)
-    return {} if lab.driver.hosts is not None else {"Virtual machines": [create]}
-
-
 def _new_storage(lab: LiveLab) -> dict[str, list[Command]]:
     refusal = _first((not lab.scene["cluster"]["quorum"], NO_QUORUM))
     commands = [
@@ -305,7 +301,7 @@ def _disk(lab: LiveLab, lun: str) -> dict[str, list[Command]]:
     for vhd in detached:
         delete = op.RemoveVhd(vhd_path(lab.definition, vhd))
         changes.append(_operation(lab, f"Delete {vhd.file}", delete, refusal, warning="Its data is lost."))
-    return {**_new_vm(lab, refusal, disk), "Storage": changes}
+    return {"Storage": changes}
 
 
 def _vm_storage(lab: LiveLab, vm: str, no_quorum: str, not_ready: str) -> dict[str, list[Command]]:
@@ -326,7 +322,7 @@ def _vm_storage(lab: LiveLab, vm: str, no_quorum: str, not_ready: str) -> dict[s
         ]
     lost = f"{vm} is turned off, and its disks and checkpoints are lost."
     remove = _operation(lab, "Remove VM", op.RemoveVm(vm, force=True), no_quorum, destructive=True, warning=lost)
-    return {"Storage": [*moves, remove]}
+    return {"Storage": moves, "Remove": [remove]}
 
 
 def _witness_resource(lab: LiveLab, resource: str, unreachable: str = "") -> list[Command]:

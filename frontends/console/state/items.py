@@ -5,8 +5,9 @@ The kinds are node, site, rack, group, lun, witness, network (a VM network), pro
 
 from __future__ import annotations
 
+import itertools
 from collections.abc import Iterable
-from typing import Final
+from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from frontends.api.live.monitor import LiveLab
@@ -15,6 +16,8 @@ from model.cluster.networks import NETWORK_PREFIX
 from model.formats.counts import count
 from model.history.brief import process_title
 from model.scenario.fault_domains import RACK, SITE, rack_name
+from orchestrator.driver.compose import Compose, processes_of, service_of
+from orchestrator.driver.in_container import InContainer
 from orchestrator.observe.json_views import UNUSED
 
 STOPPED: Final = ("dead", "frozen")
@@ -48,6 +51,33 @@ def level_of(lab: LiveLab, kind: str, name: str) -> LiveLab:
         if kind == "group" and name in guest.scene["groups"]:
             return guest
     return lab
+
+
+def compose_services(lab: LiveLab) -> dict[str, str]:
+    """Return the compose service of each process. A lab of local processes has none."""
+    if not isinstance(lab.driver, Compose | InContainer):
+        return {}
+    return {name: service_of(name, role) for name, role, _ in processes_of(lab.definition, lab.driver.record)}
+
+
+class LastMove(NamedTuple):
+    """The node that a VM or role has left, and when it got its present owner."""
+
+    source: str
+    at_us: int
+
+
+def last_moves(lab: LiveLab) -> dict[str, LastMove]:
+    """Return the latest change of owner of each VM and role, if the facts that are kept show one."""
+    moves = {}
+    for level in (lab, *lab.guests.values()):
+        for name, row in level.fact_log.outages.rows.items():
+            placed = (bar for bar in reversed(row.bars) if bar.state.host)
+            for later, earlier in itertools.pairwise(placed):
+                if later.state.host != earlier.state.host:
+                    moves[name] = LastMove(earlier.state.host, later.start_us)
+                    break
+    return moves
 
 
 def racks_of(scene: Scene) -> dict[str, list[SceneNode]]:

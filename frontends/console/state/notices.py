@@ -11,9 +11,10 @@ from typing import Final
 
 from frontends.api.live.monitor import LiveLab
 from frontends.console.state.commands import Command, command, new_cluster, restarts
-from frontends.console.state.items import NOT_IN_CLUSTER, STOPPED, link_titles, node_state, title
+from frontends.console.state.items import NOT_IN_CLUSTER, STOPPED, compose_services, link_titles, node_state, title
 from model.cluster.creation import ALL_WIPED, CONTACT_REMEDY, HOSTS_DISAGREE
 from model.cluster.properties import resiliency_us
+from model.cluster.vocabulary import NodeId
 from model.formats.counts import count
 from model.formats.wording import name_list
 from model.history.brief import with_node_names
@@ -26,6 +27,7 @@ from model.storage.volume_resource import DOWN_STATES
 MAX_NAMES: Final = 3
 _RESTART_LABELS: Final = {"dead": "Start", "frozen": "Thaw"}
 _EFFECTS: Final = {
+    "bus": "No heartbeat travels there.",
     "san": "No VM can read or write its disk.",
     "witness": "The cluster cannot use its vote.",
     "switch": "Clients cannot reach any VM.",
@@ -55,7 +57,7 @@ def notices(lab: LiveLab) -> list[Notice]:
     if state is None:
         return []
     cluster = _bare_hosts(lab, state) if lab.scene["cluster"]["bare"] else _quorum(lab, state)
-    found = [*cluster, *_nodes(lab), *_processes(lab), *_links(lab), *_volumes(lab), *_groups(lab)]
+    found = [*_processes(lab), *cluster, *_nodes(lab), *_links(lab), *_volumes(lab), *_groups(lab)]
     explained = _explained_subjects(lab, state)
     rest = [problem for problem in health.problems(state) if problem.subject not in explained]
     if rest and health.verdict(state) is not health.Health.DOWN:
@@ -151,24 +153,52 @@ def _quorum(lab: LiveLab, state: health.LabState) -> Iterator[Notice]:
 
 def _nodes(lab: LiveLab) -> Iterator[Notice]:
     """Yield one notice for each set of nodes that are in the same state."""
-    alike: dict[tuple[str, str], list[str]] = {}
+    alike: dict[tuple[str, str, bool], list[str]] = {}
     for name, node in lab.scene["nodes"].items():
         if node_state(node) not in _UNTROUBLED:
-            alike.setdefault((node_state(node), node["process"]), []).append(name)
-    for (state, process), names in sorted(alike.items(), key=lambda entry: entry[0][1] not in STOPPED):
+            alike.setdefault((node_state(node), node["process"], _is_cut_off(lab, name)), []).append(name)
+    for (state, process, is_cut_off), names in sorted(alike.items(), key=lambda entry: entry[0][1] not in STOPPED):
         if state == "Quarantined":
             remedy = _remedy(lab, "node", names, "End quarantine", "End the quarantine of")
         elif state == "Paused":
             remedy = _remedy(lab, "node", names, "Resume")
         elif process in STOPPED:
             remedy = _remedy(lab, "node", names, _RESTART_LABELS[process])
+        elif _has_no_broker(lab):
+            remedy = "", ()
         else:
             remedy = _remedy(lab, "node", names, "Heal all links", "Heal the links of")
         text, until_us = _node_wait(lab, state, names)
         headline = _are(names, state.lower())
         if state == "Down" and process in STOPPED:
             headline = _are(names, process)
-        yield Notice("wait", headline, text, ("node", names[0]), *remedy, until_us)
+        elif is_cut_off:
+            headline = _are(names, f"cut off, and therefore {state.lower()}")
+        yield Notice("wait", headline, text + _containers(lab, names), ("node", names[0]), *remedy, until_us)
+
+
+def _is_cut_off(lab: LiveLab, name: str) -> bool:
+    node = lab.scene["nodes"][name]
+    if node["process"] in STOPPED or node["state"] not in ("Down", "Isolated"):
+        return False
+    return lab.snapshot is not None and lab.snapshot.is_cut_off(NodeId(node["id"]))
+
+
+def _has_no_broker(lab: LiveLab) -> bool:
+    return all(f"bus-{bus}" in _stopped_processes(lab) for bus in lab.definition.enabled_buses)
+
+
+def _containers(lab: LiveLab, names: Sequence[str]) -> str:
+    """Return a space and a sentence with the processes' compose services and missing Docker networks, or ""."""
+    services = compose_services(lab)
+    members = () if lab.snapshot is None else lab.snapshot.members
+    for member in members:
+        if member.disconnected and member.name in services:
+            services[member.name] += f" (disconnected from {name_list(member.disconnected)})"
+    found = [services[name] for name in names if name in services]
+    if not found:
+        return ""
+    return f" Compose {'service' if len(found) == 1 else 'services'}: {name_list(found)}."
 
 
 def _node_wait(lab: LiveLab, state: str, names: Sequence[str]) -> tuple[str, int]:
@@ -209,12 +239,22 @@ def _node_wait(lab: LiveLab, state: str, names: Sequence[str]) -> tuple[str, int
 
 
 def _processes(lab: LiveLab) -> Iterator[Notice]:
+    """Yield a notice for each stopped process other than a node. Brokers in the same state share one."""
+    alike: dict[tuple[str, str], list[str]] = {}
     for name, state in _stopped_processes(lab).items():
-        kind = "witness" if name == "witness" else "process"
-        tone = "bad" if name in ("san", "switch") else "wait"
-        remedy = _remedy(lab, kind, [name], _RESTART_LABELS[state])
-        text = _EFFECTS.get(name, "No heartbeat travels on this network.")
-        yield Notice(tone, f"{title(kind, name)} is {state}.", text, (kind, name), *remedy)
+        alike.setdefault(("bus" if name.startswith("bus-") else name, state), []).append(name)
+    for (part, state), names in alike.items():
+        kind = "witness" if part == "witness" else "process"
+        tone = "bad" if part in ("san", "switch") else "wait"
+        text = _EFFECTS.get(part, "")
+        if part == "bus" and _has_no_broker(lab):
+            tone = "bad"
+            text = "No network is left for heartbeats, so every node is cut off from the others."
+        label, commands = _remedy(lab, kind, names, _RESTART_LABELS[state])
+        if len(names) > 1:
+            label = f"{_RESTART_LABELS[state]} {count(len(names), 'network')}"
+        headline = _are([title(kind, name) for name in names], state)
+        yield Notice(tone, headline, text + _containers(lab, names), (kind, names[0]), label, commands)
 
 
 def _links(lab: LiveLab) -> Iterator[Notice]:
@@ -236,7 +276,7 @@ def _links(lab: LiveLab) -> Iterator[Notice]:
             names.append(name)
             links |= cut
     if names and scene["cluster"]["quorum"]:
-        text = f"Links down: {link_titles(sorted(links))}."
+        text = f"Links down: {link_titles(sorted(links))}.{_containers(lab, names)}"
         remedy = _remedy(lab, "node", names, "Heal all links", "Heal the links of")
         yield Notice("wait", f"{name_list(names)} lost a link.", text, ("node", names[0]), *remedy)
 

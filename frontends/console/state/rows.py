@@ -10,14 +10,27 @@ from collections import Counter
 from typing import Final, TypeAlias
 
 from frontends.api.live.monitor import LiveLab
-from frontends.api.live.scene import Scene, SceneNode
-from frontends.console.state.items import STOPPED, group_state, link_titles, node_state, title, tone_of, whole_scene
+from frontends.api.live.scene import Scene, SceneNode, network_use
+from frontends.console.state.clock import ZONE, time_of_day
+from frontends.console.state.items import (
+    STOPPED,
+    compose_services,
+    group_state,
+    last_moves,
+    link_titles,
+    node_state,
+    title,
+    tone_of,
+    whole_scene,
+)
+from model.cluster.policy import Priority
 from model.formats.counts import count
 from model.formats.wording import describe_size, format_gib, format_size
 from orchestrator.driver.driver import describe_address
 from orchestrator.observe import inventory
 from orchestrator.observe.columns import state_name
 from orchestrator.observe.json_models import Status
+from orchestrator.observe.json_views import resource_state
 
 Row: TypeAlias = dict[str, str | int]
 ORDER: Final = " order"
@@ -36,7 +49,11 @@ def group_rows(lab: LiveLab) -> list[Row]:
         types |= dict.fromkeys(guest.scene["nodes"], f"VM, node of {guest.definition.name}")
         types |= dict.fromkeys(guest.scene["groups"], f"Role of {guest.definition.name}")
     addresses: dict[str, str] = {}
+    priorities: dict[str, Priority] = {}
+    moves = last_moves(lab)
     for level in (lab, *lab.guests.values()):
+        if level.snapshot is not None:
+            priorities |= {view.name: view.policy.priority for view in level.snapshot.groups if view.clustered}
         if level.status is not None:
             addresses |= _addresses(level.status)
     found = []
@@ -44,9 +61,14 @@ def group_rows(lab: LiveLab) -> list[Row]:
         disk = ", ".join(_disk_name(scene, lun) for lun in group["luns"])
         if lab.snapshot is not None and (move := lab.snapshot.storage_move(name)) is not None and move.state.active:
             disk += f" → {_disk_name(scene, move.lun)} ({move.percent} %)"
+        moved = moves.get(name)
         values: Row = {
             "Name": name,
             "Owner": group["owner"] + (f" → {group['to']}" if group["to"] else ""),
+            "Last move": f"from {moved.source} at {time_of_day(moved.at_us)} {ZONE}" if moved else "",
+            "Last move" + ORDER: moved.at_us if moved else 0,
+            "Priority": priority_title(priorities[name]) if name in priorities else "",
+            "Priority" + ORDER: int(priorities.get(name, 0)),
             "Type": types.get(name, "VM" if group["kind"] == "VM" else "Role")
             + (group["note"] and f" ({group['note']})"),
             "Memory": format_size(group["memory_mb"] << 20) if group["memory_mb"] else "",
@@ -56,6 +78,39 @@ def group_rows(lab: LiveLab) -> list[Row]:
         }
         found.append(row("group", name, group_state(group, scene), values))
     return found
+
+
+def priority_title(priority: Priority) -> str:
+    return priority.name.replace("_", " ").capitalize()
+
+
+def policy_values(lab: LiveLab, name: str) -> Row:
+    """Return a group's owners and failback for its details. They are unknown while no node replies."""
+    group = None if lab.snapshot is None else lab.snapshot.group(name)
+    if group is None or not group.clustered:
+        return {}
+    policy = group.policy
+    failback = "Immediately" if policy.auto_failback else "Prevented"
+    if policy.auto_failback and policy.has_failback_window:
+        failback = f"From {policy.failback_window_start}:00 to {policy.failback_window_end}:00"
+    return {
+        "Preferred owners": ", ".join(map(lab.definition.node_name, group.preferred)) or "None",
+        "Possible owners": ", ".join(map(lab.definition.node_name, group.possible)) or "All nodes",
+        "Failback": failback,
+    }
+
+
+def resource_lines(lab: LiveLab, name: str) -> list[str]:
+    """Return a line for each resource of a group, with the state that `hvc get resource` shows."""
+    snapshot = lab.snapshot
+    if snapshot is None or (group := snapshot.group(name)) is None:
+        return []
+    lines = []
+    for resource in group.resources:
+        state = resource_state(snapshot, group, resource).replace("_", " ").lower()
+        kind = "" if resource.name.startswith(resource.type) else f" ({resource.type})"
+        lines.append(f"{resource.name}{kind}: {state}")
+    return lines
 
 
 def _addresses(status: Status) -> dict[str, str]:
@@ -76,10 +131,12 @@ def _disk_name(scene: Scene, number: int) -> str:
 def node_rows(lab: LiveLab) -> list[Row]:
     """Return a row for each host, then for each node of a guest cluster. Only a lab with guests names the clusters."""
     levels = (lab, *lab.guests.values())
-    return [row for level in levels for row in _node_rows(level.scene, level.definition.name if lab.guests else "")]
+    return [row for level in levels for row in _node_rows(level, level.definition.name if lab.guests else "")]
 
 
-def _node_rows(scene: Scene, cluster: str) -> list[Row]:
+def _node_rows(lab: LiveLab, cluster: str) -> list[Row]:
+    scene = lab.scene
+    services = compose_services(lab)
     owned, used = Counter[str](), Counter[str]()
     for group in scene["groups"].values():
         owned[group["owner"]] += 1
@@ -96,7 +153,8 @@ def _node_rows(scene: Scene, cluster: str) -> list[Row]:
             "Memory": f"{format_gib(used[name])}{limit} GiB in use",
             "Memory" + ORDER: used[name],
             "Process": node["process"],
-            "Links down": "" if node["process"] in STOPPED else link_titles(node["cut"]),
+            "Compose service": services.get(name, ""),
+            "Links down": "all" if node["process"] in STOPPED else link_titles(node["cut"]),
         }
         found.append(row("node", name, node_state(node), values))
     return found
@@ -149,23 +207,28 @@ def network_rows(lab: LiveLab) -> list[Row]:
         return {
             "Name": name,
             "Use": use,
+            "Role": "",
+            "Metric": "",
             "Connected": connected,
             "Not connected": ", ".join(missing) if works else "all",
         }
 
     found = []
-    for network in scene["cluster"]["cluster_networks"]:
-        bus = network["bus"]
+    services = compose_services(lab)
+    for network in lab.definition.cluster_networks:
+        bus = network.bus
         name = f"bus-{bus}"
         state = "Unknown" if lab.snapshot is None else lab.snapshot.network_state(bus).value
         works = scene["processes"].get(name) not in STOPPED
-        found.append(
-            row(
-                "process", name, state, values(network["title"], network["use"].capitalize(), f"bus:{bus}", works=works)
-            )
-        )
+        cells = values(network.title, network_use(network).capitalize(), f"bus:{bus}", works=works)
+        cells["Role"] = network.role.windows_name
+        cells["Metric"] = network.effective_metric
+        cells["Compose service"] = services.get(name, "")
+        found.append(row("process", name, state, cells))
     for name in scene["cluster"]["networks"]:
         cut = [is_off(f"network:{name}", node) for node in members.values()]
         state = "Down" if all(cut) else "Partitioned" if any(cut) else "Up"
-        found.append(row("network", name, state, values(name, "VMs", f"network:{name}", works=True)))
+        cells = values(name, "VMs", f"network:{name}", works=True)
+        cells["Compose service"] = services.get("switch", "")
+        found.append(row("network", name, state, cells))
     return found

@@ -188,7 +188,13 @@ def test_read_only_link_cannot_act_even_if_the_browser_enables_the_buttons(watch
     page.goto(watched.viewer.link)
     expect(page.get_by_role("note", name="Read-only")).to_be_visible()
     assert page.url == address
-    for path, name in (("nodes/HyperV-1", "^Kill$"), ("lessons", "^Start"), ("what-if", "Simulate")):
+    for path, name in (
+        ("nodes/HyperV-1", "^Kill$"),
+        ("lessons", "^Start"),
+        ("what-if", "Simulate"),
+        ("chaos", "Start a chaos run"),
+        ("", "Start a watch"),
+    ):
         page.goto(address + path)
         force(page.get_by_role("button", name=re.compile(name)).first)
     log_in(page, watched.owner.link)
@@ -197,6 +203,7 @@ def test_read_only_link_cannot_act_even_if_the_browser_enables_the_buttons(watch
     page.get_by_role("button", name="Kill", exact=True).click()
     expect(page.get_by_text("Refused: this access is read-only")).to_be_visible()
     expected = {"hvc kill HyperV-1", "start a lesson", "start a prediction", "hvc kill HyperV-2"}
+    expected |= {"start a chaos run", "start a watch"}
     assert {f"viewer: {text}" for text in expected} <= set(watched.refusals())
     assert '"dead"' not in watched.owner.hvc("status", "--json").stdout
     assert len(watched.viewer.hvc("labs", "--local").stdout.splitlines()) == len(labs.splitlines())

@@ -40,8 +40,8 @@ def test_killing_a_host_shows_the_health_the_move_its_reason_and_the_remedy(cons
     host = hosts.filter(has=vm)
     name = host.locator(".label").inner_text()
     host.get_by_role("button", name=name).click()
-    expect(page.locator(".command").filter(has_text="Start")).to_contain_text("It is not dead.")
-    expect(page.get_by_role("button", name="Start", exact=True)).to_be_disabled()
+    expect(page.locator(".impossible")).to_contain_text("It is not dead.")
+    expect(page.get_by_role("button", name="Start", exact=True)).to_be_hidden()
     page.get_by_role("button", name="Kill", exact=True).click()
     expect(page.get_by_text(re.compile(f"{name} killed"))).to_be_visible()
     expect(hosts.filter(has_not_text=name).filter(has=vm)).to_have_count(1)
@@ -49,6 +49,9 @@ def test_killing_a_host_shows_the_health_the_move_its_reason_and_the_remedy(cons
     assert "is degraded" in console.hvc("status", "--check").stdout
     expect(page.get_by_role("link", name="Nodes up")).to_contain_text("2 of 3")
     expect(page.get_by_role("link", name="Failover of D1")).to_be_visible()
+    expect(page.locator(".slot").filter(has_text=name).locator(".stub.off")).to_have_count(3)
+    expect(page.locator(".command button:visible")).to_have_text(["Start"])
+    expect(page.locator(".vm.moved")).to_have_text("D1")
     moved, start = page.evaluate("window.moved")
     assert moved == "D1"
     assert not start.startswith("translate(0px")
@@ -110,11 +113,11 @@ def test_table_searches_sorts_and_acts_on_selected_rows(console: Console, page: 
     expect(page.get_by_text("SHOWN has nothing named missing")).to_be_visible()
 
 
-def test_events_use_the_chosen_clock_and_have_urls(console: Console, page: Page) -> None:
-    """The choices of the theme and the clock survive a change of page."""
+def test_events_show_the_time_of_day_and_have_urls(console: Console, page: Page) -> None:
+    """The choice of the theme survives a change of page."""
     page.goto(f"{console.address}events")
     time = page.locator("tbody a").first
-    expect(time).to_have_text(re.compile(r"^T\+\d+:\d\d:\d\d$"))
+    expect(time).to_have_text(re.compile(r"^\d\d:\d\d:\d\d$"))
     assert page_problems(page) == []
     resize(page, NARROW)
     page.get_by_role("button", name="Pages").click()
@@ -122,11 +125,9 @@ def test_events_use_the_chosen_clock_and_have_urls(console: Console, page: Page)
     expect(page.locator("body")).to_have_class(re.compile("body--dark"))
     page.reload()
     expect(page.locator("body")).to_have_class(re.compile("body--dark"))
-    page.get_by_role("button", name="Lab time").click()
-    expect(time).to_have_text(re.compile(r"^\d\d:\d\d:\d\d$"))
     page.goto(console.address.rstrip("/") + (time.get_attribute("href") or ""))
     expect(page.get_by_role("heading", name="Reported by")).to_be_visible()
-    expect(page.locator(".details")).to_contain_text("lab time")
+    expect(page.locator(".details")).to_contain_text(" UTC")
 
 
 def test_search_and_fault_menu_reach_an_item(console: Console, page: Page) -> None:

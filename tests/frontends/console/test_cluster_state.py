@@ -13,13 +13,22 @@ from frontends.api.live.actions import ACTIONS
 from frontends.api.live.monitor import LiveLab, pause_after
 from frontends.api.metrics.emulator import from_snapshot
 from frontends.cli import cli
-from frontends.console.pages.clock import Clock
 from frontends.console.pages.overview import recent_events, tiles
+from frontends.console.state.clock import on_windows, time_of_day
 from frontends.console.state.commands import command, commands_for, repair_all
 from frontends.console.state.disks import disk_sections
 from frontends.console.state.events import event_count, newest_events
 from frontends.console.state.history import history_of
-from frontends.console.state.items import all_items, describe, group_state, lab_items, title, url_of, votes_present
+from frontends.console.state.items import (
+    all_items,
+    compose_services,
+    describe,
+    group_state,
+    lab_items,
+    title,
+    url_of,
+    votes_present,
+)
 from frontends.console.state.notices import notices
 from frontends.console.state.rows import group_rows, lun_rows, network_rows, node_rows
 from frontends.console.state.scene_health import lab_state_of
@@ -55,7 +64,10 @@ from model.status.view import (
 from model.storage.location import OrderState
 from model.storage.space import Space
 from model.values import replace
-from orchestrator.driver.driver import Addresses
+from orchestrator.driver.compose import Compose
+from orchestrator.driver.driver import Addresses, LabMember
+from orchestrator.driver.project_record import ProjectRecord
+from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.observe.json_views import as_json
 from orchestrator.observe.snapshot import Snapshot
 from orchestrator.operate.done import OperationResult, nothing_changed
@@ -270,7 +282,7 @@ def test_recent_events_do_not_hide_a_host_behind_its_guest(lab: LiveLab, guest: 
     """The guest node dies a moment after its host."""
     record(lab, 10, 0, PROCESS, process="HV-2", state="dead", node=2)
     record(guest, 10.1, 0, PROCESS, process="SQL 01", state="dead", node=1)
-    listed = recent_events(lab, Clock())
+    listed = recent_events(lab)
     assert "HV-2 is dead" in listed
     assert "SQL 01 is dead" in listed
 
@@ -284,24 +296,44 @@ def test_quorum_tile_counts_only_the_votes_that_are_present(lab: LiveLab) -> Non
     record(lab, 10, 0, PROCESS, process="HV-4", state="dead", node=4)
     assert votes_present(lab.scene) == 4
     record(lab, 11, 0, PROCESS, process="witness", state="dead", node=0)
-    assert 'Quorum (needs 3)</span> <span class="big">3 of 5 votes' in tiles(lab, Clock())
+    assert 'Quorum (needs 3)</span> <span class="big">3 of 5 votes' in tiles(lab)
 
 
-def test_durations_in_messages_follow_the_clock() -> None:
-    """Numbers that are not durations stay as they are."""
-    text = "HV-6 missed 10 heartbeats (none for 1004 ms); 2 sites; retrying in 90 s, then in 0.5 s"
-    assert (
-        Clock(0.1).message(text)
-        == "HV-6 missed 10 heartbeats (none for 10 s); 2 sites; retrying in 15 min, then in 5 s"
-    )
-    assert Clock(0.1, windows=False).message(text) == text
+def test_failover_shows_its_real_duration_before_the_estimate_for_windows(lab: LiveLab) -> None:
+    assert group_rows(lab)[0]["Last move"] == ""
+    record(lab, 10, 0, PROCESS, process="HV-2", state="dead", node=2)
+    record(lab, 11, 1, "NODE_DOWN", peer=2)
+    record(lab, 12, 1, "GROUP_ASSIGNED", group="SQL 01", owner=3, fencing_token=2)
+    record(lab, 18.8, 3, "VM_ONLINE", group="SQL 01", fencing_token=2)
+    lab.fact_log.outages.latest_failover = ("SQL 01", 12_000_000)
+    assert '>8.8 s</span> <small class="dim">roughly 1 min 28 s on Windows Server' in tiles(lab)
+    assert on_windows(8.8, time_scale=1) == ""
+    assert group_rows(lab)[0]["Last move"] == "from HV-2 at 00:00:12 UTC"
 
 
-def test_windows_time_undoes_the_time_scale() -> None:
+async def test_host_that_died_before_monitoring_began_is_shown_dead_without_a_snapshot(lab: LiveLab) -> None:
+    async def members() -> list[LabMember]:
+        return [LabMember("HV-2", ProcessRole.NODE, ProcessState.DEAD, NodeId(2))]
+
+    cast("Any", lab.driver).members = members
+    record(lab, 11, 1, "NODE_DOWN", peer=2)
+    await lab._check_processes()
+    assert network_rows(lab)[0]["Connected"] == "3 of 4 nodes"
+    assert notices(lab)[0].remedy == "Start HV-2"
+
+
+def test_compose_lab_names_the_service_of_each_part(lab: LiveLab) -> None:
+    assert compose_services(lab) == {}
+    lab.driver = Compose("two", ProjectRecord(cluster=DEFINITION))
+    assert node_rows(lab)[0]["Compose service"] == "hv-1"
+    assert [row["Compose service"] for row in network_rows(lab)] == ["bus-a", "bus-b", "switch"]
+    record(lab, 10, 0, PROCESS, process="san", state="dead", node=0)
+    assert notices(lab)[0].text.endswith("Compose service: array.")
+
+
+def test_times_are_in_utc_and_durations_are_rounded() -> None:
     """Rounding never gives "60 s" or "1000 ms"."""
-    windows, lab = Clock(0.1, origin_us=1_000_000), Clock(0.1, windows=False)
-    assert (windows.duration(28.1), lab.duration(28.1)) == ("4 min 41 s", "28.1 s")
-    assert (windows.time(29_150_000), lab.time(29_150_000)) == ("T+0:04:41", "00:00:29")
+    assert time_of_day(29_950_000) == "00:00:29"
     assert [format_seconds(seconds) for seconds in (0.04, 0.9999, 59.99, 7500)] == [
         "40 ms",
         "1 s",

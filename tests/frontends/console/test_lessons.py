@@ -84,7 +84,7 @@ def test_lesson_runs_to_completion_and_removes_its_lab(console: Console, page: P
     expect(page.get_by_text("Lesson complete")).to_be_visible()
     assert page.context.request.get(f"{console.address}api/v1/cluster").json()["cluster"] == "SHOWN"
     expect(page.locator(".losses tbody")).to_contain_text(re.compile(r"\d+(\.\d)? (m?s|min)"))
-    expect(page.locator(".losses thead")).to_contain_text("Downtime (Windows time)")
+    expect(page.locator(".losses thead")).to_contain_text("Downtime")
     expect(page.locator(".losses tbody")).not_to_contain_text("not known")
     page.get_by_role("button", name="End the lesson").click()
     expect(page.get_by_text("its lab has been removed")).to_be_visible()

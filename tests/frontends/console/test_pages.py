@@ -82,8 +82,7 @@ def test_what_if_predicts_a_failure_and_a_pair(console: Console, page: Page) -> 
     expect(cards).to_have_count(1)
 
 
-def test_what_if_opens_from_a_nodes_details_and_follows_the_clock_switch(console: Console, page: Page) -> None:
-    """The lab runs ten times faster than Windows."""
+def test_what_if_opens_from_a_nodes_details_and_labels_its_durations(console: Console, page: Page) -> None:
     console.healthy()
     owner = page.context.request.get(f"{console.address}api/v1/groups").json()[0]["owner"]
     page.goto(f"{console.address}nodes/{owner}")
@@ -91,13 +90,7 @@ def test_what_if_opens_from_a_nodes_details_and_follows_the_clock_switch(console
     expect(page).to_have_url(f"{console.address}what-if")
     card = page.locator(".predictions > section").first
     expect(card.get_by_role("heading")).to_contain_text(f"Host {owner}")
-    seconds = []
-    for clock in ("Windows time", "Lab time"):
-        page.get_by_role("button", name=clock).click()
-        expect(card.get_by_role("columnheader", name=f"Downtime ({clock})")).to_be_visible()
-        parts = re.findall(r"(\d+)\s(ms|s|min)", card.get_by_role("cell").last.inner_text())
-        seconds.append(sum(int(number) * {"ms": 0.001, "s": 1, "min": 60}[unit] for number, unit in parts))
-    assert 0 < seconds[1] < seconds[0] / 5
+    expect(card.get_by_role("columnheader", name="Downtime on Windows")).to_be_visible()
     card.get_by_role("button", name="Remove").click()
 
 

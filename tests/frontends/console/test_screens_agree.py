@@ -12,7 +12,6 @@ from frontends.api.live.monitor import LiveLab
 from frontends.api.live.scene import from_snapshot
 from frontends.api.metrics import emulator
 from frontends.api.metrics.counters import FactCounters
-from frontends.console.pages.clock import Clock
 from frontends.console.pages.overview import latest_failover, tiles
 from frontends.console.state.commands import command
 from frontends.console.state.history import history_of
@@ -27,7 +26,7 @@ from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import NO_NODE, US_PER_S
 from model.lab import lab_file
 from model.scenario.actions import Action, Submit
-from model.scenario.faults import HealLinks, KillArray, KillProcess
+from model.scenario.faults import CutBuses, HealLinks, KillArray, KillBus, KillProcess
 from model.status.health import verdict
 from orchestrator.driver.driver import Addresses, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
@@ -60,12 +59,12 @@ CASES: dict[str, tuple[Action, int]] = {
 """A fault, and the seconds after which the screens are compared."""
 
 
-def monitored(fault: Action, after_s: int) -> tuple[LiveLab, Snapshot]:
+def monitored(fault: Action, after_s: int, *others: Action) -> tuple[LiveLab, Snapshot]:
     """Return a lab that has received the facts of a simulation, and its snapshot. A holds the volume's reservation."""
     simulation = simulated_lab(lab_file.parse(LAB), requests_every_s=5)
     simulation.start()
     simulation.run_until(20 * US_PER_S)
-    performed = [ScheduledAction(simulation.now, simulation.inject(fault))]
+    performed = [ScheduledAction(simulation.now, simulation.inject(action)) for action in (fault, *others)]
     simulation.run_until(simulation.now + after_s * US_PER_S)
     world = simulation.hosts.world
     lab = LiveLab(cast("Any", SimpleNamespace(driver=SimpleNamespace(definition=world.definition, hosts=None))))
@@ -106,7 +105,7 @@ def test_screens_show_the_same_state(case: str) -> None:
         assert {name: group["state"] for name, group in as_shown(scene)["groups"].items()} == groups
         volume = "Full" if case == "volume full" else got["volume"]["Volume1"]
         assert states_of(lun_rows(lab), "Used by")["Volume1"] == volume
-        assert re.findall(r">(\d of \d)<", tiles(lab, Clock())) == counts
+        assert re.findall(r">(\d of \d)<", tiles(lab)) == counts
         assert verdict(lab_state_of(lab.definition, scene)) is snapshot.verdict()
     rows = history_of(lab.fact_log).rows
     serving = {name for name in groups if rows[f"group {name}"].bars[-1].state.phase is None}
@@ -124,6 +123,34 @@ def test_overview_timeline_and_metrics_show_the_same_failover(case: str, failove
     assert counters.failovers.total() == failovers
     assert sum(phase.sum_s for phase in counters.phases.values()) == pytest.approx(seconds)
     assert latest_failover(lab) == ("OnA" if failovers else "", seconds)
+
+
+@pytest.mark.parametrize(("after_s", "state"), [(30, "Isolated"), (290, "Down")])
+def test_host_that_is_cut_off_is_nowhere_called_joining(after_s: int, state: str) -> None:
+    lab, snapshot = monitored(CutBuses("A"), after_s)
+    status = as_json(snapshot, Addresses())
+    lab._show(snapshot, status)
+    assert "joining" not in format_status(snapshot, 200).lower()
+    assert history_of(lab.fact_log).rows["node A"].bars[-1].state.label == state
+    for scene in (lab.scene, from_snapshot(snapshot, status)):
+        lab._live.replace_scene(scene)
+        assert states_of(node_rows(lab)) == {"A": state, "B": "Up", "C": "Up"}
+        assert notices(lab)[0].headline.startswith("A is cut off")
+    assert [snapshot.is_cut_off(node.id) for node in snapshot.nodes] == [True, False, False]
+
+
+def test_dead_brokers_come_before_their_effects() -> None:
+    lab, snapshot = monitored(KillBus("A"), 290, KillBus("B"))
+    status = as_json(snapshot, Addresses())
+    lab._show(snapshot, status)
+    cause, *effects = notices(lab)
+    assert [command.text for command in cause.commands] == ["hvc start bus-A", "hvc start bus-B"]
+    assert effects
+    assert not any("Heal" in notice.remedy for notice in effects)
+    assert history_of(lab.fact_log).rows["node A"].bars[-1].state.label == "Down"
+    for scene in (lab.scene, from_snapshot(snapshot, status)):
+        lab._live.replace_scene(scene)
+        assert set(states_of(node_rows(lab)).values()) == {"Down"}
 
 
 def test_floating_address_is_shown_with_the_vm_that_holds_it() -> None:
@@ -154,7 +181,7 @@ def test_screens_show_bare_hosts_without_leader_or_votes() -> None:
     for scene in (lab.scene, from_snapshot(snapshot, status)):
         lab._live.replace_scene(scene)
         assert set(states_of(node_rows(lab)).values()) == {"Bare"}
-        assert "Quorum" not in tiles(lab, Clock())
+        assert "Quorum" not in tiles(lab)
         assert notices(lab)[0].commands[0].action == "new-cluster"
         drain = command(lab, "node", "A", "Drain")
         assert drain is not None

@@ -68,7 +68,7 @@ def test_incident_shows_downtime_to_scale_on_an_axis_that_zooms(recording: tuple
     expect(page.get_by_role("heading", name=re.compile(r"SQL-PROD-\d+ was down for \d"))).to_be_visible()
     expect(page.get_by_role("heading", name="Why LON-HV01?")).to_be_visible()
     expect(page.get_by_text(re.compile("^Rule: .*within site 'London'"))).to_be_visible()
-    expect(page.get_by_text("Durations are in Windows time.")).to_be_visible()
+    expect(page.get_by_text("Simulated time")).to_be_visible()
     phases = ("detection", "resiliency")
     seconds = [float(page.locator(f".phases tr:has(.{phase}) td").first.inner_text().split()[0]) for phase in phases]
     pixels = [page.locator(f".phase-bar .{phase}").evaluate("bar => bar.offsetWidth") for phase in phases]
