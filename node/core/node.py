@@ -534,6 +534,7 @@ class NodeCore(Parts):
             votes=configuration.votes,
             needed=configuration.quorum,
             runs=len(self.groups.runs),
+            isolated=int(keeps_running),
         )
         if not keeps_running:
             self.leaving.restart(f"quorum was lost: {reason}")

@@ -62,9 +62,9 @@ def describe_losses(timeline: RunTimeline, application: ApplicationTimeline) -> 
         seen.update(finding.lost)
     lines = []
     for (endpoint, when), writes in groups.items():
-        first_s = writes[0].at_s - timeline.begin_s
-        last_s = writes[-1].at_s - timeline.begin_s
-        period = f"from second {first_s:.0f} to {last_s:.0f}, such as {writes[0].value}"
+        first = timeline.time_of_day(writes[0].at_s)
+        last = timeline.time_of_day(writes[-1].at_s)
+        period = f"from {first} to {last} UTC, such as {writes[0].value}"
         lines.append(f"{len(writes):,} acknowledged by {endpoint} {when} ({period})")
     return lines
 
@@ -177,7 +177,7 @@ def check_floating_addresses(timeline: RunTimeline) -> CheckResult:
         if len(seen.vms) > 1:
             period = Gap(seen.at_s, seen.at_s + 1)
             faults = listed([fault.began.text for fault in timeline.faults_during(period)] or ["no known fault"])
-            at_s = seen.at_s - timeline.begin_s
-            text = f"{listed(seen.vms)} kept answering for {seen.name} at second {at_s:.0f} ({faults})"
+            at = timeline.time_of_day(seen.at_s)
+            text = f"{listed(seen.vms)} kept answering for {seen.name} at {at} UTC ({faults})"
             return CheckResult(ONE_HOLDER, FAILED, text, period=period)
     return CheckResult(ONE_HOLDER, PASSED, listed(list(dict.fromkeys(seen.name for seen in timeline.floating))))

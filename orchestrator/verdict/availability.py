@@ -36,8 +36,7 @@ def _too_busy(problem: CheckResult) -> CheckResult:
 
 
 def _describe(timeline: RunTimeline, client: str, gap: Gap) -> str:
-    at_s = max(0.0, gap.begin_s - timeline.begin_s)
-    return f"{client} was down for {format_seconds(gap.seconds)} from second {at_s:.0f}"
+    return f"{client} was down for {format_seconds(gap.seconds)} from {timeline.time_of_day(gap.begin_s)} UTC"
 
 
 def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:

@@ -21,6 +21,7 @@ from frontends.api.live.monitor import LabMonitor, LiveLab
 from frontends.api.tokens import ServerAccess
 from frontends.console import server
 from frontends.console.pages import overview
+from frontends.console.state.clients import LiveClients
 from frontends.console.state.scene_health import lab_state_of
 from model.cluster.definition import ClusterDefinition, NodeDefinition, Role, VirtualDisk
 from model.cluster.vocabulary import LunId, NodeId
@@ -88,7 +89,7 @@ async def show(hosts: int, vms: int) -> None:
     moving = Moving(hosts, vms)
     watch = LabMonitor(cast("Any", None))
     watch.lab = moving.lab
-    overview.add(watch)
+    overview.add(watch, LiveClients(watch))
     app = server.with_pages(FastAPI(), watch)
     guard.protect(app, ServerAccess(public_read=True), service.LOCAL)
     serving = asyncio.create_task(service.serve(app, "127.0.0.1", 0, lambda address: print(address, flush=True)))

@@ -9,6 +9,7 @@ import subprocess
 import sys
 import tempfile
 import time
+from functools import partial
 from pathlib import Path
 from typing import Final
 
@@ -23,6 +24,8 @@ IMAGES: Final = Path(__file__).resolve().parents[2] / "docs" / "images"
 COLUMNS: Final = 100
 SLOWDOWN: Final = 3
 """The failover takes about a second, which is too fast to follow."""
+STRIP_MS: Final = 5000
+"""How long the clients run before and after a fault, so that their strips have something to show."""
 HOLD_S: Final = 15
 """How long the complete picture stays before the animation repeats."""
 
@@ -59,27 +62,57 @@ def animate(lines: list[tuple[float, Text]]) -> str:
 
 
 def screenshot(path: Path) -> None:
-    """Kill D1's host in the console of the demo's lab, and save the page after the failover."""
+    """Kill D1's host during a watch of the demo's lab, and save the overview with the verdict."""
     with running_lab("demo") as link, browser_page() as page:
         page.goto(log_in(page, link))
+        page.get_by_role("button", name="Start a watch").click()
+        page.get_by_text("Clients are writing").wait_for()
+        page.wait_for_timeout(STRIP_MS)
         page.get_by_role("button", name="HyperV-1").first.click()
         page.get_by_role("button", name="Kill", exact=True).click()
         page.get_by_role("link", name="Failover of D1").wait_for()
-        page.get_by_role("button", name=re.compile("D1 Online")).click()
-        page.get_by_text("failed over from HyperV-1").first.wait_for()
+        page.get_by_role("button", name="Close").click()
+        page.wait_for_timeout(STRIP_MS)
+        page.get_by_role("button", name="Finish").click()
+        page.get_by_role("link", name="Report").wait_for()
+        page.mouse.move(0, 0)
         page.get_by_text("The cluster continues without it.").wait_for()
         settle(page)
         page.screenshot(path=path)
 
 
-def isolated_host(path: Path) -> None:
-    """Kill a host of a cluster in two sites, and save the overview while the cluster waits for the host."""
+def isolated_host(path: Path, timeline: Path) -> None:
+    """Kill a host of a cluster in two sites. Save the overview while the cluster waits, and then the timeline."""
     with running_lab("two-sites") as link, browser_page() as page:
         page.goto(address := log_in(page, link))
         page.locator(".heading").get_by_text("Healthy").wait_for()
+        page.set_viewport_size({"width": 1280, "height": 960})
+        page.wait_for_timeout(STRIP_MS)
         kill(page, address, busiest_host(page, address))
         page.locator(".banner", has_text="is isolated").locator(".countdown", has_text="left").wait_for()
+        page.wait_for_timeout(STRIP_MS)
         page.screenshot(path=path)
+        page.get_by_role("link", name="(0 not served)").wait_for()
+        page.goto(f"{address}timeline")
+        page.get_by_role("heading", name="was down for").wait_for()
+        settle(page)
+        page.screenshot(path=timeline)
+
+
+def chaos_report(path: Path) -> None:
+    """Attack the example lab `two-nodes` as the guide does, and save the HTML report down to the charts."""
+    with tempfile.TemporaryDirectory() as folder:
+        hvc = partial(subprocess.check_output, cwd=folder, env={**os.environ, "XDG_STATE_HOME": folder})
+        try:
+            hvc([HVC, "up", "two-nodes"])
+            hvc([HVC, "chaos", "--minutes", "1", "--seed", "7", "--max-downtime", "10", "--html", "chaos.html"])
+        finally:
+            hvc([HVC, "down", "--purge"])
+        with browser_page() as page:
+            page.set_viewport_size({"width": 1240, "height": 800})
+            page.goto(Path(folder, "chaos.html").as_uri())
+            bottom = page.locator(".card:has(svg)").evaluate("card => card.getBoundingClientRect().bottom")
+            page.screenshot(path=path, full_page=True, clip={"x": 0, "y": 0, "width": 1240, "height": bottom + 10})
 
 
 def assessment(path: Path) -> None:
@@ -109,7 +142,8 @@ def main() -> None:
     screenshot(IMAGES / "console.png")
     assessment(IMAGES / "assess.png")
     incident_report(IMAGES / "explain.png")
-    isolated_host(IMAGES / "overview.png")
+    isolated_host(IMAGES / "overview.png", IMAGES / "timeline.png")
+    chaos_report(IMAGES / "chaos.png")
 
 
 if __name__ == "__main__":

@@ -68,6 +68,8 @@ class Playback:
         name, state = fact.about.get("process", ""), fact.about.get("state", "")
         if name in self.scene["nodes"]:
             self.scene["nodes"][name]["process"] = state
+            if state == "dead":
+                self._end_own_isolation(name)
             for survivor in self.scene["nodes"]:
                 if is_last_running(self.scene, survivor):
                     self._update_cut_links(survivor)
@@ -78,8 +80,21 @@ class Playback:
     def _check_any_node_left(self) -> None:
         """Mark quorum as lost if no node is left, because there is then no node to record the loss."""
         nodes = self.scene["nodes"].values()
-        if all(node["process"] == "dead" or node["state"] in ("Down", "Joining", "Evicted") for node in nodes):
+        if all(
+            node["process"] == "dead" or node["state"] in ("Down", "Joining", "Isolated", "Evicted") for node in nodes
+        ):
             self.scene["cluster"].update({"leader": "", "quorum": False})
+
+    def _is_cut_off(self, name: str) -> bool:
+        """Return True if a node has reported that all its routes to a running node are down."""
+        buses = self._definition.enabled_buses
+        running = [node["id"] for node in self.scene["nodes"].values() if node["process"] == "running"]
+        return any(self._routes_down[name] >= {(bus, peer) for bus in buses} for peer in running)
+
+    def _end_own_isolation(self, name: str) -> None:
+        """Mark an isolated node whose service has ended as down, if there is no leader to do so."""
+        if self.scene["nodes"][name]["state"] == "Isolated" and not self.scene["cluster"]["quorum"]:
+            self._state(name, "Down")
 
     # One handler per kind of fact. `me` is the node that recorded it, which may have been removed since.
 
@@ -90,12 +105,14 @@ class Playback:
         node["process"] = "running"
         if fact.number("bare") and not self.scene["cluster"]["quorum"]:
             self._destroyed(fact, me)
-        if node["state"] == "Down":
-            node["state"] = "Bare" if self.scene["cluster"]["bare"] else "Joining"
+        self._end_own_isolation(me)
+        if self.scene["cluster"]["bare"] or not self._is_cut_off(me):
+            self._routes_down[me].clear()
+            if node["state"] == "Down":
+                node["state"] = "Bare" if self.scene["cluster"]["bare"] else "Joining"
         for group in self.scene["groups"].values():
             if group["owner"] == me and group["state"] == "Online":  # it ended with the previous incarnation
                 group["state"] = "Pending"
-        self._routes_down[me].clear()
         self._links_down[me].clear()
         self._update_cut_links(me)
 
@@ -113,8 +130,11 @@ class Playback:
         self.scene["cluster"].update({"bare": True, "leader": "", "quorum": False, "witness_holder": ""})
 
     def _stopped(self, fact: RecordedFact, me: str) -> None:
-        if me in self.scene["nodes"] and self.scene["nodes"][me]["state"] != "Evicted":
-            self.scene["nodes"][me]["state"] = "Down"
+        node = self.scene["nodes"].get(me)
+        if node is not None and node["state"] not in ("Evicted", "Down"):
+            # An isolated node stays so until the leader says otherwise.
+            is_isolated = fact.kind == "QUORUM_LOST" and (fact.number("isolated") or node["state"] == "Isolated")
+            node["state"] = "Isolated" if is_isolated else "Down"
         self._forget_leader(me)
         self._check_any_node_left()
 

@@ -205,8 +205,7 @@ def network_use(network: ClusterNetwork) -> str:
     """Return what a cluster network may carry."""
     if not network.is_enabled:
         return "no cluster traffic"
-    uses = {"heartbeats": True, "clients": network.allows_clients, "live migration": network.live_migration}
-    return ", ".join(use for use, applies in uses.items() if applies)
+    return "heartbeats, live migration" if network.live_migration else "heartbeats"
 
 
 def _kind(group: Role) -> str:

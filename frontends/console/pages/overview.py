@@ -166,12 +166,9 @@ def tiles(lab: LiveLab) -> str:
 
 def _voters(scene: Scene) -> str:
     """Say who has the votes, because dynamic quorum can leave all votes present while a node is down."""
-    members = [node for node in scene["nodes"].values() if node["state"] != "Evicted"]
-    text = count(sum(node["vote"] for node in members), "node")
+    text = f"held by {count(sum(node['vote'] for node in scene['nodes'].values()), 'node')}"
     if scene["cluster"]["witness_vote"]:
         text += " and the witness"
-    if absent := sum(not node["vote"] and node_state(node) not in ACTIVE for node in members):
-        text += f"; no vote for {count(absent, 'absent node')}"
     return text
 
 

@@ -22,6 +22,7 @@ from frontends.console.state.commands import Command, commands_for, move_targets
 from frontends.console.state.disks import disk_sections
 from frontends.console.state.events import newest_events
 from frontends.console.state.items import (
+    STOPPED,
     compose_services,
     describe,
     lab_items,
@@ -112,8 +113,9 @@ class Panel:
         self._explained: object = None
         self._facts = ui.html(sanitize=False)
         level = level_of(lab, kind, name)
+        self._what_if: ui.link | None = None
         if (failure := _FAILURES.get(kind)) and level is lab:
-            ui.link("What if it fails?", f"/what-if?{urlencode({'failure': f'{failure} {name}'})}")
+            self._what_if = ui.link("What if it fails?", f"/what-if?{urlencode({'failure': f'{failure} {name}'})}")
         if kind == "group":
             self._edit = button(
                 "Set priority and owners", lambda: vm_forms.set_policy(level_of(lab, kind, name), name, self._results)
@@ -164,6 +166,8 @@ class Panel:
                 self._why.set_content(f"<h3>Why</h3>{self._explain_group()}")
         elif kind == "node":
             self._why.set_content(self._node_events(level))
+            if self._what_if is not None:
+                self._what_if.set_visibility(scene["nodes"][name]["process"] not in STOPPED)
         elif kind == "lun":
             owner = scene["luns"][name]["coordinator"]
             self._why.set_content(self._registrations())

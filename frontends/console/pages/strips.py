@@ -14,7 +14,8 @@ from frontends.console.state.clock import ZONE, time_of_day
 from model.formats.wording import format_seconds
 
 REFRESH_S: Final = 1.0
-WIDTH: Final = 480
+MIN_SPAN_S: Final = 10.0
+WIDTH: Final = 1200
 """The width of a strip, in SVG units."""
 
 
@@ -25,7 +26,7 @@ class ClientStrips:
         self._clients = clients
         self._limit = limit
         with card(
-            "Client requests", "Each mark is a read that needs the disk. A short red one has failed."
+            "Client requests", "Each mark is a read that needs the disk. A tall red one has failed."
         ) as self.card:
             self._strips = ui.html(sanitize=False).classes("strips")
             self._more = ui.link(target="/chaos")
@@ -39,9 +40,11 @@ class ClientStrips:
         failing = sum(bool(client.stats.error) for client in clients)
         self._more.set_text(f"All {len(clients):,} clients ({failing:,} not served)")
         now_s = time.monotonic()
-        strips = "".join(strip_html(client, now_s) for client in shown)
+        oldest_s = min((client.requests[0].at_s for client in shown if client.requests), default=now_s)
+        span_s = min(WINDOW_S, max(MIN_SPAN_S, now_s - oldest_s))
+        strips = "".join(_strip_html(client, now_s, span_s) for client in shown)
         strips = strips or '<div class="strip dim"><span></span><span>No VM or role has a client yet.</span></div>'
-        ticks = "".join(f"<span>{_time(now_s - WINDOW_S * part)}</span>" for part in (1, 0.5, 0))
+        ticks = "".join(f"<span>{_time(now_s - span_s * part)}</span>" for part in (1, 0.5, 0))
         note = f"{ZONE}; at most one read every {format_seconds(self._clients.interval_s)}"
         axis = f'<div class="strip dim"><span></span><span class="axis">{ticks}</span><small>{note}</small></div>'
         self._strips.set_content(strips + axis)
@@ -59,17 +62,17 @@ def _time(monotonic_s: float) -> str:
     return time_of_day(int((time.time() - time.monotonic() + monotonic_s) * 1e6))
 
 
-def strip_html(client: LiveClient, now_s: float) -> str:
-    """Return a client's name, its requests and gaps up to the monotonic time `now_s`, and its state in words."""
+def _strip_html(client: LiveClient, now_s: float, span_s: float) -> str:
+    """Return a client's name, its requests and gaps of the `span_s` before `now_s`, and its state in words."""
 
     def x(at_s: float) -> int:
-        return max(-WIDTH, round(WIDTH * (1 - (now_s - at_s) / WINDOW_S)))
+        return max(-WIDTH, round(WIDTH * (1 - (now_s - at_s) / span_s)))
 
     shapes = ""
     for gap in client.stats.all_gaps:
         shapes += f'<rect x="{x(gap.begin_s)}" width="{x(gap.end_s) - x(gap.begin_s)}" height="16"/>'
-    replies = "".join(f"M{x(request.at_s)} 0v16" for request in client.requests if not request.error)
-    failures = "".join(f"M{x(request.at_s)} 5v6" for request in client.requests if request.error)
+    replies = "".join(f"M{x(request.at_s)} 4v8" for request in client.requests if not request.error)
+    failures = "".join(f"M{x(request.at_s)} 0v16" for request in client.requests if request.error)
     shapes += f'<path class="good" d="{replies}"/><path class="bad" d="{failures}"/>'
     chart = f'<svg viewBox="0 0 {WIDTH} 16" preserveAspectRatio="none" aria-hidden="true">{shapes}</svg>'
     tone, text = _state(client)
@@ -82,7 +85,7 @@ def _state(client: LiveClient) -> tuple[str, str]:
     stats = client.stats
     served = "Served" if client.reaches_guest else "Its host replies (no readiness probe)"
     if not client.requests:
-        return "dim", "No reply yet"
+        return "dim", "Not checked yet"
     if not stats.all_gaps:
         return "dim", f"{served}; no gap seen"
     gap = stats.all_gaps[-1]

@@ -77,17 +77,20 @@ def downtime_html(group: Role, outages: Sequence[Outage], definition: ClusterDef
     return (
         f"<h2>{name} {verb} down for {format_seconds(phases.total() / 1e6)}{count}</h2>"
         f'<div class="phase-bar" aria-hidden="true">{bar}</div><table class="plain phases">{rows}</table>'
-        f'<p class="dim footnote">{_footnote(phases.total() / 1e6, definition.properties.time_scale)}</p>'
+        f'<p class="dim footnote">{_footnote(phases.total() / 1e6, definition)}</p>'
     )
 
 
-def _footnote(down_s: float, time_scale: float) -> str:
+def _footnote(down_s: float, definition: ClusterDefinition) -> str:
+    time_scale = definition.properties.time_scale
     note = "Calculated from the cluster's events."
     if estimate := on_windows(down_s, time_scale):
         note += (
             f" The lab multiplies its timers by {time_scale:g}, so this is {estimate}."
             " That estimate also scales disk I/O and messages, which the lab does not."
         )
+        if definition.properties.connection_loss_detection:
+            note += " A real host that loses power closes no connection, so it is noticed later: see What if."
     return note
 
 

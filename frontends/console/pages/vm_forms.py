@@ -26,25 +26,29 @@ FIELD: Final = "dense outlined options-dense stack-label"
 
 @contextlib.contextmanager
 def _form(
-    lab: LiveLab, results: ResultBox, title: str, verb: str, operation: Callable[[], op.Operation]
+    lab: LiveLab, results: ResultBox, title: str, verb: str, operation: Callable[[], op.Operation | None]
 ) -> Iterator[None]:
     """Open a dialog with the fields that the block creates. It shows the command of `operation`, and runs it."""
 
     def show_command() -> None:
+        accept.disable()
+        if (chosen := operation()) is None:
+            command.set_text("Nothing has changed yet.")
+            return
         try:
-            operation().check()
+            chosen.check()
         except Failure as failure:
             command.set_text(str(failure))
-            accept.disable()
         else:
-            command.set_text(from_form(lab, operation()).text)
+            command.set_text(from_form(lab, chosen).text)
             accept.enable()
 
     async def run() -> None:
         accept.disable()
         dialog.close()
-        with page:  # the dialog is deleted before the operation ends
-            await results.run([from_form(lab, operation())])
+        if (chosen := operation()) is not None:
+            with page:  # the dialog is deleted before the operation ends
+                await results.run([from_form(lab, chosen)])
 
     page = ui.context.client.content
     with page, ui.dialog(value=True) as dialog, ui.element("div").classes("form"), card(title) as fields:
@@ -110,8 +114,10 @@ async def set_policy(lab: LiveLab, name: str, results: ResultBox) -> None:
     }
     fields: dict[str, ui.select | ui.checkbox] = {}
 
-    def operation() -> op.SetGroup:
+    def operation() -> op.SetGroup | None:
         changed = {key: field.value for key, field in fields.items() if field.value != before[key]}
+        if not changed:
+            return None
         return op.SetGroup(name, {key: DEFAULT if value == [] else value for key, value in changed.items()})
 
     with _form(lab, results, f"Priority and owners of {name}", "Save", operation):

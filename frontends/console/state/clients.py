@@ -24,7 +24,7 @@ from orchestrator.verdict.records import ClientKind, ClientStarted, RequestEnded
 WINDOW_S: Final = 120.0
 """How long a request is kept."""
 IDLE_S: Final = 300.0
-MIN_INTERVAL_S: Final = 0.25
+MIN_INTERVAL_S: Final = 0.1
 MIN_PROBE_INTERVAL_S: Final = 2.0
 """A readiness probe makes a real guest work, so it is sent less often."""
 MAX_REQUESTS_PER_S: Final = 20

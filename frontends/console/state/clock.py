@@ -20,4 +20,4 @@ def on_windows(measured_s: float, time_scale: float) -> str:
     """Return a labelled estimate of a measured duration with unscaled timers, or "" if the lab does not scale them."""
     if time_scale == 1:
         return ""
-    return f"roughly {format_duration(measured_s / time_scale)} on Windows Server"
+    return f"roughly {format_duration(measured_s / time_scale)} at Windows speed"

@@ -306,7 +306,7 @@ def test_failover_shows_its_real_duration_before_the_estimate_for_windows(lab: L
     record(lab, 12, 1, "GROUP_ASSIGNED", group="SQL 01", owner=3, fencing_token=2)
     record(lab, 18.8, 3, "VM_ONLINE", group="SQL 01", fencing_token=2)
     lab.fact_log.outages.latest_failover = ("SQL 01", 12_000_000)
-    assert '>8.8 s</span> <small class="dim">roughly 1 min 28 s on Windows Server' in tiles(lab)
+    assert '>8.8 s</span> <small class="dim">roughly 1 min 28 s at Windows speed' in tiles(lab)
     assert on_windows(8.8, time_scale=1) == ""
     assert group_rows(lab)[0]["Last move"] == "from HV-2 at 00:00:12 UTC"
 
@@ -324,7 +324,7 @@ async def test_host_that_died_before_monitoring_began_is_shown_dead_without_a_sn
 
 def test_compose_lab_names_the_service_of_each_part(lab: LiveLab) -> None:
     assert compose_services(lab) == {}
-    lab.driver = Compose("two", ProjectRecord(cluster=DEFINITION))
+    lab.driver = Compose("two", ProjectRecord(DEFINITION, (), {}, cast("Any", None), {}, external_witness=False))
     assert node_rows(lab)[0]["Compose service"] == "hv-1"
     assert [row["Compose service"] for row in network_rows(lab)] == ["bus-a", "bus-b", "switch"]
     record(lab, 10, 0, PROCESS, process="san", state="dead", node=0)
