@@ -250,12 +250,26 @@ class LiveLab:
         self._fact_count += len(facts)
         self.fact_log.extend(facts)
         self._events.add(facts)
+        self._show_stopped()
         oldest_us = _now_us() - MAX_PROBE_LAG_US
         for fact in facts:
             self._applied[fact.node] = fact.sequence
             self._live.apply(fact)
             if fact.kind == "VM_ONLINE" and fact.wall_us > oldest_us and len(self._probes) < MAX_PROBES:
                 self._start_probe(fact)
+
+    def _show_stopped(self) -> None:
+        """Correct a scene that has missed a stop, as when the process stopped before monitoring began.
+
+        A snapshot would do so too, but on a busy lab, newer facts can supersede every snapshot for a long time.
+        """
+        for name, member in self._feed.members.items():
+            if member.state is ProcessState.RUNNING:
+                continue
+            if name in self.scene["nodes"]:
+                self.scene["nodes"][name]["process"] = member.state.value
+            elif name in self.scene["processes"]:
+                self.scene["processes"][name] = member.state.value
 
     def _notify(self) -> None:
         for listener in tuple(self._listeners):

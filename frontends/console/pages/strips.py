@@ -47,7 +47,7 @@ class ClientStrips:
         ticks = "".join(f"<span>{_time(now_s - span_s * part)}</span>" for part in (1, 0.5, 0))
         note = f"{ZONE}; at most one read every {format_seconds(self._clients.interval_s)}"
         axis = f'<div class="strip dim"><span></span><span class="axis">{ticks}</span><small>{note}</small></div>'
-        self._strips.set_content(strips + axis)
+        self._strips.set_content(axis + strips)
 
 
 def _urgency(client: LiveClient) -> tuple[int, float]:

@@ -316,8 +316,8 @@ async def test_host_that_died_before_monitoring_began_is_shown_dead_without_a_sn
         return [LabMember("HV-2", ProcessRole.NODE, ProcessState.DEAD, NodeId(2))]
 
     cast("Any", lab.driver).members = members
+    await lab._feed.check_processes()
     record(lab, 11, 1, "NODE_DOWN", peer=2)
-    await lab._check_processes()
     assert network_rows(lab)[0]["Connected"] == "3 of 4 nodes"
     assert notices(lab)[0].remedy == "Start HV-2"
 
