@@ -166,7 +166,7 @@ def tiles(lab: LiveLab) -> str:
 
 def _voters(scene: Scene) -> str:
     """Say who has the votes, because dynamic quorum can leave all votes present while a node is down."""
-    text = f"held by {count(sum(node['vote'] for node in scene['nodes'].values()), 'node')}"
+    text = f"voters: {count(sum(node['vote'] for node in scene['nodes'].values()), 'node')}"
     if scene["cluster"]["witness_vote"]:
         text += " and the witness"
     return text
