@@ -20,6 +20,8 @@
 #
 # The heartbeat-* networks are the hosts' adapters, which carry all traffic between nodes. `docker network disconnect`
 # pulls an adapter's cables, and `docker network connect` plugs them in again. Killing a bus-* fails its cluster network.
+# In the same way, `storage` has the cables to the array, and `clients` those to the VM networks. Services have a `hostname`
+# because, unlike the name of the service, it still resolves after `docker network connect`.
 name: "hvcluster-single-host"
 x-lab-file: "./lab.toml"
 
@@ -31,6 +33,13 @@ x-environment: &environment
   HVC_CREDENTIALS: /credentials
   HVC_CONTAINER_NETWORK: "1" # the bridge networks do not leave this machine, so TLS is optional
   HVC_LOG_FORMAT: ${HVC_LOG_FORMAT:-text} # or json, which has every entry of the cluster log
+  HVC_CLIENT_NETWORK: member.clients
+
+x-clients: &clients # the hosts and switches tell the network `clients` from the others by this name
+  aliases: [member.clients]
+
+# The number of witness servers, 0 or 1. Only a file share or cloud witness needs one.
+x-witness: &witness "${HVC_WITNESS:-0}"
 
 # The switches' ports, for commands that cannot ask Docker.
 x-published: &published "switch:18081:${HVC_ADDED_VM_PORTS-18281-18288} switch-app:8081:${HVC_VM_PORT-8281}"
@@ -80,14 +89,14 @@ services:
   # The broker of Cluster Network A.
   "bus-a":
     <<: *bus
-    hostname: "bus-a" # unlike the name of the service, this still resolves after `docker network connect`
+    hostname: "bus-a"
     networks: {"heartbeat-a": {}}
     volumes: ["bus-a-credentials:/credentials:ro"]
 
   # The broker of Cluster Network B.
   "bus-b":
     <<: *bus
-    hostname: "bus-b" # unlike the name of the service, this still resolves after `docker network connect`
+    hostname: "bus-b"
     networks: {"heartbeat-b": {}}
     volumes: ["bus-b-credentials:/credentials:ro"]
 
@@ -144,10 +153,10 @@ services:
   # HVC_ERASE and HVC_DISK take the values of `hvc up --erase` and `--disk`; separate several with commas.
   ready:
     <<: *image
-    environment: {HVC_INSIDE: /definition/cluster.json, HVC_CREDENTIALS: /credentials/owner, HVC_TIMEOUT: "${HVC_TIMEOUT:-}", HVC_ERASE: "${HVC_ERASE:-}", HVC_DISK: "${HVC_DISK:-}"}
+    environment: {HVC_INSIDE: /definition/cluster.json, HVC_CREDENTIALS: /credentials/owner, HVC_TIMEOUT: "${HVC_TIMEOUT:-}", HVC_ERASE: "${HVC_ERASE:-}", HVC_DISK: "${HVC_DISK:-}", HVC_WITNESS: *witness}
     volumes_from: [definition]
     command: [hvc, compose, ready]
-    networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: *clients}
 
   # Renews the certificates of a secure lab before they expire.
   renewal:
@@ -162,25 +171,29 @@ services:
 
   array:
     <<: *image
+    hostname: array
     command: [hvc, --module, san, --config=/definition/processes/array.json]
-    networks: {storage: {aliases: [array.storage]}}
+    networks: {storage: {aliases: [array.storage]}} # the name in the configurations of earlier versions
     volumes: ["definition:/definition:ro", "array-data:/data", "array-credentials:/credentials:ro"]
 
-  # Hosts the file share and cloud witnesses, also those that `hvc set quorum` adds. A disk witness does not use it.
+  # Hosts the file share and cloud witnesses, also those that `hvc set quorum` adds. A disk witness is on the array.
   witness:
     <<: *image
+    deploy: {replicas: *witness} # not a profile, whose containers `docker compose down` would leave
+    hostname: witness
     command: [hvc, --module, san.witness, --config=/definition/processes/witness.json]
-    networks: {storage: {aliases: [witness.storage]}}
+    networks: {storage: {aliases: [witness.storage]}} # the name in the configurations of earlier versions
     volumes: ["definition:/definition:ro", "witness-data:/data", "witness-credentials:/credentials:ro"]
 
   "hyperv-1":
     <<: *node
+    hostname: "hyperv-1"
     command: [hvc, --module, node, "--config=/definition/processes/hyperv-1.json"]
     networks:
       "heartbeat-a": {}
       "heartbeat-b": {}
       storage: {}
-      clients: {}
+      clients: *clients
     volumes:
       - "definition:/definition:ro"
       - "hyperv-1-data:/data"
@@ -193,19 +206,21 @@ services:
   # The virtual switch: one port per VM, forwarded to the VM's current owner. An empty variable selects a free port.
   "switch":
     <<: *image
+    hostname: "switch"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch.json"]
     ports:
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18281-18288}:18081-18088" # added VMs, and the guests of VMs with an image
-    networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: *clients}
     volumes: ["definition:/definition:ro", "switch-data:/data", "switch-credentials:/credentials:ro"]
 
   # The switch of the guest cluster APP: one port per role.
   "switch-app":
     <<: *image
+    hostname: "switch-app"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch-app.json"]
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8281}:8081" # Orders
-    networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: *clients}
     volumes: ["definition:/definition:ro", "switch-app-data:/data", "switch-app-credentials:/credentials:ro", "guests:/guests"]
 
   # Prints what happens to the containers, in the cluster and for a client. The cluster does not depend on it.
@@ -220,9 +235,10 @@ services:
       HVC_LOG_FORMAT: ${HVC_LOG_FORMAT:-text}
       HVC_PROJECT: ${COMPOSE_PROJECT_NAME}
       HVC_PUBLISHED: *published
+      HVC_WITNESS: *witness
     volumes_from: [definition]
     command: [sh, -c, "case $$HVC_LOG_FORMAT in text) exec hvc log --follow;; *) exec hvc log --follow --json;; esac"]
-    networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: {}}
+    networks: {"heartbeat-a": {}, "heartbeat-b": {}, storage: {}, clients: *clients}
     volumes: ["definition:/definition:ro", "engine-proxy:/run/engine-proxy:ro"]
 
   # The web console and HTTP API, at http://127.0.0.1:8288. The cluster does not depend on it.
@@ -241,6 +257,7 @@ services:
       HVC_PROJECT: ${COMPOSE_PROJECT_NAME}
       HVC_CONSOLE_PORT: ${HVC_CONSOLE_PORT:-8288}
       HVC_PUBLISHED: *published
+      HVC_WITNESS: *witness
       XDG_STATE_HOME: /tmp/state
     volumes_from: [definition]
     command: ["hvc", "console", "--host=console.admin", "--metrics-host=console.watch", "--allow-host=console", "--public-read"]
@@ -251,7 +268,7 @@ services:
       "heartbeat-a": {}
       "heartbeat-b": {}
       storage: {}
-      clients: {}
+      clients: *clients
     working_dir: /files # where commands write reports and exported disks
     volumes: ["definition:/definition:ro", "engine-proxy:/run/engine-proxy:ro", "files:/files"]
 
@@ -302,7 +319,7 @@ services:
       "heartbeat-a": {}
       "heartbeat-b": {}
       storage: {}
-      clients: {}
+      clients: *clients
     volumes:
       - "definition:/definition:ro"
       - engine-proxy:/run/engine-proxy:ro
@@ -344,4 +361,4 @@ volumes:
   "hyperv-1-data": {}
   "hyperv-1-genesis": {}
   guests: {}
-# hvc writes this file again only while it has the checksum a22e88604fa9cd92.
+# hvc writes this file again only while it has the checksum e9ed07b7ce7db3e0.
