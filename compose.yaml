@@ -16,7 +16,7 @@
 #
 # `HVC_SECURE=1 docker compose up -d` adds mutual TLS, which stays on until HVC_SECURE=0 (docs/how-to/secure-lab.md).
 #
-# `hvc` injects the same faults with --compose: hvc kill --compose HyperV-1, hvc cut --compose HyperV-1 array.
+# In this folder, `hvc` injects the same faults: hvc kill HyperV-1, hvc cut HyperV-1 array.
 #
 # The heartbeat-* networks are the hosts' adapters, which carry all traffic between nodes. `docker network disconnect`
 # pulls an adapter's cables, and `docker network connect` plugs them in again. Killing a bus-* fails its cluster network.
@@ -232,6 +232,8 @@ services:
     <<: *image
     hostname: "switch"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch.json"]
+    # Docker passes the name of a dead host to an outside DNS server. A slow one would hold up the lookups of live hosts.
+    dns: [127.0.0.1] # no server, so such a lookup fails at once
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8081}:8081" # D1
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18081-18088}:18081-18088" # added VMs, and the guests of VMs with an image
@@ -408,4 +410,4 @@ volumes:
   "hyperv-2-genesis": {}
   "hyperv-3-data": {}
   "hyperv-3-genesis": {}
-# hvc writes this file again only while it has the checksum fbcb4a5cb0f73013.
+# hvc writes this file again only while it has the checksum 59393197211328eb.

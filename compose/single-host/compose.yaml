@@ -16,7 +16,7 @@
 #
 # `HVC_SECURE=1 docker compose up -d` adds mutual TLS, which stays on until HVC_SECURE=0 (docs/how-to/secure-lab.md).
 #
-# `hvc` injects the same faults with --compose: hvc kill --compose HyperV-1, hvc cut --compose HyperV-1 array.
+# In this folder, `hvc` injects the same faults: hvc kill HyperV-1, hvc cut HyperV-1 array.
 #
 # The heartbeat-* networks are the hosts' adapters, which carry all traffic between nodes. `docker network disconnect`
 # pulls an adapter's cables, and `docker network connect` plugs them in again. Killing a bus-* fails its cluster network.
@@ -208,6 +208,8 @@ services:
     <<: *image
     hostname: "switch"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch.json"]
+    # Docker passes the name of a dead host to an outside DNS server. A slow one would hold up the lookups of live hosts.
+    dns: [127.0.0.1] # no server, so such a lookup fails at once
     ports:
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18281-18288}:18081-18088" # added VMs, and the guests of VMs with an image
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: *clients}
@@ -218,6 +220,8 @@ services:
     <<: *image
     hostname: "switch-app"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch-app.json"]
+    # Docker passes the name of a dead host to an outside DNS server. A slow one would hold up the lookups of live hosts.
+    dns: [127.0.0.1] # no server, so such a lookup fails at once
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8281}:8081" # Orders
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: *clients}
@@ -361,4 +365,4 @@ volumes:
   "hyperv-1-data": {}
   "hyperv-1-genesis": {}
   guests: {}
-# hvc writes this file again only while it has the checksum e9ed07b7ce7db3e0.
+# hvc writes this file again only while it has the checksum 592063ca756b29df.

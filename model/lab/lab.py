@@ -397,7 +397,7 @@ class Lab:
         return tuple(initiator_name(n.name) for n in self.nodes)
 
 
-def votes_at_start(lab: Lab) -> tuple[int, int]:
+def votes_at_start(lab: Lab | ClusterDefinition) -> tuple[int, int]:
     """Return the total votes and the witness's votes once every node is up.
 
     A dynamic witness keeps the total odd: with an even number of nodes, either the witness votes or one node does not.

@@ -22,8 +22,6 @@ from tools.bench.harness import ROOT, BenchRun, Unavailable, entry, option, prog
 
 UP_S: Final = 900.0
 """Includes building the image."""
-SHORT_WAIT: Final = ("hvc", "set", "cluster", "cluster_group_wait_delay_ms=30000")
-"""A cluster that forms again waits 3 s instead of 12 s for a VM's last owner, which leaves time for the boot."""
 HALVES: Final = {"single": ("--max-downtime=15",), "overlapping": ("--risky", "--overlap=3")}
 
 
@@ -51,7 +49,6 @@ async def command(run: BenchRun, minutes: float, seed: int, secure: bool, logs: 
     try:
         progress(f"starting project {project}")
         await docker("compose", "-p", project, *file, "up", "-d", build, limit_s=UP_S, variables=variables)
-        await docker("compose", "-p", project, *file, "exec", "-T", "console", *SHORT_WAIT)
         for half, options in HALVES.items():
             common = (f"--project={project}", f"--minutes={minutes / 2}", f"--seed={seed}", "--max-recovery=15")
             await _chaos(run, half, *common, *options, f"--html={folder / half}.html", f"--save={folder / half}.toml")

@@ -13,6 +13,7 @@ from model.cluster.network_states import InterfaceState
 from model.cluster.networks import ClusterNetwork
 from model.cluster.vocabulary import BLOCK_BYTES, NodeId
 from model.cluster.votes import majority
+from model.lab.lab import votes_at_start
 from model.storage.space import initial_space
 from orchestrator.observe import json_models, json_views
 from orchestrator.observe.snapshot import Snapshot
@@ -135,7 +136,8 @@ def empty(definition: ClusterDefinition) -> Scene:
     witness = "disk" if definition.witness_lun is not None else ""
     if definition.file_witness is not None:
         witness = definition.file_witness.value
-    votes = sum(node.weight for node in definition.nodes if not node.outside) + bool(witness)
+    _, witness_vote = votes_at_start(definition)
+    votes = sum(node.weight for node in definition.nodes if not node.outside) + witness_vote
     return {
         "cluster": {
             "name": definition.name,
@@ -149,7 +151,7 @@ def empty(definition: ClusterDefinition) -> Scene:
             "needed": majority(votes),
             "witness": witness,
             "witness_lun": -1 if definition.witness_lun is None else definition.witness_lun,
-            "witness_vote": int(bool(witness)),
+            "witness_vote": witness_vote,
             "witness_holder": "",
             "witness_site": definition.witness_site,
             "array_sites": [*definition.array_sites],

@@ -13,6 +13,7 @@ from frontends.console.state.clients import WINDOW_S, LiveClient, LiveClients
 from frontends.console.state.clock import ZONE, time_of_day
 from model.formats.wording import format_seconds
 
+LEGEND: Final = "Each mark is a disk read; tall red ones failed. A gap lasts from one reply to the next."
 REFRESH_S: Final = 1.0
 MIN_SPAN_S: Final = 10.0
 WIDTH: Final = 1200
@@ -25,9 +26,7 @@ class ClientStrips:
     def __init__(self, clients: LiveClients, limit: int | None = None) -> None:
         self._clients = clients
         self._limit = limit
-        with card(
-            "Client requests", "Each mark is a read that needs the disk. A tall red one has failed."
-        ) as self.card:
+        with card("Client requests", LEGEND) as self.card:
             self._strips = ui.html(sanitize=False).classes("strips")
             self._more = ui.link(target="/chaos")
             ui.timer(REFRESH_S, self._update)
@@ -91,9 +90,10 @@ def _state(client: LiveClient) -> tuple[str, str]:
     gap = stats.all_gaps[-1]
     began_earlier = stats.first_s is None or gap.begin_s < stats.first_s
     length = format_seconds(gap.seconds)
-    extent = f"at least {length}" if began_earlier else f"{length} from {_time(gap.begin_s)}"
+    extent = f"at least {length}" if began_earlier else f"up to {length} from {_time(gap.begin_s)}"
     if stats.open_gap is None:
         return "wait", f"{served}; <b>gap of {extent}</b>"
     if client.is_wanted:
-        return "bad", f"<b>Not served</b> for {extent}"
+        last = "" if stats.last_s is None else f"; last reply at {_time(stats.last_s)}"
+        return "bad", f"<b>Not served</b>{last}"
     return "dim", "Offline"

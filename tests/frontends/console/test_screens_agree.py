@@ -9,6 +9,7 @@ from typing import Any, cast
 import pytest
 
 from frontends.api.live.monitor import LiveLab
+from frontends.api.live.playback import FactHistory
 from frontends.api.live.scene import from_snapshot
 from frontends.api.metrics import emulator
 from frontends.api.metrics.counters import FactCounters
@@ -152,6 +153,17 @@ def test_dead_brokers_come_before_their_effects(after_s: int, state: str) -> Non
     for scene in (lab.scene, from_snapshot(snapshot, status)):
         lab._live.replace_scene(scene)
         assert set(states_of(node_rows(lab)).values()) == {state}
+
+
+def test_timeline_gives_a_dynamic_witness_no_vote_beside_three_nodes() -> None:
+    simulation = simulated_lab(
+        lab_file.parse(LAB.replace("lun = [", 'witness = { lun = 1 }\nlun = [{ id = 1, size = "16 MiB" }, '))
+    )
+    simulation.start()
+    simulation.run_until(20 * US_PER_S)
+    definition = simulation.hosts.world.definition
+    fact_log = FactHistory(definition, recorded(definition, simulation.facts(), []))
+    assert history_of(fact_log).rows["cluster Quorum"].bars[-1].state.label == "3 votes, 2 needed"
 
 
 def test_floating_address_is_shown_with_the_vm_that_holds_it() -> None:
