@@ -118,6 +118,17 @@ def is_observed_fault(fact: RecordedFact) -> bool:
     return fact.kind in (PROCESS, CONNECTION) and fact.about["state"] not in ("running", "connected")
 
 
+def is_about_process(fact: RecordedFact, process: str) -> bool:
+    """Return True if a fact is about a process's state, or about the network, witness or storage that it provides."""
+    if fact.about.get("process") == process:
+        return True
+    if process.startswith("bus-"):
+        return fact.kind.startswith(("NETWORK_", "INTERFACE_")) and process == f"bus-{fact.about.get('network')}"
+    if process == "witness":
+        return "WITNESS_" in fact.kind or fact.about.get("resource") == WITNESS
+    return process == "san" and fact.kind.startswith("PATH_")
+
+
 def _process_headline(fact: RecordedFact) -> str:
     name, state = fact.about["process"], fact.about["state"]
     if not fact.number("node"):

@@ -246,6 +246,15 @@ class Driver(Protocol):
         ...
 
 
+async def service_processes(driver: Driver) -> dict[str, LabMember]:
+    """Return the processes other than the nodes, by their names and compose services in lower case. Raises Failure."""
+    found = {}
+    for process in await driver.members():
+        if process.role is not ProcessRole.NODE:
+            found[process.name.lower()] = found[_service_name(driver, process)] = process
+    return found
+
+
 def _service_name(driver: Driver, process: LabMember) -> str:
     """Return the name that a process has in a compose project. Local labs take it too."""
     if process.role is ProcessRole.SWITCH and driver.hosts is not None:

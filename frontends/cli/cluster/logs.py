@@ -6,7 +6,7 @@ import asyncio
 import contextlib
 import json
 import time
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Mapping
 from dataclasses import dataclass
 from pathlib import Path
 from typing import TYPE_CHECKING
@@ -19,10 +19,11 @@ from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure, find
 from model.formats.suggestions import suggest
+from model.history.brief import is_about_process
 from model.history.event_ids import EVENTS, level_of
 from model.history.facts import FactKind
 from model.history.recorded import RecordedFact
-from orchestrator.driver.driver import Driver, member
+from orchestrator.driver.driver import Driver, LabMember, member, service_processes
 from orchestrator.driver.state import ProcessRole
 
 if TYPE_CHECKING:
@@ -237,7 +238,7 @@ def log(
     """Print what has happened in the lab, in the words of the console.
 
     The events come from the logs of all nodes, also those of guest clusters, and their times are UTC. A NAME selects
-    the events about that VM, role or node.
+    the events about that VM, role or node, or about a service such as array or bus-a.
 
     No node logs that a process was killed, or what a client gets. With --follow, the command watches the processes,
     sends each of the first 16 VMs and roles a request every second, and prints what it finds two seconds later.
@@ -264,7 +265,7 @@ class _LogFilter:
     nodes: Collection[str]
     kinds: Collection[str]
 
-    def resolved(self, clusters: list[ClusterDefinition]) -> _LogFilter:
+    def resolved(self, clusters: list[ClusterDefinition], processes: Mapping[str, LabMember]) -> _LogFilter:
         """Return the filter with exact names. The hosts come first in `clusters`. Raises Failure (NOT_FOUND)."""
         nodes: list[str] = []
         groups: list[str] = []
@@ -272,8 +273,11 @@ class _LogFilter:
             nodes += [node.name for node in cluster.nodes]
             groups += [group.name for group in cluster.groups]
         by_id = {str(node.id): node.name for node in clusters[0].nodes}
+        exact = {name: name for name in groups + nodes}
+        for service, process in processes.items():
+            exact.setdefault(service, process.name)
         return _LogFilter(
-            [find("VM, role or node", name, dict.fromkeys(groups + nodes)) for name in self.names],
+            [exact[find("VM, role, node or service", name, exact)] for name in self.names],
             [find("node", by_id.get(name, name), nodes) for name in self.nodes],
             self.kinds,
         )
@@ -281,9 +285,9 @@ class _LogFilter:
     def selects(self, fact: RecordedFact, cluster: ClusterDefinition) -> bool:
         node = cluster.node_name(fact.node)
         about = fact.about
-        subjects = {node, about.get("process"), about.get("group"), *about.get("groups", "").split(",")}
+        subjects = {node, about.get("group"), *about.get("groups", "").split(",")}
         subjects.add(cluster.node_name(NodeId(fact.number("peer"))))
-        if self.names and subjects.isdisjoint(self.names):
+        if self.names and not any(name in subjects or is_about_process(fact, name) for name in self.names):
             return False
         return (not self.nodes or node in self.nodes) and (not self.kinds or fact.kind in self.kinds)
 
@@ -311,7 +315,7 @@ async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, form: 
 
     async with contextlib.AsyncExitStack() as stack:
         clusters = [await stack.enter_async_context(Observer(level)) for level in (driver, *guest_clusters(driver))]
-        wanted = wanted.resolved([cluster.driver.definition for cluster in clusters])
+        wanted = wanted.resolved([cluster.driver.definition for cluster in clusters], await service_processes(driver))
         merged = MergedLog(clusters, events=form == "events")
         if follow:
             await merged.follow(show, note_pause)

@@ -14,7 +14,7 @@ from model.cluster.settings import AVAILABLE_STORAGE, CORE_GROUP
 from model.cluster.vocabulary import GroupState
 from model.errors import Exit, Failure
 from model.history.brief import with_node_names
-from orchestrator.driver.driver import Driver
+from orchestrator.driver.driver import Driver, LabMember, service_processes
 
 from .logs import warn_unreadable
 
@@ -40,7 +40,8 @@ def why(name: str, fencing_token: int | None, as_json: bool, selector: LabSelect
     log.
 
     For a node, "Cluster Group" or "Available Storage", it shows the most recent changes, each followed by the node that
-    logged it. A name that the hosts lack is looked up in their guest clusters.
+    logged it. A name that the hosts lack is looked up in their guest clusters. For a service such as array or bus-a,
+    it shows the state of the process.
 
     \b
     hvc why D1
@@ -49,7 +50,13 @@ def why(name: str, fencing_token: int | None, as_json: bool, selector: LabSelect
     """
     from orchestrator.operate.lab_health import find_in_lab
 
-    driver, name = asyncio.run(find_in_lab(current_driver(selector), "VM, role or node", name, _names_in))
+    driver = current_driver(selector)
+    if not fencing_token and name.lower() not in map(str.lower, _names_in(driver.definition)):
+        process = asyncio.run(service_processes(driver)).get(name.lower())
+        if process is not None:
+            _print_process(name.lower(), process, as_json=as_json)
+            return
+    driver, name = asyncio.run(find_in_lab(driver, "VM, role or node", name, _names_in))
     groups = [group.name for group in driver.definition.groups]
     nodes = [node.name for node in driver.definition.nodes]
     if name in groups:
@@ -66,6 +73,16 @@ def why(name: str, fencing_token: int | None, as_json: bool, selector: LabSelect
 def _names_in(cluster: ClusterDefinition) -> list[str]:
     groups = [group.name for group in cluster.groups]
     return [*groups, *(node.name for node in cluster.nodes), CORE_GROUP, AVAILABLE_STORAGE]
+
+
+def _print_process(name: str, process: LabMember, *, as_json: bool) -> None:
+    now = f"{name} is {process.condition}"
+    if process.disconnected:
+        now += f", and disconnected from {', '.join(process.disconnected)}"
+    if as_json:
+        click.echo(json.dumps({"process": process.name, "current_state": f"{now}.", "steps": []}, indent=2))
+    else:
+        click.echo(f"{now}.\nFor what the nodes have noticed, see `hvc log {name}`.")
 
 
 async def _explain_group(driver: Driver, name: str, fencing_token: int, *, as_json: bool) -> None:

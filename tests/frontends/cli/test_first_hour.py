@@ -82,3 +82,13 @@ def test_log_follows_a_new_vm_and_a_dead_array_does_not_flood_it(hvc: Hvc, follo
     retries = Counter(line.partition(" ")[2] for line in followed().splitlines() if "did not get the witness" in line)
     assert max(retries.values()) <= 2
     assert len(ok(hvc, "start array switch").splitlines()) == 2
+
+
+def test_log_and_why_take_the_name_of_a_service(hvc: Hvc) -> None:
+    ok(hvc, "kill bus-b")
+    assert ok(hvc, "why bus-b").startswith("bus-b is dead")
+    assert ok(hvc, "why array").startswith("array is running")
+    until(lambda: "Cluster Network B is down" in ok(hvc, "logs bus-b"))
+    about_array = ok(hvc, "logs array")
+    assert "to the array is up" in about_array
+    assert "Cluster Network" not in about_array
