@@ -232,8 +232,6 @@ services:
     <<: *image
     hostname: "switch"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch.json"]
-    # Docker passes the name of a dead host to an outside DNS server. A slow one would hold up the lookups of live hosts.
-    dns: [127.0.0.1] # no server, so such a lookup fails at once
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8081}:8081" # D1
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18081-18088}:18081-18088" # added VMs, and the guests of VMs with an image
@@ -410,4 +408,4 @@ volumes:
   "hyperv-2-genesis": {}
   "hyperv-3-data": {}
   "hyperv-3-genesis": {}
-# hvc writes this file again only while it has the checksum 59393197211328eb.
+# hvc writes this file again only while it has the checksum 605337d6e0a04284.

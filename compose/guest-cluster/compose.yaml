@@ -227,8 +227,6 @@ services:
     <<: *image
     hostname: "switch"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch.json"]
-    # Docker passes the name of a dead host to an outside DNS server. A slow one would hold up the lookups of live hosts.
-    dns: [127.0.0.1] # no server, so such a lookup fails at once
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8181}:8081" # D1
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18181-18188}:18081-18088" # added VMs, and the guests of VMs with an image
@@ -240,8 +238,6 @@ services:
     <<: *image
     hostname: "switch-app"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch-app.json"]
-    # Docker passes the name of a dead host to an outside DNS server. A slow one would hold up the lookups of live hosts.
-    dns: [127.0.0.1] # no server, so such a lookup fails at once
     ports:
       - "127.0.0.1:${HVC_VM2_PORT-8182}:8081" # Orders
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: *clients}
@@ -388,4 +384,4 @@ volumes:
   "hyperv-2-data": {}
   "hyperv-2-genesis": {}
   guests: {}
-# hvc writes this file again only while it has the checksum a4cc185a494817b3.
+# hvc writes this file again only while it has the checksum 8a7f6855524ea821.

@@ -208,8 +208,6 @@ services:
     <<: *image
     hostname: "switch"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch.json"]
-    # Docker passes the name of a dead host to an outside DNS server. A slow one would hold up the lookups of live hosts.
-    dns: [127.0.0.1] # no server, so such a lookup fails at once
     ports:
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18281-18288}:18081-18088" # added VMs, and the guests of VMs with an image
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: *clients}
@@ -220,8 +218,6 @@ services:
     <<: *image
     hostname: "switch-app"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch-app.json"]
-    # Docker passes the name of a dead host to an outside DNS server. A slow one would hold up the lookups of live hosts.
-    dns: [127.0.0.1] # no server, so such a lookup fails at once
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8281}:8081" # Orders
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: *clients}
@@ -365,4 +361,4 @@ volumes:
   "hyperv-1-data": {}
   "hyperv-1-genesis": {}
   guests: {}
-# hvc writes this file again only while it has the checksum 592063ca756b29df.
+# hvc writes this file again only while it has the checksum 1b66a3367b08bd8a.

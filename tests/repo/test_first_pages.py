@@ -43,12 +43,6 @@ def test_projects_build_their_image_and_share_no_name_volume_or_port() -> None:
     assert {8088, 8188, 8288} <= set(ports)
 
 
-def test_switches_ask_no_outside_dns_server_for_a_dead_host() -> None:
-    project = yaml.safe_load((tree.ROOT / "compose" / "guest-cluster" / "compose.yaml").read_text(encoding="utf-8"))
-    for switch in ("switch", "switch-app"):
-        assert project["services"][switch]["dns"] == ["127.0.0.1"]
-
-
 @pytest.mark.lint
 def test_troubleshooting_quotes_messages_that_exist() -> None:
     page = (tree.ROOT / "docs" / "troubleshooting.md").read_text(encoding="utf-8")
