@@ -232,6 +232,7 @@ services:
     <<: *image
     hostname: "switch"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch.json"]
+    dns_opt: ["timeout:1", "attempts:1"] # a host that returns must not wait for a lookup from when it was dead
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8081}:8081" # D1
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18081-18088}:18081-18088" # added VMs, and the guests of VMs with an image
@@ -408,4 +409,4 @@ volumes:
   "hyperv-2-genesis": {}
   "hyperv-3-data": {}
   "hyperv-3-genesis": {}
-# hvc writes this file again only while it has the checksum 605337d6e0a04284.
+# hvc writes this file again only while it has the checksum 5b625303f17d959f.

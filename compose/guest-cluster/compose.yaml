@@ -227,6 +227,7 @@ services:
     <<: *image
     hostname: "switch"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch.json"]
+    dns_opt: ["timeout:1", "attempts:1"] # a host that returns must not wait for a lookup from when it was dead
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8181}:8081" # D1
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18181-18188}:18081-18088" # added VMs, and the guests of VMs with an image
@@ -238,6 +239,7 @@ services:
     <<: *image
     hostname: "switch-app"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch-app.json"]
+    dns_opt: ["timeout:1", "attempts:1"] # a host that returns must not wait for a lookup from when it was dead
     ports:
       - "127.0.0.1:${HVC_VM2_PORT-8182}:8081" # Orders
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: *clients}
@@ -384,4 +386,4 @@ volumes:
   "hyperv-2-data": {}
   "hyperv-2-genesis": {}
   guests: {}
-# hvc writes this file again only while it has the checksum 8a7f6855524ea821.
+# hvc writes this file again only while it has the checksum 6cd678b21809841a.

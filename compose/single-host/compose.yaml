@@ -208,6 +208,7 @@ services:
     <<: *image
     hostname: "switch"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch.json"]
+    dns_opt: ["timeout:1", "attempts:1"] # a host that returns must not wait for a lookup from when it was dead
     ports:
       - "127.0.0.1:${HVC_ADDED_VM_PORTS-18281-18288}:18081-18088" # added VMs, and the guests of VMs with an image
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: *clients}
@@ -218,6 +219,7 @@ services:
     <<: *image
     hostname: "switch-app"
     command: [hvc, --module, orchestrator.switch, "--config=/definition/processes/switch-app.json"]
+    dns_opt: ["timeout:1", "attempts:1"] # a host that returns must not wait for a lookup from when it was dead
     ports:
       - "127.0.0.1:${HVC_VM_PORT-8281}:8081" # Orders
     networks: {"heartbeat-a": {}, "heartbeat-b": {}, clients: *clients}
@@ -361,4 +363,4 @@ volumes:
   "hyperv-1-data": {}
   "hyperv-1-genesis": {}
   guests: {}
-# hvc writes this file again only while it has the checksum 1b66a3367b08bd8a.
+# hvc writes this file again only while it has the checksum f1c53fa68234e997.

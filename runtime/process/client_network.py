@@ -11,12 +11,15 @@ import asyncio
 import functools
 import os
 import socket
+from concurrent.futures import Future, ThreadPoolExecutor
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import Final
 
 VARIABLE: Final = "HVC_CLIENT_NETWORK"
 ROUTES: Final = Path("/proc/net/route")
+_THREADS: Final = ThreadPoolExecutor(max_workers=128, thread_name_prefix="lookup")  # more than a lab has hosts
+_lookups: Final[dict[str, Future[list[IPv4Address]]]] = {}
 
 
 class ClientNetwork:
@@ -55,8 +58,19 @@ class ClientNetwork:
 
 
 async def _resolve(name: str) -> list[IPv4Address]:
+    """Return a name's addresses. Callers share a lookup that is under way.
+
+    Docker passes the name of a dead container to an outside DNS server, which may not reply. In the event loop's few
+    threads, such lookups would hold up those of the live hosts.
+    """
+    if name not in _lookups or _lookups[name].done():
+        _lookups[name] = _THREADS.submit(_look_up, name)
+    return await asyncio.shield(asyncio.wrap_future(_lookups[name]))
+
+
+def _look_up(name: str) -> list[IPv4Address]:
     try:
-        found = await asyncio.get_running_loop().getaddrinfo(name, None, family=socket.AF_INET, type=socket.SOCK_STREAM)
+        found = socket.getaddrinfo(name, None, family=socket.AF_INET, type=socket.SOCK_STREAM)
     except OSError:
         return []
     return [IPv4Address(address[0]) for *_, address in found]

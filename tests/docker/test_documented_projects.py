@@ -64,7 +64,9 @@ class ProjectShell:
         if self._folder == engine.ROOT:  # the other labs already have the tests' detection time
             settings.append(f'volumes: ["{engine.patient_lab(scratch)}:/lab.toml:ro"]')
         override = scratch / "override.yaml"
-        override.write_text(f"services: {{definition: {{{', '.join(settings)}}}}}")
+        definition = f"definition: {{{', '.join(settings)}}}"
+        switch = "switch: {dns: [127.0.0.1]}"  # the pages must also work where no outside DNS server replies
+        override.write_text(f"services: {{{definition}, {switch}}}")
         return override
 
     async def run(self, command: str, shown: list[str]) -> str:
