@@ -14,7 +14,7 @@ from typing import Final
 
 from frontends.api.live.monitor import LabMonitor, LiveLab
 from model.errors import Failure
-from model.status.served import NO_REPLY
+from model.status.served import CHECK_TIMEOUT_S
 from orchestrator.driver.driver import Addresses
 from orchestrator.observe.client_check import request_errors
 from orchestrator.observe.readiness import probe_error
@@ -157,7 +157,8 @@ class LiveClients:
     async def _request(self, client: LiveClient) -> None:
         sent_s = time.monotonic()
         error = await client.check()
-        if error == NO_REPLY and self._stalled_s > sent_s:
+        has_timed_out = bool(error) and time.monotonic() - sent_s >= CHECK_TIMEOUT_S
+        if has_timed_out and self._stalled_s > sent_s:
             return  # the console itself did not get to run, so the timeout says nothing about the VM
         outcome = RequestOutcome.FAILED if error else RequestOutcome.ACKNOWLEDGED
         client.record(RequestEnded(client.name, sent_s, outcome, error=error))
