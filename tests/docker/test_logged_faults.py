@@ -95,7 +95,7 @@ async def _lines_between(first: str, last: str, skipped: int) -> list[LogLine]:
 async def _owner_once_healthy() -> str:
     """Return the host of D1, once the lab is healthy and the console answers."""
     await docker("exec", _container("console"), "hvc", "wait", f"--timeout={WAIT_S}", limit_s=2 * WAIT_S)
-    status = f"http://127.0.0.1:{engine.CONSOLE_PORT}/api/v1/status"
+    status = f"http://127.0.0.1:{engine.CONSOLE_PORT}/api/v1/cluster"
     for _ in range(2 * WAIT_S):
         try:
             with await asyncio.to_thread(urllib.request.urlopen, status) as reply:
