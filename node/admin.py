@@ -19,6 +19,7 @@ from model import operations as op
 from model.cluster.definition import ClusterDefinition
 from model.cluster.layout import Layout
 from model.cluster.vocabulary import (
+    NO_NODE,
     FencingToken,
     NodeId,
     PathName,
@@ -26,6 +27,7 @@ from model.cluster.vocabulary import (
 from model.errors import Failure
 from model.formats import packed_layout
 from model.formats.version import FORMAT
+from model.history.recorded import RecordedFact, from_lines
 from model.status.view import RunView, View
 from model.storage.scsi import Transport
 from model.values import replace
@@ -207,6 +209,9 @@ class NodeAdminService(node_pb2_grpc.NodeAdminServicer):
         context: grpc.aio.ServicerContext[node_pb2.FactsRequest, node_pb2.FactLine],
     ) -> AsyncIterator[node_pb2.FactLine]:
         """Stream facts, starting at a sequence number. If `follow` is set, continue until the caller disconnects."""
+        if request.earlier:
+            for fact in from_lines(NO_NODE, self._facts.earlier_lines()):
+                yield _stored_fact(fact)
         if request.follow:
             async for item in self._facts.follow(request.from_sequence):
                 yield _fact(item)
@@ -251,6 +256,19 @@ def _rehearsed(rehearsal: Rehearsal | None, request: node_pb2.RehearsalRequest) 
         outcome = outcome_of(error)
     result = node_pb2.OperatorReply(ok=outcome.ok, code=outcome.code, text=outcome.text, remedy=outcome.remedy)
     return node_pb2.RehearsalReply(result=result)
+
+
+def _stored_fact(fact: RecordedFact) -> node_pb2.FactLine:
+    return node_pb2.FactLine(
+        sequence=fact.sequence,
+        wall_us=fact.wall_us,
+        monotonic_us=fact.monotonic_us,
+        kind=fact.kind,
+        reason=fact.reason,
+        line=fact.line,
+        event_id=fact.event_id,
+        about=fact.about,
+    )
 
 
 def _fact(item: NumberedFact) -> node_pb2.FactLine:

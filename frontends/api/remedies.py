@@ -40,6 +40,7 @@ COMMANDS: Final = {
     "get vhd": "Get-VMHardDiskDrive",
     "get vm -o wide": "Get-VM",
     "kill {}": "Stop-HvcProcess {}",
+    "log --verbose": "Get-ClusterLog",
     "log {}": "Get-ClusterLog",
     "move {} --to {}": "Move-ClusterGroup {} -Node {}",
     "move {}": "Move-ClusterGroup {}",

@@ -15,7 +15,7 @@ from typing import Final, NamedTuple
 from model.cluster.definition import ClusterDefinition, Role
 
 from .bars import Bar, BarState, DownPhase, TimelineRow
-from .recorded import CLIENT_WAITING, RecordedFact
+from .recorded import CLIENT_WAITING, FOUND_RUNNING, RecordedFact
 
 _STARTING: Final = (DownPhase.RESERVATION, DownPhase.START)
 _HOST_GONE: Final = (DownPhase.DETECTION, DownPhase.RESILIENCY)
@@ -77,7 +77,9 @@ class Outages:
         self.redefine(definition)
 
     def redefine(self, definition: ClusterDefinition) -> None:
-        """Also track the hosts and groups that are new in a definition, and use its disks from now on."""
+        """Track the hosts, groups and disks of this definition from now on."""
+        for gone in self._groups.keys() - {group.name for group in definition.groups}:
+            del self._groups[gone], self.rows[gone]
         self._names |= {node.id: node.name for node in definition.nodes}
         for group in definition.groups:
             self.rows.setdefault(group.name, TimelineRow("group", group.name))
@@ -166,6 +168,9 @@ class Outages:
                 group.phase, group.planned = DownPhase.RESERVATION, False
             group.host, group.fencing_token = owner, fact.number("fencing_token")
             group.target, group.critical, group.out_of_space, group.before_freeze = "", False, False, None
+        elif fact.kind == FOUND_RUNNING:
+            group.host, group.fencing_token = self._name(fact.number("owner")), fact.number("fencing_token")
+            group.phase = None
         elif fact.number("fencing_token") in (0, group.fencing_token):
             group.phase = self._next_phase(group, fact)
 

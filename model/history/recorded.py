@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import json
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import dataclass, field
 from typing import Final
 
@@ -17,6 +18,8 @@ With the attribute `inferred`, the observer knows only whether the process accep
 """
 CONNECTION: Final = "CONNECTION"
 """Like PROCESS, for a container whose `state` on a Docker `network` is now connected or disconnected."""
+FOUND_RUNNING: Final = "FOUND_RUNNING"
+"""An observer has found a group running whose assignment no log shows. Attributes as for GROUP_ASSIGNED."""
 CLIENT: Final = "CLIENT"
 """The kind of fact that an observer adds when a group replies to a client again. Attribute: `group`."""
 CLIENT_WAITING: Final = "CLIENT_WAITING"
@@ -92,3 +95,24 @@ def connection_changed(at_us: int, process: str, network: str, node: int, *, con
 def in_time_order(fact: RecordedFact) -> tuple[int, int, int]:
     """Return the key that merges the facts of several nodes."""
     return fact.wall_us, fact.node, fact.sequence
+
+
+def from_lines(node: NodeId, lines: Iterable[str]) -> Iterator[RecordedFact]:
+    """Parse the lines of a fact log. Skip invalid lines, such as a line that was cut short when the node was killed."""
+    for line in lines:
+        try:
+            row = json.loads(line)
+            yield RecordedFact(
+                node=node,
+                sequence=int(row["sequence"]),
+                wall_us=int(row["wall_us"]),
+                monotonic_us=int(row["monotonic_us"]),
+                kind=str(row["kind"]),
+                reason=str(row["reason"]),
+                line=str(row["line"]),
+                event_id=int(row.get("event_id", 0)),
+                pid=int(row.get("pid", 0)),
+                about={str(key): str(value) for key, value in dict(row.get("about", {})).items()},
+            )
+        except (ValueError, KeyError, TypeError):
+            continue

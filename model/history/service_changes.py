@@ -17,7 +17,7 @@ from model.values import replace
 
 from .bars import BarState, DownPhase
 from .outages import GroupStateChange
-from .recorded import RecordedFact, observed
+from .recorded import FOUND_RUNNING, RecordedFact, observed
 
 NOT_SERVED: Final = "NOT_SERVED"
 SERVED_AGAIN: Final = "SERVED_AGAIN"
@@ -42,6 +42,7 @@ _REASONS: Final = {
     DownPhase.OFFLINE: "it is offline",
 }
 _HANDOVER: Final = (DownPhase.STOP, DownPhase.RESERVATION, DownPhase.START)
+_RUNS_UNSERVED: Final = (DownPhase.STORAGE, DownPhase.SPACE, DownPhase.NETWORK, DownPhase.SWITCH)
 
 
 class CheckResults(NamedTuple):
@@ -96,7 +97,9 @@ class ServiceChanges:
     def apply(self, change: GroupStateChange, cause: RecordedFact, cluster: ClusterDefinition) -> list[RecordedFact]:
         """Return the facts to show for a change. They have the time and the node of its `cause`."""
         state, known_us = change.state, cause.wall_us + ROUTING_US
-        if not change.had_served:
+        if cause.kind == FOUND_RUNNING:
+            self._groups[change.group] = _ServedGroup(state.host, known_us)
+        elif cause.kind in ("VM_CREATED", "ROLE_CREATED"):
             self._groups.pop(change.group, None)
         group = self._groups.get(change.group)
         if group is None:
@@ -155,6 +158,8 @@ def _checked(group: _ServedGroup, error: str) -> Iterator[_Line]:
 
 def _interruption(group: _ServedGroup, state: BarState, cause: RecordedFact) -> Iterator[_Line]:
     assert state.phase is not None, "the group is down"
+    if state.phase in _RUNS_UNSERVED:
+        yield from _arrival(group, state.host)
     group.fails_over |= state.failover
     group.migrates |= cause.kind == "MIGRATION_PAUSED"
     is_handed_over = group.migrates and state.phase in _HANDOVER and not group.fails_over
@@ -162,11 +167,15 @@ def _interruption(group: _ServedGroup, state: BarState, cause: RecordedFact) -> 
         yield _goes_down(group, _REASONS.get(state.phase, "it ran on {host}").format(host=state.host))
 
 
-def _recovery(group: _ServedGroup, host: str, *, is_real: bool) -> Iterator[_Line]:
+def _arrival(group: _ServedGroup, host: str) -> Iterator[_Line]:
     if host != group.host:
         yield _Line(HOST_CHANGED, f"{'failed over' if group.fails_over else 'moved'} from {group.host} to {host}")
     group.host = host
     group.fails_over = group.migrates = False
+
+
+def _recovery(group: _ServedGroup, host: str, *, is_real: bool) -> Iterator[_Line]:
+    yield from _arrival(group, host)
     if group.is_down and not group.is_checked:
         group.is_down = False
         if is_real:

@@ -30,6 +30,8 @@ FILE_NAME: Final = "facts.jsonl"
 """When the file reaches the log size limit, it is renamed to `facts.jsonl.1` and a new one is started."""
 MAX_RETAINED: Final = 100_000
 """The number of facts kept in memory: one day's worth in a busy lab, or about 50 MB at most."""
+MAX_EARLIER_BYTES: Final = 4 << 20
+"""How much of the file a new process offers to readers: about 8,000 facts."""
 MAX_COUNTED: Final = 100
 """The number of different messages whose repetitions the process log counts."""
 DEBOUNCE_S: Final = 0.02
@@ -60,6 +62,8 @@ class FactLog:
         self._log = log
         self._ring: deque[NumberedFact] = deque(maxlen=retained)
         self._next = (last_sequence(self._path) or last_sequence(log_rotation.previous(self._path))) + 1
+        self._earlier = _tail(self._path, MAX_EARLIER_BYTES)
+        self._earlier = _tail(log_rotation.previous(self._path), MAX_EARLIER_BYTES - len(self._earlier)) + self._earlier
         self._max_bytes = log_rotation.max_bytes()
         self._file = os.open(self._path, os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_CLOEXEC, 0o600)
         self._bytes = _terminate_torn_line(self._file, self._path)
@@ -89,6 +93,10 @@ class FactLog:
                 by_level.get(level_of(fact.kind.name), self._log.info)(event.text)
         self._more.set()
         self._more = asyncio.Event()
+
+    def earlier_lines(self) -> list[str]:
+        """Return the end of the file as this process has found it. The first and the last line may be torn."""
+        return self._earlier.decode(errors="replace").splitlines()
 
     def since(self, sequence: int) -> list[NumberedFact]:
         """Return the retained facts from `sequence` on, in order."""
@@ -149,16 +157,19 @@ def _json_line(item: NumberedFact, text: str) -> bytes:
     return canonical_json.dump(document) + b"\n"
 
 
-def last_sequence(path: Path) -> int:
-    """Return the last sequence number in a fact file, or 0. A torn last line is ignored."""
+def _tail(path: Path, size: int) -> bytes:
+    """Return the last `size` bytes of a file, or none if it cannot be read."""
     try:
         with path.open("rb") as file:
-            size = file.seek(0, os.SEEK_END)
-            file.seek(max(0, size - _TAIL_BYTES))
-            lines = file.read().splitlines()
+            file.seek(max(0, file.seek(0, os.SEEK_END) - size))
+            return file.read()
     except OSError:
-        return 0
-    for text in reversed(lines):
+        return b""
+
+
+def last_sequence(path: Path) -> int:
+    """Return the last sequence number in a fact file, or 0. A torn last line is ignored."""
+    for text in reversed(_tail(path, _TAIL_BYTES).splitlines()):
         try:
             return int(json.loads(text)["sequence"])
         except (ValueError, KeyError, TypeError):

@@ -131,7 +131,7 @@ class ChaosRun:
             )
         require_failover = not options.targets and (not kinds or "kill" in map(str.lower, kinds))
         recorder = self._recorder(clusters, replace(options.criteria, require_failover=require_failover))
-        schedule = FaultSchedule(self._driver.definition.properties.time_scale)
+        schedule = FaultSchedule(self._driver)
         healthy_s = await healthy_limit_s(clusters)
         if not options.criteria.client:  # a wrong option must fail before the run begins
             self._select(await all_attacks(clusters, start), risky=options.risky)

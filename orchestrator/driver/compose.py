@@ -13,6 +13,7 @@ import contextlib
 import functools
 import os
 import signal
+import socket
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -173,7 +174,14 @@ class Compose:
 
     async def host_of(self, name: str) -> str | None:
         """Return the IP address of a process's container, or None if it has none."""
-        return (await self._container(name)).address()
+        known = await self._engine.containers(self.project)
+        return self._container_in(known, name).address(self._own_container(known))
+
+    def _own_container(self, known: Mapping[str, Container]) -> Container | None:
+        """Return the container of this process, if any. Docker has made the start of its id the host name."""
+        if not self._is_inside:
+            return None
+        return next((container for container in known.values() if container.id.startswith(socket.gethostname())), None)
 
     async def published(self, service: str) -> dict[int, Address]:
         """Return the address on the user's machine for each published port of a service."""
@@ -181,8 +189,11 @@ class Compose:
         return {} if found is None else published_addresses(found.ports)
 
     async def _container(self, name: str) -> Container:
+        return self._container_in(await self._engine.containers(self.project), name)
+
+    def _container_in(self, known: Mapping[str, Container], name: str) -> Container:
         service = service_of(name, self._role(name))
-        found = (await self._engine.containers(self.project)).get(service)
+        found = known.get(service)
         if found is None:
             raise Failure(Exit.NOT_FOUND, f"service {service!r} has no container", "run `docker compose up -d`")
         return found
@@ -234,22 +245,23 @@ class Compose:
         """Return the address of each container, taken from any network that the container is still connected to."""
         definition = self.definition
         known = await self._engine.containers(self.project)
+        own = self._own_container(known)
 
         def of(service: str, port: int, server: AccessRole = AccessRole.NODE) -> Address | None:
             found = known.get(service)
-            host = found.address() if found is not None else None
+            host = found.address(own) if found is not None else None
             return None if host is None else Address(host, port, self.credentials, server)
 
         nodes = {node.id: of(node.name.lower(), NODE_PORT) for node in definition.nodes}
         clients = Addresses(probes=self.record.probes_of(definition))
-        if (switch := known.get(SWITCH_SERVICE)) is not None and (host := switch.address()) is not None:
+        if (switch := known.get(SWITCH_SERVICE)) is not None and (host := switch.address(own)) is not None:
             running = switch.state is ProcessState.RUNNING
             clients = await self._switch_ports.addresses(host, self.record, definition, running=running)
         return replace(
             clients,
             nodes={node: address for node, address in nodes.items() if address is not None},
             san=of(SAN_SERVICE, SAN_PORT, AccessRole.ARRAY),
-            resolved={service: ip for service, container in known.items() if (ip := container.address())},
+            resolved={service: ip for service, container in known.items() if (ip := container.address(own))},
             published={} if switch is None else published_addresses(switch.ports),
             switch_name=SWITCH_SERVICE if self._is_inside else "",
         )

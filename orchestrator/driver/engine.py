@@ -64,9 +64,10 @@ class Container:
     ports: Sequence[tuple[int, str, int]] = ()
     """Each published port: its number in the container, and its IP address and number on the engine's machine."""
 
-    def address(self) -> str | None:
-        """Return the container's IP address on any network that it is still connected to."""
-        return next((self.networks[name] for name in LAB_NETWORKS if self.networks.get(name)), None)
+    def address(self, caller: Container | None = None) -> str | None:
+        """Return the container's IP address on a network that it is still connected to, and `caller` too."""
+        shared = (name for name in LAB_NETWORKS if caller is None or name in caller.networks)
+        return next((self.networks[name] for name in shared if self.networks.get(name)), None)
 
 
 class ContainerChange(NamedTuple):

@@ -12,9 +12,10 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator, Mapping
 from typing import Final
 
 from model.cluster.resources import HEALTH_PATH
-from model.cluster.vocabulary import US_PER_S, NodeId
-from model.history.recorded import RecordedFact, connection_changed, process_changed
+from model.cluster.vocabulary import US_PER_S, GroupState, NodeId
+from model.history.recorded import FOUND_RUNNING, RecordedFact, connection_changed, observed, process_changed
 from model.history.service_changes import CheckResults
+from model.status.cluster_view import ClusterView
 from model.values import replace
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import Address, LabMember
@@ -46,12 +47,37 @@ class FactFeed:
         self._driver = observer.driver
         self._deliver = deliver
         self._newest: dict[NodeId, RecordedFact] = {}
+        self._fencing_tokens: dict[str, int] = {}  # by group
         self._changed_us: dict[tuple[str, str], int] = {}  # by process and network
         self._checking = asyncio.Lock()
 
     def skip(self, known: Iterable[RecordedFact]) -> None:
         """Continue after these facts, which are in time order."""
-        self._newest = {fact.node: fact for fact in known}
+        for fact in known:
+            self._remember(fact)
+
+    def _remember(self, fact: RecordedFact) -> None:
+        self._newest[fact.node] = fact
+        if fact.kind == "GROUP_ASSIGNED":
+            self._fencing_tokens[fact.about["group"]] = fact.number("fencing_token")
+
+    def add_missing_groups(self, cluster: ClusterView, polled_us: int) -> bool:
+        """Report the running groups whose assignment no fact shows, as when a dead leader has placed them.
+
+        Return False, and do nothing, unless the facts are exactly as new as `cluster`.
+        """
+        for node, view in cluster.replies.items():
+            if view.last_fact != (self._newest[node].sequence if node in self._newest else 0):
+                return False
+        names = {group.name for group in cluster.definition.groups}
+        self._fencing_tokens = {name: token for name, token in self._fencing_tokens.items() if name in names}
+        for group in cluster.groups if cluster.quorum else ():
+            is_running = group.state is GroupState.ONLINE and group.owner in cluster.replies
+            if is_running and self._fencing_tokens.get(group.name) != group.fencing_token:
+                self._fencing_tokens[group.name] = group.fencing_token
+                about = {"group": group.name, "owner": str(group.owner), "fencing_token": str(group.fencing_token)}
+                self._deliver(observed(FOUND_RUNNING, polled_us, f"{group.name} is running", about))
+        return True
 
     async def follow(self) -> None:
         """Follow the nodes, also those added later, until every process is dead. Raises Failure, in a group."""
@@ -75,7 +101,7 @@ class FactFeed:
                     last = self._newest.get(node)
                     # Sequence numbers start over on a wiped node, and a wall clock can be set back.
                     if last is None or fact.sequence > last.sequence or fact.wall_us > last.wall_us:
-                        self._newest[node] = fact
+                        self._remember(fact)
                         self._deliver(fact)
                 await self.check_processes()  # a broken stream is the first sign that the process has died
             start = 0

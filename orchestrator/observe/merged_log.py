@@ -19,6 +19,7 @@ from .observer import Observer
 
 BATCH_S: Final = 0.3
 """How often a followed log is printed. The facts of one batch are in time order."""
+POLL_S: Final = 1.0
 _REDEFINING: Final = frozenset((
     "VM_CREATED", "ROLE_CREATED", "GROUP_REMOVED", "GROUP_CHANGED", "NODE_UP", "QUORUM_CHANGED", "STORAGE_MOVED",
 ))  # fmt: skip
@@ -119,18 +120,20 @@ class MergedLog:
 
     async def _follow_feed(self, cluster: Observer, feed: FactFeed) -> None:
         async with asyncio.TaskGroup() as group:
-            tasks = [group.create_task(self._follow_definition(cluster))]
+            tasks = [group.create_task(self._follow_definition(cluster, feed))]
             if self._events:
                 tasks.append(group.create_task(feed.check_clients(self._events[cluster].add)))
             await feed.follow()
             for task in tasks:
                 task.cancel()
 
-    async def _follow_definition(self, cluster: Observer) -> None:
+    async def _follow_definition(self, cluster: Observer, feed: FactFeed) -> None:
         redefined = self._redefined[cluster]
         while True:
             redefined.clear()
+            polled_us = wall_clock_us()
             snapshot = await cluster.poll()  # which updates the definition
             cluster.require_running(snapshot.members, "more of the log")
-            await redefined.wait()
-            await asyncio.sleep(BATCH_S)
+            if feed.add_missing_groups(snapshot, polled_us):
+                await redefined.wait()
+            await asyncio.sleep(POLL_S)

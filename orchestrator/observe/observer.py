@@ -362,10 +362,13 @@ class Observer:
         return await self.until(moved, f"{vm} to come online with a fencing token above {fencing_token}", deadline_s)
 
     async def facts(
-        self, node: NodeId, address: Address, follow: bool = False, start: int = 0
+        self, node: NodeId, address: Address, follow: bool = False, start: int = 0, *, earlier: bool = False
     ) -> AsyncIterator[RecordedFact]:
-        """Yield a node's facts from sequence number `start`. Stop without an error if the node is unreachable."""
-        request = node_pb2.FactsRequest(from_sequence=start, follow=follow)
+        """Yield a node's facts from sequence number `start`. Stop without an error if the node is unreachable.
+
+        With `earlier`, the latest facts from before its process started come first.
+        """
+        request = node_pb2.FactsRequest(from_sequence=start, follow=follow, earlier=earlier)
         try:
             async with contextlib.nullcontext() if follow else self._reading:
                 async for line in self.node_stub(address).Facts(request, timeout=None if follow else READ_S):

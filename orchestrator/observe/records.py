@@ -1,22 +1,21 @@
 """Read the facts recorded by all nodes of a lab, including dead nodes.
 
-A node's fact log outlives the node's process, so logs on this machine are read from disk. Running nodes are queried
-too, and duplicates are removed.
+A node's fact log outlives the node's process, so logs on this machine are read from disk. A node in a container
+reads its own. Running nodes are queried too, and duplicates are removed.
 """
 
 from __future__ import annotations
 
 import asyncio
 import contextlib
-import json
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
-from model.history.recorded import RecordedFact, in_time_order
+from model.history.recorded import RecordedFact, from_lines, in_time_order
 from model.values import replace
 from orchestrator.driver.driver import Address, Driver, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
@@ -85,7 +84,8 @@ async def _query(observer: Observer, member: LabMember | None, address: Address 
     if member is None or address is None or member.state is not ProcessState.RUNNING:
         return None
     node_facts: list[RecordedFact] = []
-    async for fact in observer.facts(member.node, address):
+    has_no_file = observer.driver.data_directory(member.name) is None
+    async for fact in observer.facts(member.node, address, earlier=has_no_file):
         node_facts.append(replace(fact, pid=member.pid))
         if len(node_facts) >= MAX_FACTS:
             break
@@ -101,24 +101,3 @@ def from_folder(node: NodeId, folder: Path | None) -> list[RecordedFact] | None:
         with contextlib.suppress(OSError):
             texts.insert(0, (folder / name).read_text(encoding="utf-8", errors="replace"))
     return [fact for text in texts for fact in from_lines(node, text.splitlines())] if texts else None
-
-
-def from_lines(node: NodeId, lines: Iterable[str]) -> Iterator[RecordedFact]:
-    """Parse the lines of a fact log. Skip invalid lines, such as a line that was cut short when the node was killed."""
-    for line in lines:
-        try:
-            row = json.loads(line)
-            yield RecordedFact(
-                node=node,
-                sequence=int(row["sequence"]),
-                wall_us=int(row["wall_us"]),
-                monotonic_us=int(row["monotonic_us"]),
-                kind=str(row["kind"]),
-                reason=str(row["reason"]),
-                line=str(row["line"]),
-                event_id=int(row.get("event_id", 0)),
-                pid=int(row.get("pid", 0)),
-                about={str(key): str(value) for key, value in dict(row.get("about", {})).items()},
-            )
-        except (ValueError, KeyError, TypeError):
-            continue

@@ -307,7 +307,8 @@ class RunRecorder:
                 if overdue.issuperset(unserved) or time.monotonic() - began_s >= limit_s + self.probe.interval_s:
                     return unserved
                 await asyncio.sleep(TICK_S)
-        if self.pending_failovers():  # a client can be served before the new owner was observed
+        # A client can be served before the new owner, or the return of quorum, was observed.
+        if self.pending_failovers() or not all(cluster.quorum for cluster in self.timeline.clusters.values()):
             await self.poll()
             await self.probe.until(lambda: not any(owed.new_host for owed in self.pending_failovers()), limit_s)
         return []

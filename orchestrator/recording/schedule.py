@@ -7,6 +7,8 @@ import time
 from model.scenario.actions import Action
 from model.scenario.scenario import Expectation, ScenarioStep, accepting_any_reply
 from model.values import replace
+from orchestrator.driver.driver import Driver
+from orchestrator.operate.guest_lab import guest_labs
 
 
 class FaultSchedule:
@@ -15,10 +17,13 @@ class FaultSchedule:
     `omitted` describes what has happened but has no step.
     """
 
-    def __init__(self, time_scale: float) -> None:
+    def __init__(self, driver: Driver) -> None:
         self.steps: list[ScenarioStep] = []
         self.omitted: list[str] = []
-        self._time_scale = time_scale
+        self._time_scale = driver.definition.properties.time_scale
+        self._guest_nodes: set[str] = set()
+        for guests in guest_labs(driver):
+            self._guest_nodes.update(node.name for node in guests.initial_definition.nodes)
         self._caught_up_s = time.monotonic()
 
     def action(self, action: Action) -> None:
@@ -37,5 +42,8 @@ class FaultSchedule:
         self._caught_up_s = now_s
 
     def expect(self, real_s: float, *, healthy: bool = False, served: tuple[str, ...] = ()) -> None:
-        expectation = Expectation(round(real_s / self._time_scale, 1), healthy=healthy, served=served)
+        """Add an expectation. A guest node has no clients of its own, so it only has to be online."""
+        online = tuple(vm for vm in served if vm in self._guest_nodes)
+        served = tuple(vm for vm in served if vm not in online)
+        expectation = Expectation(round(real_s / self._time_scale, 1), healthy=healthy, online=online, served=served)
         self.steps.append(ScenarioStep(expect=expectation))

@@ -29,7 +29,7 @@ class FaultWatcher:
     def __init__(self, recorder: RunRecorder) -> None:
         self._recorder = recorder
         self._driver = recorder.clusters[rec.HOSTS].observer.driver
-        self.schedule = FaultSchedule(self._driver.definition.properties.time_scale)
+        self.schedule = FaultSchedule(self._driver)
         self._active: dict[str, tuple[int, VisibleFault]] = {}
         self._onset_s = max(onset_s(cluster.snapshot.definition) for cluster in recorder.clusters)
         self._instances: dict[str, str] = {}

@@ -134,3 +134,40 @@ async def test_log_and_console_name_the_cause_and_its_effect(fault: ContainerFau
         await docker(*(("network", "connect", network) if fault.network else ("start",)), container)
     if fault.effect != SURVIVES:
         await _lines_between(cause, "D1 is served again", skipped)
+
+
+async def _hvc(*arguments: str) -> str:
+    return await docker("exec", _container("console"), "hvc", *arguments)
+
+
+async def test_log_has_what_a_host_logged_before_its_restart() -> None:
+    owner = await _owner_once_healthy()
+    before = await _hvc("log", "--verbose", f"--node={owner}")
+    assert "a VM is online" in before
+    await docker("restart", _container(owner))
+    await _owner_once_healthy()
+    assert (await _hvc("log", "--verbose", f"--node={owner}")).startswith(before)
+
+
+async def test_commands_work_in_a_console_that_has_left_one_network() -> None:
+    await _owner_once_healthy()
+    await docker("network", "disconnect", f"{PROJECT}_clients", _container("console"))
+    try:
+        assert json.loads(await _hvc("status", "--json"))["healthy"]
+    finally:
+        await docker("network", "connect", f"{PROJECT}_clients", _container("console"))
+
+
+async def test_new_log_follows_a_vm_that_a_dead_leader_has_placed() -> None:
+    owner = await _owner_once_healthy()
+    leader = json.loads(await _hvc("status", "--json"))["leader"]
+    await _hvc("move", "D1", min({"HyperV-1", "HyperV-2", "HyperV-3"} - {owner, leader}))
+    await docker("kill", _container(leader), _container("orchestrator"))
+    try:
+        skipped = len(await _log())
+        await docker("start", _container("orchestrator"))
+        await _lines_between("", "", skipped)  # it has begun to print
+        await docker("kill", _container("switch"))
+        await _lines_between("The virtual switch is dead", STOPS, skipped)
+    finally:
+        await docker("start", *map(_container, (leader, "switch", "orchestrator")))

@@ -107,3 +107,10 @@ def test_resource_is_listed_when_it_fails_and_recovers_but_not_when_it_moves() -
     states = enumerate(("ONLINE_PENDING", "ONLINE", "FAILED", "ONLINE_PENDING", "ONLINE"), 10)
     changes = [fact(at_s, 1, "CORE_RESOURCE_CHANGED", resource="the witness", state=state) for at_s, state in states]
     assert lines(*changes) == ["12 The witness failed", "14 The witness is online again"]
+
+
+def test_move_behind_a_dead_switch_has_its_own_time() -> None:
+    found = lines(
+        process_changed(us(10), "switch", "dead"), *starts(11, 2), process_changed(us(20), "switch", "running")
+    )
+    assert found[-2:] == ["11.1 D1 failed over from A to B", "20 The virtual switch is running"]

@@ -311,11 +311,13 @@ class LiveLab:
             self._stale.clear()
             await self._wait_for_quiet()
             seen, began = self._fact_count, time.monotonic()
+            polled_us = _now_us()
             snapshot, addresses = await self.observer.snapshot(), await self.driver.addresses()
             guests = [(guest.driver, guest.snapshot) for guest in self.guests.values() if guest.snapshot is not None]
             snapshot = with_guests(snapshot, guests)
             status = json_views.as_json(snapshot, addresses)
             self._show(snapshot, status)
+            self._feed.add_missing_groups(snapshot, polled_us)
             if seen == self._fact_count:  # otherwise newer facts supersede the snapshot
                 self._live.replace_scene(from_snapshot(snapshot, status))
             else:

@@ -24,7 +24,7 @@ from model.history.event_ids import EVENTS, level_of
 from model.history.facts import FactKind
 from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Driver, LabMember, member, service_processes
-from orchestrator.driver.state import ProcessRole
+from orchestrator.driver.state import ProcessRole, ProcessState
 
 if TYPE_CHECKING:
     from model.history.events import ClusterEvent
@@ -323,6 +323,9 @@ async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, form: 
             unread = await merged.read()
             show()
             _note_unread(unread)
+            for process in await driver.members():
+                if not process.node and process.is_needed and process.state is not ProcessState.RUNNING:
+                    click.echo(f"note: {process.name} is {process.condition}, which no node logs", err=True)
 
 
 def _event_line(main_event: ClusterEvent, selected: ClusterDefinition) -> str:

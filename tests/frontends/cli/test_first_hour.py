@@ -92,3 +92,11 @@ def test_log_and_why_take_the_name_of_a_service(hvc: Hvc) -> None:
     about_array = ok(hvc, "logs array")
     assert "to the array is up" in about_array
     assert "Cluster Network" not in about_array
+    assert "bus-B is dead" in hvc("log").stderr
+
+
+def test_watch_passes_when_a_guest_cluster_has_just_formed_again_and_saves_a_valid_scenario(hvc: Hvc) -> None:
+    restart = f"{PROGRAM} kill HV-1 HV-2 && sleep 2 && {PROGRAM} start HV-1 HV-2"  # a fault must last to be seen
+    done = hvc("chaos", "--watch", "--save", "watched.toml", "--workload", restart)
+    assert done.returncode == Exit.OK, done.stdout + done.stderr
+    ok(hvc, "check watched.toml")

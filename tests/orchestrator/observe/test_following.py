@@ -45,7 +45,7 @@ class Reconnecting(observer.Observer):
         return [LabMember("HyperV-1", ProcessRole.NODE, state, NODE)]
 
     async def facts(
-        self, node: NodeId, address: Address, follow: bool = False, start: int = 0
+        self, node: NodeId, address: Address, follow: bool = False, start: int = 0, *, earlier: bool = False
     ) -> AsyncIterator[RecordedFact]:
         for sequence, wall_us in self._streams.pop(0):
             yield RecordedFact(node, sequence, wall_us, 0, "NODE_UP", "", "")
