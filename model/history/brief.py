@@ -109,6 +109,8 @@ def is_main_event(fact: RecordedFact) -> bool:
         return False  # NODE_UNREACHABLE follows, with the same reason
     if fact.about.get("core_group") == AVAILABLE_STORAGE:
         return False  # its disks are in no use
+    if fact.kind == "VM_CREATED" and "renamed" in fact.about:
+        return False  # the fact about its old name says so
     is_problem = level_of(fact.kind, fact.event_id).number <= Level.WARNING.number
     return bool(fact.event_id) or is_problem or fact.kind in _HEADLINES or fact.kind in (PROCESS, CONNECTION)
 
@@ -158,6 +160,8 @@ def headline_of(fact: RecordedFact, cluster: ClusterDefinition) -> str:
 
     if fact.kind in (PROCESS, CONNECTION):
         return _process_headline(fact)
+    if "renamed" in about:
+        return f"{about['group']} was renamed"
     if fact.kind not in _HEADLINES:
         kind = FactKind.__members__.get(fact.kind)
         meaning = kind.meaning if kind else fact.kind

@@ -172,7 +172,10 @@ class Timeline:
                 incident.number,
                 incident.title,
                 f"<time>{time_of_day(incident.start_us)}</time>"
-                + details.impact_html(list(self._outages(incident, incident.rows).values())),
+                + details.impact_html(
+                    list(self._outages(incident, incident.rows).values()),
+                    complete=self._history.removed_us < incident.start_us,
+                ),
                 chosen=incident is self._incident,
             )
             for incident in reversed(incidents[-MAX_INCIDENTS:])

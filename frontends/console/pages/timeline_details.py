@@ -38,8 +38,11 @@ def choice_html(value: int, title: str, lines: str, *, chosen: bool) -> str:
     return f'<li><button data-value="{value}" aria-pressed="{pressed}"><b>{escape(title)}</b>{lines}</button></li>'
 
 
-def impact_html(outages: Sequence[Sequence[Outage]]) -> str:
-    """Summarise the outages of each VM in an incident."""
+def impact_html(outages: Sequence[Sequence[Outage]], *, complete: bool = True) -> str:
+    """Summarise the outages of each VM in an incident. Unless they are `complete`, say what is missing."""
+    if not complete:
+        known = impact_html(outages) if any(outages) else ""
+        return known + '<span class="dim">Not counted: VMs removed or renamed since</span>'
     totals = []
     down = 0
     for vm_outages in filter(None, outages):

@@ -73,6 +73,8 @@ class StateHistory:
         self.seen = self._dropped = fact_log.dropped
         """The number of facts that have been processed or skipped."""
         self.incidents: list[TimelineIncident] = []
+        self.removed_us = 0
+        """When a VM or role was last removed or renamed. The rows lack its past."""
         self._playback = Playback(definition)
         self._playback.replace_scene(fact_log.after(0))
         self._names: dict[int, str] = {node.id: node.name for node in definition.nodes}
@@ -113,6 +115,8 @@ class StateHistory:
         me, peer = self._names.get(fact.node, ""), self._names.get(fact.number("peer"), "")
         process = fact.about["process"] if fact.kind == PROCESS else ""
         self._playback.apply(fact)
+        if fact.kind == "GROUP_REMOVED":
+            self.removed_us = fact.wall_us
         if process in self._services:
             self._update_service(process, fact.about["state"], fact.wall_us)
         elif fact.kind in ("WITNESS_OFFLINE", "WITNESS_HELD"):

@@ -219,8 +219,15 @@ def note_disks(out: Outbox, database: Database, command: Command) -> None:
             out.fact(FactKind.GROUP_REMOVED, "an operator removed it", group=name)
         case RenameGroup(name, vm):
             owner = database.groups[vm.name].owner
-            out.fact(FactKind.GROUP_REMOVED, f"an operator renamed it to {vm.name}", group=name)
-            out.fact(FactKind.VM_CREATED, f"an operator renamed {name}", group=vm.name, owner=owner, lun=vm.disk.lun)
+            out.fact(FactKind.GROUP_REMOVED, f"an operator renamed it to {vm.name}", group=name, renamed=1)
+            out.fact(
+                FactKind.VM_CREATED,
+                f"an operator renamed {name}",
+                group=vm.name,
+                owner=owner,
+                lun=vm.disk.lun,
+                renamed=1,
+            )
         case PutDisk(lun, volume):
             how = f"as the shared volume {volume}" if volume else "to Available Storage"
             out.fact(FactKind.STORAGE_CHANGED, f"an operator added LUN {lun} {how}", lun=lun)

@@ -65,3 +65,9 @@ def test_live_migration_is_neither_a_failover_nor_an_outage() -> None:
     lines = lines_after(Submit(op.Move("D1", "HyperV-3")))
     assert "D1 moved from HyperV-1 to HyperV-3" in lines
     assert not any("served" in line for line in lines)
+
+
+def test_renamed_vm_is_neither_removed_nor_created() -> None:
+    lines = lines_after(Submit(op.Offline("D1", "group")), Submit(op.RenameVm("D1", "Shop")))
+    assert "D1 was renamed: an operator renamed it to Shop" in lines
+    assert not any("removed" in line or "created" in line for line in lines)

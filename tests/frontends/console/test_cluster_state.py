@@ -14,6 +14,7 @@ from frontends.api.live.monitor import LiveLab, pause_after
 from frontends.api.metrics.emulator import from_snapshot
 from frontends.cli import cli
 from frontends.console.pages.overview import recent_events, tiles
+from frontends.console.pages.timeline_details import impact_html
 from frontends.console.state.clock import on_windows, time_of_day
 from frontends.console.state.commands import command, commands_for, repair_all
 from frontends.console.state.disks import disk_sections
@@ -424,3 +425,12 @@ def test_vm_with_nowhere_to_fail_over_has_a_notice(lab: LiveLab) -> None:
 def test_monitor_backs_off_from_a_slow_lab_but_not_from_a_silent_array() -> None:
     assert pause_after(Snapshot(DEFINITION, {}, luns=()), 3.25) == 13
     assert pause_after(Snapshot(DEFINITION, {}, luns=None, client_errors={"SQL 01": NO_REPLY}), 3.25) == 1
+
+
+def test_incident_before_the_removal_of_a_vm_is_not_said_to_have_had_no_downtime(lab: LiveLab) -> None:
+    record(lab, 10, 0, PROCESS, process="san", state="dead", node=0)
+    record(lab, 20, 1, "GROUP_REMOVED", group="Web")
+    history = history_of(lab.fact_log)
+    assert history.incidents[-1].start_us < history.removed_us
+    assert "No downtime" in impact_html([])
+    assert "No downtime" not in impact_html([], complete=False)
