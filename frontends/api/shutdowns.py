@@ -81,7 +81,7 @@ def add_routes(api: APIRouter, monitor: LabMonitor) -> None:
     async def running_node(lab: LiveLab, name: str) -> str:
         found = await member(lab.driver, name, ProcessRole.NODE)
         if found.state is not ProcessState.RUNNING:
-            raise Failure(Exit.REFUSED, f"{found.name} is {found.state.value}", "choose a running node")
+            raise Failure(Exit.REFUSED, f"{found.name} is {found.known_state}", "choose a running node")
         return found.name
 
     @api.post("/schedule-shutdown", tags=["windows"])

@@ -60,6 +60,10 @@ class ClusterEvent:
         """The first report."""
         return self.reports[0]
 
+    def place(self, selected: ClusterDefinition) -> str:
+        """Return the words that precede an event of another cluster than the selected one, such as "in APP: "."""
+        return "" if self.definition.id == selected.id else f"in {self.definition.name}: "
+
     @property
     def counted_headline(self) -> str:
         return self.headline if self.times == 1 else f"{self.headline} ({self.times} times since then)"

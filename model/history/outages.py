@@ -220,7 +220,7 @@ class Outages:
             case "PROCESS" if fact.about["state"] == "running":
                 self._thaw(fact.about["process"], at_us)
             case "PROCESS":
-                self._stopped(fact.about["process"], at_us, frozen=fact.about["state"] == "frozen")
+                self._stopped(fact.about["process"], at_us, frozen=fact.about["state"] != "dead")
             case "SERVICE_STARTED":
                 self._lacks[me].clear()
                 self._lose(me, self._silent_since(me, at_us) or at_us)

@@ -55,8 +55,8 @@ class SettledEvents:
     def _read(self, fact: RecordedFact) -> list[ClusterEvent]:
         is_inferred = "inferred" in fact.about  # the process may be only slow or cut off, and still serve
         changes = () if is_inferred else self._outages.apply(fact)
-        is_told_by_hosts = fact.kind in (PROCESS, CONNECTION) and (is_inferred or not fact.number("node"))
-        return self.listed.add(fact, changes, listed=not (self._is_guest and is_told_by_hosts))
+        is_logged_by_hosts = fact.kind in (PROCESS, CONNECTION) and (is_inferred or not fact.number("node"))
+        return self.listed.add(fact, changes, listed=not (self._is_guest and is_logged_by_hosts))
 
     def _dated(self, item: RecordedFact | CheckResults) -> RecordedFact | CheckResults:
         """Give a fault the time of its first symptom if that is earlier, so that the cause precedes its effects."""

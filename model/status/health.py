@@ -60,6 +60,8 @@ class HealthProblem:
     needs_operator: bool = False
 
 
+UNREACHABLE: Final = "unreachable"
+"""The state of a process that cannot be inspected, and whose port does not respond. It may still be running."""
 NO_DATABASE: Final = HealthProblem("", f"{ALL_WIPED} ({REBUILD_REMEDY})", needs_operator=True)
 NO_WITNESS_VOTE: Final = HealthProblem("", "the witness has no vote")
 """After a file share or cloud witness fails, this problem lasts for WitnessRestartInterval (default 15 minutes)."""
@@ -69,7 +71,7 @@ NO_WITNESS_VOTE: Final = HealthProblem("", "the witness has no vote")
 class LabState:
     """Everything that health depends on, at one moment.
 
-    `stopped`: the processes that are not running, each with its state ("dead", "frozen"). `client_errors`: the groups
+    `stopped`: the processes that are "dead", "frozen" or UNREACHABLE, with that state. `client_errors`: the groups
     that failed a client's request, with the error. `guest_problems`: one for each unhealthy guest cluster.
     """
 
@@ -215,7 +217,7 @@ def _group_problem(lab: LabState, group: GroupView | None, hosts: list[int]) -> 
         return "has failed" if group.state is GroupState.FAILED else f"is {group.state.name.lower().replace('_', ' ')}"
     if group.owner not in hosts:
         owner = lab.cluster.node_name(group.owner)
-        if group.owner not in lab.cluster.replies and owner not in lab.stopped:
+        if group.owner not in lab.cluster.replies and lab.stopped.get(owner, UNREACHABLE) == UNREACHABLE:
             return f"is in an unknown state, because its owner {owner} is not responding"
         return f"is not running on its owner {owner}"
     if others := [lab.cluster.node_name(host) for host in hosts if host != group.owner]:

@@ -11,9 +11,11 @@ from __future__ import annotations
 import asyncio
 import contextlib
 import functools
+import itertools
 import os
 import signal
 import socket
+import time
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -31,7 +33,7 @@ from runtime.security.credentials import Credentials
 
 from . import compose_credentials, compose_projects
 from .driver import Address, Addresses, LabMember, StartMode
-from .engine import PROJECT, Container, ContainerEngine, Engine
+from .engine import PROJECT, Container, ContainerChange, ContainerEngine, Engine
 from .host_data import HostData
 from .known_layout import KnownLayout
 from .project_record import DIRECTORY_PORT, ProjectRecord, switch_of
@@ -127,8 +129,19 @@ DOWN_TIMEOUT_S: Final = 300.0
 PAUSES: Final = 5
 """How many times to try `docker pause`."""
 START_TIMEOUT_S: Final = 30.0
-EVENT_TIMEOUT_S: Final = 2.0
-RECENT_US: Final = 10_000_000
+EVENT_DELAY_S: Final = 2.0
+"""How long after the engine lists a change it may record the event."""
+RECENT_US: Final = 60_000_000
+"""How long after the event a busy engine may list a change."""
+
+
+def _entered_us(changes: Sequence[ContainerChange], state: str) -> int | None:
+    """Return when a state was last entered. A death has two events, of which the first is the cause."""
+    found = None
+    for entered, events in itertools.groupby(changes, key=lambda change: change.state):
+        if entered == state:
+            found = next(events).at_us
+    return found
 
 
 class Compose:
@@ -229,16 +242,16 @@ class Compose:
 
         Times are microseconds since 1970. `after_us` is the time of the previous change.
         """
-        wanted = (state, network and f"{self.project}_{network}")
+        full_name = network and f"{self.project}_{network}"
         since_us = max(after_us, wall_clock_us() - RECENT_US)
-        with contextlib.suppress(Failure, TimeoutError):  # the container was removed, or the event is missing
-            async with asyncio.timeout(EVENT_TIMEOUT_S):
-                container = await self._container(name)
-                while True:
-                    for change in await self._engine.changes(container.id, since_us):
-                        if (change.state, change.network) == wanted:
-                            return change.at_us
-                    await asyncio.sleep(0.1)  # the engine lists a change before it records the event
+        with contextlib.suppress(Failure):  # the container was removed
+            container = await self._container(name)
+            end_s = time.monotonic() + EVENT_DELAY_S
+            while time.monotonic() < end_s:
+                changes = await self._engine.changes(container.id, since_us)
+                if at_us := _entered_us([change for change in changes if change.network == full_name], state):
+                    return at_us
+                await asyncio.sleep(0.1)
         return None
 
     async def addresses(self) -> Addresses:

@@ -17,6 +17,7 @@ from model.cluster.vocabulary import NodeId
 from model.errors import Exit, Failure
 from model.formats.suggestions import suggest
 from model.links.table import LinkRule
+from model.status.health import UNREACHABLE
 from model.values import replace
 from runtime.process.link_store import LinkStore
 from runtime.security.access import AccessRole
@@ -162,9 +163,14 @@ class LabMember:
         return self.role is not ProcessRole.WITNESS or self.name == "witness"
 
     @property
+    def known_state(self) -> str:
+        """The state to report: "running", "frozen", "dead", or "unreachable" if it only appears to be dead."""
+        return UNREACHABLE if self.is_inferred and self.state is ProcessState.DEAD else self.state.value
+
+    @property
     def condition(self) -> str:
         """The state, followed by the exit reason if known: "dead (No space left on device)"."""
-        return f"{self.state.value} ({self.reason})" if self.reason else self.state.value
+        return f"{self.known_state} ({self.reason})" if self.reason else self.known_state
 
 
 class Driver(Protocol):

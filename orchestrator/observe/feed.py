@@ -49,6 +49,7 @@ class FactFeed:
         self._newest: dict[NodeId, RecordedFact] = {}
         self._fencing_tokens: dict[str, int] = {}  # by group
         self._changed_us: dict[tuple[str, str], int] = {}  # by process and network
+        self._began_us = wall_clock_us()
         self._checking = asyncio.Lock()
 
     def skip(self, known: Iterable[RecordedFact]) -> None:
@@ -126,7 +127,7 @@ class FactFeed:
         process, network = fact.about["process"], fact.about.get("network", "")
         if process == "switch" and self._driver.hosts is not None:
             process = switch_of(self._driver.initial_definition.name)
-        earlier_us = max(self._changed_us.get((process, key), 0) for key in (network, ""))
+        earlier_us = max(self._changed_us.get((process, key), self._began_us) for key in (network, ""))
         at_us = await hosts.changed_at(process, fact.about["state"], network, after_us=earlier_us) or fact.wall_us
         self._changed_us[process, network] = at_us
         return replace(fact, wall_us=at_us, monotonic_us=at_us)
@@ -156,7 +157,7 @@ class FactFeed:
 def _changes(before: LabMember, now: LabMember, at_us: int) -> Iterator[RecordedFact]:
     """Yield the facts that lead from one state of a process to the next."""
     if before.state is not now.state:
-        yield process_changed(at_us, now.name, now.state.value, now.node, inferred=now.is_inferred)
+        yield process_changed(at_us, now.name, now.known_state, now.node, inferred=now.is_inferred)
     if now.state is not ProcessState.DEAD:
         for network in sorted(set(before.disconnected) ^ set(now.disconnected)):
             yield connection_changed(at_us, now.name, network, now.node, connected=network in before.disconnected)

@@ -87,7 +87,7 @@ class Node(TypedDict):
     vms: Annotated[list[str], Doc("The groups that the node itself reports as starting, running or stopping.")]
     drain: Annotated[str | None, Doc("NOT_INITIATED, IN_PROGRESS, COMPLETED or FAILED.")]
     site: Annotated[str | None, Doc("Its site, if any.")]
-    process: Annotated[str, Doc("The state of its process: running, frozen or dead.")]
+    process: Annotated[str, Doc("The state of its process: running, frozen, dead or unreachable.")]
     transports: Annotated[list[str], Doc("How it reaches the array, such as iSCSI, or via-2 through node 2.")]
 
 
@@ -185,7 +185,7 @@ class Process(TypedDict):
 
     name: Annotated[str, Doc("The name by which to kill, freeze or start it.")]
     role: Annotated[str, Doc("node, san, witness, bus or switch.")]
-    state: Annotated[str, Doc("running, frozen or dead.")]
+    state: Annotated[str, Doc("running, frozen or dead; or unreachable, if only its port can be checked.")]
     pid: Annotated[int | None, Doc("The process id, if known.")]
     reason: Annotated[str | None, Doc("Why the process exited, if known.")]
 

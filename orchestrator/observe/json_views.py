@@ -19,7 +19,6 @@ from model.status.view import GroupView, NodeView, PathView, ResourceView
 from model.vms.guest_network import INITIATOR_PREFIX, guest_initiator
 from orchestrator.driver import attack_owner
 from orchestrator.driver.driver import Addresses
-from orchestrator.driver.state import ProcessState
 from runtime.process.link_store import wall_clock_us
 
 from . import json_models as models
@@ -91,7 +90,7 @@ def as_json(snapshot: Snapshot, addresses: Addresses, guests: Sequence[models.Cl
             {
                 "name": m.name,
                 "role": m.role.name.lower(),
-                "state": m.state.value,
+                "state": m.known_state,
                 "pid": m.pid or None,
                 "reason": m.reason or None,
             }
@@ -213,7 +212,6 @@ def resource_state(snapshot: Snapshot, row: GroupView, resource: ResourceView) -
 def node_row(snapshot: Snapshot, node: NodeDefinition) -> models.Node:
     row = snapshot.node(node.id)
     answer = snapshot.replies.get(node.id)
-    process = next((member.state for member in snapshot.members if member.node == node.id), ProcessState.DEAD)
     found: models.Node = {
         "id": node.id,
         "name": node.name,
@@ -232,7 +230,7 @@ def node_row(snapshot: Snapshot, node: NodeDefinition) -> models.Node:
         "vms": [] if answer is None else [vm.group for vm in answer.runs],
         "drain": None if row is None else row.drain.name,
         "site": node.site or None,
-        "process": process.value,
+        "process": snapshot.process_state(node.id),
         "transports": [] if answer is None else sorted({_transport_name(path) for path in answer.paths}),
     }
     if snapshot.definition.bare and row is not None:

@@ -53,6 +53,10 @@ class Snapshot(ClusterView):
         running = (m for m in self.members if m.node and m.state is ProcessState.RUNNING)
         return frozenset(m.name for m in running if m.node not in self.replies)
 
+    def process_state(self, node: NodeId) -> str:
+        """Return the `known_state` of a node's process."""
+        return next((m.known_state for m in self.members if m.node == node), ProcessState.DEAD.value)
+
     def readiness(self, vm: str) -> str | None:
         """Return READY, NOT_READY or NOT_VERIFIED for a real VM whose guest runs, and otherwise None."""
         if vm in self.probed:

@@ -132,7 +132,7 @@ async def kill(driver: Driver, name: str) -> OperationResult:
     if is_domain(name):
         return await fault_domains.kill(driver, name)
     found = await member(driver, name)
-    if found.state is ProcessState.DEAD:
+    if found.state is ProcessState.DEAD and not found.is_inferred:
         raise Failure(Exit.REFUSED, f"{found.name} is already dead", f"start it with `hvc start {found.name}`")
     await driver.kill(found.name)
     text = f"{found.name} killed" + (f" (pid {found.pid})" if found.pid else "")
@@ -154,7 +154,7 @@ async def start(driver: Driver, name: str, mode: StartMode = StartMode.NORMAL) -
         raise Failure(Exit.USAGE, f"{found.name} is not a node", f"start it without {mode.value[0]}")
     if found.state is not ProcessState.DEAD:
         remedy = f"resume it with `hvc thaw {found.name}`" if found.state is ProcessState.FROZEN else "see `hvc status`"
-        raise Failure(Exit.REFUSED, f"{found.name} is already {found.state.value}", remedy)
+        raise Failure(Exit.REFUSED, f"{found.name} is already {found.known_state}", remedy)
     await driver.start(found.name, mode)
     if found.node:
         await link_faults.catch_up(driver)
@@ -199,7 +199,7 @@ async def freeze(driver: Driver, name: str) -> OperationResult:
     """Freeze a process with SIGSTOP to simulate a stalled machine."""
     found = await member(driver, name)
     if found.state is not ProcessState.RUNNING:
-        raise Failure(Exit.REFUSED, f"{found.name} is {found.state.value}", "only a running process can be frozen")
+        raise Failure(Exit.REFUSED, f"{found.name} is {found.known_state}", "only a running process can be frozen")
     await driver.freeze(found.name)
     return OperationResult(f"{found.name} frozen", "resume it", f"hvc thaw {found.name}")
 
@@ -208,7 +208,7 @@ async def thaw(driver: Driver, name: str) -> OperationResult:
     """Resume a frozen process with SIGCONT."""
     found = await member(driver, name)
     if found.state is not ProcessState.FROZEN:
-        raise Failure(Exit.REFUSED, f"{found.name} is {found.state.value}", "only a frozen process can be thawed")
+        raise Failure(Exit.REFUSED, f"{found.name} is {found.known_state}", "only a frozen process can be thawed")
     await driver.thaw(found.name)
     if found.node:
         await link_faults.catch_up(driver)
@@ -278,7 +278,7 @@ async def leave(observer: Observer, name: str, via: NodeId | None = None, *, shu
 
     found = await member(observer.driver, name, ProcessRole.NODE)
     if found.state is not ProcessState.RUNNING:
-        raise Failure(Exit.REFUSED, f"{found.name} is {found.state.value}", "only a running node can be stopped")
+        raise Failure(Exit.REFUSED, f"{found.name} is {found.known_state}", "only a running node can be stopped")
     before = await observer.poll()
     reply = before.replies.get(found.node)
     if not before.quorum and reply is not None and not any(vm.phase is RunPhase.RUNNING for vm in reply.runs):

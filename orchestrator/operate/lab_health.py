@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import contextlib
+import itertools
 import re
 import shlex
 import time
@@ -81,27 +82,32 @@ async def observing_guests(driver: Driver) -> AsyncIterator[Observer]:
 async def find_in_lab(
     driver: Driver, what: str, name: str, names_in: Callable[[ClusterDefinition], Iterable[str]]
 ) -> tuple[Driver, str]:
-    """Return the cluster that has an object, and its exact name. The hosts go before their guest clusters.
+    """Return the cluster that has an object, and its exact name. `name` may be CLUSTER/NAME.
+
+    Without a cluster, the name of a guest node means its VM.
 
     Raises:
         NOT_FOUND: No cluster has it.
-        USAGE: Several guest clusters have it.
+        USAGE: Several clusters have a VM or role of that name.
     """
-    known = list(names_in(driver.definition))
-    if name.lower() in map(str.lower, known):
-        return driver, find(what, name, known)
-    having = []
-    for guests in guest_clusters(driver):
-        await refresh_layout(guests)
-        names = list(names_in(guests.definition))
-        known += names
-        if name.lower() in map(str.lower, names):
-            having.append(guests)
-    exact = find(what, name, dict.fromkeys(known))
-    if len(having) > 1:
-        clusters = ", ".join(guests.initial_definition.name for guests in having)
-        raise Failure(Exit.USAGE, f"several guest clusters have {exact}", f"choose one with --lab: {clusters}")
-    return having[0], exact
+    clusters = {cluster.initial_definition.name: cluster for cluster in (driver, *guest_clusters(driver))}
+    if "/" in name and len(clusters) > 1:
+        chosen, _, name = name.partition("/")
+        chosen = find("cluster", chosen, clusters)
+        clusters = {chosen: clusters[chosen]}
+    await asyncio.gather(*(refresh_layout(cluster) for cluster in clusters.values() if cluster is not driver))
+    known = {title: list(names_in(cluster.definition)) for title, cluster in clusters.items()}
+    exact = find(what, name, dict.fromkeys(itertools.chain(*known.values())))
+    having = [title for title, names in known.items() if exact.lower() in map(str.lower, names)]
+    with_group = [title for title in having if _has_group(clusters[title].definition, exact)]
+    if len(with_group) > 1:
+        choices = " or ".join(f"{title}/{exact}" for title in with_group)
+        raise Failure(Exit.USAGE, f"several clusters have {exact}", f"write {choices}")
+    return clusters[having[0]], find(what, exact, known[having[0]])
+
+
+def _has_group(cluster: ClusterDefinition, name: str) -> bool:
+    return any(group.name.lower() == name.lower() for group in cluster.groups)
 
 
 def for_guest_cluster(text: str, guests: Driver) -> str:

@@ -33,7 +33,7 @@ def lost_hosts(snapshot: Snapshot) -> dict[str, str]:
         if member.role is not ProcessRole.NODE or (row is not None and row.outside):
             continue
         if member.state is not ProcessState.RUNNING and member.node not in snapshot.replies:
-            lost[member.name] = f"is {member.state.value}"
+            lost[member.name] = f"is {member.known_state}"
         elif row is not None and not row.active:
             lost[member.name] = "is not a member of the cluster"
         elif _lacks_storage(snapshot, member.node):

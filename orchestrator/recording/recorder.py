@@ -227,10 +227,12 @@ class RunRecorder:
         survivable: bool = False,
         onset_s: float | None = None,
         absent: tuple[str, ...] = (),
+        age_s: float = 0.0,
     ) -> int:
-        """Record a `FaultBegan`, and return its number."""
+        """Record a `FaultBegan` for the moment `age_s` ago, and return its number."""
+        at_s = time.monotonic() - age_s
         number = next(self._fault_numbers)
-        self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, absent))
+        self.history.add(rec.FaultBegan(number, kind, text, impact, client, survivable, onset_s, absent, at_s=at_s))
         return number
 
     def end_fault(self, number: int, no_effect: str = "") -> None:

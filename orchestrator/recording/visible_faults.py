@@ -16,6 +16,7 @@ from model.scenario import faults
 from model.scenario.actions import Action, Submit
 from model.scenario.link_changes import HEAL_GUESTS, cuts_of, selected_links
 from model.status.view import GroupView
+from model.values import replace
 from orchestrator.driver.driver import LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
 from orchestrator.verdict.records import FaultImpact
@@ -47,25 +48,33 @@ class VisibleFault:
     steps: tuple[Action, ...] = ()
     repair: Action | None = None
     client: str = ""
+    change: tuple[str, str, str] | None = None
+    """The process, its new state and the network, if a container engine can tell when the fault began."""
 
 
 def process_faults(cluster: ClusterDefinition, members: Iterable[LabMember]) -> Iterator[VisibleFault]:
     """Yield the processes that are dead or frozen, and the networks from which Docker has disconnected them."""
     for member in members:
         if member.state is not ProcessState.RUNNING and member.is_needed:
-            yield process_fault(cluster, member, "freeze" if member.state is ProcessState.FROZEN else "kill")
-        for network in member.disconnected:
-            text = f"disconnect {member.name} from {network}"
-            links = _links_on(cluster, network)
-            if member.role is ProcessRole.NODE and links:
-                (rule,) = selected_links(cluster, faults.CutLinks(member.name, links))
-                steps = tuple(cuts_of(cluster, rule))
-                is_lasting = _cut_impact(cluster, rule) is FaultImpact.LASTING
-                # Disconnecting a node from each network in turn isolates it, so none of these counts as harmless.
-                impact = FaultImpact.LASTING if is_lasting else FaultImpact.FAILOVER
-                yield VisibleFault("disconnect", text, impact, steps, faults.HealLinks(member.name, links))
+            fault = process_fault(cluster, member, "freeze" if member.state is ProcessState.FROZEN else "kill")
+            if member.is_inferred:
+                yield replace(fault, text=f"{member.name} is {member.known_state}")
             else:
-                yield VisibleFault("disconnect", text, _process_impact(cluster, member))
+                yield replace(fault, change=(member.name, member.state.value, ""))
+        for network in member.disconnected:
+            yield replace(_disconnection(cluster, member, network), change=(member.name, "disconnected", network))
+
+
+def _disconnection(cluster: ClusterDefinition, member: LabMember, network: str) -> VisibleFault:
+    text = f"disconnect {member.name} from {network}"
+    links = _links_on(cluster, network)
+    if member.role is not ProcessRole.NODE or not links:
+        return VisibleFault("disconnect", text, _process_impact(cluster, member))
+    (rule,) = selected_links(cluster, faults.CutLinks(member.name, links))
+    is_lasting = _cut_impact(cluster, rule) is FaultImpact.LASTING
+    # Disconnecting a node from each network in turn isolates it, so none of these counts as harmless.
+    impact = FaultImpact.LASTING if is_lasting else FaultImpact.FAILOVER
+    return VisibleFault("disconnect", text, impact, tuple(cuts_of(cluster, rule)), faults.HealLinks(member.name, links))
 
 
 def _process_impact(cluster: ClusterDefinition, member: LabMember) -> FaultImpact:
@@ -84,6 +93,8 @@ def _links_on(cluster: ClusterDefinition, docker_network: str) -> tuple[str, ...
     """Return the links that a node loses with a Docker network, if a step can cut them."""
     if docker_network == "storage":
         return ("array",)
+    if docker_network == "clients":
+        return (LinkKind.NETWORK.value,)
     networks = heartbeat_networks(cluster.cluster_networks)
     return tuple(f"bus:{bus}" for bus, network in networks.items() if network == docker_network)
 

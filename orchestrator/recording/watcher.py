@@ -7,8 +7,10 @@ import time
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from model.cluster.vocabulary import US_PER_S
 from model.errors import Failure
 from model.links.table import unexpired
+from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
 from orchestrator.verdict import records as rec
 from runtime.process.link_store import wall_clock_us
@@ -32,6 +34,8 @@ class FaultWatcher:
         self.schedule = FaultSchedule(self._driver)
         self._active: dict[str, tuple[int, VisibleFault]] = {}
         self._onset_s = max(onset_s(cluster.snapshot.definition) for cluster in recorder.clusters)
+        self._began_us = wall_clock_us()
+        self._ended_us: dict[str, int] = {}  # by the text of the fault
         self._instances: dict[str, str] = {}
         self._known_resets: set[tuple[str, str]] = set()
         self._polling = asyncio.Lock()
@@ -86,6 +90,7 @@ class FaultWatcher:
         """Record the faults that have begun or ended. Raises Failure."""
         async with self._polling:
             members = await self._driver.members()
+            seen_us = wall_clock_us()
             visible = {fault.text: fault for fault in self._visible(members)}
             self._begin_missed_restarts(members)
             self._begin_power_cut()
@@ -93,8 +98,16 @@ class FaultWatcher:
                 self._end(text)
             for text, fault in visible.items():
                 if text not in self._active:
-                    self._begin(fault)
+                    self._begin(fault, await self._age_s(fault, seen_us))
             self._notice_recovery()
+
+    async def _age_s(self, fault: VisibleFault, seen_us: int) -> float:
+        """Return how long ago a container's fault began. A busy engine lists a killed container only seconds later."""
+        if fault.change is None or not isinstance(self._driver, Compose):
+            return (wall_clock_us() - seen_us) / US_PER_S
+        after_us = self._ended_us.get(fault.text, self._began_us)
+        at_us = await self._driver.changed_at(*fault.change, after_us=after_us) or seen_us
+        return (wall_clock_us() - min(at_us, seen_us)) / US_PER_S
 
     def _visible(self, members: Sequence[LabMember]) -> Iterator[VisibleFault]:
         yield from process_faults(self._recorder.clusters[rec.HOSTS].snapshot.definition, members)
@@ -131,10 +144,10 @@ class FaultWatcher:
         if reset and criteria is not None and criteria.watch and power_cut(reset).text not in self._active:
             self._begin(power_cut(reset))
 
-    def _begin(self, fault: VisibleFault) -> None:
+    def _begin(self, fault: VisibleFault, age_s: float = 0.0) -> None:
         self._recorder.say(fault.text)
         number = self._recorder.begin_fault(
-            fault.kind, fault.text, fault.impact, client=fault.client, onset_s=self._onset_s
+            fault.kind, fault.text, fault.impact, client=fault.client, onset_s=self._onset_s, age_s=age_s
         )
         self._active[fault.text] = (number, fault)
         self.schedule.catch_up()
@@ -146,6 +159,7 @@ class FaultWatcher:
 
     def _end(self, text: str) -> None:
         number, fault = self._active.pop(text)
+        self._ended_us[text] = wall_clock_us()
         self._recorder.say(f"  repaired: {text}")
         self._recorder.end_fault(number)
         if fault.repair is not None:

@@ -36,11 +36,11 @@ def processes(snapshot: Snapshot) -> list[ReportLine]:
     lines = []
     for m in snapshot.members:
         if m.role is ProcessRole.NODE and m.node in outside:
-            lines.append(skipped(f"{m.name} is not in the cluster: {m.state.value}"))
+            lines.append(skipped(f"{m.name} is not in the cluster: {m.known_state}"))
         elif m.state is ProcessState.RUNNING:
-            lines.append(ok(f"{m.name}: {m.state.value}"))
+            lines.append(ok(f"{m.name}: {m.known_state}"))
         else:
-            lines.append(failed(f"{m.name} ({m.role.description}) is {m.state.value}"))
+            lines.append(failed(f"{m.name} ({m.role.description}) is {m.known_state}"))
     return lines
 
 
@@ -282,7 +282,7 @@ def settings(snapshot: Snapshot) -> list[ReportLine]:
         for why, count in reply.rejected_messages:
             lines.append(warning(f"{snapshot.node_name(number)} has rejected {count} messages: {why}"))
     lines += [
-        failed(f"{m.name} is {m.state.value}")
+        failed(f"{m.name} is {m.known_state}")
         for m in snapshot.members
         if m.role is ProcessRole.BUS and m.state is ProcessState.FROZEN
     ]

@@ -126,8 +126,8 @@ def check_outages(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
             if unexplained_s <= limit_s:
                 continue
             text = f"{_describe(timeline, client, gap)}, and no fault accounts for {format_seconds(unexplained_s)}"
-            remedy = f"if you caused it, allow more than {limit_s:g} s with --max-downtime" if criteria.watch else ""
-            problem = CheckResult(ACCOUNTED, FAILED, text, remedy, client, gap)
+            remedy = f"if you caused it, allow more than {limit_s:g} s with `hvc chaos --watch --max-downtime`"
+            problem = CheckResult(ACCOUNTED, FAILED, text, remedy if criteria.watch else "", client, gap)
             # A node that gets no CPU time is declared down, which costs up to one failover.
             onset = Gap(gap.begin_s - NOTICE_S, gap.begin_s + NOTICE_S)
             is_like_a_failover = gap != stats.open_gap and unexplained_s <= cluster.longest_allowed_s[client]

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
 import json
 import re
 import urllib.request
@@ -93,16 +94,16 @@ async def _lines_between(first: str, last: str, skipped: int) -> list[LogLine]:
 
 
 async def _owner_once_healthy() -> str:
-    """Return the host of D1, once the lab is healthy and the console answers."""
+    """Return the host of D1, once the lab is healthy and the console, which may have to reconnect, agrees."""
     await docker("exec", _container("console"), "hvc", "wait", f"--timeout={WAIT_S}", limit_s=2 * WAIT_S)
     status = f"http://127.0.0.1:{engine.CONSOLE_PORT}/api/v1/cluster"
     for _ in range(2 * WAIT_S):
-        try:
-            with await asyncio.to_thread(urllib.request.urlopen, status) as reply:
-                return str(json.load(reply)["groups"][0]["owner"])
-        except OSError:
-            await asyncio.sleep(0.5)
-    pytest.fail("the console has not started")
+        with contextlib.suppress(OSError), await asyncio.to_thread(urllib.request.urlopen, status) as reply:
+            seen = json.load(reply)
+            if seen["healthy"]:
+                return str(seen["groups"][0]["owner"])
+        await asyncio.sleep(0.5)
+    pytest.fail("the console does not see a healthy lab")
 
 
 async def _assert_console_lists(lines: list[LogLine]) -> None:

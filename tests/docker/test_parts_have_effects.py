@@ -11,6 +11,7 @@ from collections.abc import AsyncIterator, Callable
 from dataclasses import dataclass
 from pathlib import Path
 from typing import Any
+from unittest.mock import AsyncMock
 
 import aiohttp
 import pytest
@@ -18,6 +19,8 @@ import pytest
 from model import operations as op
 from model.errors import Failure
 from model.lab import lab_file
+from model.scenario.criteria import Criteria
+from orchestrator.chaos.run import ChaosOptions, ChaosRun
 from orchestrator.driver.compose import Compose, docker, remove
 from orchestrator.driver.engine import PROJECT
 from orchestrator.launch.compose_file import ComposeOptions, render
@@ -138,6 +141,8 @@ async def test_role_of_a_guest_cluster_needs_the_clients_network_and_the_array(t
         assert (await project.curl())["node_name"] == "APP-1"
         async with disconnected("clients", "hv-1"):
             assert (await project.curl()).get("node_name") != "APP-1"
+            status = await project.shell("docker compose exec -T orchestrator hvc status --check", succeeds=False)
+            assert "dead" not in status, "APP-1 still runs"
         await project.shell(f"docker compose exec -T orchestrator hvc wait --timeout {WAIT_S}")
         await project.until_served()
         (guests,) = guest_labs(project.observer.driver)
@@ -150,6 +155,27 @@ async def test_role_of_a_guest_cluster_needs_the_clients_network_and_the_array(t
         await project.until_served()
         await docker("kill", f"{NAME}-array-1")
         assert (await project.curl())["status"] != 200  # the guest node may hang on its own disk, and give no reason
+
+
+async def test_watch_dates_a_kill_by_its_event_although_the_engine_lists_it_late(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    async with running(tmp_path) as project:
+        driver = Compose(NAME)
+        watch = ChaosRun(driver, ChaosOptions(WAIT_S, 1, Criteria(watch=True, containers=True)), progress=print)
+        async with asyncio.TaskGroup() as tasks:
+            watching = tasks.create_task(watch.run())
+            await watch.began.wait()
+            with monkeypatch.context() as patch:
+                patch.setattr(driver, "members", AsyncMock(return_value=await driver.members()))
+                await docker("kill", f"{NAME}-switch-1")
+                await asyncio.sleep(10)
+            await asyncio.sleep(2)
+            await docker("start", f"{NAME}-switch-1")
+            await project.until_served()
+            watch.stop.set()
+        verdict = watching.result().verdict
+        assert verdict.outcome.value == "passed", verdict.headline
 
 
 async def test_witness_server_exists_only_on_request_and_down_removes_it(tmp_path: Path) -> None:

@@ -37,7 +37,9 @@ class GuestLab(Lab):
         keyboard, terminal = pty.openpty()
         before = termios.tcgetattr(terminal)
         command = [PROGRAM, "connect", "Guest", "--lab", self.name]
-        with subprocess.Popen(command, stdin=terminal, stdout=terminal, env=self.hvc.environment) as process:
+        with subprocess.Popen(
+            command, stdin=terminal, stdout=terminal, cwd=self.hvc.folder, env=self.hvc.environment
+        ) as process:
             try:
                 until(lambda: termios.tcgetattr(terminal) != before)
                 yield keyboard

@@ -90,7 +90,7 @@ class Node:
         vms: The groups that the node itself reports as starting, running or stopping.
         drain: NOT_INITIATED, IN_PROGRESS, COMPLETED or FAILED.
         site: Its site, if any.
-        process: The state of its process: running, frozen or dead.
+        process: The state of its process: running, frozen, dead or unreachable.
         transports: How it reaches the array, such as iSCSI, or via-2 through node 2.
     """
 
@@ -265,7 +265,7 @@ class Process:
     Attributes:
         name: The name by which to kill, freeze or start it.
         role: node, san, witness, bus or switch.
-        state: running, frozen or dead.
+        state: running, frozen or dead; or unreachable, if only its port can be checked.
         pid: The process id, if known.
         reason: Why the process exited, if known.
     """

@@ -138,7 +138,7 @@ class LiveLab:
         if self._lab_state is None:
             return None
         members = self._feed.members.values()
-        stopped = {member.name: member.state.value for member in members if member.state is not ProcessState.RUNNING}
+        stopped = {member.name: member.known_state for member in members if member.state is not ProcessState.RUNNING}
         return replace(self._lab_state, stopped={**stopped, **self._lab_state.stopped})
 
     @contextlib.contextmanager
@@ -267,9 +267,9 @@ class LiveLab:
             if member.state is ProcessState.RUNNING:
                 continue
             if name in self.scene["nodes"]:
-                self.scene["nodes"][name]["process"] = member.state.value
+                self.scene["nodes"][name]["process"] = member.known_state
             elif name in self.scene["processes"]:
-                self.scene["processes"][name] = member.state.value
+                self.scene["processes"][name] = member.known_state
 
     def _notify(self) -> None:
         for listener in tuple(self._listeners):

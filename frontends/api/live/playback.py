@@ -80,9 +80,8 @@ class Playback:
     def _check_any_node_left(self) -> None:
         """Mark quorum as lost if no node is left, because there is then no node to record the loss."""
         nodes = self.scene["nodes"].values()
-        if all(
-            node["process"] == "dead" or node["state"] in ("Down", "Joining", "Isolated", "Evicted") for node in nodes
-        ):
+        members = (node for node in nodes if node["state"] not in ("Down", "Joining", "Isolated", "Evicted"))
+        if all(node["process"] in ("dead", "unreachable") for node in members):
             self.scene["cluster"].update({"leader": "", "quorum": False})
 
     def _is_cut_off(self, name: str) -> bool:

@@ -6,6 +6,8 @@ same format, so pages need not know the source.
 
 from __future__ import annotations
 
+from collections.abc import Iterable
+
 from typing_extensions import TypedDict
 
 from model.cluster.definition import ClusterDefinition, Role
@@ -316,18 +318,26 @@ def copy_scene(scene: Scene) -> Scene:
     }
 
 
+def lab_wide_name(role: str, guest: Scene, clusters: Iterable[Scene]) -> str:
+    """Return the name of a guest cluster's role, as CLUSTER/NAME if another cluster has a group of that name."""
+    own = guest["cluster"]["name"]
+    is_shared = any(role in other["groups"] for other in clusters if other["cluster"]["name"] != own)
+    return f"{own}/{role}" if is_shared else role
+
+
 def nested(hosts: Scene, *guests: Scene) -> Scene:
     """Merge guest clusters into the scene of their hosts. A guest cluster's groups are owned by VMs."""
     scene = copy_scene(hosts)
     for guest in guests:
         for name in guest["nodes"]:
             scene["groups"][name]["kind"] = GUEST_NODE
-        for name, group in guest["groups"].items():
+        roles = {lab_wide_name(name, guest, (hosts, *guests)): role for name, role in guest["groups"].items()}
+        for name, group in roles.items():
             vm = scene["groups"].get(group["owner"])
             served = vm is not None and vm["state"] == "Online"
             scene["groups"][name] = {**group, "state": group["state"] if served else "Offline"}
         cluster = guest["cluster"]
-        uses = {str(group["luns"][0]): name for name, group in guest["groups"].items()}
+        uses = {str(group["luns"][0]): name for name, group in roles.items()}
         uses[str(cluster["witness_lun"])] = f"witness of {cluster['name']}"
         for number in uses.keys() & guest["luns"].keys():
             scene["luns"][number] = {**guest["luns"][number], "use": uses[number], "kind": "disk"}

@@ -47,7 +47,7 @@ def _cluster_storage_problem(view: WindowsView) -> str:
     # A node notices a dead array only when a command times out, but a file cannot be written in the meantime.
     for member in view.snapshot.members:
         if member.role is ProcessRole.SAN and member.state is not ProcessState.RUNNING:
-            return f"the array is {member.state.value}"
+            return f"the array is {member.known_state}"
     if view.node not in view.snapshot.replies:
         return f"the cluster service of {view.host.name} is not running"
     return ""
@@ -106,7 +106,7 @@ def _without_domain(view: WindowsView, server: str) -> str:
 def _witness_problem(view: WindowsView) -> str:
     for member in view.snapshot.members:
         if member.role is ProcessRole.WITNESS and member.is_needed and member.state is not ProcessState.RUNNING:
-            return f"its server is {member.state.value}"
+            return f"its server is {member.known_state}"
     return ""
 
 

@@ -110,7 +110,9 @@ def _show(
         click.echo(text)
     if snapshot.is_wiped:
         click.echo(f"hvc: {ALL_WIPED}; {REBUILD_REMEDY}", err=True)
-    elif snapshot.replies and not snapshot.quorum:
+    elif not snapshot.replies:
+        click.echo("hvc: no node is responding, so the list may be incomplete; see `hvc status`", err=True)
+    elif not snapshot.quorum:
         problem = HOSTS_DISAGREE if snapshot.definition.bare else "the cluster has no quorum"
         click.echo(f"hvc: {problem}; showing the last known state", err=True)
     return Exit.OK if snapshot.replies else Exit.UNREACHABLE

@@ -331,7 +331,7 @@ async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, form: 
 def _event_line(main_event: ClusterEvent, selected: ClusterDefinition) -> str:
     from orchestrator.observe.logs import stamp
 
-    place = "" if main_event.definition.id == selected.id else f"in {main_event.definition.name}: "
+    place = main_event.place(selected)
     return f"{stamp(main_event.fact.wall_us, form='%H:%M:%S')} {main_event.source:<8}  {place}{main_event.text}"
 
 

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import itertools
 import json
+from collections import Counter
 from typing import TYPE_CHECKING
 
 import click
@@ -123,7 +125,7 @@ def wait(vms: tuple[str, ...], timeout: float | None, as_json: bool, selector: L
     A VM is served when a client's request that needs its disk completes within 2 s. Exits with status 5 on
     timeout, and with 4 as soon as only an operator can help, for example because a node is paused or the VM is off.
 
-    The roles of guest clusters count as VMs.
+    The roles of guest clusters count as VMs. If two clusters use the same name, write CLUSTER/NAME.
 
     A VM with an image must also pass its readiness probe. Without one, it is "running, not verified".
 
@@ -146,8 +148,11 @@ def wait(vms: tuple[str, ...], timeout: float | None, as_json: bool, selector: L
         return
     owners: dict[str, str | None] = {}
     not_verified = []
+    uses = Counter(itertools.chain(*(set(names) for _, names in served)))
     for snapshot, names in served:
         groups = [group for group in snapshot.groups if group.name in names or not names]
-        owners |= {group.name: snapshot.node_name(group.owner) if group.owner else None for group in groups}
+        for group in groups:
+            key = f"{snapshot.definition.name}/{group.name}" if uses[group.name] > 1 else group.name
+            owners[key] = snapshot.node_name(group.owner) if group.owner else None
         not_verified += [vm for vm in snapshot.unverified() if vm in names or not names]
     click.echo(json.dumps({"message": message, "owners": owners, "not_verified": not_verified}))

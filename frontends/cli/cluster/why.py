@@ -40,8 +40,8 @@ def why(name: str, fencing_token: int | None, as_json: bool, selector: LabSelect
     log.
 
     For a node, "Cluster Group" or "Available Storage", it shows the most recent changes, each followed by the node that
-    logged it. A name that the hosts lack is looked up in their guest clusters. For a service such as array or bus-a,
-    it shows the state of the process.
+    logged it. Guest clusters are searched too; if two clusters use a name, write CLUSTER/NAME. For a service such as
+    array or bus-a, it shows the state of the process.
 
     \b
     hvc why D1

@@ -247,7 +247,7 @@ def _named(name: str, known: list[LabDir], stopped: bool) -> LabDir:
     found = [lab for lab in known if name.lower() in (lab.name.lower(), lab.title.lower())]
     if not found:
         hint = f"known labs: {', '.join(lab.title for lab in known)}" if known else "start one with `hvc up`"
-        remedy = suggest(name, [lab.name for lab in known]) or hint
+        remedy = suggest(name, [lab.name for lab in known]) or f"{hint}; for a lab in containers, add --compose"
         raise Failure(Exit.NOT_FOUND, f"there is no lab {name!r}", remedy)
     hosts = [lab for lab in found if lab.hosts is None]
     if len(hosts) > 1:  # earlier versions allowed names that differ only by case

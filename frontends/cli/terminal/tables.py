@@ -23,7 +23,6 @@ from model.status.cluster_view import OnlineProblem
 from model.status.unregistered import unregistered_vms
 from model.status.view import GroupView, NodeView
 from orchestrator.driver.driver import Addresses, describe_address
-from orchestrator.driver.state import ProcessState
 from orchestrator.observe.disk_tables import disk_job
 from orchestrator.observe.json_views import attack_status, group_state, link_faults, lun_for, machine, node_state
 from orchestrator.observe.snapshot import NOT_READY, Snapshot, unverified_note
@@ -222,8 +221,7 @@ def _nodes(snapshot: Snapshot, noun: str) -> Table:
     for node in snapshot.definition.nodes:
         row = snapshot.node(node.id)
         reply = snapshot.replies.get(node.id)
-        life = next((m.state for m in snapshot.members if m.node == node.id), ProcessState.DEAD)
-        silent = "no reply" if life is ProcessState.RUNNING else life.value
+        silent = "no reply" if node.name in snapshot.silent else snapshot.process_state(node.id)
         table.add_row(
             node.name,
             _node_state(snapshot, row),

@@ -33,13 +33,13 @@ WATCH_S: Final = 600.0
 LENGTHS_S: Final = (10, 30, 120, 600)
 INTRODUCTION: Final = f"""<p>During a run, a client writes to each built-in VM and role. At the end, it reads back every
 acknowledged write. The writes stay on the disks, and take up to about a fifth of their free space.</p>
-<p>A <b>chaos run</b> injects and repairs random faults, as <code>hvc chaos</code> does. A <b>watch</b> judges the
+<p>A <b>chaos run</b> injects and repairs random faults, as <code>hvc chaos</code> does. A <b>watch</b> records the
 faults that you cause, for up to {format_seconds(WATCH_S)}, and repairs nothing.</p>"""
 _TONES: Final = {"passed": "good", "failed": "bad", "inconclusive": "wait"}
 _PHASES: Final = {
     "starting": "Waiting until the lab is ready. Cause no fault yet.",
     "running": "Clients are writing. Their writes are checked at the end.",
-    "stopping": "Waiting for service, and reading the writes back.",
+    "stopping": "Waiting for service, and reading the writes back. A VM that stays down fails the run.",
 }
 
 

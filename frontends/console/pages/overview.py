@@ -26,8 +26,9 @@ from frontends.console.state.items import (
     compose_services,
     group_state,
     last_moves,
-    level_of,
+    locate,
     node_state,
+    shown_name,
     tone_of,
     url_of,
     votes_present,
@@ -150,7 +151,8 @@ def tiles(lab: LiveLab) -> str:
     }
     notes = {"/quorum": _voters(scene) if cluster["quorum"] else ""}
     if vm:
-        notes["/timeline"] = on_windows(took_s, level_of(lab, "group", vm).definition.properties.time_scale)
+        level, _ = locate(lab, "group", vm)
+        notes["/timeline"] = on_windows(took_s, level.definition.properties.time_scale)
     if cluster["bare"]:
         figures = {
             "Hosts up": ("/nodes", f"{nodes.count('Bare')} of {len(nodes)}"),
@@ -180,10 +182,11 @@ def _without_quorum(lab: LiveLab) -> str:
 def latest_failover(lab: LiveLab) -> tuple[str, float]:
     """Return the VM or role that most recently recovered from a failover, or "", and the seconds it was down."""
     ended = [(0, "", 0)]
-    for outages in (level.fact_log.outages for level in (lab, *lab.guests.values())):
+    for level in (lab, *lab.guests.values()):
+        outages = level.fact_log.outages
         name, at_us = outages.latest_failover or ("", 0)
         if name and (outage := outages.rows[name].outage_at(at_us)) is not None:
-            ended.append((outage.start_us + outage.length_us, name, outage.length_us))
+            ended.append((outage.start_us + outage.length_us, shown_name(lab, level, name), outage.length_us))
     _, name, took_us = max(ended)
     return name, took_us / 1e6
 
@@ -200,7 +203,7 @@ def recent_events(lab: LiveLab) -> str:
             bursts.append([event])
         else:
             break
-    rows = "".join(_event_row(event, len(others)) for event, *others in bursts)
+    rows = "".join(_event_row(lab, event, len(others)) for event, *others in bursts)
     earlier = event_count(lab) - sum(map(len, bursts))
     link = f'<a href="/events">{count(earlier, "earlier event") if earlier else "All events"}</a>'
     return f'<table class="plain recent">{rows}</table>{link}'
@@ -211,13 +214,13 @@ def _burst_key(event: ClusterEvent) -> tuple[str, str, str]:
     return event.definition.name, event.fact.kind, event.level
 
 
-def _event_row(event: ClusterEvent, similar: int) -> str:
+def _event_row(lab: LiveLab, event: ClusterEvent, similar: int) -> str:
     more = f" (and {similar} more like it)" if similar else ""
     reason = html.escape(event.reason and f": {event.reason}")
     cells = (
         f'<a href="{url_of("event", event.name)}">{time_of_day(event.fact.wall_us)}</a>',
         pill(event.level.replace("Information", "Info"), tone_of(event.level)),
-        f'{html.escape(event.counted_headline)}{more}<span class="dim">{reason}</span>',
+        f'{html.escape(event.place(lab.definition) + event.counted_headline)}{more}<span class="dim">{reason}</span>',
         f"event {event.fact.event_id}" if event.fact.event_id else "",
         html.escape(event.source),
     )

@@ -26,7 +26,7 @@ from frontends.console.state.items import (
     compose_services,
     describe,
     lab_items,
-    level_of,
+    locate,
     node_state,
     url_of,
     whole_scene,
@@ -112,13 +112,13 @@ class Panel:
         self.item = (kind, name)
         self._explained: object = None
         self._facts = ui.html(sanitize=False)
-        level = level_of(lab, kind, name)
+        level, _ = locate(lab, kind, name)
         self._what_if: ui.link | None = None
         if (failure := _FAILURES.get(kind)) and level is lab:
             self._what_if = ui.link("What if it fails?", f"/what-if?{urlencode({'failure': f'{failure} {name}'})}")
         if kind == "group":
             self._edit = button(
-                "Set priority and owners", lambda: vm_forms.set_policy(level_of(lab, kind, name), name, self._results)
+                "Set priority and owners", lambda: vm_forms.set_policy(*locate(lab, kind, name), self._results)
             )
             permission.enable(self._edit.classes("q-mt-sm"))
         self._why = ui.html(sanitize=False)
@@ -140,18 +140,18 @@ class Panel:
             return
         if (kind, name) not in lab_items(lab):
             return  # its guest cluster has stopped, or the array does not reply
-        level = level_of(lab, kind, name)
+        level, own_name = locate(lab, kind, name)
         scene = level.scene if kind == "node" else whole_scene(lab)
         row = next((row for row in _ROWS[kind](lab) if row["key"] == f"{kind} {name}"), {}) if kind in _ROWS else {}
         if kind == "group":
-            row |= rows.policy_values(level, name)
+            row |= rows.policy_values(level, own_name)
         elif kind in ("process", "witness"):
             row["Compose service"] = compose_services(lab).get(name, "")
         values = ((key, value) for key, value in row.items() if key not in _HIDDEN and not key.endswith(rows.ORDER))
         facts = f"<p>{html.escape(describe(kind, name, scene))}</p>{_properties(values)}"
-        sections = dict(disk_sections(level, kind, name))
+        sections = dict(disk_sections(level, kind, own_name))
         if kind == "group":
-            sections["Resources"] = rows.resource_lines(level, name)
+            sections["Resources"] = rows.resource_lines(level, own_name)
         for heading, lines in sections.items():
             items = "".join(f"<li>{html.escape(line)}</li>" for line in lines)
             facts += items and f'<h3>{heading}</h3><ul style="overflow-wrap: anywhere">{items}</ul>'
@@ -232,8 +232,8 @@ class Panel:
         return f"<p>{html.escape(event.counted_headline)}.</p>{values}<h3>Reported by</h3>{reports}"
 
     def _explain_group(self) -> str:
-        lab = level_of(self._lab, "group", self._name)
-        account = causes.explain([fact for fact in lab.fact_log.facts if fact.node], lab.definition, self._name)
+        lab, name = locate(self._lab, "group", self._name)
+        account = causes.explain([fact for fact in lab.fact_log.facts if fact.node], lab.definition, name)
         if account is None:
             if lab.fact_log.dropped:
                 return "<p>It was placed before the oldest fact that the console keeps.</p>"

@@ -76,7 +76,7 @@ def _strip_html(client: LiveClient, now_s: float, span_s: float) -> str:
     chart = f'<svg viewBox="0 0 {WIDTH} 16" preserveAspectRatio="none" aria-hidden="true">{shapes}</svg>'
     tone, text = _state(client)
     state = f'<span class="{tone}" title="{escape(client.stats.error)}">{text}</span>'
-    return f'<div class="strip"><b>{escape(client.name)}</b>{chart}{state}</div>'
+    return f'<div class="strip"><b>{escape(client.title)}</b>{chart}{state}</div>'
 
 
 def _state(client: LiveClient) -> tuple[str, str]:

@@ -11,7 +11,7 @@ const WITNESSES = { disk: "Disk witness", "file-share": "File share witness", cl
 const CHIPS = { "Paused-Critical": "failed", "Not running": "unknown", "Partial online": "partial" };
 const TONES = { Up: "good", Paused: "wait", Joining: "wait", Isolated: "wait", Evicted: "plain", Bare: "plain" };
 
-const stopped = (process) => process === "dead" || process === "frozen";
+const stopped = (process) => ["dead", "frozen", "unreachable"].includes(process);
 const attached = (host, rail) => rail.kind !== "network" || !host.no_switch.includes(rail.name);
 const capital = (text) => text[0].toUpperCase() + text.slice(1);
 const count = (number, noun) => `${number.toLocaleString("en")} ${noun}${number === 1 ? "" : "s"}`;

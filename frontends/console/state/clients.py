@@ -1,6 +1,6 @@
 """The console's own clients, which repeat the client check (`model.status.served`) for every VM and role.
 
-They only read, so any visitor may cause them, and they can neither fill a disk nor change the data that a run judges.
+They only read, so any visitor may cause them, and they can neither fill a disk nor change the data that a run checks.
 All pages share them. Nothing is stored on disk, and they stop when no page has shown them for IDLE_S.
 """
 
@@ -13,6 +13,7 @@ from collections import deque
 from typing import Final
 
 from frontends.api.live.monitor import LabMonitor, LiveLab
+from frontends.console.state.items import shown_name
 from model.errors import Failure
 from model.status.served import CHECK_TIMEOUT_S
 from orchestrator.driver.driver import Addresses
@@ -37,6 +38,7 @@ class LiveClient:
 
     def __init__(self, name: str, level: LiveLab, addresses: Addresses) -> None:
         self.name = name
+        self.title = name
         self.level = level
         self.addresses = addresses
         self.requests: deque[RequestEnded] = deque()
@@ -122,6 +124,8 @@ class LiveClients:
                 for cluster, level in levels.items():
                     with contextlib.suppress(Failure):  # the clients keep their addresses, as real ones would
                         self._locate(cluster, level, await level.driver.addresses())
+                for client in self._clients.values():
+                    client.title = shown_name(lab, client.level, client.name)
                 await asyncio.sleep(LOCATE_EVERY_S)
             sender.cancel()
 

@@ -11,7 +11,7 @@ from typing import Any, Final
 from frontends.api.live.actions import ACTIONS
 from frontends.api.live.monitor import LiveLab
 from frontends.api.live.scene import Scene
-from frontends.console.state.items import NOT_IN_CLUSTER, STOPPED, level_of, title
+from frontends.console.state.items import NOT_IN_CLUSTER, STOPPED, locate, title
 from model import operations as op
 from model.cluster.hardware import processors_differ
 from model.cluster.identity import vhd_path
@@ -67,7 +67,7 @@ class Command:
 
 def commands_for(lab: LiveLab, kind: str, name: str) -> dict[str, list[Command]]:
     """Return all commands for an item, possible or not, under their headings."""
-    lab = level_of(lab, kind, name)
+    lab, name = locate(lab, kind, name)
     found = _commands_of(lab, kind, name)
     if lab.scene["cluster"]["bare"]:
         return {heading: [*map(_on_bare_hosts, commands)] for heading, commands in found.items()}
@@ -190,7 +190,7 @@ def _cut(lab: LiveLab, label: str, name: str, links: Sequence[str], refusal: str
 def _power(lab: LiveLab, name: str, state: str) -> list[Command]:
     return [
         _named(lab, "Kill", "kill", name, _first((state == "dead", "It is already dead.")), destructive=True),
-        _named(lab, "Start", "start", name, _first((state != "dead", "It is not dead."))),
+        _named(lab, "Start", "start", name, _first((state in ("running", "frozen"), "It is not dead."))),
         _named(lab, "Freeze", "freeze", name, _first((state in STOPPED, f"It is {state}.")), destructive=True),
         _named(lab, "Thaw", "thaw", name, _first((state != "frozen", "It is not frozen."))),
     ]
@@ -468,7 +468,7 @@ def restarts(lab: LiveLab) -> Iterator[Command]:
     """Yield a command for each process that is dead or frozen, except for evicted nodes."""
     for name, state in _process_states(lab.scene).items():
         if state in STOPPED:
-            verb = "start" if state == "dead" else "thaw"
+            verb = "thaw" if state == "frozen" else "start"
             yield _named(
                 lab, f"{verb.capitalize()} {name if name in lab.scene['nodes'] else title('process', name)}", verb, name
             )

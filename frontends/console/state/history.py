@@ -38,7 +38,7 @@ _NODE_VERBS: Final = {
     "Bare": "",
     "Quarantined": "quarantined",
 }
-_PROCESS_VERBS: Final = {"dead": "stopped", "frozen": "froze"}
+_PROCESS_VERBS: Final = {"dead": "stopped", "frozen": "froze", "unreachable": "stopped responding"}
 _SUPERSEDED_BY: Final = {"lost a link": ("isolated", "left the cluster"), "isolated": ("stopped", "froze")}
 """For a verb in a title, the later verbs that describe the same event better."""
 
@@ -133,7 +133,7 @@ class StateHistory:
             return
         if not row.bars:  # the start of a service is not recorded
             row.enter(min(self._first_us, at_us), BarState("Up", "good"))
-        self._enter(row.key, at_us, BarState("Down" if state == "dead" else "Frozen", "bad"), "failed")
+        self._enter(row.key, at_us, BarState("Down" if state == "dead" else state.capitalize(), "bad"), "failed")
 
     def _update_rows(self, at_us: int, nodes: Iterable[str], changes: Iterable[GroupStateChange]) -> None:
         scene = self._playback.scene

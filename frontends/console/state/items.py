@@ -11,17 +11,18 @@ from typing import Final, NamedTuple
 from urllib.parse import quote
 
 from frontends.api.live.monitor import LiveLab
-from frontends.api.live.scene import Scene, SceneGroup, SceneNode, copy_scene, nested
+from frontends.api.live.scene import Scene, SceneGroup, SceneNode, copy_scene, lab_wide_name, nested
 from model.cluster.networks import NETWORK_PREFIX
 from model.formats.counts import count
 from model.history.brief import process_title
 from model.scenario.fault_domains import RACK, SITE, rack_name
+from model.status.health import UNREACHABLE
 from orchestrator.driver.compose import Compose, processes_of, service_of
 from orchestrator.driver.in_container import InContainer
 from orchestrator.observe.json_views import UNUSED
 
-STOPPED: Final = ("dead", "frozen")
-"""The states of a process that does no work."""
+STOPPED: Final = ("dead", "frozen", UNREACHABLE)
+"""The states of a process that is not seen to work."""
 NOT_IN_CLUSTER: Final = "The hosts are not in a cluster."
 ACTIVE: Final = ("Up", "Paused")
 """The states of a node that counts as up."""
@@ -43,14 +44,22 @@ def whole_scene(lab: LiveLab) -> Scene:
     return nested(lab.scene, *guest_scenes)
 
 
-def level_of(lab: LiveLab, kind: str, name: str) -> LiveLab:
-    """Return the cluster that manages an item: a guest cluster for its nodes and roles, otherwise the lab itself."""
+def shown_name(lab: LiveLab, level: LiveLab, group: str) -> str:
+    """Return the name that a group of the cluster `level` has in the `whole_scene`."""
+    if level is lab:
+        return group
+    return lab_wide_name(group, level.scene, [other.scene for other in (lab, *lab.guests.values())])
+
+
+def locate(lab: LiveLab, kind: str, name: str) -> tuple[LiveLab, str]:
+    """Return the cluster that manages an item, which may be a guest cluster, and the item's name there."""
+    own_name = name.rpartition("/")[2]
     for guest in lab.guests.values():
         if kind == "node" and name in guest.scene["nodes"]:
-            return guest
-        if kind == "group" and name in guest.scene["groups"]:
-            return guest
-    return lab
+            return guest, name
+        if kind == "group" and own_name in guest.scene["groups"] and shown_name(lab, guest, own_name) == name:
+            return guest, own_name
+    return lab, name
 
 
 def compose_services(lab: LiveLab) -> dict[str, str]:
@@ -75,7 +84,7 @@ def last_moves(lab: LiveLab) -> dict[str, LastMove]:
             placed = (bar for bar in reversed(row.bars) if bar.state.host)
             for later, earlier in itertools.pairwise(placed):
                 if later.state.host != earlier.state.host:
-                    moves[name] = LastMove(earlier.state.host, later.start_us)
+                    moves[shown_name(lab, level, name)] = LastMove(earlier.state.host, later.start_us)
                     break
     return moves
 
@@ -179,7 +188,7 @@ def group_state(group: SceneGroup, scene: Scene) -> str:
     vm = scene["groups"].get(group["owner"], group)  # a VM owns the role of a guest cluster
     host = scene["nodes"].get(group["owner"]) or scene["nodes"].get(vm["owner"])
     if group["state"] == "Online" and host is not None and host["process"] in STOPPED:
-        return "Not running"
+        return "Unknown" if host["process"] == UNREACHABLE else "Not running"
     if group["state"] == "Online" and group["paused"]:
         return "Paused-Critical"
     return group["state"].replace("_", " ")

@@ -25,7 +25,7 @@ from model.status.view import VolumeView
 from model.storage.volume_resource import DOWN_STATES
 
 MAX_NAMES: Final = 3
-_RESTART_LABELS: Final = {"dead": "Start", "frozen": "Thaw"}
+_RESTART_LABELS: Final = {"dead": "Start", "frozen": "Thaw", health.UNREACHABLE: "Start"}
 _EFFECTS: Final = {
     "bus": "No heartbeat travels there.",
     "san": "No VM can read or write its disk.",
@@ -216,7 +216,7 @@ def _node_wait(lab: LiveLab, state: str, names: Sequence[str]) -> tuple[str, int
         if not scene["cluster"]["leader"]:
             return "", 0
         return text, since and since + timing.detection
-    if not scene["cluster"]["quorum"]:
+    if state == "Unreachable" or not scene["cluster"]["quorum"]:
         return "", 0
     if state == "Isolated" and unmonitored:
         since = _latest_us(lab, "NODE_ISOLATED", peer=peer)

@@ -19,6 +19,7 @@ from frontends.console.state.items import (
     last_moves,
     link_titles,
     node_state,
+    shown_name,
     title,
     tone_of,
     whole_scene,
@@ -47,15 +48,16 @@ def group_rows(lab: LiveLab) -> list[Row]:
     types: dict[str, str] = {}
     for guest in lab.guests.values():
         types |= dict.fromkeys(guest.scene["nodes"], f"VM, node of {guest.definition.name}")
-        types |= dict.fromkeys(guest.scene["groups"], f"Role of {guest.definition.name}")
+        types |= {shown_name(lab, guest, role): f"Role of {guest.definition.name}" for role in guest.scene["groups"]}
     addresses: dict[str, str] = {}
     priorities: dict[str, Priority] = {}
     moves = last_moves(lab)
     for level in (lab, *lab.guests.values()):
-        if level.snapshot is not None:
-            priorities |= {view.name: view.policy.priority for view in level.snapshot.groups if view.clustered}
+        for view in () if level.snapshot is None else level.snapshot.groups:
+            if view.clustered:
+                priorities[shown_name(lab, level, view.name)] = view.policy.priority
         if level.status is not None:
-            addresses |= _addresses(level.status)
+            addresses |= {shown_name(lab, level, name): address for name, address in _addresses(level.status).items()}
     found = []
     for name, group in scene["groups"].items():
         disk = ", ".join(_disk_name(scene, lun) for lun in group["luns"])

@@ -71,6 +71,17 @@ def test_role_of_a_guest_cluster_is_visible_from_its_hosts(hvc: Hvc, followed: C
     assert "`hvc online Orders --lab HOSTS/APP`" in hvc("wait", "Orders").stderr
 
 
+def test_name_that_two_clusters_use_needs_the_cluster(hvc: Hvc) -> None:
+    ok(hvc, "add vm orders --node HV-1")
+    for verb in ("wait", "why"):
+        refused = hvc(verb, "Orders")
+        assert refused.returncode == Exit.USAGE
+        assert "app/orders" in refused.stderr.lower()
+    assert "on HV-1" in ok(hvc, "wait hosts/Orders")
+    assert "on APP-" in ok(hvc, "wait APP/Orders")
+    assert "APP-" in ok(hvc, "why APP/Orders")
+
+
 def test_log_follows_a_new_vm_and_a_dead_array_does_not_flood_it(hvc: Hvc, followed: Callable[[], str]) -> None:
     ok(hvc, "add vm Web --node HV-1")
     ok(hvc, "move Web HV-2")

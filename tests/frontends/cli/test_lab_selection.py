@@ -179,7 +179,7 @@ def test_missing_lab_file_suggests_a_similar_one_or_a_new_one(name: str, remedy:
     assert remedy in raised.value.remedy
 
 
-def test_vm_without_storage_is_told_both_kinds() -> None:
+def test_error_for_a_vm_without_storage_names_both_kinds() -> None:
     with pytest.raises(lab_file.LabInvalid, match=r"no storage.*\[\[lun]].*\[\[volume]]"):
         lab_file.parse(GOOD + '[[vm]]\nname = "New"\n')
 

@@ -26,6 +26,7 @@ from frontends.console.state.items import (
     describe,
     group_state,
     lab_items,
+    locate,
     title,
     url_of,
     votes_present,
@@ -285,7 +286,15 @@ def test_recent_events_do_not_hide_a_host_behind_its_guest(lab: LiveLab, guest: 
     record(guest, 10.1, 0, PROCESS, process="SQL 01", state="dead", node=1)
     listed = recent_events(lab)
     assert "HV-2 is dead" in listed
-    assert "SQL 01 is dead" in listed
+    assert "in APP: SQL 01 is dead" in listed
+
+
+def test_vm_with_the_name_of_a_guest_role_has_its_own_row_and_commands(lab: LiveLab, guest: LiveLab) -> None:
+    lab.scene["groups"]["Orders"] = lab.scene["groups"]["SQL 01"].copy()
+    owners = {row["Name"]: row["Owner"] for row in group_rows(lab)}
+    assert owners == {"SQL 01": "HV-2", "Orders": "HV-2", "APP/Orders": "SQL 01"}
+    assert locate(lab, "group", "Orders") == (lab, "Orders")
+    assert locate(lab, "group", "APP/Orders") == (guest, "Orders")
 
 
 def test_quorum_tile_counts_only_the_votes_that_are_present(lab: LiveLab) -> None:

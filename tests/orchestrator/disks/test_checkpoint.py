@@ -106,7 +106,7 @@ def test_refused_or_interrupted_commands_leave_vm_online(lab: Lab, tmp_path: Pat
     line = [sys.executable, "-c", program, "vhd", "export", "D1", str(file), "--lab", lab.name]
     controller, terminal = os.openpty()
     termios.tcflow(terminal, termios.TCOOFF)  # block the first progress report until the signal is sent
-    with subprocess.Popen(line, env=lab.hvc.environment, stderr=terminal) as work:
+    with subprocess.Popen(line, cwd=lab.hvc.folder, env=lab.hvc.environment, stderr=terminal) as work:
         end = time.monotonic() + 30
         while not list(tmp_path.glob("*.part")):  # created just before the copy starts
             assert time.monotonic() < end

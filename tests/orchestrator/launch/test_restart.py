@@ -71,7 +71,9 @@ def test_storage_move_shows_what_it_waits_for_and_ends_with_the_lab(fresh: Lab) 
     fresh.ok("move", "D1", "--to", owner)
     fresh.ok("freeze", owner)
     line = [preloaded.PROGRAM, "vm", "move-storage", "D1", "new"]
-    with subprocess.Popen(line, env=fresh.hvc.environment, stderr=subprocess.PIPE, text=True) as move:
+    with subprocess.Popen(
+        line, cwd=fresh.hvc.folder, env=fresh.hvc.environment, stderr=subprocess.PIPE, text=True
+    ) as move:
         assert move.stderr is not None
         shown = next(line for line in move.stderr if "the storage migration of D1" in line)
         fresh.ok("down")

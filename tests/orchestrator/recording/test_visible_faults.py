@@ -39,3 +39,15 @@ def test_disconnected_container_gives_a_step_that_the_simulator_can_replay(netwo
     host = LabMember("HyperV-1", ProcessRole.NODE, ProcessState.RUNNING, NodeId(1), disconnected=(network,))
     (visible,) = process_faults(CLUSTER, [host])
     assert [type(found) for found in visible.steps] == [step]
+
+
+def test_host_without_the_clients_network_accounts_for_an_outage_until_it_is_connected() -> None:
+    host = LabMember("HyperV-1", ProcessRole.NODE, ProcessState.RUNNING, NodeId(1), disconnected=("clients",))
+    (visible,) = process_faults(CLUSTER, [host])
+    assert visible.impact is FaultImpact.LASTING
+    assert visible.steps
+
+
+def test_process_whose_port_does_not_respond_is_not_called_killed() -> None:
+    host = LabMember("HyperV-1", ProcessRole.NODE, ProcessState.DEAD, NodeId(1), is_inferred=True)
+    assert [visible.text for visible in process_faults(CLUSTER, [host])] == ["HyperV-1 is unreachable"]

@@ -12,7 +12,7 @@ from tests.sim.lab import leader, owners, wait
 
 
 @pytest.mark.parametrize("owner_starts", [True, False])
-def test_new_vm_waits_for_a_late_owner_but_not_for_ever(owner_starts: bool) -> None:
+def test_new_vm_waits_for_a_late_owner_for_a_limited_time(owner_starts: bool) -> None:
     definition = Plan(nodes=3, vms=1).definition()
     properties = replace(definition.properties, cluster_group_wait_delay_ms=1000)
     groups = (replace(definition.groups[0], owner=NodeId(1)),)
