@@ -11,6 +11,8 @@ from model.cluster.vocabulary import NO_NODE, NodeId
 
 from .facts import Fact
 
+FACT_FILES: Final = ("facts.jsonl.1", "facts.jsonl")
+"""The files of a node's fact log, oldest first. A node rotates its log when the log grows large."""
 PROCESS: Final = "PROCESS"
 """The kind of fact that an observer adds when a process changes state. Attributes: `process`, `state`, `node`.
 

@@ -41,6 +41,8 @@ _REASONS: Final = {
     DownPhase.FAILED: "it has failed",
     DownPhase.OFFLINE: "it is offline",
 }
+_NOTICED_LATE: Final = ("SERVICE_STARTED", "NODE_DOWN", "GROUP_ASSIGNED", "PATH_DOWN", "VOLUME_PAUSED", "VM_STOPPED")
+"""The facts that can follow a kill or a hang after a timeout or a restart."""
 _HANDOVER: Final = (DownPhase.STOP, DownPhase.RESERVATION, DownPhase.START)
 _RUNS_UNSERVED: Final = (DownPhase.STORAGE, DownPhase.SPACE, DownPhase.NETWORK, DownPhase.SWITCH)
 
@@ -164,7 +166,11 @@ def _interruption(group: _ServedGroup, state: BarState, cause: RecordedFact) -> 
     group.migrates |= cause.kind == "MIGRATION_PAUSED"
     is_handed_over = group.migrates and state.phase in _HANDOVER and not group.fails_over
     if not group.is_down and not is_handed_over:
-        yield _goes_down(group, _REASONS.get(state.phase, "it ran on {host}").format(host=state.host))
+        reason = _REASONS.get(state.phase, "it ran on {host}").format(host=state.host)
+        is_orderly = cause.about.get("cause") in ("shutdown", "saved")
+        if cause.kind in _NOTICED_LATE and not is_orderly and not group.is_checked:
+            reason += "; the outage may have begun earlier, when no node logged it"
+        yield _goes_down(group, reason)
 
 
 def _arrival(group: _ServedGroup, host: str) -> Iterator[_Line]:

@@ -27,11 +27,13 @@ NOTICE_US: Final = 700_000
 class SettledEvents:
     """Builds `listed` from facts and client checks that arrive out of order.
 
-    A `guest` cluster's list omits the processes that its hosts report too, such as the array.
+    A `guest` cluster's list omits the processes that its hosts report too, such as the array. Facts from before
+    `incomplete_until_us` say nothing about service, because a group may have run on a node whose log is missing.
     """
 
     def __init__(self, definition: ClusterDefinition, *, guest: bool = False) -> None:
         self.listed = EventList(definition)
+        self.incomplete_until_us = 0
         self._outages = Outages(definition)
         self._is_guest = guest
         self._pending: list[RecordedFact | CheckResults] = []
@@ -54,7 +56,7 @@ class SettledEvents:
 
     def _read(self, fact: RecordedFact) -> list[ClusterEvent]:
         is_inferred = "inferred" in fact.about  # the process may be only slow or cut off, and still serve
-        changes = () if is_inferred else self._outages.apply(fact)
+        changes = () if is_inferred or fact.wall_us < self.incomplete_until_us else self._outages.apply(fact)
         is_logged_by_hosts = fact.kind in (PROCESS, CONNECTION) and (is_inferred or not fact.number("node"))
         return self.listed.add(fact, changes, listed=not (self._is_guest and is_logged_by_hosts))
 

@@ -216,6 +216,8 @@ def _group_problem(lab: LabState, group: GroupView | None, hosts: list[int]) -> 
     if group.state is not GroupState.ONLINE:
         return "has failed" if group.state is GroupState.FAILED else f"is {group.state.name.lower().replace('_', ' ')}"
     if group.owner not in hosts:
+        if not lab.cluster.quorum and not hosts:  # the owner that a restarted node remembers may be an old one
+            return "is not running on any node that responds"
         owner = lab.cluster.node_name(group.owner)
         if group.owner not in lab.cluster.replies and lab.stopped.get(owner, UNREACHABLE) == UNREACHABLE:
             return f"is in an unknown state, because its owner {owner} is not responding"

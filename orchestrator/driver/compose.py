@@ -129,7 +129,7 @@ DOWN_TIMEOUT_S: Final = 300.0
 PAUSES: Final = 5
 """How many times to try `docker pause`."""
 START_TIMEOUT_S: Final = 30.0
-EVENT_DELAY_S: Final = 2.0
+EVENT_DELAY_S: Final = 10.0
 """How long after the engine lists a change it may record the event."""
 RECENT_US: Final = 60_000_000
 """How long after the event a busy engine may list a change."""
@@ -278,6 +278,10 @@ class Compose:
             published={} if switch is None else published_addresses(switch.ports),
             switch_name=SWITCH_SERVICE if self._is_inside else "",
         )
+
+    async def fact_log(self, name: str, folder: Path) -> str:
+        """Return the lines of the fact log in a folder of a process's container. Raises Failure."""
+        return await self._engine.fact_log((await self._container(name)).id, str(folder))
 
     def data_directory(self, name: str) -> Path | None:
         """Return None: container volumes are not accessible from here."""

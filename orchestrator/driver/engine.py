@@ -9,15 +9,18 @@ import asyncio
 import contextlib
 import json
 import os
+import re
 import signal
 import socket
 import time
 from collections.abc import AsyncIterator, Mapping, Sequence
 from dataclasses import dataclass
+from http import HTTPStatus
 from typing import TYPE_CHECKING, Final, Literal, NamedTuple, Protocol
 
 from model.cluster.networks import BUS_LETTERS
 from model.errors import Exit, Failure
+from model.history.recorded import FACT_FILES
 
 from .state import ProcessState
 
@@ -39,6 +42,7 @@ PROXY_SOCKET: Final = "/run/engine-proxy/socket"
 """Where `engine-proxy` listens, in a volume that it shares with the console."""
 _NO_CONNECTION: Final = 900
 """The status that aiodocker reports when it cannot connect to the engine."""
+_LOG_FOLDER: Final = re.compile(r"/data|/data/host-\d+|/guests/[\w-]+/data")
 _STATES: Final = {"running": ProcessState.RUNNING, "paused": ProcessState.FROZEN}
 _STATES_AFTER: Final = {
     "kill": "dead",
@@ -89,6 +93,7 @@ class ContainerEngine(Protocol):
     async def connect(self, network: str, container_id: str, names: Sequence[str]) -> None: ...
     async def wipe(self, project: str, container: Container) -> bool: ...
     async def changes(self, container_id: str, since_us: int) -> list[ContainerChange]: ...
+    async def fact_log(self, container_id: str, folder: str) -> str: ...
 
 
 def accepts_connections(path: str) -> bool:
@@ -160,6 +165,27 @@ class Engine:
                     network = about.get("name", "") if event["Type"] == "network" else ""
                     found.append(ContainerChange(event["timeNano"] // 1000, _STATES_AFTER[event["Action"]], network))
         return found
+
+    async def fact_log(self, container_id: str, folder: str) -> str:
+        """Return the lines of the fact log in a node's data folder, even if the container is stopped."""
+        import aiodocker
+
+        if not _LOG_FOLDER.fullmatch(folder):
+            raise Failure(Exit.REFUSED, f"{folder!r} is not the data folder of a node")
+        texts: list[bytes] = []
+        async with self._client() as client:
+            for name in reversed(FACT_FILES):
+                try:
+                    archive = await client.containers.container(container_id).get_archive(f"{folder}/{name}")
+                except aiodocker.DockerError as error:
+                    if error.status != HTTPStatus.NOT_FOUND:
+                        raise
+                    continue
+                with archive:
+                    entry = archive.next()
+                    if entry is not None and entry.isfile() and (file := archive.extractfile(entry)):
+                        texts.insert(0, file.read())
+        return b"\n".join(texts).decode(errors="replace")
 
     async def wipe(self, project: str, container: Container) -> bool:
         """Empty the data volume of a container, using a temporary container that has no network access."""

@@ -2,7 +2,7 @@
 
 The Docker socket grants root access to the machine, so only the `engine-proxy` service mounts it. That service has no
 network, and listens on a Unix socket in a volume that it shares with the console. It does not forward Docker's API: it
-offers the five operations of `ContainerEngine`, and checks that each container belongs to its project.
+offers the operations of `ContainerEngine`, and checks that each container belongs to its project.
 
     POST /OPERATION   a JSON object of arguments; the reply is {"result": ...} or {"status", "text", "remedy"}
 """
@@ -79,6 +79,8 @@ class EngineProxy:
                 await self._engine.connect(network, own(container_id).id, [str(name) for name in names])
             case "changes", {"id": str(container_id), "since_us": int(since_us)}:
                 return await self._engine.changes(own(container_id).id, since_us)
+            case "fact_log", {"id": str(container_id), "folder": str(folder)}:
+                return await self._engine.fact_log(own(container_id).id, folder)
             case "wipe", {"id": str(container_id)}:
                 return await self._engine.wipe(self._project, own(container_id))
             case _:
@@ -112,6 +114,10 @@ class ProxiedEngine:
     async def changes(self, container_id: str, since_us: int) -> list[ContainerChange]:
         """Return a container's recent changes, oldest first."""
         return [ContainerChange(*row) for row in await self._call("changes", id=container_id, since_us=since_us)]
+
+    async def fact_log(self, container_id: str, folder: str) -> str:
+        """Return the lines of the fact log in a node's data folder."""
+        return str(await self._call("fact_log", id=container_id, folder=folder))
 
     async def _call(self, operation: str, **arguments: object) -> Any:
         try:

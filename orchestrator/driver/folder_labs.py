@@ -72,7 +72,7 @@ def _names_lab_file(file: Path) -> bool:
 
 
 def project_folder() -> Path | None:
-    """Return the nearest folder with a lab's compose file, from the working one up, unless a lab file is nearer."""
+    """Return the nearest folder with a lab's compose file, from the working one up, unless another lab is nearer."""
     try:
         folder = Path.cwd()
     except FileNotFoundError:  # the working folder was deleted
@@ -82,7 +82,10 @@ def project_folder() -> Path | None:
     for above in folder.parents:
         if _names_lab_file(above / "compose.yaml"):
             nearest = lab_folder(folder)
-            return None if nearest is not None and above in nearest.parents else above
+            if nearest is None or above not in nearest.parents:
+                return above
+            own_file = f'x-lab-file: "./{nearest.relative_to(above) / _DEFAULT_FILE}"'
+            return above if own_file.encode() in (above / "compose.yaml").read_bytes() else None
     return None
 
 

@@ -109,6 +109,16 @@ def load(folder: Path, remedy: str = "use the version of hvcluster that is in th
         raise Failure(Exit.NOT_FOUND, f"cannot read the project's record {folder / FILE}: {error}", remedy) from None
 
 
+def host_folder(host: int, *, is_added: bool) -> Path:
+    """Return a host's data folder in its container. An added host may have the volume of a removed one."""
+    return Path(f"/data/host-{host}" if is_added else "/data")
+
+
+def guest_node_folder(name: str) -> Path:
+    """Return a guest node's data folder, which the hosts and its cluster's switch have mounted."""
+    return Path("/guests", name, "data")
+
+
 def switch_of(guest_cluster: str) -> str:
     """Return the process name of a guest cluster's switch. Its service has that name in lower case."""
     return f"switch-{guest_cluster}"

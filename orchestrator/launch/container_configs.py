@@ -99,7 +99,7 @@ def _guest_configs(guest: Lab, hosts: Deployment, record: ProjectRecord) -> dict
         nodes[node.id] = NodeLocation(
             address=HostPort(compose.SWITCH_SERVICE, hosts.client_ports[node.name]),
             advertise=compose.SWITCH_SERVICE,
-            data=_GUESTS / node.name / "data",
+            data=project_record.guest_node_folder(node.name),
             genesis_marker=_GUESTS / node.name / "marker",
         )
     deployment = replace(
@@ -140,7 +140,7 @@ def _location(node: LabNode, *, is_added: bool) -> NodeLocation:
     return NodeLocation(
         address=HostPort(service, compose.NODE_PORT),
         advertise=service,
-        data=_DATA / f"host-{node.id}" if is_added else _DATA,  # the volume may be that of a removed host of this name
+        data=project_record.host_folder(node.id, is_added=is_added),
         genesis_marker=Path("/genesis/marker"),
     )
 

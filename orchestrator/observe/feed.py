@@ -25,6 +25,7 @@ from runtime.process.link_store import wall_clock_us
 
 from .client_check import CheckStage, failed_requests
 from .observer import Observer
+from .records import Records
 
 RETRY_S: Final = 0.5
 """The delay before reconnecting to a node, and the interval between process checks."""
@@ -49,17 +50,19 @@ class FactFeed:
         self._newest: dict[NodeId, RecordedFact] = {}
         self._fencing_tokens: dict[str, int] = {}  # by group
         self._changed_us: dict[tuple[str, str], int] = {}  # by process and network
+        self._incomplete_until_us = 0
         self._began_us = wall_clock_us()
         self._checking = asyncio.Lock()
 
-    def skip(self, known: Iterable[RecordedFact]) -> None:
-        """Continue after these facts, which are in time order."""
-        for fact in known:
+    def skip(self, known: Records) -> None:
+        """Continue after these facts."""
+        self._incomplete_until_us = known.incomplete_until_us
+        for fact in known.facts:
             self._remember(fact)
 
     def _remember(self, fact: RecordedFact) -> None:
         self._newest[fact.node] = fact
-        if fact.kind == "GROUP_ASSIGNED":
+        if fact.kind == "GROUP_ASSIGNED" and fact.wall_us >= self._incomplete_until_us:
             self._fencing_tokens[fact.about["group"]] = fact.number("fencing_token")
 
     def add_missing_groups(self, cluster: ClusterView, polled_us: int) -> bool:

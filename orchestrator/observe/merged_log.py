@@ -64,10 +64,16 @@ class MergedLog:
         """Find the facts so far, and return the names of the nodes whose logs cannot be read. Raises Failure."""
         unread: list[str] = []
         for cluster in self._clusters:
-            found = await records.read(cluster)
-            self._add(cluster, found.facts)
+            found = await self._read(cluster)
             unread += map(cluster.driver.definition.node_name, found.unread)
         return unread
+
+    async def _read(self, cluster: Observer) -> records.Records:
+        found = await records.read(cluster)
+        if self._events:
+            self._events[cluster].incomplete_until_us = found.incomplete_until_us
+        self._add(cluster, found.facts)
+        return found
 
     async def follow(self, show: Callable[[], None], note: Callable[[Failure], None]) -> None:
         """Find all facts, and call `show` regularly. Raises Failure, in an exception group, once the lab is stopped.
@@ -94,10 +100,8 @@ class MergedLog:
             if fact.kind in _REDEFINING:
                 self._redefined[cluster].set()
 
-        known = (await records.read(cluster)).facts
-        self._add(cluster, known)
         feed = FactFeed(cluster, deliver)
-        feed.skip(known)
+        feed.skip(await self._read(cluster))
         return feed
 
     async def _follow_cluster(self, cluster: Observer, feed: FactFeed, note: Callable[[Failure], None]) -> None:

@@ -1,7 +1,7 @@
 """Read the facts recorded by all nodes of a lab, including dead nodes.
 
 A node's fact log outlives the node's process, so logs on this machine are read from disk. A node in a container
-reads its own. Running nodes are queried too, and duplicates are removed.
+reads its own, or else the engine does. Running nodes are queried too, and duplicates are removed.
 """
 
 from __future__ import annotations
@@ -11,21 +11,19 @@ import contextlib
 from collections.abc import Iterable
 from dataclasses import dataclass
 from pathlib import Path
-from typing import Final
 
 from model.cluster.definition import ClusterDefinition
 from model.cluster.vocabulary import NodeId
-from model.history.recorded import RecordedFact, from_lines, in_time_order
+from model.errors import Failure
+from model.history.recorded import FACT_FILES, RecordedFact, from_lines, in_time_order
 from model.values import replace
 from orchestrator.driver.driver import Address, Driver, LabMember
 from orchestrator.driver.state import ProcessRole, ProcessState
+from runtime.process.link_store import wall_clock_us
 
 from . import json_models
 from .json_views import fact_attributes
 from .observer import MAX_FACTS, Observer
-
-FILES: Final = ("facts.jsonl.1", "facts.jsonl")
-"""The fact log files, oldest first. A node rotates its log when the log grows large."""
 
 
 @dataclass(frozen=True, slots=True)
@@ -34,6 +32,8 @@ class Records:
 
     facts: tuple[RecordedFact, ...]
     unread: tuple[NodeId, ...] = ()
+    incomplete_until_us: int = 0
+    """If a log is unread, the time of the attempt, in microseconds since 1970."""
 
 
 async def read(observer: Observer) -> Records:
@@ -46,13 +46,15 @@ async def read(observer: Observer) -> Records:
         member, address = members.get(node), addresses.nodes.get(node)
         live = await _query(observer, member, address)
         stored = await asyncio.to_thread(from_folder, node, _folder(driver, member))
+        if live is None and stored is None:
+            stored = await _from_container(driver, node)
         return None if live is None and stored is None else merged([*(stored or ()), *(live or ())])
 
     numbers = [node.id for node in driver.definition.nodes]
     lists = await asyncio.gather(*(read_node(node) for node in numbers))
     facts = [fact for node_facts in lists for fact in node_facts or ()]
     unread = tuple(node for node, node_facts in zip(numbers, lists, strict=True) if node_facts is None)
-    return Records(tuple(sorted(facts, key=in_time_order)), unread)
+    return Records(tuple(sorted(facts, key=in_time_order)), unread, wall_clock_us() if unread else 0)
 
 
 def as_model(fact: RecordedFact, definition: ClusterDefinition) -> json_models.Fact:
@@ -92,12 +94,30 @@ async def _query(observer: Observer, member: LabMember | None, address: Address 
     return node_facts or None
 
 
+async def _from_container(driver: Driver, node: NodeId) -> list[RecordedFact] | None:
+    """Return the facts in the volume of a node that does not respond, or None if the engine cannot be asked."""
+    from orchestrator.driver.compose import Compose  # slow to load
+    from orchestrator.driver.project_record import guest_node_folder, host_folder, switch_of
+
+    name = driver.definition.node_name(node)
+    try:
+        if isinstance(driver, Compose):
+            text = await driver.fact_log(name, host_folder(node, is_added=node in driver.record.added_hosts))
+        elif isinstance(driver.hosts, Compose):
+            text = await driver.hosts.fact_log(switch_of(driver.initial_definition.name), guest_node_folder(name))
+        else:
+            return None
+    except Failure:
+        return None
+    return list(from_lines(node, text.splitlines()[-MAX_FACTS:]))
+
+
 def from_folder(node: NodeId, folder: Path | None) -> list[RecordedFact] | None:
     """Return the facts in a node's log files, or None if no file is readable."""
     if folder is None:
         return None
     texts: list[str] = []
-    for name in reversed(FILES):  # newest first, so a concurrent rotation repeats facts instead of losing them
+    for name in reversed(FACT_FILES):  # newest first, so a concurrent rotation repeats facts instead of losing them
         with contextlib.suppress(OSError):
             texts.insert(0, (folder / name).read_text(encoding="utf-8", errors="replace"))
     return [fact for text in texts for fact in from_lines(node, text.splitlines())] if texts else None

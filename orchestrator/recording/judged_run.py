@@ -111,6 +111,8 @@ class JudgedRun:
             await self._conclude_application(self.application)
         limit_s = REQUEST_S if has_waited else self.recovery_s
         began_s = time.monotonic()
+        if down := recorder.timeline.unserved_since(recorder.timeline.begin_s):
+            recorder.say(f"waiting up to {limit_s:.0f} s for {listed(down)} to be served")
         unserved = await recorder.until_served(limit_s)
         await self.watcher.stop()
         if recorder.timeline.last_change_s > began_s:

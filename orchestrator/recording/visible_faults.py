@@ -158,14 +158,14 @@ def _amount(value: float, unit: str) -> str:
 
 
 def stopped_group(group: GroupView, client: str) -> VisibleFault:
-    """Return the fault for a group that an operator has taken offline or paused."""
+    """Return the fault for a group that an operator has taken offline or paused. A renaming keeps `client`."""
     if group.paused:
         pause = faults.PauseGuests((group.name,))
         resume = faults.ResumeGuests((group.name,))
-        return VisibleFault("pause-vm", f"pause {group.name}", FaultImpact.LASTING, (pause,), resume, client)
+        return VisibleFault("pause-vm", f"pause {client}", FaultImpact.LASTING, (pause,), resume, client)
     offline = Submit(op.Offline(group.name, "group"), retry=True)
     online = Submit(op.Online(group.name, "group"), retry=True)
-    return VisibleFault("offline", f"take {group.name} offline", FaultImpact.LASTING, (offline,), online, client)
+    return VisibleFault("offline", f"take {client} offline", FaultImpact.LASTING, (offline,), online, client)
 
 
 def power_cut(vms: tuple[str, ...]) -> VisibleFault:

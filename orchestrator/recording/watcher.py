@@ -13,6 +13,7 @@ from model.links.table import unexpired
 from orchestrator.driver.compose import Compose
 from orchestrator.driver.driver import LabMember
 from orchestrator.verdict import records as rec
+from orchestrator.verdict.timeline import GUEST_NODE
 from runtime.process.link_store import wall_clock_us
 
 from .conditions import onset_s
@@ -22,7 +23,6 @@ from .schedule import FaultSchedule
 from .visible_faults import VisibleFault, link_fault, power_cut, process_fault, process_faults, stopped_group
 
 POLL_S: Final = 0.2
-GUEST_NODE: Final = "guest-node"
 
 
 class FaultWatcher:

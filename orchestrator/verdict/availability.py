@@ -18,16 +18,13 @@ from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, Chec
 from .failovers import FailoverEnding, OwedFailover
 from .gaps import Gap
 from .records import ClientKind, FaultImpact
-from .timeline import NO_FAULT, RunTimeline
+from .timeline import NO_FAULT, NOTICE_S, RunTimeline
 
 FAILS_OVER: Final = "hosts: VMs fail over in time"
 ACCOUNTED: Final = "hosts: every outage has a cause"
 DOWNTIME: Final = "downtime is within the limit"
 SERVED: Final = "hosts: every VM is served again"
 RECOVERS: Final = "hosts: the lab recovers after each repair"
-
-NOTICE_S: Final = 2.0
-"""How much later than a client the recorder may notice a fault."""
 
 
 def _too_busy(problem: CheckResult) -> CheckResult:

@@ -23,9 +23,10 @@ def check_faults(timeline: RunTimeline) -> CheckResult:
     if timeline.ended is None or timeline.errors:
         text = summarize(timeline.errors) or "the run did not end"
         return CheckResult(TESTED, INCONCLUSIVE, text, "see `hvc status`, and run again")
-    effective = sum(not fault.no_effect for fault in timeline.faults.values())
+    faults = timeline.root_faults()
+    effective = sum(not fault.no_effect for fault in faults)
     if effective:
-        return CheckResult(TESTED, PASSED, f"{effective} of {count(len(timeline.faults), 'fault')} took effect")
+        return CheckResult(TESTED, PASSED, f"{effective} of {count(len(faults), 'fault')} took effect")
     criteria = timeline.began.criteria
     if criteria is None:
         return CheckResult(TESTED, NOT_CHECKED, "no fault was seen")

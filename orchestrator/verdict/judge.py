@@ -15,7 +15,7 @@ from . import application, availability, conduct
 from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
 from .gaps import Gap
 from .records import FactLogged, HistoryRecord
-from .timeline import RunTimeline
+from .timeline import NOTICE_S, RunTimeline
 from .writers import check_writers
 from .writes import ReadBackResult, check_writes, compare_writes
 
@@ -62,7 +62,7 @@ class RunVerdict:
     def headline(self) -> str:
         """The verdict in one line."""
         timeline = self.timeline
-        extent = f"{count(len(timeline.faults), 'fault')} in {format_seconds(round(timeline.seconds))}"
+        extent = f"{count(len(timeline.root_faults()), 'fault')} in {format_seconds(round(timeline.seconds))}"
         line = f"{_HEADINGS[self.outcome]}: {extent} ({timeline.began.source}{', interrupted' * self.interrupted})"
         unchecked = [check.name for check in self.checks if check.outcome is NOT_CHECKED]
         return f"{line}; not checked: {', '.join(unchecked)}" if unchecked and self.outcome is PASSED else line
@@ -130,7 +130,7 @@ def _checks_of(timeline: RunTimeline) -> Iterator[CheckResult]:
 
 def _context(history: Iterable[HistoryRecord], timeline: RunTimeline, check: CheckResult) -> FailureContext:
     period = check.period or Gap(timeline.begin_s, timeline.end_s)
-    period = Gap(period.begin_s - availability.NOTICE_S, period.end_s + availability.NOTICE_S)
+    period = Gap(period.begin_s - NOTICE_S, period.end_s + NOTICE_S)
 
     def timed(at_s: float, text: str) -> str:
         return f"{timeline.time_of_day(at_s)} UTC  {text}"

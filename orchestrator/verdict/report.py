@@ -80,7 +80,7 @@ def verdict_document(verdict: RunVerdict) -> dict[str, Any]:
             "downtime_s": round(timeline.downtime_s(fault), 3),
             "no_effect": fault.no_effect,
         }
-        for fault in timeline.faults.values()
+        for fault in timeline.root_faults()
     ]
     clients = {}
     for vm, stats in timeline.clients.items():

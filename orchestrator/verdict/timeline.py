@@ -18,6 +18,10 @@ from .failovers import FailoverTracker, OwedFailover
 from .gaps import ClientStats, Gap
 
 NO_FAULT: Final = "no known fault"
+GUEST_NODE: Final = "guest-node"
+"""The kind of fault that a watch records when a node of a guest cluster stops responding."""
+NOTICE_S: Final = 2.0
+"""How much later than a client the recorder may notice a fault."""
 
 
 @dataclass(slots=True)
@@ -33,6 +37,14 @@ class FaultPeriod:
     def period(self) -> Gap:
         """The fault and the recovery from it."""
         return Gap(self.began.at_s, self.recovered_s)
+
+    def has_caused(self, other: rec.FaultBegan) -> bool:
+        """Return True if the guest node of `other` was lost as this fault took effect, or during its recovery."""
+        began = self.began
+        if began.kind == GUEST_NODE or began.impact is rec.FaultImpact.NONE:
+            return False
+        is_prompt = -NOTICE_S <= other.at_s - began.at_s <= (began.onset_s or NOTICE_S)
+        return other.at_s <= self.recovered_s and (is_prompt or other.at_s >= self.repaired_s)
 
 
 @dataclass(frozen=True, slots=True)
@@ -176,6 +188,13 @@ class RunTimeline:
         times += [fault.repaired_s for fault in self.faults.values() if fault.repaired_s < math.inf]
         return max(times, default=self.begin_s)
 
+    def root_faults(self) -> list[FaultPeriod]:
+        """Return the faults to count and list, without those that are the consequence of another."""
+        return [fault for fault in self.faults.values() if not self._is_consequence(fault.began)]
+
+    def _is_consequence(self, began: rec.FaultBegan) -> bool:
+        return began.kind == GUEST_NODE and any(other.has_caused(began) for other in self.faults.values())
+
     def active_faults(self) -> list[FaultPeriod]:
         """Return the faults that are not repaired."""
         return [fault for fault in self.faults.values() if fault.repaired_s == math.inf]
@@ -240,14 +259,16 @@ class RunTimeline:
         return [fault for fault in self.faults.values() if gap.covered_s([fault.period])]
 
     def downtime_s(self, fault: FaultPeriod) -> float:
-        """Return the longest gap of any client during a fault and the recovery from it."""
-        period = [fault.period]
-        return max((gap.seconds for _, gap in self.gaps() if gap.covered_s(period)), default=0.0)
+        """Return the longest gap of any client during a fault and the recovery from it, up to the next fault."""
+        later = (other.began.at_s for other in self.root_faults() if other.began.at_s > fault.repaired_s)
+        until_s = max(fault.repaired_s, min(later, default=math.inf) - NOTICE_S)
+        gaps = (gap for _, gap in self.gaps() if gap.begin_s <= until_s and gap.covered_s([fault.period]))
+        return max((gap.seconds for gap in gaps), default=0.0)
 
     def downtime_by_kind(self) -> list[KindDowntime]:
         """Return a row for each kind of fault, worst first. Gaps outside all faults get the row NO_FAULT."""
         by_kind: dict[str, list[float]] = {}
-        for fault in self.faults.values():
+        for fault in self.root_faults():
             by_kind.setdefault(fault.began.kind, []).append(self.downtime_s(fault))
         rows = []
         for kind, times in by_kind.items():

@@ -84,7 +84,8 @@ async def _lines_between(first: str, last: str, skipped: int) -> list[LogLine]:
     """Wait for a line that starts with `first` and a later one that starts with `last`, and return that part."""
     lines: list[LogLine] = []
     for _ in range(2 * WAIT_S):
-        lines = (await _log())[skipped:]
+        # A busy engine reports a kill seconds late. Its line then has the true time, but follows its effect.
+        lines = sorted((await _log())[skipped:], key=lambda line: line.time)
         start = next((index for index, line in enumerate(lines) if line.text.startswith(first)), len(lines))
         for end in range(start, len(lines)):
             if lines[end].text.startswith(last):
@@ -148,6 +149,18 @@ async def test_log_has_what_a_host_logged_before_its_restart() -> None:
     await docker("restart", _container(owner))
     await _owner_once_healthy()
     assert (await _hvc("log", "--verbose", f"--node={owner}")).startswith(before)
+
+
+async def test_log_of_a_dead_host_is_read_from_its_volume() -> None:
+    owner = await _owner_once_healthy()
+    before = await _hvc("log", "--verbose", f"--node={owner}")
+    await docker("kill", _container(owner))
+    try:
+        await _hvc("wait", "D1")
+        assert (await _hvc("log", "--verbose", f"--node={owner}")).startswith(before)
+        assert f"D1 failed over from {owner}" in (await _hvc("log", "D1")).splitlines()[-2]
+    finally:
+        await docker("start", _container(owner))
 
 
 async def test_commands_work_in_a_console_that_has_left_one_network() -> None:

@@ -114,3 +114,16 @@ def test_move_behind_a_dead_switch_has_its_own_time() -> None:
         process_changed(us(10), "switch", "dead"), *starts(11, 2), process_changed(us(20), "switch", "running")
     )
     assert found[-2:] == ["11.1 D1 failed over from A to B", "20 The virtual switch is running"]
+
+
+def test_outage_that_only_a_restart_reveals_is_not_dated_by_it() -> None:
+    events = SettledEvents(CLUSTER)
+    events.add([*starts(1, 1), fact(30, 1, "SERVICE_STARTED")])
+    assert "may have begun earlier" in events.settle(None, CLUSTER)[-1].text
+
+
+def test_incomplete_logs_say_nothing_about_service() -> None:
+    events = SettledEvents(CLUSTER)
+    events.incomplete_until_us = us(40)
+    events.add([*starts(1, 1), fact(30, 1, "VM_STOPPED", group="D1", fencing_token=1)])
+    assert events.settle(None, CLUSTER)[-1].text == "D1 stopped on A"

@@ -154,10 +154,11 @@ class LiveLab:
         """Monitor the lab until all its processes have exited."""
         try:
             known = await records.read(self.observer)
+            self._events.incomplete_until_us = known.incomplete_until_us
             self._apply(list(known.facts))
         finally:
             self.loaded.set()
-        self._feed.skip(known.facts)
+        self._feed.skip(known)
         del known  # otherwise all old facts stay in memory while the lab runs
         self._stale.set()
         async with asyncio.TaskGroup() as group:

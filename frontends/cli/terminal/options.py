@@ -112,8 +112,10 @@ class LabSelector:
             return []
         from orchestrator.driver.compose_projects import running_in
 
-        running = running_in(folder)
-        return [project for project in running if project.has_cluster(self.lab) and self.project in ("", project.name)]
+        name = self.project or os.environ.get("COMPOSE_PROJECT_NAME", "")  # which `docker compose` would act on
+        return [
+            project for project in running_in(folder) if project.has_cluster(self.lab) and name in ("", project.name)
+        ]
 
     @property
     def uses_compose(self) -> bool:

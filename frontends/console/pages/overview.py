@@ -152,7 +152,8 @@ def tiles(lab: LiveLab) -> str:
     notes = {"/quorum": _voters(scene) if cluster["quorum"] else ""}
     if vm:
         level, _ = locate(lab, "group", vm)
-        notes["/timeline"] = on_windows(took_s, level.definition.properties.time_scale)
+        scaled = on_windows(took_s, level.definition.properties.time_scale)
+        notes["/timeline"] = "; ".join(filter(None, ("from the logs, so a client can wait longer", scaled)))
     if cluster["bare"]:
         figures = {
             "Hosts up": ("/nodes", f"{nodes.count('Bare')} of {len(nodes)}"),

@@ -49,6 +49,12 @@ def _html_with_buttons(on_click: Callable[[int], None]) -> ui.html:
     return ui.html(sanitize=False).on("click", lambda event: on_click(int(event.args)), js_handler=script)
 
 
+_SOURCE: Final = (
+    "Downtime comes from the logs, so a client can wait longer. "
+    "A fault from before the console started counts only from when a node noticed it."
+)
+
+
 class Timeline:
     """One visitor's timeline of a lab or recording. `vm` selects a VM and its latest incident."""
 
@@ -66,7 +72,7 @@ class Timeline:
         self._has_ongoing_outage = False
         self._topology: Topology | None = None
         with ui.element("div").classes("timeline"):
-            with card("Incidents").classes("incidents"):
+            with card("Incidents", _SOURCE).classes("incidents"):
                 self._list = _html_with_buttons(self._choose)
             with ui.element("div").classes("timeline-body"):
                 self._make_chart()

@@ -45,7 +45,7 @@ def test_failover_has_its_cause_and_effect_in_a_few_lines(fault: Fault, cause: s
 def test_dead_array_stops_the_vm_and_the_retries_for_the_witness_are_counted() -> None:
     lines = lines_after(KillArray())
     assert len(lines) <= 12, lines
-    assert "D1 is no longer served: HyperV-1 cannot reach its disk" in lines
+    assert any(line.startswith("D1 is no longer served: HyperV-1 cannot reach its disk") for line in lines)
     (retries,) = (line for line in lines if "did not get the witness" in line)
     assert " times since then)" in retries
     assert not any("served again" in line for line in lines)

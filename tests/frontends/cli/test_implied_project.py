@@ -103,3 +103,19 @@ def test_hanging_engine_is_an_error_and_a_stopped_one_runs_nothing(monkeypatch: 
         impatient.setattr(compose_projects, "LOOKUP_TIMEOUT_S", 0.5)
         assert chosen() == Exit.TIMEOUT
     assert chosen() == Exit.NOT_FOUND
+
+
+@pytest.mark.usefixtures("listed")
+def test_project_is_not_implied_if_docker_compose_would_mean_another(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("COMPOSE_PROJECT_NAME", "other")
+    assert chosen() == Exit.NOT_FOUND
+    monkeypatch.setenv("COMPOSE_PROJECT_NAME", "here")
+    assert chosen() == "here"
+
+
+@pytest.mark.usefixtures("listed")
+def test_project_is_implied_beside_its_own_lab_file(folder: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    (folder / "compose").mkdir()
+    shutil.copy(ROOT / "compose/lab.toml", folder / "compose")
+    monkeypatch.chdir(folder / "compose")
+    assert chosen() == "here"

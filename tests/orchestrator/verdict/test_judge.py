@@ -17,7 +17,7 @@ from orchestrator.verdict.check import PASSED
 from orchestrator.verdict.conduct import REPLAYED, TESTED
 from orchestrator.verdict.history import HistoryFile, read_history
 from orchestrator.verdict.judge import judge
-from orchestrator.verdict.timeline import RunTimeline
+from orchestrator.verdict.timeline import GUEST_NODE, RunTimeline
 from orchestrator.verdict.writers import ONE_WRITER
 from orchestrator.verdict.writes import NO_LOSS, compare_writes
 from tests.orchestrator.verdict.histories import ALLOWED_S, DEAD, ImaginedRun, stored, write_with
@@ -294,3 +294,15 @@ def test_records_on_the_kept_disk_of_a_removed_vm_are_not_invented() -> None:
     history += [rec.ReadBackBegan("D2"), replace(read, client="D2"), rec.ReadBackEnded("D2")]
     assert "never written" in compare_writes(history)["D2"].damage[0]
     assert compare_writes([rec.GroupRemoved("D1"), *history])["D2"].damage == ()
+
+
+def test_fault_is_charged_neither_its_consequence_as_a_fault_nor_the_gap_of_the_next() -> None:
+    timeline = RunTimeline([rec.ClientStarted("D1", rec.ClientKind.READER, 1.0, at_s=0)])
+    for second in range(1, 50):
+        is_down = 10 < second < 15 or 25 < second < 40
+        outcome = rec.RequestOutcome.FAILED if is_down else rec.RequestOutcome.ACKNOWLEDGED
+        timeline.feed(rec.RequestEnded("D1", second, outcome, at_s=second))
+    for number, (kind, begin_s, end_s) in enumerate([("kill", 10, 20), (GUEST_NODE, 11, 27), ("kill-array", 25.5, 39)]):
+        timeline.feed(rec.FaultBegan(number, kind, kind, at_s=begin_s))
+        timeline.feed(rec.FaultEnded(number, at_s=end_s))
+    assert {row.kind: row.longest_s for row in timeline.downtime_by_kind()} == {"kill": 5, "kill-array": 15}
