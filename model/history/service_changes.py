@@ -65,6 +65,7 @@ class _ServedGroup:
         runs: Whether it serves according to the nodes' logs.
         is_down: Whether the latest line about it says that it is not served.
         is_checked: Whether a client checks it.
+        served_us: When the latest successful check was sent.
         contradictions: How many checks in a row have disagreed with `runs`.
         fault_us: The time of the latest fault whose effect on the group has not been said yet.
     """
@@ -74,6 +75,7 @@ class _ServedGroup:
     runs: bool = True
     is_down: bool = False
     is_checked: bool = False
+    served_us: int = 0
     contradictions: int = 0
     fault_us: int | None = None
     migrates: bool = False
@@ -113,7 +115,7 @@ class ServiceChanges:
         else:
             lines = list(_interruption(group, state, cause))
         group.runs = state.phase is None
-        group.known_us, group.contradictions = known_us, 0
+        group.known_us, group.contradictions = max(known_us, group.known_us), 0
         return [replace(line.about(change.group, cause.wall_us), node=cause.node) for line in lines]
 
     def note_fault(self, at_us: int) -> None:
@@ -130,6 +132,8 @@ class ServiceChanges:
             if group is None or results.sent_us < group.known_us:
                 continue
             group.known_us, group.is_checked = results.sent_us, True
+            if not error:
+                group.served_us = results.sent_us
             facts += [line.about(name, results.wall_us) for line in _checked(group, error)]
             if not error and group.fault_us is not None and results.sent_us >= group.fault_us + EFFECT_US:
                 group.fault_us = None
@@ -165,7 +169,8 @@ def _interruption(group: _ServedGroup, state: BarState, cause: RecordedFact) -> 
     group.fails_over |= state.failover
     group.migrates |= cause.kind == "MIGRATION_PAUSED"
     is_handed_over = group.migrates and state.phase in _HANDOVER and not group.fails_over
-    if not group.is_down and not is_handed_over:
+    is_over = cause.wall_us + ROUTING_US < group.served_us  # the fact has arrived late
+    if not (group.is_down or is_handed_over or is_over):
         reason = _REASONS.get(state.phase, "it ran on {host}").format(host=state.host)
         is_orderly = cause.about.get("cause") in ("shutdown", "saved")
         if cause.kind in _NOTICED_LATE and not is_orderly and not group.is_checked:

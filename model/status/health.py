@@ -73,6 +73,7 @@ class LabState:
 
     `stopped`: the processes that are "dead", "frozen" or UNREACHABLE, with that state. `client_errors`: the groups
     that failed a client's request, with the error. `guest_problems`: one for each unhealthy guest cluster.
+    `disconnected`: the Docker networks that each container lacks.
     """
 
     cluster: ClusterView
@@ -80,6 +81,7 @@ class LabState:
     array_replies: bool = True
     client_errors: Mapping[str, str] = field(default_factory=dict)
     guest_problems: tuple[HealthProblem, ...] = ()
+    disconnected: Mapping[str, Sequence[str]] = field(default_factory=dict)
 
 
 def verdict(lab: LabState) -> Health:
@@ -97,6 +99,9 @@ def problems(lab: LabState) -> list[HealthProblem]:
     view = lab.cluster.best
     evicted = {node.name for node in lab.cluster.nodes if node.outside}
     found = [_is(name, state) for name, state in lab.stopped.items() if name not in evicted]
+    for name, networks in lab.disconnected.items():
+        if name not in evicted:
+            found.append(_is(name, f"disconnected from {', '.join(networks)} (undo it with `docker network connect`)"))
     if view is None:
         return [*found, HealthProblem("", "no node is responding")]
     if lab.cluster.is_wiped:

@@ -263,7 +263,7 @@ async def service_processes(driver: Driver) -> dict[str, LabMember]:
 
 def _service_name(driver: Driver, process: LabMember) -> str:
     """Return the name that a process has in a compose project. Local labs take it too."""
-    if process.role is ProcessRole.SWITCH and driver.hosts is not None:
+    if process.name == "switch" and driver.hosts is not None:
         return f"switch-{driver.initial_definition.name}".lower()
     return "array" if process.role is ProcessRole.SAN else process.name.lower()
 

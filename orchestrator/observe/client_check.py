@@ -38,7 +38,7 @@ async def client_errors(cluster: ClusterView, addresses: Addresses) -> dict[str,
         if address is not None:
             targets[name] = address
         elif name not in roles:
-            errors[name] = "it has no port on the switch"
+            errors[name] = "the virtual switch is down, or has no port for it"
         elif not _host_reaches_array(cluster, run):  # a role without a service cannot be asked
             errors[name] = "its host has no path to the array"
     errors |= await request_errors(targets)

@@ -86,18 +86,24 @@ class FactFeed:
     async def follow(self) -> None:
         """Follow the nodes, also those added later, until every process is dead. Raises Failure, in a group."""
         streams: dict[NodeId, asyncio.Task[None]] = {}
+        addresses: Mapping[NodeId, Address] = {}
         async with asyncio.TaskGroup() as group:
             while await self.check_processes():
+                before, addresses = addresses, (await self._driver.addresses()).nodes
                 for node in self._driver.definition.nodes:
+                    if node.id in streams and node.id in addresses and addresses[node.id] != before.get(node.id):
+                        async with self._checking:  # the stream must not be stopped while it reports a change
+                            streams.pop(node.id).cancel()  # over a lost network, it would stay silent for seconds
                     if node.id not in streams:
-                        streams[node.id] = group.create_task(self._stream(node.id), name=f"facts of {node.name}")
+                        facts = self._stream(node.id, is_first=not before)
+                        streams[node.id] = group.create_task(facts, name=f"facts of {node.name}")
                 await asyncio.sleep(RETRY_S)
             for stream in streams.values():
                 stream.cancel()
 
-    async def _stream(self, node: NodeId) -> None:
+    async def _stream(self, node: NodeId, *, is_first: bool) -> None:
         """Stream a node's facts across its restarts and partitions."""
-        start = self._newest[node].sequence + 1 if node in self._newest else 0
+        start = self._newest[node].sequence + 1 if is_first and node in self._newest else 0
         while True:
             address = (await self._driver.addresses()).nodes.get(node)
             if address is not None:

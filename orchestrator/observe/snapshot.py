@@ -108,7 +108,9 @@ class Snapshot(ClusterView):
     def lab_state(self) -> health.LabState:
         """Return the lab's state in the form that the health check takes."""
         stopped = {m.name: m.condition for m in self.members if m.state is not ProcessState.RUNNING and m.is_needed}
-        return health.LabState(self, stopped, self.luns is not None, self.client_errors, self.guest_problems)
+        disconnected = {m.name: m.disconnected for m in self.members if m.disconnected and m.is_needed}
+        array_replies = self.luns is not None
+        return health.LabState(self, stopped, array_replies, self.client_errors, self.guest_problems, disconnected)
 
     def why_unserved(self, name: str) -> str:
         """Return why a VM or role is not served, or "" if it is. The snapshot must include a client check."""

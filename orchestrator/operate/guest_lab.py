@@ -49,6 +49,8 @@ from runtime.security.credentials import Credentials
 from .requests import send
 
 SWITCH: Final = "switch"
+HOSTS_SWITCH: Final = "host-switch"
+"""The name in a guest cluster of the hosts' switch, through which its nodes call each other."""
 CONNECT_S: Final = 1.0
 
 
@@ -105,13 +107,36 @@ class GuestDriver:
     async def _with_shared(self, nodes: list[LabMember]) -> tuple[LabMember, ...]:
         host_lab = {member.name: member for member in await self.hosts.members()}
         shared = [member for member in host_lab.values() if member.role in (ProcessRole.BUS, ProcessRole.SAN)]
+        if host_lab[SWITCH].state is not ProcessState.RUNNING:  # no role can move, so the cluster is not healthy
+            shared.append(replace(host_lab[SWITCH], name=HOSTS_SWITCH))
         return (*shared, *nodes, replace(host_lab[self.switch], name=SWITCH))
+
+    async def _addresses_on_hosts(self) -> dict[NodeId, Address]:
+        """Return the ports on their hosts of the nodes that the hosts' switch cannot reach. They still run."""
+        members = await self.hosts.members()
+        switch = next(member for member in members if member.name == SWITCH)
+        is_switch_lost = switch.state is not ProcessState.RUNNING or "clients" in switch.disconnected
+        bypassed = {member.node for member in members if is_switch_lost or "clients" in member.disconnected}
+        if not bypassed:
+            return {}
+        async with Observer(self.hosts) as observer:
+            snapshot = await observer.poll()
+        hosts = (await self.hosts.addresses()).nodes
+        found = {}
+        for node in self.initial_definition.nodes:
+            vm = snapshot.group(node.name)
+            if vm is None or vm.owner not in bypassed.intersection(hosts):
+                continue
+            if (run := snapshot.run(vm)) is not None and run.address:
+                port = int(run.address.rpartition(":")[2])
+                found[node.id] = Address(hosts[vm.owner].host, port, self.credentials)
+        return found
 
     def _host_lab_name(self, name: str) -> str:
         """Return the name that a process has in the host lab, or "" for a guest node."""
         if any(node.name.lower() == name.lower() for node in self.initial_definition.nodes):
             return ""
-        return self.switch if name == SWITCH else name
+        return {SWITCH: self.switch, HOSTS_SWITCH: SWITCH}.get(name, name)
 
 
 class GuestLab(GuestDriver):
@@ -148,6 +173,7 @@ class GuestLab(GuestDriver):
         nodes = {
             NodeId(p.spec.node): Address(p.spec.host, p.spec.port, self.credentials) for p in self._runtime.processes
         }
+        nodes |= await self._addresses_on_hosts()
         added = (VmPort(*port) for port in added_ports.load(self.directory.added_ports).ports)
         every = (*self._runtime.ports, *self._runtime.services, *added)
         opened = {published.vm: Address(published.host, published.port) for published in every}
@@ -265,11 +291,12 @@ class ContainerGuestLab(GuestDriver):
         )
 
     async def _node_addresses(self) -> dict[NodeId, Address]:
-        host = await self.hosts.host_of(SWITCH)
-        if host is None:
-            return {}
-        ports = self.hosts.record.ports[HOSTS]
-        return {node.id: Address(host, ports[node.name], self.credentials) for node in self.initial_definition.nodes}
+        found = {}
+        if (host := await self.hosts.host_of(SWITCH)) is not None:
+            ports = self.hosts.record.ports[HOSTS]
+            for node in self.initial_definition.nodes:
+                found[node.id] = Address(host, ports[node.name], self.credentials)
+        return found | await self._addresses_on_hosts()
 
     def data_directory(self, name: str) -> Path | None:
         """Return None: container volumes are not accessible from here."""

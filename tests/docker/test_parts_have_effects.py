@@ -146,6 +146,8 @@ async def test_role_of_a_guest_cluster_needs_the_clients_network_and_the_array(t
             assert "Orders is online on APP-1" in await project.shell("docker compose exec -T orchestrator hvc log")
         await project.shell(f"docker compose exec -T orchestrator hvc wait --timeout {WAIT_S}")
         await project.until_served()
+        await project.shell("docker compose kill switch && docker compose exec -T orchestrator hvc wait Orders")
+        await project.shell(f"docker start {NAME}-switch-1 && docker compose exec -T orchestrator hvc wait")
         (guests,) = guest_labs(project.observer.driver)
         await asyncio.gather(*(faults.cut(guests, node, ("array",)) for node in ("APP-1", "APP-2")))
         reply = await project.curl()

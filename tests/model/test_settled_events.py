@@ -127,3 +127,14 @@ def test_incomplete_logs_say_nothing_about_service() -> None:
     events.incomplete_until_us = us(40)
     events.add([*starts(1, 1), fact(30, 1, "VM_STOPPED", group="D1", fencing_token=1)])
     assert events.settle(None, CLUSTER)[-1].text == "D1 stopped on A"
+
+
+def test_fact_that_arrives_late_does_not_reopen_an_outage() -> None:
+    events = SettledEvents(CLUSTER)
+    events.add([*starts(1, 1), check(2), check(14)])
+    events.settle(us(20), CLUSTER)
+    events.add([*starts(10, 2), check(21)])
+    assert [event.text for event in events.settle(None, CLUSTER)] == [
+        "D1 was assigned to B",
+        "D1 failed over from A to B",
+    ]

@@ -102,7 +102,10 @@ def _guest_cluster(guests: Snapshot, limit: int | None) -> list[RenderableType]:
             table.add_row(Text(role.name), _coloured("UNKNOWN"), "-")
         else:
             owner = guests.node_name(row.owner) if row.owner else "-"
-            table.add_row(Text(role.name), _coloured(group_state(guests, row)), owner)
+            state = _coloured(group_state(guests, row))
+            if role.name in guests.client_errors:
+                state.append(" (not served)", "red")
+            table.add_row(Text(role.name), state, owner)
     hidden = len(guests.definition.groups) - table.row_count
     return [title, table, *_more(hidden, "hvc status --all")] if table.row_count else [title]
 

@@ -138,14 +138,17 @@ def tiles(lab: LiveLab) -> str:
     scene = lab.scene
     cluster = scene["cluster"]
     nodes = [node_state(node) for node in scene["nodes"].values() if node["state"] != "Evicted"]
-    groups = [group_state(group, scene) for group in scene["groups"].values()]
+    groups = scene["groups"]
+    online = {name for name, group in groups.items() if group_state(group, scene) == "Online"}
+    if lab.snapshot is not None:
+        online.difference_update(lab.snapshot.client_errors)  # as `hvc status` counts them
     noun = "VMs and roles" if any(group["kind"] == "role" for group in scene["groups"].values()) else "VMs"
     votes = f"{votes_present(scene)} of {count(cluster['votes'], 'vote')}"
     quorum = f"{'Forced quorum' if cluster['forced'] else 'Quorum'} (needs {cluster['needed']})"
     vm, took_s = latest_failover(lab)
     figures = {
         "Nodes up": ("/nodes", f"{sum(state in ACTIVE for state in nodes)} of {len(nodes)}"),
-        f"{noun} online": ("/vms", f"{groups.count('Online'):,} of {len(groups):,}"),
+        f"{noun} online": ("/vms", f"{len(online):,} of {len(groups):,}"),
         quorum: ("/quorum", votes if cluster["quorum"] else _without_quorum(lab)),
         f"Failover of {vm}" if vm else "Latest failover": ("/timeline", format_seconds(took_s) if vm else "None"),
     }

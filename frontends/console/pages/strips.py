@@ -92,7 +92,7 @@ def _state(client: LiveClient) -> tuple[str, str]:
     length = format_seconds(gap.seconds)
     extent = f"at least {length}" if began_earlier else f"up to {length} from {_time(gap.begin_s)}"
     if stats.open_gap is None:
-        return "wait", f"{served}; <b>gap of {extent}</b>"
+        return "wait", f"{served}; <b>{'latest ' if len(stats.all_gaps) > 1 else ''}gap of {extent}</b>"
     if client.is_wanted:
         last = "" if stats.last_s is None else f"; last reply at {_time(stats.last_s)}"
         return "bad", f"<b>Not served</b>{last}"

@@ -30,7 +30,7 @@ _EFFECTS: Final = {
     "bus": "No heartbeat travels there.",
     "san": "No VM can read or write its disk.",
     "witness": "The cluster cannot use its vote.",
-    "switch": "Clients cannot reach any VM.",
+    "switch": "Clients cannot reach the VMs of this cluster.",
 }
 _UNTROUBLED: Final = ("Up", "Evicted", "Bare")
 

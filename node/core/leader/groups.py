@@ -453,7 +453,7 @@ class GroupPlanner:
 
     def _give_up(self, now: Instant, group: Group, why: str) -> None:
         retry_at = self._failures.gave_up(now, group)
-        again = "; bring it online by hand" if retry_at is None else "; bring it online manually"
+        again = "; bring it online by hand" if retry_at is None else "; bring it online, or wait for the next try"
         self.waits.record(group, FactKind.GROUP_FAILED, why, retry_at, again)
 
     def _arrive(self, group: Group) -> AssignGroup | None:

@@ -71,6 +71,14 @@ def test_role_of_a_guest_cluster_is_visible_from_its_hosts(hvc: Hvc, followed: C
     assert "`hvc online Orders --lab HOSTS/APP`" in hvc("wait", "Orders").stderr
 
 
+def test_role_is_served_and_its_cluster_degraded_without_the_switch_of_the_hosts(hvc: Hvc) -> None:
+    ok(hvc, "kill switch")
+    assert "Orders is online" in ok(hvc, "wait Orders")
+    assert "APP is degraded" in hvc("status", "--lab", "APP").stdout
+    ok(hvc, "start host-switch --lab APP")
+    ok(hvc, "wait")
+
+
 def test_name_that_two_clusters_use_needs_the_cluster(hvc: Hvc) -> None:
     ok(hvc, "add vm orders --node HV-1")
     for verb in ("wait", "why"):

@@ -44,7 +44,7 @@ def test_strip_only_reads_and_shows_the_gap_and_a_watch_checks_the_writes(tmp_pa
         check.get_by_role("button", name="Start a watch").click()
         expect(check).to_contain_text("Clients are writing")
         assert console.hvc("freeze", vm["owner"]).returncode == Exit.OK
-        expect(strip).to_contain_text(re.compile(r"Served; gap of up to [\d.]+ s from \d\d:\d\d:\d\d"))
+        expect(strip).to_contain_text(re.compile(r"Served; (latest )?gap of up to [\d.]+ s from \d\d:\d\d:\d\d"))
         check.get_by_role("button", name="Finish").click()
         expect(check).to_contain_text(re.compile(r"Passed Check for lost writes.*read back \d+ writes from D1"))
         with page.expect_popup() as report:
