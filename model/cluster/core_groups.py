@@ -16,8 +16,6 @@ from .vocabulary import NO_NODE, NodeId, ResourceState
 WITNESS: Final = "the witness"
 """The key of the witness among the resources. The name that users see depends on the witness's kind."""
 PENDING_STATES: Final = (ResourceState.ONLINE_PENDING, ResourceState.OFFLINE_PENDING)
-FAILED_MOVE: Final = "the move to"
-"""How the reason for an owner begins after a move to another node has failed."""
 ONLINE_REMEDY: Final = "bring it online with `hvc online 'Cluster Group'`"
 
 

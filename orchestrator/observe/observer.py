@@ -136,7 +136,8 @@ class Observer:
     async def _with_clients(self, snapshot: Snapshot) -> Snapshot:
         addresses = await self.driver.addresses()
         probed = frozenset(addresses.probes).intersection(served.groups_to_check(snapshot), addresses.vms)
-        return replace(snapshot, client_errors=await client_errors(snapshot, addresses), probed=probed)
+        errors = snapshot.unconnected_guest_nodes() | await client_errors(snapshot, addresses)
+        return replace(snapshot, client_errors=errors, probed=probed)
 
     async def poll_all(self) -> Snapshot:
         """Poll up to POLL_RETRIES more times until every running node has replied.

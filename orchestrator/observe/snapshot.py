@@ -10,7 +10,7 @@ from hvcluster.v1 import san_pb2
 from model.cluster.creation import unused_luns
 from model.cluster.definition import initiator_name
 from model.cluster.vocabulary import LunId, NodeId, PathName, ReservationKey
-from model.links.table import AttackRecord, LinkRule
+from model.links.table import AttackRecord, LinkKind, LinkRule
 from model.status import health, served
 from model.status.cluster_view import ClusterView
 from model.status.view import RunPhase
@@ -38,7 +38,7 @@ class Snapshot(ClusterView):
     client_errors: Mapping[str, str] = field(default_factory=dict)
     probed: frozenset[str] = frozenset()
     link_faults: tuple[LinkRule, ...] = ()
-    """The injected cuts and impairments. Health does not read them; it rests on what the nodes measure."""
+    """The injected cuts and impairments. Health rests on what nodes and clients measure, except for guest nodes."""
     attack: AttackRecord | None = None
     guest_problems: tuple[health.HealthProblem, ...] = ()
     """Set by `orchestrator.operate.lab_health`, because an `Observer` sees only one cluster."""
@@ -56,6 +56,30 @@ class Snapshot(ClusterView):
     def process_state(self, node: NodeId) -> str:
         """Return the `known_state` of a node's process."""
         return next((m.known_state for m in self.members if m.node == node), ProcessState.DEAD.value)
+
+    def unconnected_guest_nodes(self) -> dict[str, str]:
+        """Return why each running guest node has no network. Its client check does not pass the virtual switch."""
+        found = {}
+        for host, view in self.replies.items():
+            for run in view.runs:
+                if run.check_address != run.address and (reason := self._why_unconnected(host, run.group)):
+                    found[run.group] = reason
+        return found
+
+    def _why_unconnected(self, host: NodeId, name: str) -> str:
+        vm = next((group for group in self.definition.groups if group.name == name and not group.resources), None)
+        if vm is None:
+            return ""
+        for member in self.members:
+            if member.name == "switch" and (
+                member.state is not ProcessState.RUNNING or "clients" in member.disconnected
+            ):
+                return "the virtual switch is down"
+        link = self.definition.link_of(vm.vm.network)
+        cuts = (rule for rule in self.link_faults if rule.kind is LinkKind.NETWORK and rule.impairment is None)
+        is_cut = any(rule.node == host and link in rule.ends for rule in cuts)
+        is_disconnected = any(member.node == host and "clients" in member.disconnected for member in self.members)
+        return f"{self.node_name(host)} has no link to its network" if is_cut or is_disconnected else ""
 
     def readiness(self, vm: str) -> str | None:
         """Return READY, NOT_READY or NOT_VERIFIED for a real VM whose guest runs, and otherwise None."""

@@ -17,6 +17,7 @@ from model.status import health
 from model.values import replace
 from orchestrator.driver.driver import Driver
 from orchestrator.driver.local import Local
+from orchestrator.driver.state import ProcessState
 from orchestrator.observe import json_models, json_views
 from orchestrator.observe.observer import Observer, refresh_layout
 from orchestrator.observe.obstacles import to_health
@@ -76,6 +77,10 @@ async def observing_guests(driver: Driver) -> AsyncIterator[Observer]:
             yield guests
     except Failure as error:
         text = f"guest cluster {driver.definition.name}: {for_guest_cluster(error.text, driver)}"
+        with contextlib.suppress(Failure):  # the whole lab may have been stopped
+            for host in () if driver.hosts is None else await driver.hosts.members():
+                if host.node and host.state is not ProcessState.RUNNING:
+                    text += f"; the host {host.name} is {host.condition}"
         raise error.reworded(text, for_guest_cluster(error.remedy, driver)) from None
 
 

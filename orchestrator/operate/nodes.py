@@ -10,7 +10,6 @@ from collections.abc import Collection
 from typing import Annotated, Final
 
 from model import operations as op
-from model.cluster.core_groups import FAILED_MOVE
 from model.cluster.settings import CORE_GROUP
 from model.cluster.vocabulary import GroupState, NodeId, NodeState
 from model.errors import Exit, Failure
@@ -46,16 +45,14 @@ async def _pause(operation: op.Pause, caller: Caller) -> OperationResult:
             f"{node.name} is paused and draining; keep it running until `hvc status` shows it as drained"
         )
     view = await until_core_group_rests(caller) if operation.drain else None
-    if view is not None and view.core.owner == node.node and (reason := await _why_core_stays(caller, node.node)):
-        return OperationResult(text, warnings=(f"{node.name} keeps {CORE_GROUP}, because {reason}",))
+    if view is not None and view.core.owner == node.node and not await _core_group_leaves(caller, node.node):
+        warning = f"{node.name} keeps {CORE_GROUP}, because no other node took over; see `hvc why '{CORE_GROUP}'`"
+        return OperationResult(text, warnings=(warning,))
     return OperationResult(text)
 
 
-async def _why_core_stays(caller: Caller, drained: NodeId) -> str:
-    """Return why Cluster Group stays on a drained leader, or "" once it has left.
-
-    A leader proposes that move only after it has reported the end of its drain.
-    """
+async def _core_group_leaves(caller: Caller, drained: NodeId) -> bool:
+    """Wait for the move of Cluster Group that a leader proposes only after it has reported the end of its drain."""
 
     def has_begun(now: Snapshot) -> bool:
         return now.best is not None and (bool(now.best.core.moving_to) or now.best.core.owner != drained)
@@ -65,11 +62,9 @@ async def _why_core_stays(caller: Caller, drained: NodeId) -> str:
     except Failure as error:
         if error.status is not Exit.TIMEOUT:
             raise
+        return False
     view = await until_core_group_rests(caller)
-    if view is None or view.core.owner != drained:
-        return ""
-    has_tried = view.core.reason.startswith(FAILED_MOVE)
-    return view.core.reason if has_tried else "no other node can take over as the leader"
+    return view is None or view.core.owner != drained
 
 
 @run.register

@@ -16,9 +16,9 @@ from model.values import replace
 
 from .check import FAILED, IDLE_MACHINE, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult, worst_of
 from .failovers import FailoverEnding, OwedFailover
-from .gaps import Gap
+from .gaps import NOTICE_S, Gap
 from .records import ClientKind, FaultImpact
-from .timeline import NO_FAULT, NOTICE_S, RunTimeline
+from .timeline import NO_FAULT, RunTimeline
 
 FAILS_OVER: Final = "hosts: VMs fail over in time"
 ACCOUNTED: Final = "hosts: every outage has a cause"
@@ -60,7 +60,9 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
         remedy = f"keep the host down until the VM has moved, which may take {first.allowed_s:.0f} s"
         return CheckResult(FAILS_OVER, outcome, f"{first.client} was not seen to leave {first.host}", remedy)
     text = "no VM lost its host while the cluster had quorum"
-    remedy = "add --kind kill, or run without --client" if criteria.client else "let the run kill a host that has VMs"
+    remedy = "kill a host that has VMs, in a cluster that keeps quorum without it"
+    if criteria.client:
+        remedy = "add --kind kill, or run without --client"
     return CheckResult(FAILS_OVER, outcome, text, remedy)
 
 

@@ -3,10 +3,15 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, field
+from typing import Final
 
 from .records import ClientKind, ClientStarted, ClientStopped, RequestEnded, RequestOutcome
+
+NOTICE_S: Final = 2.0
+"""How much later than a client the recorder may notice a fault."""
+MIN_SERVICE_S: Final = 1.0
 
 
 @dataclass(frozen=True, slots=True, order=True)
@@ -117,7 +122,22 @@ class ClientStats:
         """The gaps that have ended, followed by the one in progress."""
         return self.gaps if self.open_gap is None else [*self.gaps, self.open_gap]
 
+    def joined_gaps(self, faults_s: Sequence[float] = ()) -> list[Gap]:
+        """Return `all_gaps` as a user counts downtime: failures after less than MIN_SERVICE_S continue a gap.
+
+        A thawed VM can reply a few times before it is stopped. A fault at one of `faults_s` begins a new gap.
+        """
+        joined: list[Gap] = []
+        for gap in self.all_gaps:
+            served = Gap(joined[-1].end_s if joined else -math.inf, gap.begin_s)
+            is_own_fault = (served.begin_s <= at_s <= gap.begin_s + NOTICE_S for at_s in faults_s)
+            if served.seconds >= MIN_SERVICE_S or gap in self.slow_replies or any(is_own_fault):
+                joined.append(gap)
+            else:
+                joined[-1] = Gap(joined[-1].begin_s, gap.end_s)
+        return joined
+
     @property
     def longest(self) -> Gap | None:
         """The longest gap, including one that is still in progress."""
-        return max(self.all_gaps, key=lambda gap: gap.seconds, default=None)
+        return max(self.joined_gaps(), key=lambda gap: gap.seconds, default=None)

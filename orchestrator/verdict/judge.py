@@ -13,9 +13,9 @@ from model.formats.wording import format_seconds
 
 from . import application, availability, conduct
 from .check import FAILED, INCONCLUSIVE, NOT_CHECKED, PASSED, CheckResult
-from .gaps import Gap
+from .gaps import NOTICE_S, Gap
 from .records import FactLogged, HistoryRecord
-from .timeline import NOTICE_S, RunTimeline
+from .timeline import RunTimeline
 from .writers import check_writers
 from .writes import ReadBackResult, check_writes, compare_writes
 

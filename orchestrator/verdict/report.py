@@ -88,7 +88,7 @@ def verdict_document(verdict: RunVerdict) -> dict[str, Any]:
             "replies": stats.successes,
             "failures": stats.failures,
             "acknowledged": stats.acknowledged,
-            "gaps_s": [round(gap.seconds, 3) for gap in stats.all_gaps],
+            "gaps_s": [round(gap.seconds, 3) for gap in stats.joined_gaps(timeline.fault_times_s())],
         }
     return {
         "lab": timeline.began.lab,

@@ -15,13 +15,11 @@ from model.history.fact_codes import FactCode
 from . import records as rec
 from .application_timeline import APPLICATION, ApplicationTimeline
 from .failovers import FailoverTracker, OwedFailover
-from .gaps import ClientStats, Gap
+from .gaps import NOTICE_S, ClientStats, Gap
 
 NO_FAULT: Final = "no known fault"
 GUEST_NODE: Final = "guest-node"
 """The kind of fault that a watch records when a node of a guest cluster stops responding."""
-NOTICE_S: Final = 2.0
-"""How much later than a client the recorder may notice a fault."""
 
 
 @dataclass(slots=True)
@@ -244,10 +242,15 @@ class RunTimeline:
         application = self.application
         members = () if application is None else application.began.members
         found = [] if application is None else [(APPLICATION, gap) for gap in application.gaps]
+        faults_s = self.fault_times_s()
         for name, stats in self.clients.items():
             if stats.kind is not rec.ClientKind.STATE and name not in members:
-                found += [(name, gap) for gap in stats.all_gaps]
+                found += [(name, gap) for gap in stats.joined_gaps(faults_s)]
         return found
+
+    def fault_times_s(self) -> list[float]:
+        """Return when each of the `root_faults` began."""
+        return [fault.began.at_s for fault in self.root_faults()]
 
     def time_of_day(self, at_s: float) -> str:
         """Format an instant of the history in UTC, as `hvc log` does: "14:03:27"."""

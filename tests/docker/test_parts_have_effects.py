@@ -143,6 +143,7 @@ async def test_role_of_a_guest_cluster_needs_the_clients_network_and_the_array(t
             assert (await project.curl()).get("node_name") != "APP-1"
             status = await project.shell("docker compose exec -T orchestrator hvc status --check", succeeds=False)
             assert "dead" not in status, "APP-1 still runs"
+            await project.shell("docker compose exec -T orchestrator hvc wait APP-1 --timeout=2", succeeds=False)
             assert "Orders is online on APP-1" in await project.shell("docker compose exec -T orchestrator hvc log")
         await project.shell(f"docker compose exec -T orchestrator hvc wait --timeout {WAIT_S}")
         await project.until_served()

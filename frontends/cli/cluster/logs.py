@@ -293,6 +293,7 @@ class _LogFilter:
 
 
 async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, form: str) -> None:
+    from orchestrator.driver.local import Local
     from orchestrator.observe.merged_log import MergedLog
     from orchestrator.observe.observer import Observer
     from orchestrator.observe.records import as_model
@@ -318,14 +319,21 @@ async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, form: 
         wanted = wanted.resolved([cluster.driver.definition for cluster in clusters], await service_processes(driver))
         merged = MergedLog(clusters, events=form == "events")
         if follow:
+            if form == "events":
+                now = time.strftime("%H:%M:%S", time.gmtime())
+                click.echo(f"note: events before {now} UTC come from the nodes' logs alone", err=True)
             await merged.follow(show, note_pause)
         else:
             unread = await merged.read()
             show()
             _note_unread(unread)
             for process in await driver.members():
-                if not process.node and process.is_needed and process.state is not ProcessState.RUNNING:
-                    click.echo(f"note: {process.name} is {process.condition}, which no node logs", err=True)
+                if process.is_needed and process.state is not ProcessState.RUNNING:
+                    click.echo(
+                        f"note: {process.name} is {process.condition}, which the nodes may not have logged", err=True
+                    )
+            if not isinstance(driver.hosts or driver, Local) and form == "events":
+                click.echo("note: `docker compose logs orchestrator` also has the containers and a client", err=True)
 
 
 def _event_line(main_event: ClusterEvent, selected: ClusterDefinition) -> str:

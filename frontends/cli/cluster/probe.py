@@ -106,7 +106,7 @@ def _probe_row(seen: ClientStats, verdict: ReadBackResult | None) -> dict[str, A
         "answers": seen.successes,
         "failures": seen.failures,
         "acknowledged": 0 if verdict is None else verdict.acknowledged,
-        "gaps_ms": [ms(gap) for gap in seen.all_gaps],
+        "gaps_ms": [ms(gap) for gap in seen.joined_gaps()],
         "longest_gap_ms": ms(seen.longest),
         "open_gap_ms": ms(seen.open_gap),
         "error": None if seen.open_gap is None else seen.error or "no reply",

@@ -156,7 +156,7 @@ def tiles(lab: LiveLab) -> str:
     if vm:
         level, _ = locate(lab, "group", vm)
         scaled = on_windows(took_s, level.definition.properties.time_scale)
-        notes["/timeline"] = "; ".join(filter(None, ("from the logs, so a client can wait longer", scaled)))
+        notes["/timeline"] = "; ".join(filter(None, (scaled, "from the logs, so a client can wait longer")))
     if cluster["bare"]:
         figures = {
             "Hosts up": ("/nodes", f"{nodes.count('Bare')} of {len(nodes)}"),

@@ -85,14 +85,15 @@ def _state(client: LiveClient) -> tuple[str, str]:
     served = "Served" if client.reaches_guest else "Its host replies (no readiness probe)"
     if not client.requests:
         return "dim", "Not checked yet"
-    if not stats.all_gaps:
+    gaps = stats.joined_gaps()
+    if not gaps:
         return "dim", f"{served}; no gap seen"
-    gap = stats.all_gaps[-1]
+    gap = gaps[-1]
     began_earlier = stats.first_s is None or gap.begin_s < stats.first_s
     length = format_seconds(gap.seconds)
     extent = f"at least {length}" if began_earlier else f"up to {length} from {_time(gap.begin_s)}"
     if stats.open_gap is None:
-        return "wait", f"{served}; <b>{'latest ' if len(stats.all_gaps) > 1 else ''}gap of {extent}</b>"
+        return "wait", f"{served}; <b>{'latest ' if len(gaps) > 1 else ''}gap of {extent}</b>"
     if client.is_wanted:
         last = "" if stats.last_s is None else f"; last reply at {_time(stats.last_s)}"
         return "bad", f"<b>Not served</b>{last}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from collections.abc import Container
 from typing import Final
 
-from model.cluster.core_groups import FAILED_MOVE, WITNESS, CoreGroups, CoreResource
+from model.cluster.core_groups import WITNESS, CoreGroups, CoreResource
 from model.cluster.properties import RELOGIN_US
 from model.cluster.settings import CLUSTER_ADDRESS, CLUSTER_NAME
 from model.cluster.vocabulary import NO_NODE, DrainStatus, Instant, NodeId, ResourceState
@@ -112,7 +112,7 @@ class CoreGroupPlanner:
 
     def _stayed(self, core: CoreGroups, why: str) -> CoreGroups:
         target = self._context.out.name(core.moving_to)
-        return replace(core, moving_to=NO_NODE, reason=f"{FAILED_MOVE} {target} failed: that node {why}")
+        return replace(core, moving_to=NO_NODE, reason=f"the move to {target} failed: that node {why}")
 
     # Resources
 

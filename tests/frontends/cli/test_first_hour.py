@@ -74,6 +74,7 @@ def test_role_of_a_guest_cluster_is_visible_from_its_hosts(hvc: Hvc, followed: C
 def test_role_is_served_and_its_cluster_degraded_without_the_switch_of_the_hosts(hvc: Hvc) -> None:
     ok(hvc, "kill switch")
     assert "Orders is online" in ok(hvc, "wait Orders")
+    assert hvc("wait", "APP-1", "--timeout=2").returncode != Exit.OK
     assert "APP is degraded" in hvc("status", "--lab", "APP").stdout
     ok(hvc, "start host-switch --lab APP")
     ok(hvc, "wait")

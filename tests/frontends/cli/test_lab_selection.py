@@ -89,7 +89,7 @@ def test_ambiguous_guest_cluster_name_selects_the_running_one_or_fails(tmp_path:
     assert chosen("two/guests") == two.guest("GUESTS").path
     with pytest.raises(Failure, match="no lab 'other'") as unknown:
         chosen("other")
-    assert unknown.value.remedy == "known labs: ONE, TWO, ONE/GUESTS, TWO/GUESTS"
+    assert unknown.value.remedy.startswith("known labs: ONE, TWO, ONE/GUESTS, TWO/GUESTS;")
     stop(tmp_path, "GUESTS")
     assert chosen("GUESTS", stopped=True) == tmp_path / "GUESTS", "a host lab takes precedence"
 

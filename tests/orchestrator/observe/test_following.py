@@ -31,11 +31,11 @@ class Reconnecting(observer.Observer):
 
     def __init__(self) -> None:
         self._streams = [stream for stream in STREAMS.values() if stream]
-        addresses = [Addresses({NODE: Address("node", 1)} if stream else {}) for stream in STREAMS.values()]
+        addresses = itertools.chain([Addresses()] * 3, itertools.repeat(Addresses({NODE: Address("node", 1)})))
         driver = SimpleNamespace(
             definition=SimpleNamespace(nodes=[SimpleNamespace(id=NODE, name="HyperV-1")]),
             hosts=None,
-            addresses=AsyncMock(side_effect=itertools.chain(addresses, itertools.repeat(Addresses()))),
+            addresses=AsyncMock(side_effect=addresses),
             members=self._members,
         )
         super().__init__(cast("Driver", driver))
@@ -47,7 +47,7 @@ class Reconnecting(observer.Observer):
     async def facts(
         self, node: NodeId, address: Address, follow: bool = False, start: int = 0, *, earlier: bool = False
     ) -> AsyncIterator[RecordedFact]:
-        for sequence, wall_us in self._streams.pop(0):
+        for sequence, wall_us in self._streams.pop(0) if self._streams else ():
             yield RecordedFact(node, sequence, wall_us, 0, "NODE_UP", "", "")
 
 

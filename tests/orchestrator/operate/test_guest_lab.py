@@ -90,8 +90,8 @@ async def test_ending_a_guest_node_does_not_take_its_vm_offline(guests: GuestLab
 
 async def test_buses_array_and_switch_are_forwarded_to_the_host_lab(guests: GuestLab) -> None:
     names = [member.name for member in await guests.members()]
-    assert names == ["bus-A", "bus-B", "san", "G1", "G2", "switch"]
-    for name in ("bus-A", "san", "switch"):
+    assert names == ["bus-A", "bus-B", "san", "host-switch", "G1", "G2", "switch"]
+    for name in ("bus-A", "san", "host-switch", "switch"):
         with pytest.raises(Failure, match="is not running"):
             await guests.freeze(name)
 

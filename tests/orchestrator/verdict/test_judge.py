@@ -306,3 +306,15 @@ def test_fault_is_charged_neither_its_consequence_as_a_fault_nor_the_gap_of_the_
         timeline.feed(rec.FaultBegan(number, kind, kind, at_s=begin_s))
         timeline.feed(rec.FaultEnded(number, at_s=end_s))
     assert {row.kind: row.longest_s for row in timeline.downtime_by_kind()} == {"kill": 5, "kill-array": 15}
+
+
+@pytest.mark.parametrize(("faults_s", "lengths_s"), [((10,), [16]), ((10, 18.1), [8, 8])])
+def test_single_reply_does_not_halve_an_outage(faults_s: tuple[float, ...], lengths_s: list[float]) -> None:
+    timeline = RunTimeline([rec.ClientStarted("D1", rec.ClientKind.READER, 1.0, at_s=0)])
+    for second in range(1, 30):
+        is_down = 10 < second < 26 and second != 18
+        outcome = rec.RequestOutcome.FAILED if is_down else rec.RequestOutcome.ACKNOWLEDGED
+        timeline.feed(rec.RequestEnded("D1", second, outcome, at_s=second))
+    for number, at_s in enumerate(faults_s):
+        timeline.feed(rec.FaultBegan(number, "freeze", "freeze A", at_s=at_s))
+    assert [gap.seconds for _, gap in timeline.gaps()] == lengths_s
