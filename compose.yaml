@@ -34,6 +34,7 @@ x-environment: &environment
   HVC_CONTAINER_NETWORK: "1" # the bridge networks do not leave this machine, so TLS is optional
   HVC_LOG_FORMAT: ${HVC_LOG_FORMAT:-text} # or json, which has every entry of the cluster log
   HVC_CLIENT_NETWORK: member.clients
+  HVC_CLIENT_DOMAIN: ${COMPOSE_PROJECT_NAME}_clients
 
 x-clients: &clients # the hosts and switches tell the network `clients` from the others by this name
   aliases: [member.clients]
@@ -409,4 +410,4 @@ volumes:
   "hyperv-2-genesis": {}
   "hyperv-3-data": {}
   "hyperv-3-genesis": {}
-# hvc writes this file again only while it has the checksum 5b625303f17d959f.
+# hvc writes this file again only while it has the checksum c2655539f222862f.

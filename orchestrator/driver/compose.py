@@ -229,7 +229,7 @@ class Compose:
             found = known.get(service_of(name, role))
             if found is None and role is ProcessRole.WITNESS:
                 members.append(missing_witness_server())
-            elif found is None or found.state is ProcessState.DEAD:
+            elif found is None:
                 members.append(LabMember(name, role, ProcessState.DEAD, NodeId(node)))
             else:
                 needed = _needed_networks(self.initial_definition, name, role)

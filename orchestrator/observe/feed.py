@@ -29,6 +29,8 @@ from .records import Records
 
 RETRY_S: Final = 0.5
 """The delay before reconnecting to a node, and the interval between process checks."""
+GUEST_STREAM_S: Final = 2.0
+"""How soon a guest node's stream is renewed. When its VM moves, the old stream may just fall silent."""
 MAX_CHECKED: Final = 16
 """Only the first VMs and roles of a cluster get a client, so that following a large lab does not slow it down."""
 
@@ -85,35 +87,40 @@ class FactFeed:
 
     async def follow(self) -> None:
         """Follow the nodes, also those added later, until every process is dead. Raises Failure, in a group."""
-        streams: dict[NodeId, asyncio.Task[None]] = {}
-        addresses: Mapping[NodeId, Address] = {}
+        streams: dict[tuple[NodeId, Address], asyncio.Task[None]] = {}
+        is_first = True
         async with asyncio.TaskGroup() as group:
             while await self.check_processes():
-                before, addresses = addresses, (await self._driver.addresses()).nodes
-                for node in self._driver.definition.nodes:
-                    if node.id in streams and node.id in addresses and addresses[node.id] != before.get(node.id):
-                        async with self._checking:  # the stream must not be stopped while it reports a change
-                            streams.pop(node.id).cancel()  # over a lost network, it would stay silent for seconds
-                    if node.id not in streams:
-                        facts = self._stream(node.id, is_first=not before)
-                        streams[node.id] = group.create_task(facts, name=f"facts of {node.name}")
+                wanted = (await self._driver.addresses()).nodes.items()
+                async with self._checking:  # a stream must not be stopped while it reports a change
+                    for key in streams.keys() - wanted:
+                        streams.pop(key).cancel()  # over a lost network, it would only stay silent
+                for node, address in wanted - streams.keys():
+                    facts = self._stream(node, address, self._next_sequence(node) if is_first else 0)
+                    streams[node, address] = group.create_task(facts, name=f"facts of node {node}")
+                is_first = False
                 await asyncio.sleep(RETRY_S)
             for stream in streams.values():
                 stream.cancel()
 
-    async def _stream(self, node: NodeId, *, is_first: bool) -> None:
+    def _next_sequence(self, node: NodeId) -> int:
+        return self._newest[node].sequence + 1 if node in self._newest else 0
+
+    async def _stream(self, node: NodeId, address: Address, start: int) -> None:
         """Stream a node's facts across its restarts and partitions."""
-        start = self._newest[node].sequence + 1 if is_first and node in self._newest else 0
         while True:
-            address = (await self._driver.addresses()).nodes.get(node)
-            if address is not None:
-                async for fact in self._observer.facts(node, address, follow=True, start=start):
-                    last = self._newest.get(node)
-                    # Sequence numbers start over on a wiped node, and a wall clock can be set back.
-                    if last is None or fact.sequence > last.sequence or fact.wall_us > last.wall_us:
-                        self._remember(fact)
-                        self._deliver(fact)
-                await self.check_processes()  # a broken stream is the first sign that the process has died
+            try:
+                async with asyncio.timeout(None if self._driver.hosts is None else GUEST_STREAM_S):
+                    async for fact in self._observer.facts(node, address, follow=True, start=start):
+                        last = self._newest.get(node)
+                        # Sequence numbers start over on a wiped node, and a wall clock can be set back.
+                        if last is None or fact.sequence > last.sequence or fact.wall_us > last.wall_us:
+                            self._remember(fact)
+                            self._deliver(fact)
+            except TimeoutError:
+                start = self._next_sequence(node)
+                continue
+            await self.check_processes()  # a broken stream is the first sign that the process has died
             start = 0
             await asyncio.sleep(RETRY_S)
 

@@ -371,8 +371,13 @@ class Observer:
         """
         request = node_pb2.FactsRequest(from_sequence=start, follow=follow, earlier=earlier)
         try:
-            async with contextlib.nullcontext() if follow else self._reading:
-                async for line in self.node_stub(address).Facts(request, timeout=None if follow else READ_S):
+            async with contextlib.AsyncExitStack() as stack:
+                if follow:  # a channel whose peer has vanished takes over a minute to notice
+                    stub = node_pb2_grpc.NodeAdminStub(await stack.enter_async_context(address.channel()))
+                else:
+                    stub = self.node_stub(address)
+                    await stack.enter_async_context(self._reading)
+                async for line in stub.Facts(request, timeout=None if follow else READ_S):
                     yield RecordedFact(
                         node=node,
                         sequence=line.sequence,

@@ -333,6 +333,8 @@ class Switch:
             # After a live migration, the old host forwards pending requests and closes its connections itself.
             port = None if announcement.resumed else self._ports.get(vm)
             dropped = 0 if port is None else port.drop_older(fencing_token)
+            if announcement.resumed and vm in self._ports:
+                self._ports[vm].drop_unanswered()  # the VM may have moved because the old host has lost its link
             self._log.info(
                 "new owner",
                 vm=vm,

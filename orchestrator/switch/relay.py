@@ -14,7 +14,13 @@ from collections.abc import Callable
 from typing import Final, cast
 
 from runtime.process import client_network
-from runtime.process.connections import ConnectionLimit, enable_keepalive, raise_open_file_limit, reset
+from runtime.process.connections import (
+    ConnectionLimit,
+    enable_keepalive,
+    fail_if_peer_is_gone,
+    raise_open_file_limit,
+    reset,
+)
 
 from .routes import Backend
 
@@ -245,6 +251,12 @@ class Port:
             self.release(link)
             link.evict()
         return len(old)
+
+    def drop_unanswered(self) -> None:
+        """Reset the present connections as soon as their hosts turn out to be unreachable."""
+        for link in self._open:
+            if link.far.transport is not None and not link.far.transport.is_closing():
+                fail_if_peer_is_gone(link.far.transport)
 
     def drop_all(self) -> None:
         """Reset all connections."""

@@ -67,8 +67,12 @@ def check_failovers(timeline: RunTimeline, criteria: Criteria) -> CheckResult:
 
 
 def _was_seamless(timeline: RunTimeline, failover: OwedFailover) -> bool:
+    if failover.ending is not FailoverEnding.SERVED:
+        return False
+    if timeline.has_migrated(failover) and not timeline.is_overdue(failover):
+        return True
     around = Gap(failover.begin_s - NOTICE_S, failover.end_s)
-    return failover.ending is FailoverEnding.SERVED and not around.covered_s(timeline.clients[failover.client].all_gaps)
+    return not around.covered_s(timeline.clients[failover.client].all_gaps)
 
 
 def _design_flaws(timeline: RunTimeline) -> list[str]:

@@ -81,6 +81,7 @@ class RunTimeline:
         self.notes: list[str] = []
         self.errors: list[str] = []
         self.facts = 0
+        self._starts: defaultdict[str, list[tuple[float, bool]]] = defaultdict(list)  # when, and whether it resumed
         self.resets: set[tuple[str, str]] = set()
         """The VM and its new fencing token, for each reset by an operator."""
         self.end_s = 0.0
@@ -138,6 +139,9 @@ class RunTimeline:
     def _fact(self, record: rec.FactLogged) -> None:
         self.facts += 1
         fact = record.fact
+        if fact.kind == "VM_ONLINE":
+            at_s = self.began.at_s + fact.wall_us / 1e6 - self.began.unix_time
+            self._starts[fact.about["group"]].append((at_s, fact.code == FactCode.RESUMED))
         if record.cluster == rec.HOSTS and fact.code == FactCode.RESET:
             self.resets.add((fact.about["group"], fact.about["fencing_token"]))
 
@@ -213,6 +217,11 @@ class RunTimeline:
         stats = self.clients[failover.client]
         return failover.down_s(stats) > failover.allowed_s + stats.interval_s
 
+    def has_migrated(self, failover: OwedFailover) -> bool:
+        """Return True if the VM reached its new host with its memory, as when the old one is shut down."""
+        starts = [start for start in self._starts.get(failover.client, ()) if start[0] <= failover.end_s]
+        return bool(starts) and max(starts)[1]
+
     def cluster_of(self, client: str) -> FailoverTracker | None:
         """Return the cluster that has a client's group, unless that was removed."""
         return next((cluster for cluster in self.clusters.values() if client in cluster.conditions), None)
@@ -262,8 +271,8 @@ class RunTimeline:
         return [fault for fault in self.faults.values() if gap.covered_s([fault.period])]
 
     def downtime_s(self, fault: FaultPeriod) -> float:
-        """Return the longest gap of any client during a fault and the recovery from it, up to the next fault."""
-        later = (other.began.at_s for other in self.root_faults() if other.began.at_s > fault.repaired_s)
+        """Return the longest gap of any client during a fault and, until another is in force, the recovery."""
+        later = (other.began.at_s for other in self.root_faults() if other.repaired_s > fault.repaired_s)
         until_s = max(fault.repaired_s, min(later, default=math.inf) - NOTICE_S)
         gaps = (gap for _, gap in self.gaps() if gap.begin_s <= until_s and gap.covered_s([fault.period]))
         return max((gap.seconds for gap in gaps), default=0.0)

@@ -11,22 +11,25 @@ import asyncio
 import functools
 import os
 import socket
+from collections.abc import Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from ipaddress import IPv4Address, IPv4Network
 from pathlib import Path
 from typing import Final
 
 VARIABLE: Final = "HVC_CLIENT_NETWORK"
+DOMAIN_VARIABLE: Final = "HVC_CLIENT_DOMAIN"
+"""The network's full name. Docker also resolves HOSTNAME.NETWORK, even once no member has the alias any longer."""
 ROUTES: Final = Path("/proc/net/route")
 _THREADS: Final = ThreadPoolExecutor(max_workers=128, thread_name_prefix="lookup")  # more than a lab has hosts
 _lookups: Final[dict[str, Future[list[IPv4Address]]]] = {}
 
 
 class ClientNetwork:
-    """The network on which `alias` resolves. `routes` is the kernel's routing table."""
+    """The network on which any of `names` resolves. `routes` is the kernel's routing table."""
 
-    def __init__(self, alias: str, routes: Path = ROUTES) -> None:
-        self._alias = alias
+    def __init__(self, names: Sequence[str], routes: Path = ROUTES) -> None:
+        self._names = names
         self._routes = routes
         self._subnet: IPv4Network | None = None
 
@@ -44,8 +47,9 @@ class ClientNetwork:
 
     async def _find_subnet(self) -> IPv4Network | None:
         """Return the subnet, or None if this process has never been connected to it. A network keeps its subnet."""
-        if self._subnet is None and (members := await _resolve(self._alias)):
-            self._subnet = next((subnet for subnet in self._attached_subnets() if members[0] in subnet), None)
+        for name in self._names:
+            if self._subnet is None and (members := await _resolve(name)):
+                self._subnet = next((subnet for subnet in self._attached_subnets() if members[0] in subnet), None)
         return self._subnet
 
     def _attached_subnets(self) -> list[IPv4Network]:
@@ -80,7 +84,10 @@ def _look_up(name: str) -> list[IPv4Address]:
 def own() -> ClientNetwork | None:
     """Return the network that this container's compose file names, if any."""
     alias = os.environ.get(VARIABLE)
-    return ClientNetwork(alias) if alias else None
+    if not alias:
+        return None
+    domain = os.environ.get(DOMAIN_VARIABLE)
+    return ClientNetwork([f"{socket.gethostname()}.{domain}", alias] if domain else [alias])
 
 
 async def address_of(host: str) -> str:

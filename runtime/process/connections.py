@@ -32,6 +32,17 @@ def raise_open_file_limit() -> int:
     return wanted
 
 
+def fail_if_peer_is_gone(transport: asyncio.BaseTransport) -> None:
+    """Make a connection fail within about two seconds if the peer's kernel no longer answers. Only Linux can."""
+    if not hasattr(socket, "TCP_USER_TIMEOUT"):
+        return
+    connection = transport.get_extra_info("socket")
+    with contextlib.suppress(OSError):  # it has just been closed
+        connection.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, 1)
+        for name, value in {"TCP_KEEPIDLE": 1, "TCP_KEEPINTVL": 1, "TCP_USER_TIMEOUT": 500}.items():
+            connection.setsockopt(socket.IPPROTO_TCP, getattr(socket, name), value)
+
+
 def enable_keepalive(server: asyncio.Server) -> None:
     """Make the kernel drop a connection about 90 s after its client disappears without closing it.
 

@@ -116,7 +116,9 @@ async def test_clients_reach_a_vm_only_over_their_network_and_the_vm_follows_the
         async with disconnected("clients", "switch"):
             assert (await project.curl())["status"] == 0
         await project.until_served()
-        await project.shell("docker compose restart --no-deps switch")  # it has lost its own alias
+        async with disconnected("clients", "orchestrator"):
+            pass  # it was the last container that had the network's alias
+        await project.shell("docker compose restart --no-deps switch hyperv-3")
         await project.shell(f"docker compose exec -T orchestrator hvc wait --timeout {WAIT_S}")
 
 
@@ -159,6 +161,14 @@ async def test_role_of_a_guest_cluster_needs_the_clients_network_and_the_array(t
         await project.until_served()
         await docker("kill", f"{NAME}-array-1")
         assert (await project.curl())["status"] != 200  # the guest node may hang on its own disk, and give no reason
+
+
+async def test_request_to_a_host_without_a_link_ends_once_the_vm_has_migrated(tmp_path: Path) -> None:
+    async with running(tmp_path) as project, aiohttp.ClientSession(f"http://127.0.0.1:{project.port}") as session:
+        await (await session.get("/")).read()  # the session keeps this connection
+        async with disconnected("clients", "hyperv-1"), asyncio.timeout(30):
+            with contextlib.suppress(aiohttp.ClientConnectionError):
+                await (await session.get("/")).read()
 
 
 async def test_watch_dates_a_kill_by_its_event_although_the_engine_lists_it_late(

@@ -301,7 +301,7 @@ def test_fault_is_charged_neither_its_consequence_as_a_fault_nor_the_gap_of_the_
     for second in range(1, 50):
         is_down = 10 < second < 15 or 25 < second < 40
         outcome = rec.RequestOutcome.FAILED if is_down else rec.RequestOutcome.ACKNOWLEDGED
-        timeline.feed(rec.RequestEnded("D1", second, outcome, at_s=second))
+        timeline.feed(rec.RequestEnded("D1", second, outcome, error="no reply" * is_down, at_s=second))
     for number, (kind, begin_s, end_s) in enumerate([("kill", 10, 20), (GUEST_NODE, 11, 27), ("kill-array", 25.5, 39)]):
         timeline.feed(rec.FaultBegan(number, kind, kind, at_s=begin_s))
         timeline.feed(rec.FaultEnded(number, at_s=end_s))
@@ -314,7 +314,7 @@ def test_single_reply_does_not_halve_an_outage(faults_s: tuple[float, ...], leng
     for second in range(1, 30):
         is_down = 10 < second < 26 and second != 18
         outcome = rec.RequestOutcome.FAILED if is_down else rec.RequestOutcome.ACKNOWLEDGED
-        timeline.feed(rec.RequestEnded("D1", second, outcome, at_s=second))
+        timeline.feed(rec.RequestEnded("D1", second, outcome, error="no reply" * is_down, at_s=second))
     for number, at_s in enumerate(faults_s):
         timeline.feed(rec.FaultBegan(number, "freeze", "freeze A", at_s=at_s))
     assert [gap.seconds for _, gap in timeline.gaps()] == lengths_s
