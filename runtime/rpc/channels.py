@@ -40,7 +40,7 @@ two minutes, regardless of options), or waiting on an address that the peer no l
 """
 KEEPALIVE_MS = 10_000
 KEEPALIVE_TIMEOUT_MS = 5_000
-"""The keepalive timeout, which detects dead idle connections. Heartbeats detect dead nodes much sooner."""
+"""The keepalive timeout. gRPC waits a minute for a ping's reply regardless, so heartbeats must detect dead nodes."""
 
 LIMITS: list[tuple[str, int]] = [
     ("grpc.max_receive_message_length", MAX_MESSAGE_BYTES),
