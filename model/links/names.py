@@ -56,6 +56,12 @@ def without_docker_names(cluster: ClusterDefinition, links: Iterable[str]) -> It
             yield link
 
 
+def is_link(cluster: ClusterDefinition, text: str) -> bool:
+    """Return True if `text` has the form of a node's link, whether or not the cluster has that link."""
+    link = next(without_docker_names(cluster, [text]))
+    return link.partition(":")[0].lower() in _KINDS
+
+
 def all_ends(cluster: ClusterDefinition, node: NodeId, kind: LinkKind) -> tuple[str, ...]:
     """Return the far ends of a node's links of one kind."""
     match kind:

@@ -502,7 +502,7 @@ class CutLinks(TargetedFault):
         USAGE: A link is invalid, none was given for a node, or a `direction` was given for a site or rack.
     """
 
-    target: NodeOrDomainField
+    target: Annotated[NodeOrDomainField, Cli(metavar="NODE...")]
     links: LinksField = ()
     direction: WayField = "both"
 
@@ -519,6 +519,7 @@ class CutLinks(TargetedFault):
             "hvc cut HyperV-1 bus                  isolate the node: its VMs fail over",
             "hvc cut HyperV-1 route:HyperV-2       only these two lose each other",
             "hvc cut HyperV-1 array                VMs move, except those on a CSV",
+            "hvc cut HyperV-1 HyperV-2 array       the same for two nodes",
             "hvc cut HyperV-1 network              clients reach no VM on that node",
             "hvc cut HyperV-1 network:Production   VMs on that network migrate away",
             "hvc cut site:Paris                    cut Paris off from everything else",
@@ -541,7 +542,7 @@ class DegradeLinks(TargetedFault):
         USAGE: A link or an amount is missing or invalid.
     """
 
-    target: Annotated[NodeOrDomainField, Cli(metavar="NODE")] = ""
+    target: Annotated[NodeOrDomainField, Cli(metavar="NODE...")] = ""
     links: LinksField = ()
     direction: Annotated[WayField, "`out` affects what a node sends, and `in` what it receives."] = "both"
     delay: Annotated[str, Cli("--delay", "TIME"), "The added latency, such as 200ms."] = ""
@@ -601,7 +602,7 @@ class HealLinks(TargetedFault):
         USAGE: A link is invalid.
     """
 
-    target: Annotated[NodeOrDomainField, Cli(metavar="[NODE]")] = ""
+    target: Annotated[NodeOrDomainField, Cli(metavar="[NODE...]")] = ""
     links: LinksField = ()
 
     NAME = "heal"

@@ -7,17 +7,22 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import Callable, Sequence
-from typing import Any, Final, get_args
+from typing import Any, Final, TypeAlias, get_args
 
 import click
 
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.operations import add_commands, command
 from frontends.cli.terminal.options import LabSelector, current_driver, operate, print_result
+from model.cluster.definition import ClusterDefinition
 from model.errors import Exit, Failure, find
+from model.links.names import is_link
 from model.operations import Ref
+from model.scenario.fault_domains import is_domain
 from model.scenario.faults import (
     BreakVm,
+    CutLinks,
+    DegradeLinks,
     Fault,
     FreezeProcess,
     HealLinks,
@@ -29,6 +34,7 @@ from model.scenario.faults import (
     WipeNode,
     interactive_faults,
 )
+from model.scenario.link_changes import require_links
 from model.values import replace
 from orchestrator.driver.driver import Driver, member
 from orchestrator.driver.state import ProcessRole
@@ -43,6 +49,7 @@ _EXPLAINED: Final = {
 }
 """The arguments whose forms the help lists."""
 _WITH_SEVERAL_TARGETS: Final = (KillProcess, StartProcess, FreezeProcess, ThawProcess, WipeNode, BreakVm)
+_FaultOfLinks: TypeAlias = CutLinks | DegradeLinks | HealLinks
 
 
 def inject(selector: LabSelector, fault: Fault, _wait_s: float | None = None) -> None:
@@ -65,24 +72,50 @@ async def _require_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> N
             await member(driver, fault.target)
 
 
-def _inject_each(selector: LabSelector, chosen: Sequence[TargetedFault], _wait_s: None) -> None:
-    async def work(driver: Driver) -> None:
-        await _require_targets(driver, chosen)
-        for fault in chosen:
-            print_result(selector, await faults.inject(fault, driver))
+async def _inject_in_turn(selector: LabSelector, driver: Driver, chosen: Sequence[TargetedFault]) -> None:
+    await _require_targets(driver, chosen)
+    for fault in chosen:
+        print_result(selector, await faults.inject(fault, driver))
 
-    asyncio.run(work(selector.driver()))
+
+def _inject_each(selector: LabSelector, chosen: Sequence[TargetedFault], _wait_s: None) -> None:
+    asyncio.run(_inject_in_turn(selector, selector.driver(), chosen))
+
+
+def _for_each_node(cluster: ClusterDefinition, fault: _FaultOfLinks) -> list[_FaultOfLinks]:
+    """Return a fault for each node of `NODE... LINK...`, where the parser has taken further nodes for links."""
+    nodes = {node.name.lower() for node in cluster.nodes} | {str(node.id) for node in cluster.nodes}
+    targets = [fault.target]
+    links = list(fault.links)
+    while links and links[0].lower() in nodes and not is_link(cluster, links[0]):
+        targets.append(links.pop(0))
+    if len(targets) == 1 or is_domain(fault.target):
+        return [fault]
+    if not links and not isinstance(fault, HealLinks):
+        between = f"hvc {fault.NAME} {targets[0]} route:{targets[1]}"
+        raise Failure(Exit.USAGE, "no link was named", f"add one, such as bus or array; between two nodes: `{between}`")
+    for target in targets:  # before the first is touched
+        require_links(cluster, CutLinks(target, tuple(links)))
+    return [replace(fault, target=target, links=tuple(links)) for target in targets]
+
+
+def _change_links(selector: LabSelector, fault: _FaultOfLinks, _wait_s: None = None) -> None:
+    driver = selector.driver()
+    asyncio.run(_inject_in_turn(selector, driver, _for_each_node(driver.definition, fault)))
 
 
 def _command(
     kind: type[Fault], *options: Any, run: Callable[..., None] | None = None, without: str = ""
 ) -> click.Command:
     several = "target" if kind in _WITH_SEVERAL_TARGETS else ""
-    derived = command(
-        kind, *options, run=run or (_inject_each if several else inject), without=without, several=several
-    )
+    is_of_links = kind in get_args(_FaultOfLinks)
+    if run is None and is_of_links:
+        run = _change_links
+    elif run is None:
+        run = _inject_each if several else inject
+    derived = command(kind, *options, run=run, without=without, several=several)
     notes = [f"{_EXPLAINED[field.ref]}: {field.description}" for field in kind.fields() if field.ref in _EXPLAINED]
-    if several:
+    if several or is_of_links:
         notes.append("Several targets are taken one after another, until one is refused. Each has its own result.")
     derived.epilog = "\n\n".join(notes) or None
     return derived
@@ -135,7 +168,7 @@ start = _command(
 def _heal(selector: LabSelector, fault: HealLinks, _wait_s: None, *, all_nodes: bool) -> None:
     if all_nodes == bool(fault.target):
         raise Failure(Exit.USAGE, "heal needs either a node or --all", "try `hvc heal NODE` or `hvc heal --all`")
-    inject(selector, fault)
+    _change_links(selector, fault)
 
 
 heal = _command(

@@ -14,8 +14,9 @@ from rich.table import Table
 from rich.text import Text
 
 from model.cluster.creation import CREATE_REMEDY
+from model.cluster.definition import NodeDefinition
 from model.cluster.force_epochs import format_term
-from model.cluster.vocabulary import BLOCK_BYTES, LunId, ResourceState
+from model.cluster.vocabulary import BLOCK_BYTES, LunId, ResourceState, ServiceState
 from model.formats.wording import describe_size, format_seconds, listed
 from model.links.names import separated_guests
 from model.status import health, redundancy
@@ -31,7 +32,7 @@ _COLOURS = {
     "UP": "green", "ONLINE": "green", "DOWN": "red", "FAILED": "red", "OFFLINE": "red", "PENDING": "yellow",
     "JOINING": "yellow", "ISOLATED": "yellow", "PAUSED": "yellow", "running": "green", "frozen": "cyan", "dead": "red",
     "QUARANTINED": "red", "UNMONITORED": "yellow", "UNKNOWN": "yellow", "healthy": "green", "degraded": "yellow",
-    "down": "red",
+    "down": "red", "cut off": "red",
 }  # fmt: skip
 
 
@@ -224,17 +225,26 @@ def _nodes(snapshot: Snapshot, noun: str) -> Table:
     for node in snapshot.definition.nodes:
         row = snapshot.node(node.id)
         reply = snapshot.replies.get(node.id)
-        silent = "no reply" if node.name in snapshot.silent else snapshot.process_state(node.id)
         table.add_row(
             node.name,
             _node_state(snapshot, row),
             "-" if row is None else str(row.dynamic_weight),
-            _coloured(silent if reply is None else reply.service.name),
+            _coloured(_service_state(snapshot, node)),
             "-" if reply is None else _up_count([up for _, _, up in snapshot.routes(node.id)]),
             "-" if reply is None else _up_count([path.up for path in reply.paths]),
             "-" if reply is None else str(len(reply.runs)),
         )
     return table
+
+
+def _service_state(snapshot: Snapshot, node: NodeDefinition) -> str:
+    """Return what a node says of its cluster service, or why it says nothing."""
+    reply = snapshot.replies.get(node.id)
+    if reply is None:
+        return "no reply" if node.name in snapshot.silent else snapshot.process_state(node.id)
+    if reply.service is ServiceState.JOINING and snapshot.is_cut_off(node.id):
+        return "cut off"  # it keeps trying, but no join is under way
+    return reply.service.name
 
 
 def _hosts(snapshot: Snapshot) -> Table:

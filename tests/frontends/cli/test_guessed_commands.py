@@ -111,3 +111,28 @@ def test_fault_checks_all_targets_before_it_takes_each(hvc: Hvc) -> None:
     ok(hvc, "kill hyperv-2 hyperv-3")
     assert hvc("wipe", "hyperv-2", "array").returncode == Exit.NOT_FOUND
     assert ok(hvc, "wipe hyperv-2 hyperv-3").count("erased") == 2
+
+
+def test_link_fault_takes_several_nodes_and_checks_all_before_the_first(hvc: Hvc) -> None:
+    def affected_nodes() -> list[str]:
+        return [node["name"] for node in json.loads(ok(hvc, "get node --json")) if node["link_faults"]]
+
+    without_link = hvc("cut", "hyperv-1", "hyperv-2")
+    assert without_link.returncode == Exit.USAGE
+    assert "`hvc cut hyperv-1 route:hyperv-2`" in without_link.stderr
+    assert hvc("cut", "hyperv-1", "hyperv-2", "route:hyperv-2").returncode == Exit.NOT_FOUND
+    assert affected_nodes() == []
+    ok(hvc, "cut hyperv-2 3 bus:A")
+    assert affected_nodes() == ["HyperV-2", "HyperV-3"]
+    ok(hvc, "degrade hyperv-1 hyperv-2 storage --delay 1ms")
+    ok(hvc, "heal hyperv-2 hyperv-3")
+    assert affected_nodes() == ["HyperV-1"]
+
+
+def test_status_does_not_call_a_node_joining_that_is_cut_off(hvc: Hvc) -> None:
+    ok(hvc, "kill hyperv-3")
+    ok(hvc, "cut hyperv-3 bus")
+    hvc("start", "hyperv-3")
+    (row,) = (line for line in hvc("status").stdout.splitlines() if line.startswith("HyperV-3"))
+    assert "cut off" in row
+    assert "JOINING" not in row
