@@ -247,11 +247,13 @@ def _add_object_routes(api: APIRouter, monitor: LabMonitor) -> None:
 
         Raises:
             NOT_FOUND: The noun is unknown, or there is no such object.
-            UNREACHABLE: The noun is one of the array's, and the array does not respond.
+            UNREACHABLE: The array or the nodes, which would know the object, do not respond.
         """
         listed = await objects(noun, as_node)
         table = NOUNS.get(noun.lower()) or array_status.LISTINGS[noun.lower()]
         rows = {str(table.columns[0].value(row)): row for row in reversed(listed)}
+        if not rows and noun.lower() in NOUNS and not (await monitor.require_lab().observer.poll()).replies:
+            raise Failure(Exit.UNREACHABLE, "no node is responding", "start one with `hvc start NODE`")
         return rows[find(noun, name, rows)]
 
 

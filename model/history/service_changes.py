@@ -9,9 +9,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from datetime import UTC, datetime
 from typing import Final, NamedTuple
 
 from model.cluster.definition import ClusterDefinition
+from model.cluster.vocabulary import US_PER_S
 from model.formats.wording import name_list
 from model.values import replace
 
@@ -28,6 +30,8 @@ ROUTING_US: Final = 200_000
 """A check that is sent this soon after a change says nothing about it: the switch may not have heard of it yet."""
 EFFECT_US: Final = 3_000_000
 """How long after a fault a check must succeed to show that the fault has spared a group."""
+LATE_US: Final = 2_000_000
+"""An outage that is noticed this long after the last successful check has begun well before its line."""
 _REASONS: Final = {
     DownPhase.RESILIENCY: "{host} is isolated",
     DownPhase.STOP: "it is stopping on {host}",
@@ -129,12 +133,12 @@ class ServiceChanges:
         facts, spared = [], []
         for name, error in results.errors.items():
             group = self._groups.get(name)
+            if group is not None and not error:
+                group.served_us = max(group.served_us, results.sent_us)
             if group is None or results.sent_us < group.known_us:
                 continue
             group.known_us, group.is_checked = results.sent_us, True
-            if not error:
-                group.served_us = results.sent_us
-            facts += [line.about(name, results.wall_us) for line in _checked(group, error)]
+            facts += [line.about(name, results.wall_us) for line in _checked(group, error, results.wall_us)]
             if not error and group.fault_us is not None and results.sent_us >= group.fault_us + EFFECT_US:
                 group.fault_us = None
                 spared.append(name)
@@ -145,18 +149,21 @@ class ServiceChanges:
         return facts
 
 
-def _goes_down(group: _ServedGroup, reason: str) -> _Line:
+def _goes_down(group: _ServedGroup, reason: str, at_us: int) -> _Line:
     group.is_down, group.fault_us = True, None
+    if group.served_us and at_us - group.served_us >= LATE_US:
+        last_served = datetime.fromtimestamp(group.served_us / US_PER_S, UTC)
+        reason += f"; it was last served at {last_served:%H:%M:%S} UTC"
     return _Line(NOT_SERVED, "is no longer served", reason)
 
 
-def _checked(group: _ServedGroup, error: str) -> Iterator[_Line]:
+def _checked(group: _ServedGroup, error: str, at_us: int) -> Iterator[_Line]:
     agrees_with_logs = group.runs == (not error)
     group.contradictions = 0 if agrees_with_logs else group.contradictions + 1
     if group.contradictions == 1:
         return  # the logs may be about to tell, with the reason
     if error and not group.is_down:
-        yield _goes_down(group, error)
+        yield _goes_down(group, error, at_us)
     elif not error and group.is_down:
         group.is_down = False
         yield _Line(SERVED_AGAIN, "is served again")
@@ -175,7 +182,7 @@ def _interruption(group: _ServedGroup, state: BarState, cause: RecordedFact) -> 
         is_orderly = cause.about.get("cause") in ("shutdown", "saved")
         if cause.kind in _NOTICED_LATE and not is_orderly and not group.is_checked:
             reason += "; the outage may have begun earlier, when no node logged it"
-        yield _goes_down(group, reason)
+        yield _goes_down(group, reason, cause.wall_us)
 
 
 def _arrival(group: _ServedGroup, host: str) -> Iterator[_Line]:

@@ -2,6 +2,9 @@
 
 This is only a cache: `Observer.poll` refreshes it. A local lab keeps it in a file, so that every command starts with
 the current definition, even while the cluster is down. The initial definition is stored separately.
+
+A lab in containers has no such file. Until a poll has found quorum, a command knows only the initial definition, and
+must not conclude from it that something is absent or unused.
 """
 
 from __future__ import annotations
@@ -9,10 +12,12 @@ from __future__ import annotations
 import contextlib
 import functools
 import os
+from collections.abc import Iterable
 from pathlib import Path
 
 from model.cluster.definition import ClusterDefinition, NodeDefinition
 from model.cluster.layout import Layout, without_database
+from model.errors import Exit, Failure, find
 from model.formats import packed_layout, upgrades
 from model.formats.canonical_json import Malformed
 from model.values import replace
@@ -24,12 +29,25 @@ def _wiped(initial: ClusterDefinition, hosts: tuple[NodeDefinition, ...]) -> Clu
     return without_database(replace(initial, nodes=tuple(host for host in initial.nodes if host.id in present)))
 
 
+def find_listed(what: str, name: str, known: Iterable[str], *, is_complete: bool) -> str:
+    """Return the match for `name`. Raises Failure NOT_FOUND, or UNREACHABLE if `known` may lack it."""
+    try:
+        return find(what, name, known)
+    except Failure:
+        if is_complete:
+            raise
+    text = f"cannot look up the {what} {name!r}, because no node with quorum is responding"
+    raise Failure(Exit.UNREACHABLE, text, "see `hvc status`")
+
+
 class KnownLayout:
     """A cached layout. If `file` is set, the cache is shared with all commands that use the same file."""
 
     def __init__(self, file: Path | None = None) -> None:
         self.file = file
         self._layout = Layout()
+        self.is_complete = file is not None
+        """False while the cluster may have VMs, roles and disks that the layout lacks."""
         self.is_lost = False
         """Whether the latest poll found every host wiped. The layout is kept, because a store may be restored."""
         self._without_database = functools.lru_cache(maxsize=1)(_wiped)
@@ -56,6 +74,10 @@ class KnownLayout:
         if applied is None or applied[0] is not layout or applied[1] is not initial:
             applied = self._applied = (layout, initial, layout.apply_to(initial))
         return applied[2]
+
+    def find(self, what: str, name: str, known: Iterable[str]) -> str:
+        """Return the match for `name` among names from this layout. Raises Failure as `find_listed` does."""
+        return find_listed(what, name, known, is_complete=self.is_complete)
 
     def update(self, layout: Layout) -> None:
         """Store `layout` if it is newer than the known one."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass
 
 from model.cluster.definition import ClusterDefinition
-from model.errors import Exit, Failure, find
+from model.errors import Exit, Failure
 from model.history.brief import with_node_names
 from model.history.facts import FactKind
 
@@ -44,7 +44,7 @@ async def why(observer: Observer, group: str, fencing_token: int = 0) -> GroupEx
     Raises NeverStarted, or Failure if the group is unknown or no readable log contains the assignment.
     """
     definition = observer.driver.definition
-    name = find("group", group, (group.name for group in definition.groups))
+    name = observer.driver.known_layout.find("group", group, (group.name for group in definition.groups))
     found = await records.read(observer)
     if not found.facts and found.unread:
         raise Failure(Exit.UNREACHABLE, "cannot read the log of any node", "see `hvc status`")

@@ -236,6 +236,8 @@ def _of_definition(rows: Callable[[ClusterDefinition], Iterable[Row]]) -> Callab
 def _addable_disks(snapshot: Snapshot, _: Addresses) -> list[Row]:
     if snapshot.luns is None:
         raise Failure(Exit.UNREACHABLE, "the array is not responding", "start it with `hvc start san`")
+    if not snapshot.is_complete:
+        raise Failure(Exit.UNREACHABLE, "without quorum, it is unknown which LUNs are unused", "see `hvc status`")
     return [
         {"name": disk_name(LunId(row.lun)), "lun": row.lun, "size": row.blocks * BLOCK_BYTES}
         for row in snapshot.addable_luns()

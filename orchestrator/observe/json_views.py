@@ -31,6 +31,7 @@ if TYPE_CHECKING:
 Json: TypeAlias = "dict[str, Json] | list[Json] | str | int | float | bool | None"
 BARE: Final = "BARE"
 """The state of a running host while there is no cluster."""
+UNKNOWN_USE: Final = "unknown"
 UNUSED_WITH_DATA: Final = "unused, holds data"
 UNUSED: Final = ("free", UNUSED_WITH_DATA)
 """What `lun_for` says about a LUN that no cluster or guest uses."""
@@ -393,6 +394,8 @@ def lun_for(snapshot: Snapshot, row: san_pb2.LunRow) -> str:
         return "hosts' drives"
     if others:
         return f"{users}: {', '.join(others)}"
+    if not snapshot.is_complete:
+        return UNKNOWN_USE
     return UNUSED_WITH_DATA if row.has_data else use
 
 

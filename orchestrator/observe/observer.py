@@ -180,14 +180,26 @@ class Observer:
             del replies[node]
             replies |= await self._query_nodes({node: targets[node]}, BUSY_TIMEOUT_S, brief=False)
         await self._refresh_layout(replies, targets)
-        self.driver.known_layout.is_lost = ClusterView(definition, replies).is_wiped
+        is_complete = self._note_layout(ClusterView(definition, replies))
         definition, self._leader = self.driver.definition, NO_NODE if best is None else best.leader
         link_faults = await self._link_faults(replies, targets)
         attack = self.driver.link_store.read().attack
         known = _without_unknown(replies, definition)
         hosts = {NO_NODE, *(host.id for host in definition.nodes)}
         members = tuple(member for member in members if member.node in hosts)  # a removed host may have a process still
-        return Snapshot(definition, known, members, luns, link_faults=link_faults, attack=attack)
+        return Snapshot(
+            definition, known, members, luns, link_faults=link_faults, attack=attack, is_complete=is_complete
+        )
+
+    def _note_layout(self, cluster: ClusterView) -> bool:
+        """Record what a poll has shown about the known layout, and return True if that is complete."""
+        known = self.driver.known_layout
+        known.is_lost = cluster.is_wiped
+        # Without quorum, a node that has restarted does not know which entries of its log are committed.
+        versions = [view.layout_version for view in cluster.replies.values() if view.quorum]
+        is_current = bool(versions) and max(versions) <= known.layout.version
+        known.is_complete |= is_current or cluster.is_wiped
+        return known.is_complete
 
     async def _link_faults(
         self, replies: Mapping[NodeId, View], addresses: Mapping[NodeId, Address]

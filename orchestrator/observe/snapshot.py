@@ -40,6 +40,8 @@ class Snapshot(ClusterView):
     link_faults: tuple[LinkRule, ...] = ()
     """The injected cuts and impairments. Health rests on what nodes and clients measure, except for guest nodes."""
     attack: AttackRecord | None = None
+    is_complete: bool = True
+    """False if `definition` may lack VMs, roles and disks; see `known_layout`."""
     guest_problems: tuple[health.HealthProblem, ...] = ()
     """Set by `orchestrator.operate.lab_health`, because an `Observer` sees only one cluster."""
     guests: tuple[Snapshot, ...] = ()
@@ -106,8 +108,10 @@ class Snapshot(ClusterView):
     def addable_luns(self) -> list[san_pb2.LunRow]:
         """Return the unused LUNs that every host sees and no other machine has reserved (Get-ClusterAvailableDisk).
 
-        The list is also empty if the array did not reply.
+        The list is also empty if the array did not reply, or if it is unknown which LUNs the cluster uses.
         """
+        if not self.is_complete:
+            return []
         hosts = {initiator_name(node.name) for node in self.definition.nodes}
         rows = {}
         for row in self.luns or ():
@@ -118,6 +122,8 @@ class Snapshot(ClusterView):
 
     def unread_luns(self) -> list[int]:
         """Return the LUNs that hold data, although they are addable or in Available Storage. They may have VMs."""
+        if not self.is_complete:
+            return []
         unused = {row.lun for row in self.addable_luns()}.union(self.definition.available_disks)
         unused.difference_update(self.definition.former_witness_luns)
         return [row.lun for row in self.luns or () if row.has_data and row.lun in unused]

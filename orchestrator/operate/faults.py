@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Annotated, Final, TypeAlias
 
 from model import operations as op
 from model.cluster.vocabulary import GroupState, NodeId, NodeStatus, ServiceState
-from model.errors import Exit, Failure, find
+from model.errors import Exit, Failure
 from model.scenario.fault_domains import is_domain
 from model.scenario.faults import (
     BreakVm,
@@ -318,7 +318,7 @@ async def break_vm(observer: Observer, vm: str, fault: str = "crash") -> Operati
     """Inject a fault into a VM. The VM's policy determines how the cluster reacts."""
     snapshot = await observer.poll()
     names = [group.name for group in observer.driver.definition.groups if not group.resources]
-    group = snapshot.group(find("VM", vm, names))
+    group = snapshot.group(observer.driver.known_layout.find("VM", vm, names))
     if group is None:
         raise Failure(Exit.UNREACHABLE, "no node is responding", "see `hvc status`")
     if group.state in (GroupState.OFFLINE, GroupState.FAILED):

@@ -8,11 +8,12 @@ from model import operations as op
 from model.cluster.core_groups import PENDING_STATES, WITNESS
 from model.cluster.definition import ClusterDefinition
 from model.cluster.settings import AVAILABLE_STORAGE, CORE_GROUP
-from model.errors import Exit, Failure, find
+from model.errors import Exit, Failure
 from model.history.brief import with_node_names
 from model.reply_codes import ReplyNote
 from model.status.view import View
 from model.values import replace
+from orchestrator.driver.driver import Driver
 from orchestrator.observe.inventory import core_groups, core_owner
 from orchestrator.observe.observer import REQUEST_S, Observer
 from orchestrator.observe.snapshot import Snapshot
@@ -23,9 +24,9 @@ from .requests import OutgoingRequest, send
 from .steps import Caller, run
 
 
-def group_name(definition: ClusterDefinition, name: str) -> str:
-    """Return the name of the group that matches `name`, ignoring case. Raises Failure NOT_FOUND."""
-    return find("VM", name, (group.name for group in definition.groups))
+def group_name(driver: Driver, name: str) -> str:
+    """Return the name of the group that matches `name`, ignoring case. Raises Failure as `KnownLayout.find` does."""
+    return driver.known_layout.find("VM", name, (group.name for group in driver.definition.groups))
 
 
 @run.register
@@ -37,7 +38,7 @@ async def _move(operation: op.Move, caller: Caller) -> OperationResult:
     if text is not None:
         return OperationResult(with_node_names(text, observer.driver.definition))
     snapshot = await observer.poll()
-    name = group_name(snapshot.definition, operation.vm)
+    name = group_name(observer.driver, operation.vm)
     row = snapshot.group(name)
     where = "" if row is None else f" to {snapshot.node_name(row.moving_to or row.owner)}"
     return OperationResult(f"{name} is moving{where}; see `hvc get group {shlex.quote(name)}`")
@@ -124,7 +125,7 @@ async def _power(operation: op.PowerVm, caller: Caller) -> OperationResult:
         return OperationResult(f"{operation.vm} is changing its state; see `hvc get vm -o wide`")
 
     def owner_has_acted(now: Snapshot) -> bool:
-        group = now.group(group_name(now.definition, operation.vm))
+        group = now.group(group_name(observer.driver, operation.vm))
         if not now.is_settled:
             return False
         if group is None:

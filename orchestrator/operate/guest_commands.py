@@ -10,7 +10,7 @@ import grpc
 import grpc.aio
 
 from hvcluster.v1 import console_pb2
-from model.errors import Exit, Failure, find
+from model.errors import Exit, Failure
 from orchestrator.observe.observer import Observer
 
 MAX_INPUT_BYTES: Final = 3 << 20
@@ -41,7 +41,7 @@ async def run_in_guest(observer: Observer, vm: str, command: Sequence[str], give
     except UnicodeEncodeError:
         raise Failure(Exit.USAGE, "the command is not valid UTF-8", "pass such bytes on standard input") from None
     snapshot = await observer.poll()
-    vm = find("VM", vm, [group.name for group in snapshot.definition.groups])
+    vm = observer.driver.known_layout.find("VM", vm, [group.name for group in snapshot.definition.groups])
     if vm not in snapshot.definition.real_vms:
         raise Failure(Exit.REFUSED, f"{vm} has no image, and so runs no commands", "see `hvc vhd build --help`")
     not_running = Failure(Exit.REFUSED, f"{vm} is not running", f"see `hvc why {shlex.quote(vm)}`")

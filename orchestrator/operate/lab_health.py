@@ -16,6 +16,7 @@ from model.errors import Exit, Failure, find
 from model.status import health
 from model.values import replace
 from orchestrator.driver.driver import Driver
+from orchestrator.driver.known_layout import find_listed
 from orchestrator.driver.local import Local
 from orchestrator.driver.state import ProcessState
 from orchestrator.observe import json_models, json_views
@@ -93,6 +94,7 @@ async def find_in_lab(
 
     Raises:
         NOT_FOUND: No cluster has it.
+        UNREACHABLE: A cluster without quorum may have it.
         USAGE: Several clusters have a VM or role of that name.
     """
     clusters = {cluster.initial_definition.name: cluster for cluster in (driver, *guest_clusters(driver))}
@@ -102,7 +104,8 @@ async def find_in_lab(
         clusters = {chosen: clusters[chosen]}
     await asyncio.gather(*(refresh_layout(cluster) for cluster in clusters.values() if cluster is not driver))
     known = {title: list(names_in(cluster.definition)) for title, cluster in clusters.items()}
-    exact = find(what, name, dict.fromkeys(itertools.chain(*known.values())))
+    is_complete = all(cluster.known_layout.is_complete for cluster in clusters.values())
+    exact = find_listed(what, name, dict.fromkeys(itertools.chain(*known.values())), is_complete=is_complete)
     having = [title for title, names in known.items() if exact.lower() in map(str.lower, names)]
     with_group = [title for title in having if _has_group(clusters[title].definition, exact)]
     if len(with_group) > 1:

@@ -10,7 +10,7 @@ import grpc.aio
 
 from hvcluster.v1 import console_pb2
 from model.cluster.definition import NodeDefinition
-from model.errors import Exit, Failure, find
+from model.errors import Exit, Failure
 from orchestrator.driver.driver import Address
 from orchestrator.observe.observer import Observer
 from runtime.process import console_log
@@ -29,7 +29,7 @@ class SerialConsole:
     def __init__(self, observer: Observer, vm: str) -> None:
         """Find the VM. Raises Failure if it does not exist or is not real."""
         definition = observer.driver.definition
-        self.vm = find("VM", vm, [group.name for group in definition.groups])
+        self.vm = observer.driver.known_layout.find("VM", vm, [group.name for group in definition.groups])
         if self.vm not in definition.real_vms:
             raise Failure(Exit.REFUSED, f"{self.vm} has no image, and so no console", "see its history with `hvc log`")
         self._observer = observer

@@ -17,7 +17,7 @@ from model.cluster import identity
 from model.cluster.definition import FIRST_DRIVE, Role, VirtualDisk
 from model.cluster.missing_files import file_problem
 from model.cluster.vocabulary import LunId
-from model.errors import Exit, Failure, find
+from model.errors import Exit, Failure
 from model.storage.layers import LayerTree
 from model.storage.location import initial_tree
 from model.values import replace
@@ -76,7 +76,7 @@ class VmDisk:
 def find_vm(observer: Observer, vm: str) -> Role:
     """Return the VM with this name, ignoring case. Raises Failure NOT_FOUND."""
     definitions = {group.name: group for group in observer.driver.definition.groups if not group.resources}
-    return definitions[find("VM", vm, definitions)]
+    return definitions[observer.driver.known_layout.find("VM", vm, definitions)]
 
 
 async def choose_disks(observer: Observer, name: str) -> DiskChoice:

@@ -6,7 +6,7 @@ import shlex
 
 from model import operations as op
 from model.cluster.vocabulary import BLOCK_BYTES, GroupState
-from model.errors import Exit, Failure, find
+from model.errors import Exit, Failure
 from orchestrator.driver.driver import member
 from orchestrator.driver.state import ProcessRole
 from orchestrator.observe.current_state import describe
@@ -42,7 +42,8 @@ async def _clear_reservations(operation: op.ClearDiskReservation, caller: Caller
 async def _grow(operation: op.GrowVolume, caller: Caller) -> OperationResult:
     observer, snapshot = caller.observer, await caller.observer.poll()
     volumes = {volume.name: volume for volume in snapshot.definition.volumes}
-    found, blocks = volumes[find("shared volume", operation.volume, volumes)], op.blocks_of(operation.size, BLOCK_BYTES)
+    found = volumes[observer.driver.known_layout.find("shared volume", operation.volume, volumes)]
+    blocks = op.blocks_of(operation.size, BLOCK_BYTES)
     if blocks <= luns.sizes(snapshot).get(found.lun, 0):
         return OperationResult(await send(observer, operation))
     await require_leader(observer)  # a LUN cannot shrink again, so leave it alone if the cluster would refuse

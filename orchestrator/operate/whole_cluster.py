@@ -121,17 +121,37 @@ async def until_served(observer: Observer, vms: Sequence[str], timeout_s: float)
     end = time.monotonic() + timeout_s
     by_cluster: dict[str, tuple[Driver, list[str]]] = {}
     for vm in vms:
-        driver, name = await find_in_lab(observer.driver, "VM", vm, _group_names)
+        driver, name = await _find_group(observer, vm, end)
         by_cluster.setdefault(driver.definition.id, (driver, []))[1].append(name)
     served = []
     for driver, names in by_cluster.values():
+        timeout_s = min(timeout_s, _seconds_until(end))
         if driver is observer.driver:
             served.append((await _until_groups_served(observer, names, timeout_s), names))
         else:
             async with observing_guests(driver) as guests:
                 served.append((await _until_groups_served(guests, names, timeout_s), names))
-        timeout_s = max(0.0, round(end - time.monotonic(), 1))
     return served
+
+
+def _seconds_until(end: float) -> float:
+    return max(0.0, round(end - time.monotonic(), 1))
+
+
+async def _find_group(observer: Observer, name: str, end: float) -> tuple[Driver, str]:
+    """Return a group's cluster and exact name. If only a cluster with quorum can tell, wait for that until `end`."""
+    try:
+        return await find_in_lab(observer.driver, "VM", name, _group_names)
+    except Failure as error:
+        if error.status is not Exit.UNREACHABLE:
+            raise
+    goal = f"quorum, to look up {name}"
+    await observer.until(lambda now: now.is_complete, goal, _seconds_until(end))
+    if name.lower() not in map(str.lower, _group_names(observer.driver.definition)):
+        for driver in guest_labs(observer.driver):
+            async with observing_guests(driver) as guests:
+                await guests.until(lambda now: now.is_complete, goal, _seconds_until(end))
+    return await find_in_lab(observer.driver, "VM", name, _group_names)
 
 
 def _group_names(cluster: ClusterDefinition) -> list[str]:

@@ -212,6 +212,8 @@ def potential_disks(snapshot: Snapshot) -> list[ReportLine]:
             lines.append(skipped(f"LUN {row.lun} is not tested: the online role {online[-1]} is using it"))
         elif use != "free":
             lines.append(skipped(f"LUN {row.lun} is not tested: it holds the data of role {use}"))
+        elif not snapshot.is_complete:
+            lines.append(skipped(f"LUN {row.lun} is not tested: without quorum, its use is unknown"))
         elif (theirs := lun_for(snapshot, row)) not in UNUSED:
             lines.append(skipped(f"LUN {row.lun} is not tested: it is assigned to {theirs}"))
         else:

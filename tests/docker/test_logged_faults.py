@@ -14,6 +14,7 @@ from typing import NamedTuple
 import pytest
 from playwright.async_api import async_playwright, expect
 
+from model.errors import Exit
 from orchestrator.driver.compose import docker, remove
 from tests.docker import engine
 from tests.frontends.console.conftest import QUIET, SOON_MS
@@ -116,7 +117,7 @@ async def _assert_console_lists(lines: list[LogLine]) -> None:
             headline, _, reason = line.text.partition(": ")  # the console may have counted repetitions since
             rows = page.get_by_role("row").filter(has_text=headline.partition(" (")[0])
             if line.source != "client":  # each has its own client
-                rows = rows.filter(has_text=line.time).filter(has_text=reason)
+                rows = rows.filter(has_text=line.time).filter(has_text=reason.partition("; it was last served")[0])
             await expect(rows.first).to_be_visible(timeout=SOON_MS)
         await browser.close()
 
@@ -185,3 +186,24 @@ async def test_new_log_follows_a_vm_that_a_dead_leader_has_placed() -> None:
         await _lines_between("The virtual switch is dead", STOPS, skipped)
     finally:
         await docker("start", *map(_container, (leader, "switch", "orchestrator")))
+
+
+async def test_added_vm_and_its_disk_are_not_denied_while_no_host_runs() -> None:
+    await _owner_once_healthy()
+    await _hvc("add", "vm", "Web")
+    hosts = [_container(f"hyperv-{number}") for number in (1, 2, 3)]
+    await docker("kill", *hosts)
+    try:
+        for command in ("why", "log"):
+            refusal = engine.compose(PROJECT, "exec", "console", "hvc", command, "Web", status=Exit.UNREACHABLE)
+            assert "cannot look up" in refusal
+        uses = [lun["use"] for lun in json.loads(await _hvc("get", "lun", "--json"))]
+        assert uses == ["witness", "D1", "unknown"]
+        status = engine.compose(PROJECT, "exec", "console", "hvc", "status", status=Exit.UNREACHABLE)
+        assert "does not use" not in status
+        engine.compose(PROJECT, "exec", "console", "hvc", "wait", "Web", "--timeout=1", status=Exit.TIMEOUT)
+    finally:
+        await docker("start", *hosts)
+    assert "Web is online on" in await _hvc("wait", "Web")
+    engine.compose(PROJECT, "exec", "console", "hvc", "wait", "Wbe", status=Exit.NOT_FOUND)
+    await _hvc("remove", "vm", "Web", "--force")

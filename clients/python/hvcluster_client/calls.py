@@ -286,7 +286,7 @@ class Calls(ABC):
         Raises:
             NotFoundError: The noun is unknown, or there is no such object.
             LabTimeoutError: The result did not arrive in time.
-            UnreachableError: The noun is one of the array's, and the array does not respond.
+            UnreachableError: The array or the nodes, which would know the object, do not respond.
 
         Example:
             >>> cluster.get_object("volume", name="Volume1")["state"]

@@ -13,7 +13,6 @@ from frontends.cli.terminal import complete
 from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.operations import add_commands
 from frontends.cli.terminal.options import LabSelector, current_driver, json_option, lab_options
-from model.errors import find
 from model.formats.counts import count
 from model.formats.wording import describe_size
 from orchestrator.driver.driver import Driver
@@ -127,7 +126,8 @@ add_commands(checkpoint)
 
 def _find_vm(vm: str, selector: LabSelector) -> tuple[Driver, str]:
     driver = current_driver(selector)
-    return driver, find("VM", vm, [group.name for group in driver.definition.groups if not group.resources])
+    vms = [group.name for group in driver.definition.groups if not group.resources]
+    return driver, driver.known_layout.find("VM", vm, vms)
 
 
 def _downtime_json(absence: ObservedDowntime) -> dict[str, object]:

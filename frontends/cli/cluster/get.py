@@ -20,6 +20,7 @@ from model.cluster.networks import networks_named
 from model.errors import Exit, Failure, find
 from model.operations.cluster import require_cluster
 from orchestrator.driver.driver import Addresses, Driver
+from orchestrator.driver.known_layout import find_listed
 
 from . import logs
 
@@ -112,6 +113,8 @@ def _show(
         click.echo(f"hvc: {ALL_WIPED}; {REBUILD_REMEDY}", err=True)
     elif not snapshot.replies:
         click.echo("hvc: no node is responding, so the list may be incomplete; see `hvc status`", err=True)
+    elif not snapshot.is_complete:
+        click.echo("hvc: the cluster has no quorum, so the list may be incomplete; see `hvc status`", err=True)
     elif not snapshot.quorum:
         problem = HOSTS_DISAGREE if snapshot.definition.bare else "the cluster has no quorum"
         click.echo(f"hvc: {problem}; showing the last known state", err=True)
@@ -134,7 +137,9 @@ def _named(noun: str, names: Sequence[str], rows: Sequence[Row], key: str, snaps
     exact = []
     for name in names:
         networks = networks_named(snapshot.definition.settings.networks, name) if noun == "network" else []
-        exact += [network.name for network in networks] or [find(what, name, known)]
+        exact += [network.name for network in networks]
+        if not networks:
+            exact.append(find_listed(what, name, known, is_complete=snapshot.is_complete))
     return [row for name in dict.fromkeys(exact) for row in known[name]]
 
 

@@ -24,6 +24,7 @@ from model.history.event_ids import EVENTS, level_of
 from model.history.facts import FactKind
 from model.history.recorded import RecordedFact
 from orchestrator.driver.driver import Driver, LabMember, member, service_processes
+from orchestrator.driver.known_layout import find_listed
 from orchestrator.driver.state import ProcessRole, ProcessState
 
 if TYPE_CHECKING:
@@ -265,8 +266,10 @@ class _LogFilter:
     nodes: Collection[str]
     kinds: Collection[str]
 
-    def resolved(self, clusters: list[ClusterDefinition], processes: Mapping[str, LabMember]) -> _LogFilter:
-        """Return the filter with exact names. The hosts come first in `clusters`. Raises Failure (NOT_FOUND)."""
+    def resolved(self, drivers: list[Driver], processes: Mapping[str, LabMember]) -> _LogFilter:
+        """Return the filter with exact names. The hosts come first in `drivers`. Raises Failure for an unknown name."""
+        clusters = [driver.definition for driver in drivers]
+        is_complete = all(driver.known_layout.is_complete for driver in drivers)
         nodes: list[str] = []
         groups: list[str] = []
         for cluster in clusters:
@@ -276,8 +279,9 @@ class _LogFilter:
         exact = {name: name for name in groups + nodes}
         for service, process in processes.items():
             exact.setdefault(service, process.name)
+        found = [find_listed("VM, role, node or service", name, exact, is_complete=is_complete) for name in self.names]
         return _LogFilter(
-            [exact[find("VM, role, node or service", name, exact)] for name in self.names],
+            [exact[name] for name in found],
             [find("node", by_id.get(name, name), nodes) for name in self.nodes],
             self.kinds,
         )
@@ -316,7 +320,7 @@ async def _print_log(driver: Driver, wanted: _LogFilter, *, follow: bool, form: 
 
     async with contextlib.AsyncExitStack() as stack:
         clusters = [await stack.enter_async_context(Observer(level)) for level in (driver, *guest_clusters(driver))]
-        wanted = wanted.resolved([cluster.driver.definition for cluster in clusters], await service_processes(driver))
+        wanted = wanted.resolved([cluster.driver for cluster in clusters], await service_processes(driver))
         merged = MergedLog(clusters, events=form == "events")
         if follow:
             if form == "events":

@@ -53,7 +53,7 @@ def probe(
 
         addresses = (await driver.addresses()).vms
         real = driver.definition.real_vms
-        names = [group_name(driver.definition, vm) for vm in vms] or [vm for vm in addresses if vm not in real]
+        names = [group_name(driver, vm) for vm in vms] or [vm for vm in addresses if vm not in real]
         if refused := sorted(real.intersection(names or addresses)):
             text = f"{refused[0]} runs a real operating system, which has no journal to probe"
             raise Failure(Exit.REFUSED, text, "use your application's client; `hvc status` shows the VM's ports")

@@ -15,7 +15,7 @@ from frontends.cli.terminal.groups import SuggestingGroup
 from frontends.cli.terminal.operations import add_commands, command
 from frontends.cli.terminal.options import LabSelector, current_driver, operate, print_result
 from model.cluster.definition import ClusterDefinition
-from model.errors import Exit, Failure, find
+from model.errors import Exit, Failure
 from model.links.names import is_link
 from model.operations import Ref
 from model.scenario.fault_domains import is_domain
@@ -65,7 +65,7 @@ async def _require_targets(driver: Driver, chosen: Sequence[TargetedFault]) -> N
     """Raise Failure for a misspelt target among several, before the first is touched."""
     for fault in chosen[1:]:
         if isinstance(fault, BreakVm):
-            find("VM", fault.target, [group.name for group in driver.definition.groups])
+            driver.known_layout.find("VM", fault.target, [group.name for group in driver.definition.groups])
         elif isinstance(fault, WipeNode):
             await member(driver, fault.target, ProcessRole.NODE)
         elif ":" not in fault.target:  # as in site:Paris
